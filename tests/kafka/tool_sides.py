@@ -59,10 +59,10 @@ ELSEWHERE: Final[Mapping[str, Mapping[str, str]]] = {
 
 _ID: Final = re.compile(r"(?<![\w.:/-])(?=[\w-]*[A-Z])[\w-]{22}(?![\w.-])")
 _DRAWN: Final = (
+    (re.compile(r"[A-Za-z0-9+/]{86}=="), "<hmac>"),  # First: a part of it, between + and /, may look like an id.
     (_ID, "<id>"),
     (re.compile(r"\b1[6-9]\d{11}\b *"), "<time> "),
     (re.compile(r"\b20\d\d-\d\d-\d\dT\d\d:\d\d"), "<date>"),
-    (re.compile(r"[A-Za-z0-9+/]{86}=="), "<hmac>"),
     (re.compile(r"Epoch: \d+"), "Epoch: <offset>"),
 )
 _OWN_WORDS: Final = (
