@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import math
 import sys
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -26,6 +27,8 @@ PAUSE_S: Final = 1.0
 TIMEOUT_S: Final = 1800.0
 NOTIFY_AFTER_S: Final = 300.0
 """Waiting for so long is worth a message: a broker is restarted and in sync in less."""
+REMEDIES_MAX: Final = 3
+"""When so many have not helped, the cause is another one."""
 STAGES: Final = ("quorum", "dual-write", "kraft-brokers", "finalized")
 REVERSIBLE, FINAL = STAGES[-2:]
 APPROVE: Final = ("each", "stage", "never")
@@ -307,6 +310,8 @@ class Run:
         self._cluster, self._legs, self._approve, self._timeout_s = cluster, legs, approve, timeout_s
         self._approved: set[tuple[str, int | None]] = set()
         self._said = self._notified = ""
+        self._stalled_since_s = math.inf
+        self._remedies = 0
         self.spent = {leg.name: Spent() for leg in legs}
 
     async def run(self) -> int:
@@ -319,7 +324,7 @@ class Run:
         progress_s, ready_s = counted_s, None
         while True:
             begun_s = trio.current_time()
-            step, now_s = await self._next(), trio.current_time()
+            step, now_s = self._or_remedy(await self._next(), begun_s), trio.current_time()
             spent = self.spent.get(step.leg, spent)
             spent.seconds += now_s - counted_s
             counted_s = now_s
@@ -370,13 +375,26 @@ class Run:
                 raise
             return Step(Do.WAIT, self._legs[0].name, reasons=(str(error),))
 
+    def _or_remedy(self, step: Step, now_s: float) -> Step:
+        """The step, or its remedy once it has been waited for in vain."""
+        from pykraft.migration.conductor import STALLED_S, Step
+
+        if step.remedy is None or self._remedies == REMEDIES_MAX:
+            self._stalled_since_s = math.inf
+            return step
+        self._stalled_since_s = min(self._stalled_since_s, now_s)
+        return Step(step.remedy, step.leg) if now_s - self._stalled_since_s >= STALLED_S else step
+
     async def _carry_out(self, step: Step) -> None:
         """Without ZooKeeper it cannot be written that the change has begun, or is over: the next look shows that."""
+        from pykraft.client.quorum import AskError
         from pykraft.zookeeper.errors import ZooKeeperError
 
+        if self._stalled_since_s < math.inf:
+            self._stalled_since_s, self._remedies = math.inf, self._remedies + 1
         try:
             await self._cluster.carry_out(step)
-        except ZooKeeperError as error:
+        except (AskError, ZooKeeperError) as error:
             self._say(f"{step.leg} waits:\n    {error}")
 
     def _say(self, text: str) -> None:
@@ -397,6 +415,10 @@ class Run:
             say(f"nobody was notified: {error}")
 
     def _text(self, step: Step) -> str:
+        from pykraft.migration.conductor import Do
+
+        if step.do is Do.ELECT:
+            return f"{step.leg}: have the controllers elect a leader anew, as this one does not begin the copy"
         if step.node is None:
             return f"{step.leg}: let ZooKeeper's controller be one of the brokers again"
         return _described(step.leg, step.node, step.mode, self._cluster.differences(step.node.node_id, step.mode))

@@ -14,8 +14,8 @@ import trio
 from pykraft.client import survey
 from pykraft.client.conductors import Seat, while_connected
 from pykraft.client.managed_node import CommandError, Execute, ManagedNode, in_shell
-from pykraft.client.quorum import AskError
-from pykraft.client.status import BROKER_TIMEOUT_S, LeadersLog, status_facts
+from pykraft.client.quorum import AskError, call_election
+from pykraft.client.status import BROKER_TIMEOUT_S, CONTROLLER_TIMEOUT_S, LeadersLog, status_facts
 from pykraft.client.zk_reader import read_topics, topic_names
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import NO_LEADER, ZkMigrationState
@@ -252,8 +252,15 @@ class PlannedCluster:
             raise SettingsError(f"{self._nodes[node_id].file.path}: {error}") from error
 
     async def carry_out(self, step: Step) -> None:
-        """Do a CHANGE or a RELEASE. Raises CommandError, SettingsError, ZooKeeperError."""
+        """Do a CHANGE, a RELEASE or an ELECT. Raises AskError, CommandError, SettingsError, ZooKeeperError."""
         port = self._port
+        if step.do is Do.ELECT:
+            addresses, cluster_id = (
+                controller_addresses(self._controller),
+                await survey.read_cluster_id(await self.connected()),
+            )
+            await call_election(addresses, cluster_id, CONTROLLER_TIMEOUT_S, self._security)
+            return
         if step.do is Do.RELEASE:
             assert port is not None
             await release(port)

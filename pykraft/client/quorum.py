@@ -36,8 +36,11 @@ from pykraft.protocol.messages import (
 )
 from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData
 from pykraft.protocol.messages.api_versions_response import ApiVersionsResponseData
+from pykraft.protocol.messages.end_quorum_epoch_response import EndQuorumEpochResponseData
 from pykraft.protocol.record_frame import decode_record
 from pykraft.protocol.uuids import METADATA_TOPIC_ID
+from pykraft.raft.requests import end_quorum_epoch
+from pykraft.raft.voter_set import ReplicaKey
 from pykraft.security.client import ClientSecurity
 from pykraft.transport import Connection, FrameError, connect
 
@@ -194,6 +197,23 @@ async def _other_controllers(node: Node) -> list[str]:
         answer = await node.ask(request, describe_cluster_response.DescribeClusterResponseData)
         return [f"{each.host}:{each.port}" for each in answer.brokers]
     return []
+
+
+async def call_election(
+    addresses: Sequence[str], cluster_id: str, timeout_s: float, security: ClientSecurity | None = None
+) -> None:
+    """Have the controllers at these addresses elect a leader while all of them run. Raises AskError.
+
+    The followers are sent what a leader sends that resigns (EndQuorumEpoch). The leader learns of it from their votes.
+    """
+    async with connected_to_leader(addresses, timeout_s, security) as (_, facts):
+        followers = [ReplicaKey(voter) for voter in facts.voters if voter != facts.leader_id]
+    request = end_quorum_epoch(cluster_id, facts.leader_id, facts.leader_epoch, followers, {})
+    for address in addresses:
+        async with connected(address, timeout_s, security) as node:
+            as_leader, _named = await _describe_quorum(node)
+            if as_leader is None and (error := (await node.ask(request, EndQuorumEpochResponseData)).error_code):
+                raise AskError(f"{address} answers {error_name(error)} to EndQuorumEpoch")
 
 
 async def read_image(node: Node, facts: QuorumFacts, on_record: OnRecord) -> MetadataImage:

@@ -15,7 +15,7 @@ import msgspec
 from pykraft.image.model import ZkMigrationState
 from pykraft.migration.node_settings import Kind, Mode
 from pykraft.migration.preconditions import some
-from pykraft.migration.status import StageName, StageState, StatusFacts, ZooKeeperFacts, stages
+from pykraft.migration.status import StageName, StageState, StatusFacts, ZooKeeperFacts, may_miss_a_voter, stages
 
 
 class Node(msgspec.Struct, frozen=True):
@@ -95,6 +95,9 @@ BACK: Final = (
     Leg("brokers in ZooKeeper mode", Kind.BROKER, Mode.ZOOKEEPER),
 )
 
+STALLED_S: Final = 75.0
+"""Kafka's leader looks at least once a minute whether the copy can begin (KRaftMigrationDriver.java)."""
+
 LOST_THREAD: Final = (
     "if it stays so, look in the logs of the brokers for 'alter-partition-channel-manager]: Error due to', and restart"
     " those that have it: they report no replica as in sync any more"
@@ -109,6 +112,8 @@ class Do(StrEnum):
     """Give `node` the settings of `mode` and restart it, or stop it: a controller does not run in ZooKeeper mode."""
     RELEASE = "release"
     """Let a broker become ZooKeeper's controller again."""
+    ELECT = "elect"
+    """Have the controllers elect a leader anew."""
     WAIT = "wait"
     REFUSE = "refuse"
     DONE = "done"
@@ -117,7 +122,7 @@ class Do(StrEnum):
 class Step(msgspec.Struct, frozen=True):
     """The next step, in the leg of this name. `reasons` are those of WAIT and REFUSE. With `is_urgent` the cluster is
     worse off until it is done: it has no controller, or a node may be down. A controller that `is_new` has no part in
-    this migration yet."""
+    this migration yet. A WAIT that lasts STALLED_S is ended by its `remedy`, if it has one."""
 
     do: Do
     leg: str
@@ -126,6 +131,7 @@ class Step(msgspec.Struct, frozen=True):
     reasons: tuple[str, ...] = ()
     is_urgent: bool = False
     is_new: bool = False
+    remedy: Do | None = None
 
 
 def changes_ahead(
@@ -170,9 +176,20 @@ def next_step(facts: Facts, legs: Sequence[Leg]) -> Step:
         else:
             reasons = _undone(facts, leg)
         if reasons:
-            return Step(Do.WAIT, leg.name, reasons=reasons)
+            return Step(Do.WAIT, leg.name, reasons=reasons, remedy=_remedy(facts, leg))
     reasons = _illness(facts)
     return Step(Do.WAIT if reasons else Do.DONE, legs[-1].name, reasons=reasons)
+
+
+def _remedy(facts: Facts, leg: Leg) -> Do | None:
+    """An election, when all is ready for a copy that does not begin. No broker depends on the controllers yet."""
+    status = facts.status
+    if StageName.COPY not in leg.done or status is None or not may_miss_a_voter(status):
+        return None
+    first = next(stage for stage in stages(status) if stage.state is not StageState.DONE)
+    holder = None if facts.zookeeper is None else facts.zookeeper.controller
+    is_ready = (first.stage, first.state) == (StageName.COPY, StageState.WAITING) and not _illness(facts)
+    return Do.ELECT if is_ready and holder is not None and not holder.is_kraft else None
 
 
 def _is_unused(facts: Facts, node: Node) -> bool:

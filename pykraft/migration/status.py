@@ -38,6 +38,11 @@ QUORUM_LAG_MAX: Final = 100
 DUAL_WRITE_LAG_MAX: Final = 1_000
 """Records that ZooKeeper may lag behind the log before dual writes count as blocked."""
 
+_NEEDS_ELECTION: Final = (
+    "if the leader logs 'Missing apiVersion from nodes' instead, it needs an election while all controllers run, which"
+    " `pykraft migration run` calls"
+)
+
 _WRITTEN_TO_ZOOKEEPER: Final = (
     TopicRecord, RemoveTopicRecord, PartitionRecord, ClientQuotaRecord, ProducerIdsRecord, UserScramCredentialRecord,
     RemoveUserScramCredentialRecord, AccessControlEntryRecord, RemoveAccessControlEntryRecord, DelegationTokenRecord,
@@ -294,9 +299,19 @@ def _copy(facts: StatusFacts) -> Stage:
         )
         if reason is not None:
             return Stage(StageName.COPY, StageState.BLOCKED, reason)
-    return Stage(
-        StageName.COPY, StageState.WAITING, "begins by itself when the stages before it are done: nothing to do"
-    )
+    advice = _NEEDS_ELECTION if may_miss_a_voter(facts) else "nothing to do"
+    return Stage(StageName.COPY, StageState.WAITING, f"begins by itself when the stages before it are done: {advice}")
+
+
+def may_miss_a_voter(facts: StatusFacts) -> bool:
+    """Whether the leader may wait for ever for a controller that is ready to migrate.
+
+    Before 3.7 controllers do not register. Kafka's leader then knows those that it has connected to, which it does in
+    an election: not one that has started later. Seen with 3.6.2; source: QuorumFeatures.java (3.6).
+    """
+    image = facts.image
+    is_before_copy = image.zk_migration_state is ZkMigrationState.PRE_MIGRATION
+    return is_before_copy and len(facts.voters) > 1 and not image.metadata_version.is_controller_registration_supported
 
 
 def _dual_write(facts: StatusFacts) -> Stage:

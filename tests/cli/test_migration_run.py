@@ -24,7 +24,7 @@ from pykraft.cli.migration_run import Run, cluster_of
 from pykraft.client import node_files, survey
 from pykraft.client.conductors import ROOT, Seat, Shared
 from pykraft.client.planned_cluster import PlannedCluster, release
-from pykraft.migration.conductor import BACK, FORWARD, Facts, Leg, Step
+from pykraft.migration.conductor import BACK, FORWARD, Do, Facts, Leg, Step
 from pykraft.migration.node_settings import Mode
 from pykraft.migration.plan import PlanError, first_plan, parse_plan
 from pykraft.testing import simulated_brokers
@@ -37,7 +37,7 @@ from pykraft.zookeeper.port import ANY_VERSION, SetData
 from pykraft.zookeeper.znodes import BrokerRegistration, encode_broker_registration
 from tests import operating
 from tests.migration.migrating_controller import make
-from tests.migration.test_conductor import TO_KRAFT, Cluster
+from tests.migration.test_conductor import TO_KRAFT, Cluster, ready_for_the_copy
 
 PLAN: Final = """
 zookeeper = "zk:2181"
@@ -491,6 +491,23 @@ async def test_it_ends_when_the_cluster_does_not_get_ready(
     printed = capsys.readouterr().err
     assert printed.count("orders-0 without a leader") == 1
     assert "not ready within 60 s" in printed
+
+
+class StalledCluster(TimedCluster):
+    """Its controllers never begin the copy."""
+
+    async def look(self, *, forward: bool) -> Facts:
+        return ready_for_the_copy()
+
+    async def carry_out(self, step: Step) -> None:
+        assert step.do is Do.ELECT
+        self.times.append(trio.current_time())
+
+
+async def test_elections_are_called_after_a_while_and_not_for_ever(autojump_clock: trio.abc.Clock) -> None:
+    cluster = StalledCluster(settle_s=10, sync_s=0)
+    assert await run(cluster, FORWARD, timeout_s=200) == 1
+    assert [each - cluster.times[0] for each in cluster.times[1:]] == pytest.approx([85, 170, 255], abs=2)
 
 
 async def test_who_is_to_be_notified_is_when_it_waits_for_long_or_for_an_answer(

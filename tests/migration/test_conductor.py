@@ -14,6 +14,7 @@ from pykraft.migration.conductor import BACK, FORWARD, Do, Facts, Leg, Node, Ste
 from pykraft.migration.node_settings import Kind, Mode
 from pykraft.migration.states import ZkMigrationLeadershipState
 from pykraft.migration.status import StatusFacts, ZooKeeperFacts
+from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
 from pykraft.protocol.records.register_controller_record import ControllerEndpoint, RegisterControllerRecord
 from pykraft.zookeeper.znodes import Controller
 from tests.migration.test_status import broker, image_of
@@ -339,3 +340,28 @@ def test_a_migration_that_is_being_finalized_is_not_held_up() -> None:
     cluster = Cluster()
     cluster.go(FORWARD, 10)
     assert next_step(cluster.facts(reversible_until="Friday"), FORWARD).do is Do.CHANGE
+
+
+def ready_for_the_copy(level: int = 14, **changes: Any) -> Facts:
+    """All nodes are in migration mode, at this level of metadata.version: 3.6-IV2."""
+    facts = Cluster(dict.fromkeys((*BROKERS, *CONTROLLERS), Mode.MIGRATION), **changes).facts()
+    assert facts.status is not None
+    facts.status.image.apply(FeatureLevelRecord(name="metadata.version", feature_level=level), 100, 1)
+    return facts
+
+
+def test_an_election_is_the_remedy_for_old_controllers_that_do_not_copy() -> None:
+    step = next_step(ready_for_the_copy(), FORWARD)
+    assert (step.do, step.remedy) == (Do.WAIT, Do.ELECT)
+    assert "Missing apiVersion from nodes" in step.reasons[0]
+
+
+@pytest.mark.parametrize("changes", [
+    pytest.param({"level": 15}, id="controllers register"),
+    pytest.param({"down": 3002}, id="a controller is down"),
+    pytest.param({"down": 2}, id="a broker is down"),
+    pytest.param({"holder": Controller(broker_id=3000, kraft_controller_epoch=1)}, id="the copy has begun"),
+])  # fmt: skip
+def test_no_election_is_called_that_cannot_help(changes: dict[str, Any]) -> None:
+    step = next_step(ready_for_the_copy(**changes), FORWARD)
+    assert (step.do, step.remedy) == (Do.WAIT, None)

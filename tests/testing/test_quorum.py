@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import pytest
+import trio
 
 import pykraft.testing
+from pykraft.client.quorum import AskError, call_election
 from pykraft.testing import Quorum
+from tests.waiting import until
 
 
 def test_another_controller_goes_on_when_one_is_killed(kraft_quorum: Quorum) -> None:
@@ -20,6 +23,16 @@ def test_another_controller_goes_on_when_one_is_killed(kraft_quorum: Quorum) -> 
         broker.create_topic("after")
     for each in q.controllers.values():
         each.wait(lambda image: {"before", "after"} <= image.topics_by_name.keys())
+
+
+@pytest.mark.kraft_quorum(controller_quorum_fetch_timeout_ms=120_000)
+def test_an_election_can_be_called_while_all_run(kraft_quorum: Quorum) -> None:
+    q = kraft_quorum
+    addresses, epoch = [each.address for each in q.controllers.values()], q.leader.read(lambda image: image.epoch)
+    with pytest.raises(AskError, match="INCONSISTENT_CLUSTER_ID"):
+        trio.run(call_election, addresses, "another", 60)
+    trio.run(call_election, addresses, q.cluster_id, 60)
+    until(lambda: q.leader.read(lambda image: image.epoch) > epoch, "there was an election", deadline_s=60)
 
 
 def test_a_controller_that_is_cut_off_serves_nobody(kraft_quorum: Quorum) -> None:
