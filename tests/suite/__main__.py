@@ -9,7 +9,7 @@ import signal
 import sys
 import tempfile
 import time
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import asdict
 from pathlib import Path
 
@@ -42,11 +42,12 @@ def main() -> int:
     begun = time.monotonic()
     folder = Path(tempfile.mkdtemp(prefix="pykraft-suite-"))
     outcomes = trio.run(_run, rows, class_path, folder, options)
-    failed = sum(len(each.failed) for each in outcomes)
-    passed = sum(each.passed for each in outcomes)
+    failed = sum(len(each.failed) for each in outcomes.values())
+    passed = sum(each.passed for each in outcomes.values())
     summary = f"{passed} of {passed + failed} tests passed in {time.monotonic() - begun:.0f} s"
-    if failed:
-        summary += f", {failed} FAILED: logs in {folder}"
+    # By name: the end of its output may be all that is left of a build.
+    if problems := [line for name, outcome in outcomes.items() for line in _problems(name, outcome)]:
+        summary = "\n".join([f"logs in {folder}", *problems, f"        {summary}"])
     else:
         shutil.rmtree(folder, ignore_errors=True)
     _print(f"suite   {summary}")
@@ -90,7 +91,9 @@ def _is_wanted(name: str, rows: Mapping[str, Row], options: argparse.Namespace) 
     return options.all or (rows[name].mark == table.IN_CI and not options.brokers)
 
 
-async def _run(rows: Mapping[str, Row], class_path: str, folder: Path, options: argparse.Namespace) -> list[Outcome]:
+async def _run(
+    rows: Mapping[str, Row], class_path: str, folder: Path, options: argparse.Namespace
+) -> dict[str, Outcome]:
     """Run these classes in `--jobs` JVMs at a time, and print the row of each when its JVM has ended."""
     kept = {name: _passed_before(options.results, name) for name in rows}
     outcomes = {name: outcome for name, outcome in kept.items() if outcome is not None}
@@ -108,19 +111,25 @@ async def _run(rows: Mapping[str, Row], class_path: str, folder: Path, options: 
     async with trio.open_nursery() as nursery:
         for _ in range(options.jobs):
             nursery.start_soon(work)
-    return list(outcomes.values())
+    return outcomes
 
 
 def _report(row: Row, outcome: Outcome, options: argparse.Namespace) -> None:
     row = row.after(outcome, with_kafka=options.kafka)
     _print(f"{row}  {len(outcome.left_out):>8} {outcome.duration_s:>6.0f}")
-    for test, message in outcome.failed.items():
-        _print(f"  FAILED {test}: {message.splitlines()[0] if message else ''}")
+    for line in _problems(row.name, outcome):
+        _print(line)
     if options.results is not None:
         options.results.mkdir(parents=True, exist_ok=True)
         (options.results / f"{row.name}.json").write_text(json.dumps(asdict(outcome), indent=1))
     if options.keep:
         table.keep(options.version, row)
+
+
+def _problems(name: str, outcome: Outcome) -> Iterator[str]:
+    for word, tests in (("FAILED", outcome.failed), ("FLAKY, passed the second time:", outcome.flaky)):
+        for test, message in tests.items():
+            yield f"  {word} {name.partition('#')[0]}.{test}: {message.splitlines()[0] if message else ''}"
 
 
 def _passed_before(results: Path | None, name: str) -> Outcome | None:

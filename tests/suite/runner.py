@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import os
+import re
 import signal
 import subprocess
 import sys
 from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
 from xml.etree import ElementTree as ET
@@ -25,23 +26,47 @@ FOR_SHORT_RUNS: Final = ("-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1")
 FOR_KERBEROS: Final = ("--add-opens=java.security.jgss/sun.security.krb5=ALL-UNNAMED",)
 """What the Kerberos server of some tests needs, as in Kafka's build."""
 JUNIT: Final = "org.junit.platform.console.ConsoleLauncher"
+REPEATED_MAX: Final = 10
+"""Kafka's own build repeats a failed test once, unless more than so many have failed (its Jenkinsfile)."""
+_METHOD: Final = re.compile(r"^unique-id: .*\[(?:method|test-template):([^]]+)]", re.MULTILINE)
 
 
 @dataclass
 class Outcome:
-    """What became of the tests of a class: how many passed, why others failed, and why others were left out."""
+    """What became of the tests of a class: how many passed, why others failed, and why others were left out.
+
+    `flaky` are those of the passed ones that failed at first, and why. `methods` select the failed ones for a run.
+    """
 
     passed: int = 0
     failed: dict[str, str] = field(default_factory=dict)
     left_out: dict[str, str] = field(default_factory=dict)
     duration_s: float = 0.0
+    flaky: dict[str, str] = field(default_factory=dict)
+    methods: list[str] = field(default_factory=list)
+
+    def repeated(self, again: Outcome) -> Outcome:
+        """The outcome once `methods` have run a second time. It counts only when all of them have passed then."""
+        if again.failed or again.passed < len(self.failed):
+            return self
+        return replace(self, passed=self.passed + len(self.failed), failed={}, flaky=self.failed, methods=[])
 
 
 async def run_classes(class_path: str, names: Sequence[str], folder: Path) -> dict[str, Outcome]:
     """Run these classes, or single tests: `CLASS#METHOD(PARAMETER TYPES)`, in one JVM.
 
-    `folder` gets the report and all logs. Nothing that it started runs afterwards.
+    Tests that fail run once more in another one: they were written for a build that does so, and some of them race with
+    the brokers. `folder` gets the reports and all logs. Nothing that it started runs afterwards.
     """
+    outcomes = await _run_once(class_path, names, folder)
+    methods = sorted({method for outcome in outcomes.values() for method in outcome.methods})
+    if not 0 < len(methods) <= REPEATED_MAX:
+        return outcomes
+    again = await _run_once(class_path, methods, folder / "again")
+    return {name: each.repeated(again[each.methods[0]]) if each.methods else each for name, each in outcomes.items()}
+
+
+async def _run_once(class_path: str, names: Sequence[str], folder: Path) -> dict[str, Outcome]:
     await trio.Path(folder).mkdir(parents=True)
     with (folder / "console.txt").open("wb") as console, trio.move_on_after(JVM_TIMEOUT_S):
         process = await trio.lowlevel.open_process(
@@ -98,6 +123,7 @@ def read_report(report: Path) -> dict[str, Outcome]:
         skipped = case.find("skipped")
         if problem is not None:
             outcome.failed[_display_name(case)] = problem.get("message") or problem.get("type") or ""
+            outcome.methods += [f"{case.get('classname')}#{each}" for each in _METHOD.findall(_output(case))]
         elif skipped is not None:
             outcome.left_out[_display_name(case)] = (skipped.text or "").strip()
         else:
@@ -109,8 +135,11 @@ def _display_name(case: ET.Element) -> str:
     """The name of the method with its variant, which JUnit writes among the output."""
     marker = "display-name: "
     method = (case.get("name") or "").partition("(")[0]
-    for output in case.iter("system-out"):
-        for line in (output.text or "").splitlines():
-            if line.startswith(marker):
-                return f"{method} {line.removeprefix(marker).rpartition(' > ')[2]}"
+    for line in _output(case).splitlines():
+        if line.startswith(marker):
+            return f"{method} {line.removeprefix(marker).rpartition(' > ')[2]}"
     return method
+
+
+def _output(case: ET.Element) -> str:
+    return "\n".join(output.text or "" for output in case.iter("system-out"))

@@ -51,12 +51,12 @@ def keep(version: str, row: Row) -> None:
 
 
 def total(rows: Iterable[Row]) -> Row:
-    """The sums of the classes that have run with pykraft. Without a number for Kafka's controller it passed all."""
+    """The sums of the classes that have run with pykraft; for Kafka's controller only if it has run with all."""
     ran = [row for row in rows if row.pykraft != NOT_RUN]
     return Row(
         f"{len(ran)} classes",
         str(sum(int(row.tests) for row in ran)),
-        str(sum(int(row.tests if row.kafka == NOT_RUN else row.kafka) for row in ran)),
+        NOT_RUN if any(row.kafka == NOT_RUN for row in ran) else str(sum(int(row.kafka) for row in ran)),
         str(sum(int(row.pykraft) for row in ran)),
     )
 

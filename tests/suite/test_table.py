@@ -14,7 +14,9 @@ REPORT = """<testsuite>
 <testcase name="asks(String)[1]" classname="a.OneTest" time="1.5">
 <system-out>display-name: [1] quorum=zk</system-out><skipped>there is no KRaft controller in it</skipped></testcase>
 <testcase name="asks(String)[2]" classname="a.OneTest" time="2.5">
-<system-out>display-name: [2] quorum=kraft</system-out><failure message="expected 1" type="AssertionError"/></testcase>
+<system-out>
+unique-id: [engine:junit-jupiter]/[class:a.OneTest]/[test-template:asks(java.lang.String)]/[test-template-invocation:#2]
+display-name: [2] quorum=kraft</system-out><failure message="expected 1" type="AssertionError"/></testcase>
 <testcase name="answers()" classname="a.OtherTest" time="0.5"/>
 </testsuite>"""
 
@@ -27,9 +29,17 @@ def test_a_report_is_read_by_class(tmp_path: Path) -> None:
             failed={"asks [2] quorum=kraft": "expected 1"},
             left_out={"asks [1] quorum=zk": "there is no KRaft controller in it"},
             duration_s=4.0,
+            methods=["a.OneTest#asks(java.lang.String)"],
         ),
         "a.OtherTest": Outcome(passed=1, duration_s=0.5),
     }
+
+
+def test_a_test_that_passes_the_second_time_is_flaky() -> None:
+    first = Outcome(passed=2, failed={"asks": "expected 1"}, methods=["a.OneTest#asks()"])
+    assert first.repeated(Outcome(passed=1)) == Outcome(passed=3, flaky={"asks": "expected 1"})
+    assert first.repeated(Outcome(passed=1, failed={"asks": "expected 2"})) == first
+    assert first.repeated(Outcome(left_out={"asks": ""})) == first
 
 
 def test_numbers_are_kept_in_the_row_of_their_class(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -41,6 +51,11 @@ def test_numbers_are_kept_in_the_row_of_their_class(tmp_path: Path, monkeypatch:
         table.keep("3.9.1", table.read("3.9.1")["a.OneTest"].after(outcome, with_kafka=with_kafka))
     assert (tmp_path / "classes/3.9.1.txt").read_text() == "# notes\na.OneTest 3 2 2 ci\na.OneTestToo ? ? ?\n"
     assert table.total(table.read("3.9.1").values()) == Row("1 classes", "3", "2", "2")
+
+
+def test_what_has_not_run_with_kafkas_controller_has_no_sum() -> None:
+    rows = [Row("a.OneTest", "3", "2", "2"), Row("a.OtherTest", "1", "?", "1")]
+    assert table.total(rows) == Row("2 classes", "4", "?", "3")
 
 
 @pytest.mark.parametrize("version", class_paths.JUNIT)

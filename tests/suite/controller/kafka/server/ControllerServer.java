@@ -4,7 +4,9 @@ import java.io.IOException;
 import java.lang.reflect.Method;
 import java.net.InetSocketAddress;
 import java.nio.channels.ServerSocketChannel;
+import java.util.Map;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ConcurrentHashMap;
 import kafka.network.SocketServer;
 import kafka.raft.KafkaRaftManager;
 import kafka.server.QuotaFactory;
@@ -33,6 +35,9 @@ public class ControllerServer {
     /** Tests change the level of the logger with this name. */
     private static final Logger LOG = LoggerFactory.getLogger(ControllerServer.class);
 
+    /** By data directory. The bootstrap metadata counts at the first start only: later it may be of no use any more. */
+    private static final Map<String, String> RELEASES = new ConcurrentHashMap<>();
+
     private final SharedServer sharedServer;
     private final CompletableFuture<Integer> firstBoundPort = new CompletableFuture<>();
     private final PykraftProcess process;
@@ -40,11 +45,14 @@ public class ControllerServer {
 
     public ControllerServer(SharedServer sharedServer, KafkaConfigSchema schema, BootstrapMetadata bootstrap) {
         this.sharedServer = sharedServer;
-        String release = release(bootstrap.metadataVersion());
-        if (release.equals(System.getProperty("pykraft.next.release"))) {
-            PykraftProcess.forgetBootstrap(config().metadataLogDir());
-            release = MetadataVersion.latestProduction().shortVersion();
-        }
+        String release = RELEASES.computeIfAbsent(config().metadataLogDir(), directory -> {
+            String wanted = release(bootstrap.metadataVersion());
+            if (!wanted.equals(System.getProperty("pykraft.next.release"))) {
+                return wanted;
+            }
+            PykraftProcess.forgetBootstrap(directory);
+            return MetadataVersion.latestProduction().shortVersion();
+        });
         this.process = new PykraftProcess(
             config().nodeId(), config().originals(), config().metadataLogDir(), clusterId(), release);
         this.answers = new Answers(process, config());

@@ -20,6 +20,7 @@ import java.util.Map;
 import java.util.Objects;
 import java.util.Properties;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.TimeUnit;
 import java.util.stream.Stream;
 
@@ -36,6 +37,11 @@ public final class PykraftProcess {
 
     /** Where a cluster has several controllers, all have to know the ports of the others before the first one starts. */
     private static final Map<String, Integer> PORTS = new ConcurrentHashMap<>();
+
+    /** Below the ports that the system gives away, to a broker or a connection, before the controller listens. */
+    private static final int PORT_FIRST = 10_000;
+    private static final int PORT_END = 20_000;
+    private static final int PORT_TRIES_MAX = 200;
 
     private final int nodeId;
     private final Map<String, Object> properties;
@@ -156,13 +162,16 @@ public final class PykraftProcess {
     }
 
     private int portOf(String voter) {
-        return PORTS.computeIfAbsent(clusterId + "/" + voter, unknown -> {
-            try (ServerSocket socket = new ServerSocket(0)) {
-                return socket.getLocalPort();
-            } catch (IOException error) {
-                throw new UncheckedIOException(error);
-            }
-        });
+        return PORTS.computeIfAbsent(clusterId + "/" + voter, unknown -> ThreadLocalRandom.current()
+            .ints(PORT_TRIES_MAX, PORT_FIRST, PORT_END).filter(PykraftProcess::isFree).findFirst().orElseThrow());
+    }
+
+    private static boolean isFree(int port) {
+        try (ServerSocket socket = new ServerSocket(port)) {
+            return !PORTS.containsValue(port);
+        } catch (IOException inUse) {
+            return false;
+        }
     }
 
     private void write(Path file, int wanted) throws IOException {
