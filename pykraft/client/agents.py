@@ -7,6 +7,7 @@ them can conduct.
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import suppress
 from typing import Final
 
 import msgspec
@@ -20,8 +21,8 @@ from pykraft.migration.conductor import Node, Step
 from pykraft.migration.node_settings import NodeSettings, SettingsError, parse
 from pykraft.migration.preflight_properties import SECRET
 from pykraft.zookeeper.errors import ZooKeeperError
-from pykraft.zookeeper.ops import ensure_paths, get_data_many, require_applied
-from pykraft.zookeeper.port import ANY_VERSION, Create, DataResult, Op, SetData, ZooKeeperPort
+from pykraft.zookeeper.ops import ensure_paths, get_data, get_data_many, require_applied
+from pykraft.zookeeper.port import ANY_VERSION, Create, DataResult, Delete, Op, ZooKeeperPort
 
 PAUSE_S: Final = 1.0
 
@@ -47,15 +48,13 @@ class Agent:
         self._node, self._zookeeper = node, zookeeper
         self._failure: str | None = None
         self._tried_s = 0.0
-        self._said: Report | None = None
+        self._has_reported = False
 
     async def serve(self, port: ZooKeeperPort) -> None:
         """Report, and make the changes that are due, until cancelled. ZooKeeper may be away for a while."""
         while True:
-            try:
+            with suppress(ZooKeeperError):
                 await self._serve_once(port)
-            except ZooKeeperError:
-                self._said = None  # The report may be gone, with the session.
             await trio.sleep(PAUSE_S)
 
     async def _serve_once(self, port: ZooKeeperPort) -> None:
@@ -66,10 +65,19 @@ class Agent:
             self._tried_s = shared.changed_s
             self._failure = await self._change(settings, shared)
             settings, runs = self._node.settings(), await self._node.runs()
-        report = Report(settings.without_secrets(), runs, self._failure, self._tried_s)
-        if report != self._said:
-            await _write(port, _path(self._node.node_id), msgspec.json.encode(report))
-            self._said = report
+        await self._report(port, Report(settings.without_secrets(), runs, self._failure, self._tried_s))
+
+    async def _report(self, port: ZooKeeperPort, report: Report) -> None:
+        """The znode is made anew: one that is there may be that of a killed agent, and end with its session."""
+        path, content = _path(self._node.node_id), msgspec.json.encode(report)
+        found = await get_data(port, path)
+        if self._has_reported and found is not None and found.data == content:
+            return
+        await ensure_paths(port, [NODES])
+        ops: list[Op] = [] if found is None else [Delete(path, ANY_VERSION)]
+        ops.append(Create(path, content, ephemeral=True))
+        require_applied("reporting", ops, await port.multi(ops))
+        self._has_reported = True
 
     async def _change(self, settings: NodeSettings, shared: Shared) -> str | None:
         try:
@@ -78,15 +86,6 @@ class Agent:
         except (CommandError, SettingsError, OSError) as error:  # Whoever conducts would wait for an agent that ends.
             return str(error)
         return None
-
-
-async def _write(port: ZooKeeperPort, path: str, content: bytes) -> None:
-    await ensure_paths(port, [NODES])
-    [found] = await get_data_many(port, [path])
-    ops: list[Op] = [
-        SetData(path, content, ANY_VERSION) if isinstance(found, DataResult) else Create(path, content, ephemeral=True)
-    ]
-    require_applied("reporting", ops, await port.multi(ops))
 
 
 class AgentsCluster(PlannedCluster):

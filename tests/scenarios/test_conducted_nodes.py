@@ -15,8 +15,8 @@ import trio
 from pykraft.cli import migration_agent, migration_run
 from pykraft.cli.migration_run import BACK_GOAL, UNATTENDED, Run, have_agents
 from pykraft.client import agents, node_files
-from pykraft.client.agents import AgentsCluster
-from pykraft.client.conductors import CONDUCTOR, ROOT, read_shared, update_shared
+from pykraft.client.agents import Agent, AgentsCluster
+from pykraft.client.conductors import CONDUCTOR, NODES, ROOT, read_shared, update_shared
 from pykraft.client.managed_node import Execute, ManagedNode
 from pykraft.client.planned_cluster import Connect, PlannedCluster
 from pykraft.log.files import replace_file
@@ -25,7 +25,7 @@ from pykraft.migration.node_settings import Kind
 from pykraft.scenarios.simulated_nodes import SimulatedNodes
 from pykraft.testing.fake_zookeeper import Fault, FaultKind, On
 from pykraft.testing.small_cluster import small_zookeeper
-from pykraft.zookeeper.port import Op, OpResult, ZooKeeperPort
+from pykraft.zookeeper.port import ANY_VERSION, Delete, Op, OpResult, ZooKeeperPort
 
 BROKERS: Final = (0, 1)
 CONTROLLER: Final = 3000
@@ -245,3 +245,25 @@ def test_agents_reach_a_goal_although_they_are_killed(cluster: Cluster, monkeypa
     trio.run(until_reached)
     assert len(deaths) >= ONCE.total()
     assert all(count <= 2 * ONCE[node_id] for node_id, count in cluster.nodes.restarts.items())
+
+
+async def test_the_report_of_an_agent_outlives_the_session_of_the_one_before(
+    cluster: Cluster, autojump_clock: trio.abc.Clock
+) -> None:
+    """A service is started again at once, and the session of a killed process ends seconds later."""
+
+    async def runs(_command: str) -> int:
+        return 0
+
+    node, report = ManagedNode(cluster.nodes.plan, cluster.folder, Kind.BROKER, 0, runs), f"{NODES}/0"
+    async with cluster.connect() as port, trio.open_nursery() as nursery:
+        async with cluster.connect() as of_killed:
+            with trio.move_on_after(2 * agents.PAUSE_S):
+                await Agent(node, "zk:2181").serve(of_killed)
+            nursery.start_soon(Agent(node, "zk:2181").serve, port)
+            await trio.sleep(2 * agents.PAUSE_S)
+        assert report in cluster.zookeeper.tree.nodes
+        await port.multi([Delete(report, ANY_VERSION)])  # As when its own session ends between two of its requests.
+        await trio.sleep(2 * agents.PAUSE_S)
+        assert report in cluster.zookeeper.tree.nodes
+        nursery.cancel_scope.cancel()
