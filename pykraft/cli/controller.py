@@ -127,16 +127,18 @@ def _key_value(text: str) -> tuple[str, str]:
 
 def run(options: argparse.Namespace) -> int:
     """Run the controller; 0 after SIGTERM or SIGINT, 2 when it cannot start or go on."""
+    from pykraft.server.event_loop import favour_event_loop
+
+    favour_event_loop()  # Before the imports, in which the garbage collector finds nothing either.
+
     import trio
 
-    from pykraft.server.event_loop import favour_event_loop
     from pykraft.server.events import EventWriter
 
     set_up_logging()
     emit = EventWriter(sys.stdout.buffer)
     failed = False
     try:
-        favour_event_loop()
         trio.run(_main, options, emit)
     except* KilledError:
         os.kill(os.getpid(), signal.SIGKILL)  # So that whoever watches this process sees what the rule wanted.
