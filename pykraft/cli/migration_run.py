@@ -312,6 +312,7 @@ class Run:
         self._said = self._notified = ""
         self._stalled_since_s = math.inf
         self._remedies = 0
+        self._leg = legs[0].name
         self.spent = {leg.name: Spent() for leg in legs}
 
     async def run(self) -> int:
@@ -369,11 +370,12 @@ class Run:
             step = next_step(facts, self._legs)
             if step.do is Do.CHANGE and not step.is_urgent:
                 list(self._cluster.changes(facts, self._legs))  # What cannot be made at the end is not begun.
+            self._leg = step.leg
             return step
         except Exception as error:
             if not is_expected(error):
                 raise
-            return Step(Do.WAIT, self._legs[0].name, reasons=(str(error),))
+            return Step(Do.WAIT, self._leg, reasons=(str(error),))
 
     def _or_remedy(self, step: Step, now_s: float) -> Step:
         """The step, or its remedy once it has been waited for in vain."""

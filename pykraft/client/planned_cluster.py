@@ -115,7 +115,7 @@ class PlannedCluster:
         Unless this process `conducts`, another one may. Raises ZooKeeperError, ZnodeError, AskError.
         """
         nodes = await self._look_at_nodes()
-        if all(node.mode is Mode.KRAFT for node in nodes):  # ZooKeeper may be gone already.
+        if all(node.mode is Mode.KRAFT and not node.is_due for node in nodes):  # ZooKeeper may be gone already.
             return await self._look(nodes, None, forward=forward)
         port = await self.connected()
         if conducts:
@@ -253,22 +253,15 @@ class PlannedCluster:
 
     async def carry_out(self, step: Step) -> None:
         """Do a CHANGE, a RELEASE or an ELECT. Raises AskError, CommandError, SettingsError, ZooKeeperError."""
-        port = self._port
+        port = await self.connected()
         if step.do is Do.ELECT:
-            addresses, cluster_id = (
-                controller_addresses(self._controller),
-                await survey.read_cluster_id(await self.connected()),
-            )
+            addresses, cluster_id = controller_addresses(self._controller), await survey.read_cluster_id(port)
             await call_election(addresses, cluster_id, CONTROLLER_TIMEOUT_S, self._security)
             return
         if step.do is Do.RELEASE:
-            assert port is not None
             await release(port)
             return
         assert step.node is not None
-        if port is None:  # Only the restart of the last node was left to do.
-            await self._change(step, step.node)
-            return
         controller = for_brokers(self._controller)
         await self.seat.begin(port, step.node.node_id, step.mode, controller, is_new=step.is_new)
         async with while_connected(port):

@@ -203,6 +203,19 @@ def test_of_two_conductors_one_works(cluster: Cluster, tmp_path_factory: pytest.
     assert cluster.nodes.restarts == Counter({0: 2, 1: 2, CONTROLLER: 1})
 
 
+def test_a_second_conductor_waits_during_the_last_restart_too(cluster: Cluster) -> None:
+    """All files are those of KRaft mode then, as when ZooKeeper is not needed any more."""
+    codes = []
+
+    async def execute(command: str) -> int:
+        if command.startswith("restart") and cluster.nodes.restarts.total() == ONCE.total() - 1:
+            codes.append(await cluster.conduct(FORWARD, timeout_s=0))
+        return await cluster.nodes.execute(command)
+
+    assert trio.run(lambda: cluster.conduct(FORWARD, execute=execute)) == 0
+    assert (codes, cluster.nodes.restarts) == ([1], ONCE)
+
+
 # -- without a central machine -----------------------------------------------------------------------------------
 
 
