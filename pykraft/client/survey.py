@@ -85,7 +85,8 @@ async def missing_operations(
 
 
 def _reconcile(contents: ZkContents, passwords: PasswordEncoder, image: MetadataImage) -> list[ZkOperation]:
-    return ZkPlanner(image.epoch, passwords).reconcile(image, contents)
+    # Not the versions: Kafka's controllers write a state once for all changes that they see at a time.
+    return ZkPlanner(image.epoch, passwords, with_versions=False).reconcile(image, contents)
 
 
 async def read_migration(port: ZooKeeperPort) -> ZkMigrationLeadershipState | None:

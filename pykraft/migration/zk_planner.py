@@ -5,10 +5,14 @@ Source: KRaftMigrationZkWriter.java, kafka.zk.migration.* (Kafka 3.9).
 
 Different from Kafka on purpose: a re-created topic is deleted under its old id before it is created; missing partition
 znodes are created; an extra partition is deleted with its state; quotas, credentials and tokens are compared before
-they are written; partition epochs and directories are not compared (a znode's version changes with every repeated
-write, and ZooKeeper has no directories); tokens get a change notification; a notification is in the transaction of its
-change. Never written: registrations, features, client metrics and group configs, and what ZooKeeper cannot hold (ACLs
-or quotas of names such as `a/b`, which no znode can have).
+they are written; directories are not compared, as ZooKeeper has none, and a znode's version may be above its partition
+epoch, as it grows with every repeated write; tokens get a change notification; a notification is in the transaction of
+its change. Never written: registrations, features, client metrics and group configs, and what ZooKeeper cannot hold
+(ACLs or quotas of names such as `a/b`, which no znode can have).
+
+The version of a partition's state is not left below its partition epoch, so a state is written once for each epoch.
+After a roll-back ZooKeeper's controller takes the version for the epoch, and a leader that knows a higher one can never
+change its ISR again (KafkaController.tryProcessAlterPartition answers NOT_CONTROLLER).
 """
 
 from __future__ import annotations
@@ -50,6 +54,8 @@ from pykraft.zookeeper.znodes import PartitionState, ProducerIdBlock, TopicAssig
 
 DUAL_WRITE_PRODUCER_BROKER: Final = -1
 """The owner of a producer id block that a KRaft controller writes."""
+STATE_WRITES_MAX: Final = 1_000
+"""How often the state of one partition is written in a row; the next reconcile goes on from there."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,6 +67,8 @@ class ZkPlanner:
     reconciled: bool = False
     """Whether a reconcile ran while the delta was collected. It may have written any value that a key had meanwhile, so
     a key that has its old value again is written, too."""
+    with_versions: bool = True
+    """Whether a reconcile writes a state whose content is right and whose version is too low."""
 
     # -- everything ----------------------------------------------------------------------------------------------
 
@@ -150,12 +158,11 @@ class ZkPlanner:
             operations.append(_update_topic(topic))
         if new:
             operations.append(self._create_partitions(topic, new))
-        changed = sorted(
-            number for number, (before, now) in pairs.items() if self.reconciled or _state(before) != _state(now)
-        )
-        if changed:
-            operations.append(self._update_partitions(topic, changed))
-        return operations
+        writes = {
+            number: max(now.partition_epoch - before.partition_epoch, self.reconciled or _state(before) != _state(now))
+            for number, (before, now) in pairs.items()
+        }
+        return operations + self._update_partitions(topic, writes)
 
     def _reconcile_topic(self, topic: TopicImage, held: ZkTopic) -> list[ZkOperation]:
         operations: list[ZkOperation] = []
@@ -165,13 +172,15 @@ class ZkPlanner:
         missing = sorted(topic.partitions.keys() - states.keys())
         if missing:
             operations.append(self._create_partitions(topic, missing))
-        changed = sorted(
-            number
+        writes = {
+            number: max(
+                state.partition_epoch - held.partition_epochs.get(number, -1) if self.with_versions else 0,
+                not _same_state(state, states[number]),
+            )
             for number, state in topic.partitions.items()
-            if number in states and not _same_state(state, states[number])
-        )
-        if changed:
-            operations.append(self._update_partitions(topic, changed))
+            if number in states
+        }
+        operations += self._update_partitions(topic, writes)
         extra = sorted(_known_partitions(held) - topic.partitions.keys())
         if extra:
             ops = tuple(op for number in extra for op in _delete_partition(topic.name, number))
@@ -188,26 +197,27 @@ class ZkPlanner:
             ops += self._create_partition(topic, number)
         return ZkOperation(Type.CREATE_TOPIC, topic.name, tuple(ops))
 
-    def _create_partition(self, topic: TopicImage, number: int) -> tuple[Op, Op]:
+    def _create_partition(self, topic: TopicImage, number: int) -> tuple[Op, ...]:
         return (
             Create(paths.topic_partition(topic.name, number)),
             Create(paths.topic_partition_state(topic.name, number), self._encode_state(topic.partitions[number])),
+            *self._write_state(topic, number, topic.partitions[number].partition_epoch),
         )
 
     def _create_partitions(self, topic: TopicImage, numbers: Iterable[int]) -> ZkOperation:
         ops = tuple(op for number in numbers for op in self._create_partition(topic, number))
         return ZkOperation(Type.UPDATE_PARTITION, topic.name, ops)
 
-    def _update_partitions(self, topic: TopicImage, numbers: Iterable[int]) -> ZkOperation:
-        name, partitions = topic.name, topic.partitions
-        return ZkOperation(
-            Type.UPDATE_PARTITION,
-            name,
-            tuple(
-                SetData(paths.topic_partition_state(name, number), self._encode_state(partitions[number]), ANY_VERSION)
-                for number in numbers
-            ),
-        )
+    def _update_partitions(self, topic: TopicImage, writes: Mapping[int, int]) -> list[ZkOperation]:
+        """`writes` says how often the state of each partition is written."""
+        ops = tuple(op for number in sorted(writes) for op in self._write_state(topic, number, writes[number]))
+        return [ZkOperation(Type.UPDATE_PARTITION, topic.name, ops)] if ops else []
+
+    def _write_state(self, topic: TopicImage, number: int, times: int) -> tuple[Op, ...]:
+        if times <= 0:
+            return ()
+        path, content = paths.topic_partition_state(topic.name, number), self._encode_state(topic.partitions[number])
+        return (SetData(path, content, ANY_VERSION),) * min(times, STATE_WRITES_MAX)
 
     def _encode_state(self, partition: PartitionRegistration) -> bytes:
         return znodes.encode_partition_state(

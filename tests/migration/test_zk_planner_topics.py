@@ -45,14 +45,21 @@ async def test_c24_growing_changing_and_reassigning(sides: Sides) -> None:
     reassigned = PartitionChangeRecord(
         topic_id=topic_id(1), partition_id=0, replicas=[1, 2, 0], adding_replicas=[2], removing_replicas=[0]
     )
-    assert await sides.both(reassigned) == {"UpdateTopic": 1}
+    assert await sides.both(reassigned) == {"UpdateTopic": 1, "UpdatePartition": 1}
     assert content(sides.server, paths.topic("t"))["removing_replicas"] == {"0": [0]}
 
 
-async def test_l24_directories_and_epochs_alone_are_nothing_to_write(sides: Sides) -> None:
+async def test_l24_the_version_of_a_state_follows_the_partition_epoch(sides: Sides) -> None:
+    """Also through changes that ZooKeeper has no field for, and several at once."""
     await sides.both(*topic(1, "t"))
     change = PartitionChangeRecord(topic_id=topic_id(1), partition_id=0, directories=[topic_id(8), topic_id(9)])
-    assert await sides.both(change) == {}
+    assert await sides.both(change, change, change) == {"UpdatePartition": 1}
+    sides.apply(change)
+    sides.apply(change)
+    assert await sides.reconcile() == {"UpdatePartition": 1}
+    version = sides.server.tree.nodes[paths.topic_partition_state("t", 0)].version
+    assert version == sides.image.topics_by_name["t"].partitions[0].partition_epoch >= 5
+    assert await sides.reconcile() == {}
 
 
 async def test_a_deleted_topic_goes_with_all_that_is_below_it(sides: Sides) -> None:
