@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
@@ -20,6 +20,8 @@ from tests import operating, waiting
 
 TOPIC: Final = "orders"
 PARTITIONS: Final = 4
+RATE: Final = 20
+"""Messages a second. With 100, five brokers spend as much processor time on them as on their restarts."""
 FIRST_CONTROLLER: Final = 3000
 DEADLINE_S: Final = 120.0
 LOOK_PAUSE_S: Final = 0.2
@@ -32,7 +34,8 @@ until = partial(waiting.until, deadline_s=DEADLINE_S)
 class Cluster:
     """Brokers of a release in ZooKeeper mode, and controllers that have not run yet.
 
-    Each topic has `replication` replicas, all but one of which have to be in sync.
+    Each topic has `replication` replicas, all but one of which have to be in sync. `on_restart` gets the id of a node
+    that was restarted, before the command of the plan ends; `formats` are the controllers that were formatted.
     """
 
     def __init__(
@@ -40,6 +43,8 @@ class Cluster:
     ) -> None:
         """With `pykraft` the controllers are its own, otherwise those of the lab's release of Kafka."""
         self.lab, self._replication = lab, replication
+        self.on_restart: Callable[[int], None] = lambda _: None
+        self.formats: list[int] = []
         self.zookeeper = lab.zookeeper()
         extra = {"offsets.topic.replication.factor": replication, "min.insync.replicas": max(1, replication - 1)}
         ids = range(FIRST_CONTROLLER, FIRST_CONTROLLER + controllers)
@@ -50,12 +55,21 @@ class Cluster:
         until(lambda: len(self.admin.list_topics(timeout=10).brokers) == brokers, "all brokers are in the cluster")
         self.create(TOPIC)
 
+    def operate(self, action: str, node_id: int) -> bool:
+        """Carry out a command of the plan."""
+        is_done = self.nodes.operate(action, node_id)
+        if action == "restart":
+            self.on_restart(node_id)
+        elif action == "format":
+            self.formats.append(node_id)
+        return is_done
+
     def create(self, topic: str) -> None:
         self.admin.create_topics([NewTopic(topic, PARTITIONS, self._replication)])[topic].result(DEADLINE_S)
 
     def start_clients(self) -> Workload:
         """They count every message."""
-        workload = Workload(self.lab.folder, self.bootstrap, TOPIC, PARTITIONS, rate=100, version=self.lab.version)
+        workload = Workload(self.lab.folder, self.bootstrap, TOPIC, PARTITIONS, rate=RATE, version=self.lab.version)
         self.lab.own(workload.process)
         return workload.start()
 
@@ -116,7 +130,7 @@ def conducted(folder: Path, plan: Path, version: str = jars.DEFAULT_VERSION, **o
     made: list[Cluster] = []
 
     def act(action: str, node_id: int) -> bool:
-        return made[0].nodes.operate(action, node_id)
+        return made[0].operate(action, node_id)
 
     jars.ensure(version)
     with Lab(folder, version) as lab, operating.operated(act) as operator:

@@ -1,0 +1,35 @@
+"""`pykraft migration rehearse` with the dumps of large clusters."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import pytest
+
+from pykraft.cli.main import main
+from pykraft.lab.cluster import HOST, new_cluster_id
+from pykraft.migration.plan import first_plan
+from pykraft.zookeeper.dump import ZnodeDump, tree_to_json
+from tools.benchmarks import tree
+
+from .own_process import NIGHTLY
+
+
+@pytest.mark.skipif(not NIGHTLY, reason="minutes for each: PYKRAFT_PROFILE=nightly")
+@pytest.mark.parametrize(("partitions", "options"), [
+    pytest.param(100_000, (), id="simulated"),
+    pytest.param(2_000, ("--kafka", "3.9.1"), id="real"),
+])  # fmt: skip
+def test_a_large_cluster_gets_to_the_end(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], partitions: int, options: tuple[str, ...]
+) -> None:
+    plan, dump, cluster_id = tmp_path / "PLAN.toml", tmp_path / "cluster.json", new_cluster_id()
+    controllers, brokers = dict.fromkeys((3000, 3001, 3002), HOST), dict.fromkeys(range(tree.BROKERS), HOST)
+    plan.write_text(first_plan("zk:2181", cluster_id, controllers, brokers))
+    znodes = {path: ZnodeDump(data, 0, ephemeral=False) for path, data in tree.nodes(partitions, cluster_id)}
+    dump.write_bytes(tree_to_json(znodes))
+    assert main(["migration", "rehearse", str(plan), "--dump", str(dump), "--json", *options]) == 0
+    report = json.loads(capsys.readouterr().out)
+    assert report["reached"]
+    assert [stage["restarts"] for stage in report["stages"]] == [3, 3, 3, 3]
