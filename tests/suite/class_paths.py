@@ -53,6 +53,7 @@ RENAMED: Final = {
         "common.record.": "common.record.internal.",
         "kafka.server.ControllerMutation": "org.apache.kafka.server.quota.ControllerMutation",
         "kafka.server.QuotaFactory;": "org.apache.kafka.server.quota.QuotaFactory;",
+        "fromKRaftVersion": "fromMetadataVersion",
         "ReplicatedLog": "RaftLog",
         "replicatedLog": "raftLog",
         "new MetadataDelta(image)": "new MetadataDelta.Builder().setImage(image).build()",
