@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import pytest
 import trio
 
 import pykraft.testing
 from pykraft.client.quorum import AskError, call_election
+from pykraft.client.status import leaders_image
 from pykraft.testing import Quorum
 from tests.waiting import until
 
@@ -61,3 +64,13 @@ def test_without_a_majority_nothing_is_acknowledged(kraft_quorum: Quorum) -> Non
     topics = kraft_quorum.leader.read(lambda image: set(image.topics_by_name))
     for each in (leader, other):
         each.wait(lambda image: set(image.topics_by_name) == topics)
+
+
+def test_the_log_of_a_leader_without_a_high_watermark_is_not_taken_for_empty() -> None:
+    def just_elected(_request: object, answer: Any) -> None:
+        answer.topics[0].partitions[0].high_watermark = -1
+
+    with pykraft.testing.controller() as c:
+        c.on("DescribeQuorum", change=just_elected)
+        with pytest.raises(AskError, match="does not know what is committed"):
+            trio.run(leaders_image, [c.address])
