@@ -23,7 +23,6 @@ from pykraft.migration.node_settings import Kind, Mode, mode_of, parse
 from pykraft.migration.plan import Controllers, Nodes, Plan
 from pykraft.testing import Controller, SimulatedBroker, controller
 from pykraft.testing.fake_zookeeper import FakeZooKeeper
-from pykraft.testing.several import QUICK
 from pykraft.testing.simulated_broker import running
 from pykraft.testing.simulated_isr import expand_isrs
 from pykraft.zookeeper import paths, znodes
@@ -35,6 +34,12 @@ RELEASE: Final = "3.9"
 ALTER_PARTITION_VERSION: Final = 3
 SHUTDOWN_TIMEOUT_S: Final = 120.0
 """A controller has much to write when a broker of a large cluster leaves."""
+PATIENT: Final[dict[str, Any]] = {
+    "controller_quorum_fetch_timeout_ms": 20_000,
+    "controller_quorum_request_timeout_ms": 20_000,
+}
+"""All nodes share one interpreter. With 100 000 partitions one keeps the others waiting for seconds, and each election
+that follows gives them more to do."""
 NOWHERE: Final = f"PLAINTEXT://{HOST}:1"
 """The address in ZooKeeper: no broker answers there in ZooKeeper mode."""
 BROKER: Final = f"""\
@@ -159,7 +164,6 @@ class SimulatedNodes:
         """Begins to start it: it is ready when a majority runs."""
         stack = ExitStack()
         migrates = self.mode(node_id) is Mode.MIGRATION
-        quick: dict[str, Any] = QUICK
         settings = controller(
             node_id=node_id,
             port=self._ports[node_id],
@@ -167,7 +171,7 @@ class SimulatedNodes:
             zookeeper=self._zookeeper if migrates else None,
             release=f"{RELEASE}-IV0",
             controller_quorum_voters=self._voters,
-            **quick,
+            **PATIENT,
         )
 
         def start() -> Controller:
