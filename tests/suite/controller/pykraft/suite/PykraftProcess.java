@@ -23,6 +23,7 @@ import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.TimeUnit;
 import java.util.stream.Stream;
+import org.apache.kafka.common.config.types.Password;
 
 /**
  * A `pykraft controller` with the properties, data directory and cluster id of a test, which behaves like `release`.
@@ -179,6 +180,10 @@ public final class PykraftProcess {
         properties.forEach((key, value) -> text.setProperty(key, text(value)));
         text.computeIfPresent("listeners", (key, value) -> ((String) value).replaceFirst(":0$", ":" + wanted));
         text.computeIfPresent("controller.quorum.voters", (key, value) -> voters((String) value));
+        if (text.getProperty("authorizer.class.name", "").endsWith("$TestableStandardAuthorizer")) {
+            // It decides as the standard one does, and only lets a test watch.
+            text.setProperty("authorizer.class.name", STANDARD_AUTHORIZER);
+        }
         if (!STANDARD_AUTHORIZER.equals(text.getProperty("authorizer.class.name"))) {
             // A test's own class cannot run in pykraft. Brokers still ask it; the controller allows everything.
             text.remove("authorizer.class.name");
@@ -190,6 +195,7 @@ public final class PykraftProcess {
             // Those of the tests make a super user of whoever comes to the controller's listener: brokers do.
             text.merge("super.users", "User:ANONYMOUS", (own, more) -> own + ";" + more);
         }
+        KeyStores.convert(text);
         try (Writer writer = Files.newBufferedWriter(file)) {
             text.store(writer, null);
         }
@@ -247,6 +253,9 @@ public final class PykraftProcess {
     }
 
     private static String text(Object value) {
+        if (value instanceof Password password) {
+            return password.value();
+        }
         return value instanceof List<?> list ? String.join(",", list.stream().map(String::valueOf).toList()) : String.valueOf(value);
     }
 }

@@ -1,12 +1,8 @@
 package pykraft.suite;
 
 import java.io.File;
-import java.io.FileOutputStream;
 import java.io.IOException;
-import java.io.OutputStream;
 import java.security.GeneralSecurityException;
-import java.security.KeyStore;
-import java.util.Collections;
 import java.util.List;
 import java.util.Map;
 import java.util.Properties;
@@ -23,21 +19,15 @@ import org.apache.kafka.test.TestSslUtils;
  */
 final class ControllerListener {
     static final String PREFIX = "listener.name.controller.";
-    private static final String TYPE = "PKCS12";
     private static final int DAYS = 30;
 
     private ControllerListener() { }
 
     static Properties withKeysInFiles() {
         try {
-            File trusted = File.createTempFile("trusted", ".p12");
+            File trusted = File.createTempFile("trusted", ".jks");
             trusted.deleteOnExit();
-            Map<String, Object> made = certificate().createNewTrustStore(trusted).build();
-            for (String store : List.of("ssl.keystore.", "ssl.truststore.")) {
-                convert(new File((String) made.get(store + "location")), ((Password) made.get(store + "password")).value().toCharArray());
-                made.put(store + "type", TYPE);
-            }
-            return ofListener(made);
+            return ofListener(certificate().createNewTrustStore(trusted).build());
         } catch (IOException | GeneralSecurityException error) {
             throw new IllegalStateException(error);
         }
@@ -63,23 +53,6 @@ final class ControllerListener {
     private static TestSslUtils.SslConfigsBuilder certificate() {
         return new TestSslUtils.SslConfigsBuilder(ConnectionMode.SERVER)
             .certBuilder(new TestSslUtils.CertificateBuilder(DAYS, "SHA256withRSA"));
-    }
-
-    /** pykraft reads no stores of Java's own format. */
-    private static void convert(File file, char[] password) throws IOException, GeneralSecurityException {
-        KeyStore before = KeyStore.getInstance(file, password);
-        KeyStore after = KeyStore.getInstance(TYPE);
-        after.load(null, null);
-        for (String alias : Collections.list(before.aliases())) {
-            if (before.isKeyEntry(alias)) {
-                after.setKeyEntry(alias, before.getKey(alias, password), password, before.getCertificateChain(alias));
-            } else {
-                after.setCertificateEntry(alias, before.getCertificate(alias));
-            }
-        }
-        try (OutputStream output = new FileOutputStream(file)) {
-            after.store(output, password);
-        }
     }
 
     private static Properties ofListener(Map<String, Object> made) {
