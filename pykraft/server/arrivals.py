@@ -37,12 +37,15 @@ class Arrivals:
 
     async def run(self) -> None:
         """Serve `heard` until cancelled."""
-        with self._selector:
-            while True:
-                await trio.lowlevel.wait_readable(self._selector.fileno())
-                for number, (key, _) in enumerate(self._selector.select(0), 1):
-                    key.data.set()
-                    if number % self._at_once == 0:
-                        await trio.lowlevel.checkpoint()
-                # Those that go on have left the selector after that.
-                await trio.lowlevel.checkpoint()
+        while True:
+            await trio.lowlevel.wait_readable(self._selector.fileno())
+            for number, (key, _) in enumerate(self._selector.select(0), 1):
+                key.data.set()
+                if number % self._at_once == 0:
+                    await trio.lowlevel.checkpoint()
+            # Those that go on have left the selector after that.
+            await trio.lowlevel.checkpoint()
+
+    def close(self) -> None:
+        """Give the descriptor back, once nobody waits in `heard` any more."""
+        self._selector.close()

@@ -15,6 +15,7 @@ import logging
 import resource
 from collections import Counter, OrderedDict
 from collections.abc import Callable, Sequence
+from contextlib import closing
 from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
@@ -91,13 +92,14 @@ class Listener:
 
     async def serve(self) -> None:
         """Accept connections and answer them."""
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._arrivals.run)
-            nursery.start_soon(self._limits.run)
-            for door in self._doors:
-                if door.security is not None:
-                    nursery.start_soon(door.security.run)
-                nursery.start_soon(trio.serve_listeners, partial(self._connect, door), door.sockets)
+        with closing(self._arrivals):
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(self._arrivals.run)
+                nursery.start_soon(self._limits.run)
+                for door in self._doors:
+                    if door.security is not None:
+                        nursery.start_soon(door.security.run)
+                    nursery.start_soon(trio.serve_listeners, partial(self._connect, door), door.sockets)
 
     async def _connect(self, door: Door, stream: trio.SocketStream) -> None:
         async with stream:

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import os
 import socket
-from collections.abc import Callable
-from contextlib import AsyncExitStack, ExitStack
+from collections.abc import Callable, Iterator
+from contextlib import AsyncExitStack, ExitStack, closing
 from typing import Any
 
 import pytest
@@ -33,8 +33,26 @@ class Turns(trio.abc.Instrument):
         self._before = now
 
 
-async def test_only_some_go_on_in_one_turn_of_the_loop(nursery: trio.Nursery) -> None:
-    arrivals = Arrivals()
+@pytest.fixture
+def arrivals() -> Iterator[Arrivals]:
+    with closing(Arrivals()) as made:
+        yield made
+
+
+async def test_a_connection_that_outlives_the_serving_ends_without_an_error(arrivals: Arrivals) -> None:
+    ours, theirs = trio.socket.socketpair()
+    with ours, theirs:
+        async with trio.open_nursery() as waiting:
+            waiting.start_soon(arrivals.heard, ours)
+            async with trio.open_nursery() as serving:
+                serving.start_soon(arrivals.run)
+                await trio.testing.wait_all_tasks_blocked()
+                serving.cancel_scope.cancel()
+            waiting.cancel_scope.cancel()
+    assert waiting.cancel_scope.cancelled_caught
+
+
+async def test_only_some_go_on_in_one_turn_of_the_loop(arrivals: Arrivals, nursery: trio.Nursery) -> None:
     count = 5 * ARRIVALS_AT_ONCE
     gone_on = 0
 
