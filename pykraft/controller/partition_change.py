@@ -9,8 +9,9 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Hashable, Iterable, Iterator, Mapping
 from collections.abc import Set as AbstractSet
-from copy import copy
 from enum import Enum, auto
+
+from msgspec.structs import replace
 
 from pykraft.controller.configs.effective import min_insync_replicas, unclean_leader_election_enabled
 from pykraft.controller.result import OperationContext
@@ -401,7 +402,8 @@ def leader_and_isr_updates(
         state = partition.without_epochs()
         model = known.get(state)
         if model is not None:
-            records.append(_for_partition(model, topic.id, number))
+            same = replace(model.message, partition_id=number, topic_id=topic.id)
+            records.append(ApiMessageAndVersion(same, model.version))
             continue
         isr = partition.isr
         if not gone.isdisjoint(isr):
@@ -412,11 +414,3 @@ def leader_and_isr_updates(
             known[state] = record
             records.append(record)
     return records
-
-
-def _for_partition(model: ApiMessageAndVersion, topic_id: Uuid, number: int) -> ApiMessageAndVersion:
-    """The same change of another partition."""
-    record = copy(model.message)
-    assert isinstance(record, PartitionChangeRecord)
-    record.partition_id, record.topic_id = number, topic_id
-    return ApiMessageAndVersion(record, model.version)

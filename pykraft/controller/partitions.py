@@ -7,7 +7,8 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Sequence
-from copy import copy
+
+from msgspec.structs import replace
 
 from pykraft.controller.authorizer import AclOperation, AclResourceType, Authorize, allow_all
 from pykraft.controller.errors import ApiError, check_record_limit, default_error
@@ -35,7 +36,7 @@ class NewPartitions:
         version = ctx.image.metadata_version
         self._image = ctx.image
         self._active = active_brokers(ctx.image)
-        self.brokers = usable_brokers(ctx)
+        self.placer = StripedReplicaPlacer(ctx.rng, usable_brokers(ctx))
         self._record_version = version.partition_record_version
         self._has_directories = version.is_directory_assignment_supported
         self._models: dict[tuple[int, ...], PartitionRecord] = {}
@@ -51,9 +52,7 @@ class NewPartitions:
         model = self._models.get(replicas)
         if model is None:
             model = self._models[replicas] = self._model(number, replicas, no_active_replica)
-        record = copy(model)
-        record.partition_id, record.topic_id = number, topic_id
-        return ApiMessageAndVersion(record, self._record_version)
+        return ApiMessageAndVersion(replace(model, partition_id=number, topic_id=topic_id), self._record_version)
 
     def in_sync(self, number: int, replicas: Sequence[int], no_active_replica: ErrorCode) -> list[int]:
         """The replicas that a new partition begins with in sync. Raises ApiError with the code `no_active_replica` when
@@ -152,7 +151,7 @@ def _add_partitions(
     check_record_limit((), more=additional)
     no_active_replica = ErrorCode.INVALID_REPLICATION_FACTOR
     if request.assignments is None:
-        placements = _placed(ctx, topic, additional)
+        placements = new_partitions.placer.place(additional, _replication_factor(topic))
     else:
         no_active_replica = ErrorCode.INVALID_REPLICA_ASSIGNMENT
         placements = [tuple(assignment.broker_ids) for assignment in request.assignments]
@@ -162,11 +161,6 @@ def _add_partitions(
         new_partitions.record(topic.id, number, replicas, no_active_replica)
         for number, replicas in enumerate(placements, start=existing)
     ]
-
-
-def _placed(ctx: OperationContext, topic: TopicImage, partitions: int) -> list[tuple[int, ...]]:
-    placer = StripedReplicaPlacer(ctx.rng, usable_brokers(ctx))
-    return placer.place(partitions, _replication_factor(topic))
 
 
 def _replication_factor(topic: TopicImage) -> int:

@@ -78,6 +78,7 @@ class _BrokerRing:
     def start(self, rng: Random) -> None:
         if self.brokers:
             self.brokers.sort()
+            self._epoch = self._index = 0
             self._offset = rng.randrange(len(self.brokers))
 
     def shuffle(self, rng: Random) -> None:
@@ -124,7 +125,14 @@ class StripedReplicaPlacer:
             (rack.fenced if broker.fenced else rack.unfenced).brokers.append(broker.id)
             self._broker_count += 1
             self._unfenced_count += not broker.fenced
-        self._racks = [racks[name] for name in sorted(racks, key=lambda name: (name is not None, name or ""))]
+        self._by_name = [racks[name] for name in sorted(racks, key=lambda name: (name is not None, name or ""))]
+        self._racks: list[_Rack] = []
+        self._epoch = self._offset = 0
+
+    def _start(self) -> None:
+        """Each topic begins anywhere, whatever was placed before."""
+        rng = self._rng
+        self._racks = self._by_name.copy()
         for rack in self._racks:
             rack.fenced.start(rng)
             rack.unfenced.start(rng)
@@ -132,10 +140,11 @@ class StripedReplicaPlacer:
         self._offset = rng.randrange(len(self._racks)) if self._racks else 0
 
     def place(self, partitions: int, replication_factor: int) -> list[tuple[int, ...]]:
-        """The replicas of each new partition, the leader-to-be first.
+        """The replicas of each new partition of a topic, the leader-to-be first.
 
         Raises ApiError INVALID_REPLICATION_FACTOR when there are not enough brokers.
         """
+        self._start()
         if replication_factor <= 0:
             raise _refusal(f"Invalid replication factor {replication_factor}: the replication factor must be positive.")
         if not self._unfenced_count:

@@ -24,7 +24,7 @@ from pykraft.controller.errors import (
 from pykraft.controller.mutation_quotas import UNBOUNDED, MutationQuota
 from pykraft.controller.partitions import NewPartitions
 from pykraft.controller.parts import ANSWERED_US, JUDGED_US, Parts, Records, Turn, in_parts, judged
-from pykraft.controller.placement import StripedReplicaPlacer, check_manual_assignment
+from pykraft.controller.placement import check_manual_assignment
 from pykraft.controller.result import ControllerResult, OperationContext
 from pykraft.controller.topic_names import topic_name_problem
 from pykraft.image.metadata_image import MetadataImage
@@ -212,7 +212,7 @@ def _create_topic(
         partitions, replication_factor = _counts(ctx, topic)
         check_record_limit(config_records, more=1 + partitions)
         try:
-            placements = StripedReplicaPlacer(ctx.rng, new_partitions.brokers).place(partitions, replication_factor)
+            placements = new_partitions.placer.place(partitions, replication_factor)
         except ApiError as error:
             message = f"Unable to replicate the partition {replication_factor} time(s): {error.message}"
             raise ApiError(error.code, message) from error
@@ -258,16 +258,19 @@ def _manual_placements(
             )
     placements: dict[int, tuple[int, ...]] = {}
     replication_factor = None
+    checked: set[tuple[int, ...]] = set()
     for assignment in topic.assignments:
         if assignment.partition_index in placements:
             raise ApiError(
                 ErrorCode.INVALID_REPLICA_ASSIGNMENT,
                 f"Found multiple manual partition assignments for partition {assignment.partition_index}",
             )
-        check_manual_assignment(ctx.image, assignment.broker_ids, replication_factor)
-        new_partitions.in_sync(assignment.partition_index, assignment.broker_ids, ErrorCode.INVALID_REPLICA_ASSIGNMENT)
-        replication_factor = len(assignment.broker_ids)
-        placements[assignment.partition_index] = tuple(assignment.broker_ids)
+        replicas = placements[assignment.partition_index] = tuple(assignment.broker_ids)
+        if replicas not in checked:
+            check_manual_assignment(ctx.image, replicas, replication_factor)
+            new_partitions.in_sync(assignment.partition_index, replicas, ErrorCode.INVALID_REPLICA_ASSIGNMENT)
+            replication_factor = len(replicas)
+            checked.add(replicas)
     if sorted(placements) != list(range(len(placements))):
         raise ApiError(
             ErrorCode.INVALID_REPLICA_ASSIGNMENT,

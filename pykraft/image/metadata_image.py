@@ -32,7 +32,7 @@ from pykraft.image.model import (
     TopicImage,
     ZkMigrationState,
 )
-from pykraft.image.partition_merge import change_partition, merge_partition
+from pykraft.image.partition_merge import change_partition, merge_partition, new_partition
 from pykraft.image.partition_tallies import PartitionTallies
 from pykraft.protocol.records.abort_transaction_record import AbortTransactionRecord
 from pykraft.protocol.records.access_control_entry_record import AccessControlEntryRecord
@@ -299,28 +299,15 @@ class MetadataImage(PartitionTallies):
 
     def _partition(self, record: PartitionRecord, offset: int) -> None:
         topic = self._known_topic(record.topic_id, offset)
-        if not record.replicas or (record.directories and len(record.directories) != len(record.replicas)):
-            raise ReplayError(
-                f"offset {offset}: partition {record.partition_id} of topic {topic.name} has {len(record.replicas)}"
-                f" replicas and {len(record.directories)} directories"
-            )
-        self._set_partition(
-            topic,
-            record.partition_id,
-            PartitionRegistration(
-                tuple(record.replicas),
-                tuple(record.isr),
-                record.leader,
-                record.leader_epoch,
-                record.partition_epoch,
-                record.leader_recovery_state,
-                tuple(record.removing_replicas),
-                tuple(record.adding_replicas),
-                tuple(record.directories),
-                tuple(record.eligible_leader_replicas or ()),
-                tuple(record.last_known_elr or ()),
-            ),
-        )
+        self._set_partition(topic, record.partition_id, new_partition(topic, record, offset))
+
+    def add_partitions(self, records: Sequence[PartitionRecord], offset: int, epoch: int) -> None:
+        """As `apply`, for partitions of one topic that follow each other from `offset` on."""
+        topic = self._known_topic(records[0].topic_id, offset)
+        states = {record.partition_id: new_partition(topic, record, at) for at, record in enumerate(records, offset)}
+        self.set_partitions(topic, states)
+        self.offset, self.epoch = offset + len(records) - 1, epoch
+        self.structure_offset = self.offset
 
     def _partition_change(self, record: PartitionChangeRecord, offset: int) -> None:
         topic = self._known_topic(record.topic_id, offset)

@@ -1,4 +1,4 @@
-"""Applies a PartitionChangeRecord to a partition.
+"""The state of a partition after a PartitionRecord or a PartitionChangeRecord.
 
 Source: metadata/src/main/java/org/apache/kafka/metadata/PartitionRegistration.java, merge.
 """
@@ -8,6 +8,29 @@ from __future__ import annotations
 from pykraft.image.errors import ReplayError
 from pykraft.image.model import DIRECTORY_MIGRATING, NO_LEADER_CHANGE, PartitionRegistration, TopicImage
 from pykraft.protocol.records.partition_change_record import PartitionChangeRecord
+from pykraft.protocol.records.partition_record import PartitionRecord
+
+
+def new_partition(topic: TopicImage, record: PartitionRecord, offset: int) -> PartitionRegistration:
+    """The partition of the record at `offset`. Raises ReplayError for replicas and directories that do not fit."""
+    if not record.replicas or (record.directories and len(record.directories) != len(record.replicas)):
+        raise ReplayError(
+            f"offset {offset}: partition {record.partition_id} of topic {topic.name} has {len(record.replicas)}"
+            f" replicas and {len(record.directories)} directories"
+        )
+    return PartitionRegistration(
+        tuple(record.replicas),
+        tuple(record.isr),
+        record.leader,
+        record.leader_epoch,
+        record.partition_epoch,
+        record.leader_recovery_state,
+        tuple(record.removing_replicas),
+        tuple(record.adding_replicas),
+        tuple(record.directories),
+        tuple(record.eligible_leader_replicas or ()),
+        tuple(record.last_known_elr or ()),
+    )
 
 
 def change_partition(

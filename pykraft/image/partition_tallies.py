@@ -5,9 +5,13 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Mapping
 from itertools import chain
+from typing import TypeAlias
 
-from pykraft.image.model import NO_LEADER, PartitionRegistration, TopicPartition
+from pykraft.image.model import NO_LEADER, PartitionRegistration
 from pykraft.protocol.uuids import Uuid
+
+PartitionKey: TypeAlias = tuple[Uuid, int]
+"""Equal to the TopicPartition, which takes much longer to make and which the garbage collector scans."""
 
 
 class PartitionTallies:
@@ -17,16 +21,16 @@ class PartitionTallies:
         self.partition_count = 0
         self.leader_counts = Counter[int]()
         self.isr_counts = Counter[int]()
-        self.leaderless: set[TopicPartition] = set()
-        self.not_preferred: set[TopicPartition] = set()
-        self.reassigning: set[TopicPartition] = set()
-        self.with_elr: set[TopicPartition] = set()
+        self.leaderless: set[PartitionKey] = set()
+        self.not_preferred: set[PartitionKey] = set()
+        self.reassigning: set[PartitionKey] = set()
+        self.with_elr: set[PartitionKey] = set()
 
     def _count(
         self, topic_id: Uuid, number: int, before: PartitionRegistration | None, after: PartitionRegistration | None
     ) -> None:
         """Update the counts and sets for the change of one partition."""
-        key = TopicPartition(topic_id, number)
+        key = topic_id, number
         if before is not None:
             self.partition_count -= 1
             if before.leader != NO_LEADER:
@@ -45,7 +49,7 @@ class PartitionTallies:
             self._update_sets(key, after)
 
     @property
-    def _sets(self) -> tuple[set[TopicPartition], ...]:
+    def _sets(self) -> tuple[set[PartitionKey], ...]:
         return self.leaderless, self.not_preferred, self.reassigning, self.with_elr
 
     def _count_removed(self, topic_id: Uuid, partitions: Mapping[int, PartitionRegistration]) -> None:
@@ -54,7 +58,7 @@ class PartitionTallies:
         self.leader_counts.subtract(Counter([each.leader for each in partitions.values() if each.leader != NO_LEADER]))
         self.isr_counts.subtract(Counter(chain.from_iterable([each.isr for each in partitions.values()])))
         if any(self._sets):
-            keys = [TopicPartition(topic_id, number) for number in partitions]
+            keys = [(topic_id, number) for number in partitions]
             for members in self._sets:
                 members.difference_update(keys)
 
@@ -81,9 +85,9 @@ class PartitionTallies:
                 or state.elr
                 or state.last_known_elr
             ):  # else it is new and in none of the sets, as nearly every one when a log is loaded
-                self._update_sets(TopicPartition(topic_id, number), state)
+                self._update_sets((topic_id, number), state)
 
-    def _update_sets(self, key: TopicPartition, state: PartitionRegistration) -> None:
+    def _update_sets(self, key: PartitionKey, state: PartitionRegistration) -> None:
         """Add a partition to the sets that it belongs to, and remove it from the others."""
         if state.leader == NO_LEADER:
             self.leaderless.add(key)

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import functools
 import itertools
+import operator
 import re
 import struct
 from collections.abc import Callable, Iterable, Iterator
@@ -28,6 +29,14 @@ SHARED_MAX: Final = 65_536
 SHAPES_MAX: Final = 1024
 """How many shapes have a reader."""
 
+TOGETHER_MIN: Final = 8
+"""From so many partitions of a topic on, it pays to count them together."""
+
+_TOGETHER: Final[dict[type, Callable[[MetadataImage, list[Any], int, int], None]]] = {
+    PartitionRecord: MetadataImage.add_partitions,
+    PartitionChangeRecord: MetadataImage.change_partitions,
+}
+_TOPIC_ID: Final = operator.attrgetter("topic_id")
 _FRAME: Final = bytes((FRAME_VERSION, PartitionRecord.API_KEY))
 
 READ: Final = (
@@ -77,19 +86,24 @@ def apply_values(image: MetadataImage, values: Iterable[bytes], offsets: Iterabl
 
 def apply_messages(image: MetadataImage, messages: Iterable[Any], offset: int, epoch: int) -> None:
     """Apply records that follow each other from `offset` on. Raises ReplayError as `MetadataImage.apply` does."""
-    for topic_id, group in itertools.groupby(messages, _changed_topic):
-        alike = [*group]
-        if topic_id is not None and len(alike) > 1:
-            image.change_partitions(alike, offset, epoch)
-        else:
-            for at, message in enumerate(alike, offset):
-                image.apply(message, at, epoch)
-        offset += len(alike)
+    for kind, group in itertools.groupby(messages, type):
+        of_kind = [*group]
+        if len(of_kind) < TOGETHER_MIN or kind not in _TOGETHER:
+            offset = _apply_each(image, of_kind, offset, epoch)
+            continue
+        for _, of_topic in itertools.groupby(of_kind, _TOPIC_ID):
+            alike = [*of_topic]
+            apply = _apply_each if len(alike) < TOGETHER_MIN else _TOGETHER[kind]
+            apply(image, alike, offset, epoch)
+            offset += len(alike)
 
 
-def _changed_topic(message: Any) -> Uuid | None:
-    """The topic of a partition that changes, None for any other record."""
-    return message.topic_id if type(message) is PartitionChangeRecord else None
+def _apply_each(image: MetadataImage, messages: list[Any], offset: int, epoch: int) -> int:
+    """Gives the offset after them."""
+    for message in messages:
+        image.apply(message, offset, epoch)
+        offset += 1
+    return offset
 
 
 def _apply_partitions(image: MetadataImage, reader: _Reader, data: bytes, position: int) -> int:

@@ -201,6 +201,9 @@ def _runs(values: Sequence[bytes]) -> Iterator[tuple[int, int]]:
     """Ranges of `values` that fit one batch each, assuming the largest frame a record can have."""
     frame_bytes_max = 5 + 2 + 5 + 1 + 5 + 1
     start, room = 0, BATCH_BYTES_MAX - HEADER_SIZE
+    if 0 < len(values) <= BATCH_RECORDS_MAX and sum(map(len, values)) + len(values) * frame_bytes_max <= room:
+        yield 0, len(values)  # As nearly always.
+        return
     for i, value in enumerate(values):
         need = len(value) + frame_bytes_max
         if i > start and (need > room or i - start == BATCH_RECORDS_MAX):

@@ -264,8 +264,8 @@ def _runs_migrating(image: MetadataImage, broker_id: int) -> bool:
 def _reassignments(facts: StatusFacts) -> Stage:
     image = facts.image
     found = [
-        f"{image.topics_by_id[key.topic_id].name}-{key.partition}" for key in image.reassigning
-        if key.topic_id in image.topics_by_id
+        f"{image.topics_by_id[topic_id].name}-{number}" for topic_id, number in image.reassigning
+        if topic_id in image.topics_by_id
     ]  # fmt: skip
     if image.zk_migration_state is ZkMigrationState.PRE_MIGRATION:
         if facts.zookeeper is None:

@@ -16,6 +16,7 @@ from pykraft.protocol.uuids import ZERO_UUID
 MODELS_MAX: Final = 256
 """How many kinds of records of partitions are told apart in one call."""
 
+_OF_PARTITIONS: Final = (PartitionChangeRecord, PartitionRecord)
 _PARTITION: Final = struct.Struct(">" + "".join(FIXED[field.kind] for field in layout(PartitionRecord)[:2]))
 """The number of the partition and the id of its topic, with which both records begin."""
 
@@ -29,7 +30,7 @@ def encode_records(records: Iterable[ApiMessageAndVersion]) -> list[bytes]:
     values: list[bytes] = []
     models: dict[Hashable, tuple[PartitionRecord | PartitionChangeRecord, bytes, bytes]] = {}
     for message, version in records:
-        if not isinstance(message, PartitionRecord | PartitionChangeRecord):
+        if not isinstance(message, _OF_PARTITIONS):
             values.append(encode_record(message, version))
             continue
         # Not all that may differ, so that the key costs little; the comparison looks at everything.

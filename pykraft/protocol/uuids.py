@@ -14,6 +14,8 @@ METADATA_TOPIC_ID: Final[Uuid] = bytes(15) + b"\x01"
 
 # Java refuses longer text before it decodes it; shorter text cannot hold 16 bytes.
 _TEXT_LENGTH: Final = 22
+_DASH: Final = 62
+"""The six bits that Base64 for URLs writes as a dash."""
 _RESERVED_BELOW: Final = 100
 
 
@@ -44,6 +46,5 @@ def random_uuid(rng: random.Random) -> Uuid:
         bits = rng.getrandbits(128)
         bits = bits & ~(0xF << 76) | (0x4 << 76)
         bits = bits & ~(0x3 << 62) | (0x2 << 62)
-        uuid = bits.to_bytes(16, "big")
-        if bits >= _RESERVED_BELOW and not uuid_to_text(uuid).startswith("-"):
-            return uuid
+        if bits >= _RESERVED_BELOW and bits >> 122 != _DASH:
+            return bits.to_bytes(16, "big")

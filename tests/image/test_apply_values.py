@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from typing import Any
+from unittest.mock import patch
 
 import msgspec
 import pytest
@@ -50,7 +51,9 @@ def short_cut(values: list[bytes]) -> MetadataImage:
 
 def all_at_once(values: list[bytes]) -> MetadataImage:
     image = MetadataImage()
-    apply_messages(image, [decode_record(value).message for value in values], 40, 5)
+    with patch.object(replay, "TOGETHER_MIN", 2):
+        apply_messages(image, [decode_record(value).message for value in values], 40, 5)
+    assert image.structure_offset == long_way(values).structure_offset
     return image
 
 
@@ -102,6 +105,7 @@ def test_any_partition_record(records: list[tuple[PartitionRecord, int]]) -> Non
             record.eligible_leader_replicas = None
         values.append(encode_record(record, version))
     assert_same(values)
+    assert_same(values, all_at_once)
 
 
 def changes() -> st.SearchStrategy[PartitionChangeRecord]:
