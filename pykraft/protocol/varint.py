@@ -11,9 +11,9 @@ from pykraft.protocol.layout import LENGTH_MAX
 def varint(value: int) -> bytes:
     """The bytes of a number; ValueError when it has more than 31 bits."""
     if value < 128:
-        return bytes((value,))
+        return value.to_bytes()
     if value < 1 << 14:
-        return bytes((value & 127 | 128, value >> 7))
+        return ((value & 127 | 128) << 8 | value >> 7).to_bytes(2)
     if value > LENGTH_MAX:
         raise ValueError(f"{value} is above {LENGTH_MAX}")
     out = bytearray()

@@ -8,6 +8,8 @@ Contents are sliced without a check for the end of the data: a position behind t
 from __future__ import annotations
 
 import struct
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Final, TypeAlias
 
 from pykraft.protocol.codec.source import Function, Module, default_source
@@ -49,13 +51,21 @@ class Reader(Function):
         self.emit(f"return {message}, p")
         self.finish("decode_prefix", "data, p")
 
+    @contextmanager
+    def n_times(self, left: str) -> Iterator[None]:
+        """A loop that counts down: mostly there are one or two, and making a range takes as long as reading one."""
+        self.emit(f"{left} = n")
+        with self.block(f"while {left} > 0:"):
+            self.emit(f"{left} -= 1")
+            yield
+
     def array(self, cls: type[AnyStruct]) -> str:
         """Write `array_of_…(data, p, n) -> structs, position behind them`, once; gives its name."""
         name = f"array_of_{cls.__name__}"
         if self.module.lacks(name):
             function = Reader(self.module)
             function.emit("found = []")
-            with function.block("for _ in range(n):"):
+            with function.n_times("left"):
                 element = function.struct(cls, 0)
                 function.emit(f"found.append({element})")
             function.emit("return found, p")
@@ -202,7 +212,7 @@ class Reader(Function):
             return
         with self.block("if n:"):
             self.emit("if n > 127:", "    n, p = long_varint(data, p, n)", f"{last} = -1")
-            with self.block("for _ in range(n):"):
+            with self.n_times(f"{tags}_left"):
                 self.emit(f"{tag} = data[p]", "n = data[p + 1]", "p += 2")
                 self.emit(f"if {tag} > 127 or n > 127:", f"    {tag}, n, p = long_tag(data, p - 2)")
                 self.emit(f"{stop} = p + n", f"if {tag} <= {last} or {stop} > len(data):", "    raise Misfit")

@@ -127,13 +127,20 @@ class ReadRuns(Shapes):
             pause = self.pause
             while not pause and (run := self.find(data, p)):
                 read_array, read_run, size = self.known[(run.lastindex or 0) - 1]
-                count = (run.end() - p) // size
+                end = run.end()
+                count = (end - p) // size
+                if count < SAMPLE < n:  # Where shapes change often, what follows takes as long as the reading.
+                    found += read_run(run[0])
+                    p, n = end, n - count
+                    continue
                 if count >= SAMPLE:
                     self.read_last = read_array
                     self.was_useful()
                 end = p + min(n, count) * size
-                for start in range(p, end, RUN_MAX * size):
-                    found += read_run(data[start : min(end, start + RUN_MAX * size)])
+                while end - p > RUN_MAX * size:
+                    found += read_run(data[p : p + RUN_MAX * size])
+                    p += RUN_MAX * size
+                found += read_run(data[p:end])
                 p = end
                 if count >= n:
                     return found, p
@@ -170,9 +177,9 @@ class WriteRuns(Shapes):
 
     def write(self, structs: Sequence[Any], out: list[bytes]) -> None:
         """Append the parts of a message that the structs are."""
-        pause = self.pause
-        if pause >= len(structs):
-            self.pause = pause - len(structs)
+        pause = self.pause - len(structs)
+        if pause >= 0:
+            self.pause = pause
             self.one_by_one(structs, out)
             return
         first = len(out)

@@ -198,7 +198,8 @@ class Writer(Function):
                 self.emit(f"{first} = len(out)")
                 for field in known:
                     self.tagged_field(field, f"{value}.{field.attr}", depth)
-                self.emit(f"if not {unknown}:", f"    out.insert({first}, varint(len(out) - {first}))")
+                # Known tags have one byte, and so has their number.
+                self.emit(f"if not {unknown}:", f"    out.insert({first}, (len(out) - {first}).to_bytes())")
                 self.emit("else:", f"    add_unknown_tags(out, {first}, {unknown})")
             else:
                 self.emit(f"add_unknown_tags(out, len(out), {unknown})")
