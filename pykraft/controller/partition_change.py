@@ -10,6 +10,7 @@ from collections import defaultdict
 from collections.abc import Hashable, Iterable, Iterator, Mapping
 from collections.abc import Set as AbstractSet
 from enum import Enum, auto
+from operator import attrgetter
 
 from msgspec.structs import replace
 
@@ -36,6 +37,8 @@ RECOVERY_STATE_NO_CHANGE = -1
 UNCLEAN_ELECTION_CONFIG = "unclean.leader.election.enable"
 NO_TOPIC = ""
 """No topic has this name, so what applies to it is what applies to topics without a value of their own."""
+
+_WITHOUT_EPOCHS = attrgetter(*(name for name in PartitionRegistration.__struct_fields__ if not name.endswith("_epoch")))
 
 
 class Election(Enum):
@@ -399,7 +402,7 @@ def leader_and_isr_updates(
     for topic, number, partition in partitions:
         if topic is not last_topic:
             known, last_topic = alike[topic.id if ctx.image.topic_configs(topic.name) else None], topic
-        state = partition.without_epochs()
+        state = _WITHOUT_EPOCHS(partition)
         model = known.get(state)
         if model is not None:
             same = replace(model.message, partition_id=number, topic_id=topic.id)

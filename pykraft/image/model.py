@@ -5,7 +5,6 @@ Names follow Kafka's classes in metadata/src/main/java/org/apache/kafka/metadata
 
 from __future__ import annotations
 
-from collections.abc import Hashable
 from enum import IntEnum
 from typing import NamedTuple, TypeAlias
 
@@ -153,11 +152,6 @@ class PartitionRegistration(msgspec.Struct, frozen=True, gc=False, repr_omit_def
     @property
     def is_reassigning(self) -> bool:
         return bool(self.removing_replicas or self.adding_replicas)
-
-    def without_epochs(self) -> Hashable:
-        """All fields but the epochs, to compare two states of a partition."""
-        fields = msgspec.structs.astuple(self)
-        return fields[:3] + fields[5:]
 
     def directory(self, broker_id: int) -> Uuid:
         """The directory of a replica; MIGRATING when none was ever assigned. Raises ValueError for a non-replica."""

@@ -13,8 +13,9 @@ Source: core/src/main/scala/kafka/migration/MigrationPropagator.scala, .../contr
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from enum import IntEnum
+from functools import cache
 from typing import TypeAlias
 
 from pykraft.image.delta import MetadataDelta, TopicDelta
@@ -51,6 +52,7 @@ NO_EPOCH = -1
 ControlRequest: TypeAlias = LeaderAndIsrRequestData | UpdateMetadataRequestData | StopReplicaRequestData
 ControlRequests: TypeAlias = dict[int, list[ControlRequest]]
 """Broker id → requests for it, in the order in which they are to be sent."""
+_Lists: TypeAlias = Callable[[tuple[int, ...]], list[int]]
 
 
 class RequestType(IntEnum):
@@ -107,8 +109,9 @@ class Propagator:
             for number, before in change.partitions.items():
                 state = topic.partitions[number]
                 batch.add_hosted(hosted, topic, number, state)
-                for replica in set(before.replicas if before else ()) - set(state.replicas):
-                    _stop(removed[replica], topic.name, number, state.leader_epoch)
+                if before is not None and before.replicas != state.replicas:
+                    for replica in set(before.replicas) - set(state.replicas):
+                        _stop(removed[replica], topic.name, number, state.leader_epoch)
         for broker_id in targets:
             if hosted[broker_id]:
                 batch.add(broker_id, batch.leader_and_isr(broker_id, hosted[broker_id], RequestType.INCREMENTAL))
@@ -140,8 +143,11 @@ class _Batch:
         self._propagator = propagator
         self._image = image
         self._epoch = zk_controller_epoch
-        self._live = {broker.id: broker for broker in image.brokers.values() if is_live(image, broker)}
-        self._live_brokers = [_update_metadata_broker(broker) for broker in self._live.values()]
+        live = {broker.id: broker for broker in image.brokers.values() if is_live(image, broker)}
+        self._live_brokers = [_update_metadata_broker(broker) for broker in live.values()]
+        # Partitions share equal lists: else there are seven new ones for each, which the garbage collector scans.
+        self._listed: _Lists = cache(list)
+        self._offline: _Lists = cache(lambda replicas: [replica for replica in replicas if replica not in live])
 
     def add(self, broker_id: int, request: ControlRequest) -> None:
         self.requests[broker_id].append(request)
@@ -174,17 +180,17 @@ class _Batch:
             controller_epoch=self._image.epoch,
             leader=state.leader,
             leader_epoch=state.leader_epoch,
-            isr=list(state.isr),
+            isr=self._listed(state.isr),
             partition_epoch=state.partition_epoch,
-            replicas=list(state.replicas),
-            adding_replicas=list(state.adding_replicas),
-            removing_replicas=list(state.removing_replicas),
+            replicas=self._listed(state.replicas),
+            adding_replicas=self._listed(state.adding_replicas),
+            removing_replicas=self._listed(state.removing_replicas),
             is_new=True,
             leader_recovery_state=state.leader_recovery_state,
         )
 
     def metadata_of(self, topic: TopicImage, partitions: Iterable[int]) -> UpdateMetadataTopicState:
-        live, epoch = self._live, self._image.epoch
+        epoch = self._image.epoch
         states = []
         for number in partitions:
             state = topic.partitions[number]
@@ -194,10 +200,10 @@ class _Batch:
                     controller_epoch=epoch,
                     leader=state.leader,
                     leader_epoch=state.leader_epoch,
-                    isr=list(state.isr),
+                    isr=self._listed(state.isr),
                     zk_version=state.partition_epoch,
-                    replicas=list(state.replicas),
-                    offline_replicas=[replica for replica in state.replicas if replica not in live],
+                    replicas=self._listed(state.replicas),
+                    offline_replicas=self._offline(state.replicas),
                 )
             )
         return UpdateMetadataTopicState(topic_name=topic.name, topic_id=topic.id, partition_states=states)
@@ -209,10 +215,10 @@ class _Batch:
                 controller_epoch=self._epoch,
                 leader=LEADER_DURING_DELETE,
                 leader_epoch=0,
-                isr=list(state.isr),
+                isr=self._listed(state.isr),
                 zk_version=0,
-                replicas=list(state.replicas),
-                offline_replicas=[replica for replica in state.replicas if replica not in self._live],
+                replicas=self._listed(state.replicas),
+                offline_replicas=self._offline(state.replicas),
             )
             for number, state in change.partitions_before().items()
         ]

@@ -71,7 +71,7 @@ class BothSides:
     def apply(self, records: list[ApiMessageAndVersion]) -> None:
         for record in records:
             self.image.apply(record.message, self.image.offset + 1, 1)
-        self.had_elr.update(key.topic_id for key in self.image.with_elr)
+        self.had_elr.update(topic_id for topic_id, _ in self.image.with_elr)
 
     def run(self, what: str, theirs: Answer, operation: Operation, version: int = 0, *, whole: bool = True) -> Any:
         """Run the operation in pykraft and compare the records, with `whole` also the answer. Returns our response,
