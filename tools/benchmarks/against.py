@@ -1,0 +1,123 @@
+"""One benchmark of this checkout beside the same of earlier commits: has pykraft become slower, or larger?
+
+Each commit runs its own benchmark on its own code, without the peers, and they take turns. Figures of the same name are
+compared by their medians. Options that are not listed here go to the benchmark.
+"""
+
+from __future__ import annotations
+
+import argparse
+import compileall
+import json
+import os
+import statistics
+import subprocess
+import sys
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+from pykraft.lab import jars
+from tools.benchmarks.compare import progress, work_folder
+
+ROOT: Final = Path(__file__).parents[2]
+NOW: Final = "now"
+RATIO_MAX: Final = 1.05
+ALONE: Final = {
+    **dict.fromkeys(("start", "log", "migrate", "admin"), ("--only", "pykraft", "--runs", "1")),
+    "codec": ("--peers", "", "--rounds", "1"),
+}
+"""The benchmarks in all of whose figures less is better, and their options for one run of pykraft alone."""
+
+Runs = Mapping[str, Sequence[float]]
+"""The values of each figure, one for each run."""
+
+
+class Row(NamedTuple):
+    """The values of a figure at an earlier commit, and in this checkout."""
+
+    name: str
+    before: Sequence[float]
+    now: Sequence[float]
+
+    @property
+    def ratio(self) -> float:
+        """Now / before, of the medians."""
+        return statistics.median(self.now) / statistics.median(self.before)
+
+    def __str__(self) -> str:
+        mark = "  WORSE" if self.ratio > RATIO_MAX else ""
+        return f"  {self.name:<68}{_spread(self.before):>24}{_spread(self.now):>24}{self.ratio:7.2f}{mark}"
+
+
+def rows(before: Runs, now: Runs) -> list[Row]:
+    """The figures that both have."""
+    return [Row(name, before[name], values) for name, values in now.items() if name in before]
+
+
+def figures(printed: Mapping[str, Any]) -> dict[str, float]:
+    """pykraft's figures in what a benchmark prints with --json."""
+    if "cases" in printed:
+        ways = ("encode", "decode")
+        return {f"{each['name']}, {way}, µs": each[f"{way}_us"]["pykraft"] for each in printed["cases"] for way in ways}
+    return {f"{each['name']}, {each['unit']}": each["pykraft"]["median"] for each in printed["figures"]}
+
+
+def _spread(values: Sequence[float]) -> str:
+    return f"{statistics.median(values):.4g} ({min(values):.4g}-{max(values):.4g})"
+
+
+def _unpack(commit: str, folder: Path) -> Path:
+    archive = subprocess.run(["git", "archive", commit], cwd=ROOT, stdout=subprocess.PIPE, check=False)
+    if archive.returncode:
+        raise SystemExit(2)  # Git has said why.
+    folder.mkdir()
+    subprocess.run(["tar", "-x"], cwd=folder, input=archive.stdout, check=True)
+    return folder
+
+
+def _measure(tree: Path, benchmark: str, options: Sequence[str]) -> dict[str, float]:
+    compileall.compile_dir(tree / "pykraft", quiet=1)
+    command = [sys.executable, "-m", f"tools.benchmarks.{benchmark}", "--json", *ALONE[benchmark], *options]
+    environment = os.environ | {"PYTHONPATH": str(tree), "PYKRAFT_JARS": str(jars.cache_folder())}
+    done = subprocess.run(command, cwd=tree, env=environment, capture_output=True, text=True, check=False)
+    if not done.stdout:
+        progress(f"{benchmark} ended with {done.returncode}, and without figures:\n{done.stderr}")
+        raise SystemExit(2)
+    return figures(json.loads(done.stdout))
+
+
+def main() -> int:
+    """Measure and report; 1 when a figure is more than 5 % above that of a commit."""
+    parser = argparse.ArgumentParser(
+        prog="tools/bench against",
+        description=__doc__,
+        epilog="example: tools/bench against HEAD~3 admin --parts kraft",
+        allow_abbrev=False,
+    )
+    parser.add_argument("commits", metavar="COMMIT[,COMMIT]", help="as git names them")
+    parser.add_argument("benchmark", choices=ALONE)
+    parser.add_argument("--turns", type=int, default=5, help="how often each commit is measured (5)")
+    parser.add_argument("--json", action="store_true", help="the values of each commit as JSON on stdout")
+    args, options = parser.parse_known_args()
+    commits = args.commits.split(",")
+    runs: dict[str, dict[str, list[float]]] = {name: defaultdict(list) for name in (*commits, NOW)}
+    with work_folder() as folder:
+        trees = {name: _unpack(name, folder / str(number)) for number, name in enumerate(commits)} | {NOW: ROOT}
+        for turn in range(1, args.turns + 1):
+            for name, tree in trees.items():
+                progress(f"turn {turn} of {args.turns}: {name}")
+                for figure, value in _measure(tree, args.benchmark, options).items():
+                    runs[name][figure].append(value)
+    tables = {commit: rows(runs[commit], runs[NOW]) for commit in commits}
+    if args.json:
+        print(json.dumps(runs, indent=1))
+    else:
+        for commit, table in tables.items():
+            print(f"{args.benchmark + ': median (least-most)':<70}{commit:>24}{NOW:>24}  ratio", *table, sep="\n")
+    return int(any(row.ratio > RATIO_MAX for table in tables.values() for row in table))
+
+
+if __name__ == "__main__":
+    sys.exit(main())
