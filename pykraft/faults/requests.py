@@ -99,6 +99,9 @@ class Action:
         usual = [name for name in given if name not in (*_INSTEAD, "delay_s", "hold")]
         if len(instead) > 1 or (instead and usual):
             raise FaultError(f"{' and '.join(instead + usual)} exclude each other: give one of them")
+        for name in ("respond", "change", "change_request"):
+            if name in given and not callable(getattr(self, name)):
+                raise FaultError(f"{name}={getattr(self, name)!r}: give a function; tables of fields are for files")
         Delay(self.delay_s, self.hold)
         if self.truncate is not None and self.truncate < 0:
             raise FaultError(f"truncate={self.truncate}: give the number of bytes to send")
