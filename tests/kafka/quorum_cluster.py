@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import threading
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from functools import partial
 from typing import Final
 
@@ -22,6 +25,7 @@ from tests import waiting
 BROKER_ID: Final = 1
 CREATE_TOPICS_VERSION: Final = 5
 DEADLINE_S: Final = 120.0
+BETWEEN_TOPICS_S: Final = 0.25
 
 until = partial(waiting.until, deadline_s=DEADLINE_S)
 
@@ -66,6 +70,26 @@ class Cluster:
 
     def create_topic(self, name: str) -> None:
         create_topic(self.broker, name)
+
+    @contextmanager
+    def creating_topics(self) -> Iterator[list[str]]:
+        """Another thread creates topic after topic while the block runs; gives those that were acknowledged."""
+        created: list[str] = []
+        ended = threading.Event()
+
+        def create() -> None:
+            while not ended.wait(BETWEEN_TOPICS_S):
+                name = f"topic-{len(created)}"
+                self.create_topic(name)
+                created.append(name)
+
+        with ThreadPoolExecutor(1) as thread:
+            creating = thread.submit(create)
+            try:
+                yield created
+            finally:
+                ended.set()
+            creating.result()
 
     def registrations(self) -> tuple[set[str], int]:
         """The topics, and the epoch of the broker."""

@@ -40,19 +40,19 @@ def test_whichever_controller_is_killed_the_others_go_on(
     jars.ensure(version)
     with Lab(tmp_path, version) as lab:
         cluster = Cluster(lab, makes, RELEASES[version])
-        created = {TOPIC, *(f"topic-{number}" for number in range(KILLS))}
         cluster.create_topic(TOPIC)
         _, epoch = cluster.registrations()
         workload = Workload(tmp_path, cluster.broker.address, TOPIC, 2, rate=100, librdkafka=True)
         lab.own(workload.process)
         workload.start()
-        for number in range(KILLS):
-            cluster.create_topic(f"topic-{number}")
-            cluster.kill_leader()
+        with cluster.creating_topics() as created:
+            for _ in range(KILLS):
+                cluster.kill_leader()
         workload.wait_flowing(DEADLINE_S)
         require_whole(workload.finish())
         topics, epoch_after = cluster.registrations()
-        assert created <= topics
+        assert created
+        assert {TOPIC, *created} <= topics
         assert epoch_after == epoch, "the broker registered again"
 
 
