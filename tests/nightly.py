@@ -20,6 +20,8 @@ from tests.suite import class_paths
 HOME: Final = Path(__file__).parents[1]
 RESULTS: Final = HOME / ".nightly"
 PYTEST: Final = ("-m", "pytest", "--quiet", "--tier")
+REPEATED: Final = [f"{kind}/kafka-{version}" for kind in ("controllers", "brokers") for version in ("3.9.1", "4.4.0")]
+"""What the conformance suite has to judge alike, run after run."""
 
 
 def jobs(results: Path) -> Iterator[tuple[str, tuple[str, ...]]]:
@@ -28,6 +30,8 @@ def jobs(results: Path) -> Iterator[tuple[str, tuple[str, ...]]]:
     for tier in ("oracle", "kafka"):
         for file in _files(tier):
             yield f"{tier} {file}", (*PYTEST, tier, file)
+    for name in REPEATED:
+        yield f"conformance {name}", ("-m", "tools.conformance_matrix", "--only", name, "--repeat", "20")
     for version in class_paths.JUNIT:
         suite = ("-m", "tests.suite", "--all", "--version", version, "--results", str(results / version))
         yield f"suite {version}", suite

@@ -24,6 +24,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from pykraft.conformance.case import Option
 from pykraft.conformance.matrix import Matrix
 from pykraft.conformance.report import Report, load, summary
 from pykraft.lab import jars
@@ -35,7 +36,8 @@ ROOT: Final = Path(__file__).parents[1]
 REPORTS: Final = ROOT / ".conformance"
 PUBLISHED: Final = ROOT / "docs" / "conformance"
 NODE_ID: Final = 3000
-PROPERTIES: Final = {"metadata.log.max.record.bytes.between.snapshots": 5000}
+SNAPSHOT_BYTES: Final = 5000
+START_S_MAX: Final = 120.0
 START: Final = "./kafka-server-start.sh"
 KAFKA: Final = ("3.4.1", "3.7.2", "3.9.1", "4.1.2", "4.4.0")
 
@@ -69,12 +71,15 @@ def _controller(column: Column, folder: Path) -> Iterator[list[str]]:
     cluster_id = new_cluster_id()
     with Lab(folder, column.version) as lab:
 
-        def start() -> Node:
+        def start(snapshot_bytes: int = SNAPSHOT_BYTES) -> Node:
+            extra = {"metadata.log.max.record.bytes.between.snapshots": snapshot_bytes}
             if column.is_kafka:
-                return lab.kraft_controller(NODE_ID, cluster_id, extra=PROPERTIES)
-            return lab.pykraft(NODE_ID, cluster_id=cluster_id, release=column.version, extra=PROPERTIES)
+                return lab.kraft_controller(NODE_ID, cluster_id, extra=extra)
+            return lab.pykraft(NODE_ID, cluster_id=cluster_id, release=column.version, extra=extra)
 
-        start()
+        # Kafka tells where an epoch ended only if its oldest snapshot is not of a later one: else C-FET-20 is skipped.
+        first = start(snapshot_bytes=1)
+        first.process.wait_for(lambda: any(first.folder.rglob("*[1-9]*.checkpoint")), "written a snapshot", START_S_MAX)
         options = ["--bootstrap-controller", start().address, "--cluster-id", cluster_id, "--disruptive"]
         if not column.is_kafka:
             options += ["--known-failures", "/dev/null"]  # Those of Apache Kafka excuse nothing here.
@@ -161,36 +166,80 @@ def main() -> int:
         epilog="example: tools/conformance --only brokers/kafka-3.9.1",
     )
     parser.add_argument("--only", metavar="NAME", choices=names, help=f"judge one; the others stay: {', '.join(names)}")
-    only = parser.parse_args().only
+    parser.add_argument(
+        "--repeat", type=int, metavar="N", help="publish nothing: judge N times, and end with 1 unless every verdict"
+        " is the published one each time",
+    )  # fmt: skip
+    args = parser.parse_args()
+    differing = 0
     for number, name in enumerate(names, 1):
-        if only in (None, name):
+        if args.only in (None, name):
             _say(f"{number}/{len(names)} {name}")
             table = TABLES[name.partition("/")[0]]
             column = next(each for each in table.columns if name.endswith(f"/{each.name}"))
+            if args.repeat:
+                differing += _repeat(table, column, load(PUBLISHED / f"{name}.json.gz"), args.repeat)
+                continue
             for groups, report in zip(table.parts, _reports(table, column), strict=True):
                 _judge(table, column, groups, report)
-    _publish()
-    return 0
+    if not args.repeat:
+        _publish()
+    return 1 if differing else 0
+
+
+def _repeat(table: Table, column: Column, published: Report, times: int) -> int:
+    """Run all cases but the slow ones again and again; how many runs differ, whose reports are kept."""
+    verdicts = {each.id: each.verdict for each in published.cases}
+    differing = 0
+    REPORTS.mkdir(exist_ok=True)
+    with _judging(table, column, without=Option.SLOW) as judge:
+        for number in range(1, times + 1):
+            path = REPORTS / f"{table.cases}-{column.name}-{os.getpid()}-{number}.json"
+            judge((), path)
+            report = load(path)
+            other = [
+                each.id for each in report.cases if each.reason != Option.SLOW and each.verdict != verdicts.get(each.id)
+            ]
+            outcome = f"OTHER VERDICTS of {', '.join(other)}: see {path}" if other else "as published"
+            _say(f"run {number} of {times}, {report.seconds:.0f} s at a load of {os.getloadavg()[0]:.1f}: {outcome}")
+            if other:
+                differing += 1
+            else:
+                path.unlink()
+    _say(f"{times - differing} of {times} runs gave the published verdicts")
+    return differing
 
 
 def _judge(table: Table, column: Column, groups: Sequence[str], report: Path) -> None:
-    """Write the report of some groups, unless there is one. Ends the program when there was nothing to judge."""
+    """Write the report of some groups, unless there is one."""
     if report.exists():
         _say(f"  judged before: {report}")
         return
     report.parent.mkdir(parents=True, exist_ok=True)
     unfinished = report.with_suffix(".unfinished")
+    with _judging(table, column) as judge:
+        judge(groups, unfinished)
+    unfinished.rename(report)
+
+
+@contextmanager
+def _judging(
+    table: Table, column: Column, without: Option | None = None
+) -> Iterator[Callable[[Sequence[str], Path], None]]:
+    """Starts what is judged. Gives what writes the report of some groups, or ends the program if it cannot."""
     if column.is_kafka:
         prepare(column.version, _say)
     with TemporaryDirectory(prefix="pykraft-") as folder, table.judged(column, Path(folder)) as (kind, *options):
-        command = [sys.executable, "-m", "pykraft", "conformance", kind, "--like-kafka", column.version]
-        command += [word for group in groups for word in ("--run", group)]
-        command += ["--report", str(unfinished), *options]
-        environment = os.environ | {"PYTHONPATH": str(ROOT)}
-        code = subprocess.run(command, cwd=folder, env=environment, check=False).returncode
-    if code not in (0, 1):
-        raise SystemExit(f"{column.name} could not be judged: see above")
-    unfinished.rename(report)
+
+        def judge(groups: Sequence[str], report: Path) -> None:
+            command = [sys.executable, "-m", "pykraft", "conformance", kind, "--like-kafka", column.version]
+            command += [word for group in groups for word in ("--run", group)]
+            command += ["--report", str(report), *(word for word in options if word != without)]
+            environment = os.environ | {"PYTHONPATH": str(ROOT)}
+            if subprocess.run(command, cwd=folder, env=environment, check=False).returncode not in (0, 1):
+                raise SystemExit(f"{column.name} could not be judged: see above")
+
+        yield judge
 
 
 def _publish() -> None:

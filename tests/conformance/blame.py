@@ -10,6 +10,8 @@ from pykraft.conformance.report import Result, Verdict
 from pykraft.conformance.runner import Watcher
 
 FAILED = (Verdict.FAIL, Verdict.ERROR)
+OBSERVED_IN = dict.fromkeys(("C-TIM-02", "C-TIM-03", "C-TIM-07"), "C-TIM-01")
+"""Cases that say nothing themselves: they judge what was seen in another one."""
 
 
 class Changes(Watcher):
@@ -29,5 +31,5 @@ class Changes(Watcher):
         return [
             f"{each.id}: {each.verdict}, expected {each.expected}, got {each.got}, {each.reason}"
             for each in results
-            if each.verdict in FAILED and each.id in untouched
+            if each.verdict in FAILED and OBSERVED_IN.get(each.id, each.id) in untouched
         ]

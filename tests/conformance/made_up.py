@@ -41,7 +41,7 @@ def _add(id_: str, level: Level = Level.MUST, since: str = "3.4", needs: Option 
     async def check(target: Nothing) -> None:
         target.judged.append(id_)
         if "error" in what:
-            raise what["error"]  # type: ignore[misc]
+            raise what["error"]  # type: ignore[misc]  # this entry is an exception
         if "code" in what:
             expect(BrokerHeartbeatResponseData(error_code=ErrorCode.NOT_CONTROLLER), error_code=what["code"])
 

@@ -174,7 +174,7 @@ class ZkServingBroker(ServingBroker):
             return ErrorCode.STALE_CONTROLLER_EPOCH
         if key not in self.replicas:
             self.replicas[key] = SimulatedPartition(self.broker_id, state)  # type: ignore[arg-type]  # alike
-        self.replicas[key].update(state, trio.current_time())  # type: ignore[arg-type]
+        self.replicas[key].update(state, trio.current_time())  # type: ignore[arg-type]  # it has the same fields
         return ErrorCode.NONE
 
     async def _stop_replica(self, request: StopReplicaRequestData, version: int) -> StopReplicaResponseData:

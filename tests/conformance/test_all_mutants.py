@@ -26,6 +26,7 @@ OPTIONS: Final[dict[str, Any]] = {
     "allow_everyone_if_no_acl_found": True,
     "metadata_log_max_record_bytes_between_snapshots": 5000,
     "broker_session_timeout_ms": SESSION_MS,
+    "metadata_max_idle_interval_ms": 200,  # A NoOpRecord comes within PATIENCE_S.
 }
 
 pytestmark = pytest.mark.skipif(

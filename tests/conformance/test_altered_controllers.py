@@ -26,6 +26,7 @@ from pykraft.protocol.messages.fetch_response import FetchResponseData
 from pykraft.protocol.record_frame import decode_record, encode_record
 from pykraft.protocol.records.partition_change_record import PartitionChangeRecord
 from pykraft.server.proxy import Route, run_proxy
+from tests.waiting import until
 
 PATIENCE_S: Final = 2.0
 
@@ -47,6 +48,10 @@ def later_partition_epoch(partition: Any) -> None:
 
 def lower_high_watermark(partition: Any) -> None:
     partition.high_watermark -= 1
+
+
+def starts_behind_its_end(partition: Any) -> None:
+    partition.log_start_offset = partition.high_watermark + 1
 
 
 def later_leader_epoch(partition: Any) -> None:
@@ -166,6 +171,19 @@ async def test_the_right_case_finds_it(controller: pykraft.testing.Controller, n
     options: dict[str, Any] = {"times": None, **words}
     request_rule(rules, api, **options)
     assert await failed(controller.address, rules, [*cases, UNRELATED]) == cases
+
+
+@pytest.mark.parametrize("has_snapshot", [False, True])
+def test_a_wrong_start_of_the_log_is_found(has_snapshot: bool) -> None:
+    between = 1 if has_snapshot else 2**30
+    with pykraft.testing.controller(metadata_log_max_record_bytes_between_snapshots=between) as c:
+        if has_snapshot:
+            until(lambda: any(c.data_directory.rglob("*[1-9]*.checkpoint")), "a snapshot", deadline_s=30)
+            c.restart()
+        assert not trio.run(failed, c.address, Rules(), ["C-FET-01"])
+        rules = Rules()
+        request_rule(rules, "Fetch", times=None, change=in_partitions(starts_behind_its_end))
+        assert trio.run(failed, c.address, rules, ["C-FET-01", UNRELATED]) == {"C-FET-01"}
 
 
 async def test_an_honest_proxy_changes_nothing(controller: pykraft.testing.Controller) -> None:

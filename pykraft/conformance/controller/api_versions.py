@@ -45,7 +45,7 @@ IDENTITY_SINCE_VERSION: Final = 5
 
 def _request(**fields: object) -> ApiVersionsRequestData:
     names = {"client_software_name": "pykraft", "client_software_version": "1"}
-    return ApiVersionsRequestData(**(names | fields))  # type: ignore[arg-type]
+    return ApiVersionsRequestData(**(names | fields))  # type: ignore[arg-type]  # cases give each field its type
 
 
 def _ranges(answer: ApiVersionsResponseData) -> dict[int, tuple[int, int]]:

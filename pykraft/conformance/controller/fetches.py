@@ -78,6 +78,9 @@ async def from_the_beginning(controller: Controller) -> None:
     if partition.snapshot_id.epoch < 0:
         expect(partition, log_start_offset=0)
         require(first_batch(partition).base_offset == 0, "offset 0", first_batch(partition))
+    else:
+        end = partition.snapshot_id.end_offset
+        require(0 <= partition.log_start_offset <= end, f"a log that starts at {end} or before", partition)
 
 
 @GROUP.case(
