@@ -24,12 +24,22 @@ class Changes(Watcher):
     def begins(self, group: Group[Any], case: Case[Any], number: int, count: int) -> None:
         self._begun.append((case.id, self._count()))
 
-    def wrongly_blamed(self, results: Iterable[Result]) -> list[str]:
-        """The cases that have failed though the mutant has changed nothing in them."""
+    def wrongly_blamed(self, results: Iterable[Result], api: object = None, *, lasts: bool = False) -> list[str]:
+        """The cases that have failed though the mutant has changed nothing that they judge.
+
+        That is what is said in them, and earlier requests of the mutant's `api` that they quote. What `lasts` concerns
+        every later case.
+        """
         ends = [count for _, count in self._begun[1:]] + [self._count()]
-        untouched = {id_ for (id_, begin), end in zip(self._begun, ends, strict=True) if begin == end}
+        counts = {id_: (begin, end) for (id_, begin), end in zip(self._begun, ends, strict=True)}
+
+        def is_touched(result: Result) -> bool:
+            begin, end = counts[OBSERVED_IN.get(result.id, result.id)]
+            quotes = any(each.t < 0 and each.api == api for each in result.wire)
+            return end > (0 if lasts or quotes else begin)
+
         return [
             f"{each.id}: {each.verdict}, expected {each.expected}, got {each.got}, {each.reason}"
             for each in results
-            if each.verdict in FAILED and OBSERVED_IN.get(each.id, each.id) in untouched
+            if each.verdict in FAILED and not is_touched(each)
         ]

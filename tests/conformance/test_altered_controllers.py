@@ -54,6 +54,11 @@ def starts_behind_its_end(partition: Any) -> None:
     partition.log_start_offset = partition.high_watermark + 1
 
 
+def first_batch_of_a_later_epoch(partition: Any) -> None:
+    """The epoch is in the bytes 12 to 15, which no CRC covers."""
+    partition.records = partition.records[:12] + (99).to_bytes(4) + partition.records[16:]
+
+
 def later_leader_epoch(partition: Any) -> None:
     partition.leader_epoch += 1
 
@@ -184,6 +189,12 @@ def test_a_wrong_start_of_the_log_is_found(has_snapshot: bool) -> None:
         rules = Rules()
         request_rule(rules, "Fetch", times=None, change=in_partitions(starts_behind_its_end))
         assert trio.run(failed, c.address, rules, ["C-FET-01", UNRELATED]) == {"C-FET-01"}
+
+
+async def test_one_batch_of_a_later_epoch_fails_one_case(controller: pykraft.testing.Controller) -> None:
+    rules = Rules()
+    request_rule(rules, "Fetch", change=in_partitions(first_batch_of_a_later_epoch))
+    assert len(await failed(controller.address, rules, ["C-REG-17", "C-HB-09", "C-TOP-01"])) == 1
 
 
 async def test_an_honest_proxy_changes_nothing(controller: pykraft.testing.Controller) -> None:

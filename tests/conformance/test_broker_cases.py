@@ -62,7 +62,9 @@ async def judged(
             choice = Choice(run=[run_only], like_kafka=RELEASE, strict=True, allowed=list(Option))
             results = await run(GROUPS, target, choice, watcher=changes)
         nursery.cancel_scope.cancel()
-    return Judged(results, process.changes, changes.wrongly_blamed(results))
+    words = mutant or {}
+    is_stored = words.get("api") == "Fetch" and "change" in words  # It has these records after a restart, too.
+    return Judged(results, process.changes, changes.wrongly_blamed(results, words.get("api"), lasts=is_stored))
 
 
 async def with_mutant(folder: Path, run_only: str, mutant: Mutant) -> Judged:

@@ -46,7 +46,7 @@ async def not_needed(controller: Controller) -> None:
 @GROUP.case(
     "C-ELE-02", Level.MUST, "the preferred replica is elected as soon as it is in sync",
     source="ReplicationControlManagerTest.testElectPreferredLeaders",
-    mutant=on("ElectLeaders", change_request={"election_type": Election.UNCLEAN.value}),
+    mutant=on("ElectLeaders", version=2, change_request={"election_type": Election.UNCLEAN.value}),
 )  # fmt: skip
 async def preferred(controller: Controller) -> None:
     (leader,), broker = await controller.live_brokers(1), await fenced_broker(controller)

@@ -136,6 +136,8 @@ class MetadataLog:
             follows = header.base_offset == self.end_offset and header.leader_epoch >= self._last_epoch
             wanted = f"a batch at offset {self.end_offset} of epoch {self._last_epoch} or later"
             require(follows or is_inside, wanted, f"offset {header.base_offset}, epoch {header.leader_epoch}")
+            # Else every later Fetch would be refused for naming this epoch, and all cases that read the log would fail.
+            require(header.leader_epoch <= self.leader_epoch, f"a batch of epoch {self.leader_epoch} at most", header)
             if header.is_control:
                 self.control_batches.append(batch)
             else:
