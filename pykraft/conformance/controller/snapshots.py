@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from operator import attrgetter
 from typing import Final
 
 from msgspec.structs import replace
@@ -17,6 +18,7 @@ from pykraft.conformance.controller.metadata_log import (
 from pykraft.conformance.controller.quorum_requests import describe, fetch, leads_to_the_leader
 from pykraft.conformance.controller.target import Controller
 from pykraft.image.metadata_image import MetadataImage
+from pykraft.image.model import BrokerRegistration, ControllerRegistration
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.fetch_response import SnapshotId
@@ -153,12 +155,20 @@ async def same_metadata(controller: Controller) -> None:
     require(not different, *({part: contents[part] for part in different} for contents in (wanted, found)))
 
 
+def _in_order(node: BrokerRegistration | ControllerRegistration) -> BrokerRegistration | ControllerRegistration:
+    """Kafka keeps the features and listeners of a node in hash maps: a snapshot may have them in another order."""
+    name = attrgetter("name")
+    return replace(
+        node, features=tuple(sorted(node.features, key=name)), listeners=tuple(sorted(node.listeners, key=name))
+    )
+
+
 def _contents(image: MetadataImage) -> dict[str, object]:
     """What an image has of a cluster; a snapshot has neither the offsets of registrations nor who got producer ids."""
     return {
         "features": image.features,
-        "brokers": {key: replace(each, registration_offset=0) for key, each in image.brokers.items()},
-        "controllers": image.controllers,
+        "brokers": {key: replace(_in_order(each), registration_offset=0) for key, each in image.brokers.items()},
+        "controllers": {key: _in_order(each) for key, each in image.controllers.items()},
         "topics": image.topics_by_name,
         "configs": {key: configs for key, configs in image.configs.items() if configs},
         "quotas": image.client_quotas,
