@@ -14,11 +14,13 @@ import trio
 
 from pykraft.conformance import broker, zk_broker
 from pykraft.conformance.broker.target import PATIENCE_S, Broker, Settings
+from pykraft.conformance.broker.topic import Topic
 from pykraft.conformance.case import Group, Mutant, Option
 from pykraft.conformance.report import Result, Verdict
 from pykraft.conformance.runner import Choice, run
 from pykraft.conformance.zk_broker.target import ZkBroker
 from pykraft.controller.releases import Release
+from pykraft.protocol.messages.alter_partition_request import AlterPartitionRequestData, TopicData
 from pykraft.testing.fake_zookeeper import FakeZooKeeper
 from tests.conformance.blame import Changes
 from tests.conformance.simulated import SimulatedProcess
@@ -112,6 +114,20 @@ def test_a_simulated_broker_passes(tmp_path: Path) -> None:
     results = at_once(tmp_path, [(group.id, None) for group in GROUPS])
     assert len(results) == len(CASES)
     assert not_so(results, Verdict.PASS) == []
+
+
+async def test_a_late_request_for_the_topic_of_an_earlier_case_is_left_alone(
+    tmp_path: Path, nursery: trio.Nursery
+) -> None:
+    async with Broker.started(Settings(SimulatedProcess(nursery, str(RELEASE)), tmp_path, RELEASE)) as target:
+        async with target.case():
+            await target.serving()
+            past = await Topic.create(target)
+        async with target.case():
+            rule = target.on("AlterPartition", error="NOT_CONTROLLER", times=None)
+            for topic in past, await Topic.create(target):
+                await target.ask_controller(AlterPartitionRequestData(target.id, topics=[TopicData(topic_id=topic.id)]))
+                assert len(rule.requests) == len(target.sent("AlterPartition")) == (topic is not past)
 
 
 @pytest.mark.parametrize("group", GROUPS, ids=lambda group: group.id)

@@ -115,6 +115,8 @@ class Broker:
         self.versions: dict[int, tuple[int, int]] = {}
         """What it offers its clients."""
         self.peer_journal = Journal()
+        self.past_topics: set[Uuid] = set()
+        """Those of cases that have ended."""
         self._nursery = nursery
         self._peer: ServingBroker | None = None
         self._is_peer_fenced = False
@@ -502,8 +504,14 @@ class Broker:
 
     def _whose(self, api: str) -> dict[str, Any]:
         """What says that a request is from this broker; there are others in some cases."""
+        if api == "AlterPartition":
+            return {"broker_id": self.id, "when": self._is_of_this_case}
         has_id = "broker_id" in request_class(api_key(api)).__struct_fields__
         return {"broker_id": self.id} if has_id else {"broker": self.id} if api == "Fetch" else {}
+
+    def _is_of_this_case(self, request: Request) -> bool:
+        """Until it has read that the topic of the last case is deleted, it may still ask to change its ISR."""
+        return any(topic.topic_id not in self.past_topics for topic in request.message.topics)
 
 
 def _not_caught_up(_: Request, response: Any) -> None:

@@ -67,7 +67,7 @@ class Topic:
         answer = await broker.ask_controller(CreateTopicsRequestData(topics=[wanted]))
         expect(answer.topics[0], error_code=ErrorCode.NONE)
         topic = cls(broker, name, answer.topics[0].topic_id)
-        broker.at_end(topic.delete)
+        broker.at_end(topic._end)
         return topic
 
     @staticmethod
@@ -79,6 +79,10 @@ class Topic:
         """Have the controller delete it, if it is there."""
         topics = [DeleteTopicState(name=None, topic_id=self.id)]
         await self.broker.ask_controller(DeleteTopicsRequestData(topics=topics, timeout_ms=TIMEOUT_MS))
+
+    async def _end(self) -> None:
+        self.broker.past_topics.add(self.id)
+        await self.delete()
 
     async def lead(self, leader: int, other: int) -> None:
         """Have the controller make one of its two replicas the leader, and the preferred one. Raises FailedError."""
