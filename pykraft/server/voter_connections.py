@@ -56,6 +56,7 @@ class VoterConnections:
         self._gate = gate
         self._security = security
         self._idle = defaultdict[Endpoint, list[_Line]](list)
+        self._is_closed = False
 
     async def ask(self, endpoint: Endpoint | None, request: Message) -> Any:
         """The response of the controller there. Raises VoterUnreachableError, UnknownRequestError."""
@@ -81,7 +82,7 @@ class VoterConnections:
             raise VoterUnreachableError(f"{host}:{port}: {str(error) or 'no answer in time'}") from error
         finally:
             if line is not None:
-                if is_answered:
+                if is_answered and not self._is_closed:
                     idle.append(line)
                 else:
                     line.stream.socket.close()
@@ -99,7 +100,8 @@ class VoterConnections:
         return _Line(stream, node)
 
     def close(self) -> None:
-        """Close the connections that nobody uses."""
+        """Close the connections that nobody uses, and the others when their answers have come."""
+        self._is_closed = True
         for idle in self._idle.values():
             for line in idle:
                 line.stream.socket.close()
