@@ -73,7 +73,7 @@ class Migration(Simulation):
 
     def _play_all(self) -> None:
         # What pytest-trio does, too: the same seed is then the same order of tasks.
-        trio._core._run._ALLOW_DETERMINISTIC_SCHEDULING = True  # type: ignore[misc]
+        trio._core._run._ALLOW_DETERMINISTIC_SCHEDULING = True  # type: ignore[misc]  # Final to type checkers
         trio._core._run._r.seed(self.seed)
         try:
             trio.run(self._migrate, clock=VirtualClock(self._due_s, self._happen))

@@ -1,4 +1,4 @@
-"""Nightly: the whole suite, once for each mutant. No case fails in which the mutant has changed nothing."""
+"""Nightly: the whole suite, once for each mutant. No case fails unless it judges what the mutant has changed."""
 
 from __future__ import annotations
 
