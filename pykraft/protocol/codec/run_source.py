@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import Final
 
 from pykraft.protocol.codec.source import beside_the_line, default_source
@@ -72,20 +73,27 @@ def reader(shaped: Shaped) -> str:
     same = "".join(f" and {' == '.join(places)} == {bytes((byte,))!r} * n" for byte, places in columns.items())
     read = {part.field.attr: _read(part) for part in shaped.parts}
     arguments = ", ".join(read.get(field.attr) or default_source(field) for field in layout(shaped.cls))
-    structs = f"[{shaped.cls.__name__}({arguments}) for ({variables}) in rows(run)]"
+    made = f"{shaped.cls.__name__}({arguments})"
+    # A loop: before Python 3.12 a comprehension is a call, which costs an array of ten a twentieth of its time.
     return f"""\
-rows = Packer(">{fmt}").iter_unpack
+rows = Packer(">{_with_counts(fmt)}").iter_unpack
 
 
 def read(data, p, n):
     q = p + n * {shaped.size}
     run = data[p:q]
     if len(run) == n * {shaped.size}{same}:
-        return {structs}, q
+        found = []
+        for ({variables}) in rows(run):
+            found.append({made})
+        return found, q
 
 
 def read_run(run):
-    return {structs}
+    found = []
+    for ({variables}) in rows(run):
+        found.append({made})
+    return found
 
 
 both = read, read_run
@@ -106,7 +114,7 @@ def writer(shaped: Shaped) -> str:
     packed = f"pack({', '.join(values)})"
     return "\n".join(
         [
-            f'pack = Packer(">{fmt}{"x" * shaped.flexible}").pack',
+            f'pack = Packer(">{_with_counts(fmt)}{"x" * shaped.flexible}").pack',
             "",
             "",
             "def write_one(e):",
@@ -125,6 +133,11 @@ def writer(shaped: Shaped) -> str:
             "",
         ]
     )
+
+
+def _with_counts(fmt: str) -> str:
+    """`3i` for `iii`: `struct` is a twentieth faster with it."""
+    return re.sub(r"([a-zA-Z])\1+", lambda same: f"{len(same[0])}{same[1]}", fmt)
 
 
 def _variables(part: Part) -> list[str]:
