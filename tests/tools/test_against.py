@@ -14,4 +14,9 @@ def test_medians_of_the_figures_that_both_have_are_compared() -> None:
 
 def test_only_the_figures_of_pykraft_are_read() -> None:
     figure = Figure("start", "s", values={"pykraft": [0.3], "kafka": [2.0]})
-    assert figures({"figures": [figure.to_json()]}) == {"start, s": 0.3}
+    assert figures({"figures": [figure.to_json()], "notes": {}}) == {"start, s": 0.3}
+
+
+def test_times_that_have_no_peer_are_compared_too() -> None:
+    notes = {"append": "0.07 s (crc 1%)", "growth": 1.06, "not counted before": "10 rounds", "kept": "3 segments"}
+    assert figures({"figures": [], "notes": notes}) == {"append, s": 0.07}

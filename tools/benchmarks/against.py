@@ -10,6 +10,7 @@ import argparse
 import compileall
 import json
 import os
+import re
 import statistics
 import subprocess
 import sys
@@ -29,6 +30,7 @@ ALONE: Final = {
     "codec": ("--peers", "", "--rounds", "1"),
 }
 """The benchmarks in all of whose figures less is better, and their options for one run of pykraft alone."""
+_TIME: Final = re.compile(r"([\d.]+) s\b")
 
 Runs = Mapping[str, Sequence[float]]
 """The values of each figure, one for each run."""
@@ -57,11 +59,13 @@ def rows(before: Runs, now: Runs) -> list[Row]:
 
 
 def figures(printed: Mapping[str, Any]) -> dict[str, float]:
-    """pykraft's figures in what a benchmark prints with --json."""
+    """pykraft's figures in what a benchmark prints with --json, and the times that its notes begin with."""
     if "cases" in printed:
         ways = ("encode", "decode")
         return {f"{each['name']}, {way}, µs": each[f"{way}_us"]["pykraft"] for each in printed["cases"] for way in ways}
-    return {f"{each['name']}, {each['unit']}": each["pykraft"]["median"] for each in printed["figures"]}
+    found = {f"{each['name']}, {each['unit']}": each["pykraft"]["median"] for each in printed["figures"]}
+    times = {name: _TIME.match(str(note)) for name, note in printed["notes"].items()}
+    return found | {f"{name}, s": float(time[1]) for name, time in times.items() if time}
 
 
 def _spread(values: Sequence[float]) -> str:
