@@ -21,7 +21,9 @@ TESTED: Final = (
 HARNESS: Final = ("kafka-test-common-runtime", "kafka-test-common-internal-api")
 """Modules of their own since 4.1."""
 
-FIXTURES: Final = ("kafka-clients", "kafka-server", "kafka-server-common")
+FIXTURES: Final = (
+    "kafka-clients", "kafka-metadata", "kafka-server", "kafka-server-common", "kafka-storage", "kafka-storage-api",
+)  # fmt: skip
 """Modules that 4.4 has helpers of its tests in, under another classifier."""
 
 JUNIT: Final = {"3.9.1": "1.10.2", "4.1.2": "1.13.1", "4.4.0": "1.14.4"}

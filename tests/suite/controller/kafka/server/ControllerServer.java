@@ -4,6 +4,7 @@ import java.io.IOException;
 import java.lang.reflect.Method;
 import java.net.InetSocketAddress;
 import java.nio.channels.ServerSocketChannel;
+import java.nio.file.Path;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
@@ -22,6 +23,7 @@ import org.apache.kafka.server.common.MetadataVersion;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 import pykraft.suite.Answers;
+import pykraft.suite.Bootstrap;
 import pykraft.suite.PykraftProcess;
 import scala.Option;
 
@@ -45,27 +47,25 @@ public class ControllerServer {
 
     public ControllerServer(SharedServer sharedServer, KafkaConfigSchema schema, BootstrapMetadata bootstrap) {
         this.sharedServer = sharedServer;
-        String release = RELEASES.computeIfAbsent(config().metadataLogDir(), directory -> {
-            String wanted = release(bootstrap.metadataVersion());
-            if (!wanted.equals(System.getProperty("pykraft.next.release"))) {
-                return wanted;
-            }
-            PykraftProcess.forgetBootstrap(directory);
-            return MetadataVersion.latestProduction().shortVersion();
-        });
+        String release = RELEASES.computeIfAbsent(config().metadataLogDir(), directory -> release(bootstrap.metadataVersion()));
         this.process = new PykraftProcess(
             config().nodeId(), config().originals(), config().metadataLogDir(), clusterId(), release);
         this.answers = new Answers(process, config());
         sharedServer.raftManager_$eq(answers.raftManager());
     }
 
-    /** Kafka's tests use levels of metadata.version that their release has only for tests; the next one has them. */
+    /**
+     * Kafka's tests use levels of metadata.version that their release has only for tests; the next one has them. The
+     * newest release has no next one: see {@link Bootstrap}.
+     */
     private static String release(MetadataVersion level) {
-        return (level.isProduction() ? MetadataVersion.latestProduction() : level).shortVersion();
+        boolean isOfItsOwn = level.isProduction() || level.shortVersion().equals(System.getProperty("pykraft.next.release"));
+        return (isOfItsOwn ? MetadataVersion.latestProduction() : level).shortVersion();
     }
 
     public void startup() {
         try {
+            Bootstrap.lower(Path.of(config().metadataLogDir()), MetadataVersion.latestProduction());
             int port = process.start(reservedPort());
             LOG.info("pykraft listens on port {}", port);
             firstBoundPort.complete(port);

@@ -34,6 +34,7 @@ import org.apache.kafka.common.message.DescribeClientQuotasRequestData;
 import org.apache.kafka.common.message.IncrementalAlterConfigsRequestData;
 import org.apache.kafka.common.message.IncrementalAlterConfigsResponseData;
 import org.apache.kafka.common.metrics.Quota;
+import org.apache.kafka.common.network.ListenerName;
 import org.apache.kafka.common.protocol.ApiMessage;
 import org.apache.kafka.common.protocol.Errors;
 import org.apache.kafka.common.quota.ClientQuotaEntity;
@@ -99,7 +100,7 @@ public final class Answers {
 
     public SocketServer socketServer() {
         return part(SocketServer.class, Map.of(
-            "boundPort", arguments -> process.port(),
+            "boundPort", arguments -> process.port(((ListenerName) arguments[0]).value()),
             "config", arguments -> config));
     }
 

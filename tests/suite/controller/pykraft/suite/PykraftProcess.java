@@ -5,7 +5,6 @@ import static java.util.stream.Collectors.joining;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.ObjectMapper;
 import java.io.BufferedReader;
-import java.io.File;
 import java.io.IOException;
 import java.io.UncheckedIOException;
 import java.io.Writer;
@@ -17,7 +16,6 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.List;
 import java.util.Map;
-import java.util.Objects;
 import java.util.Properties;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ThreadLocalRandom;
@@ -63,13 +61,6 @@ public final class PykraftProcess {
         this.release = release;
     }
 
-    /** Lets the log begin as the release's does, for a metadata.version that no release offers yet. */
-    public static void forgetBootstrap(String directory) {
-        for (File file : Objects.requireNonNullElse(Path.of(directory, "__cluster_metadata-0").toFile().listFiles(), new File[0])) {
-            file.delete();
-        }
-    }
-
     int nodeId() {
         return nodeId;
     }
@@ -82,6 +73,11 @@ public final class PykraftProcess {
     /** The port that the controller listens on; 0 before its first start. */
     int port() {
         return port;
+    }
+
+    /** That of the listener with this name, where there are several. */
+    int port(String listener) {
+        return PORTS.getOrDefault(clusterId + "/" + nodeId + "/" + listener, port);
     }
 
     /** The state of the migration from ZooKeeper; the names are Kafka's. */
@@ -151,6 +147,17 @@ public final class PykraftProcess {
         }
     }
 
+    /** These listeners, with a port for each one that has none: `wanted` for the first. */
+    private String listeners(String configured, int wanted) {
+        return Stream.of(configured.split(",")).map(listener -> {
+            if (!listener.endsWith(":0")) {
+                return listener;
+            }
+            int free = configured.startsWith(listener) ? wanted : portOf(nodeId + "/" + listener.split(":")[0]);
+            return listener.replaceFirst("0$", String.valueOf(free));
+        }).collect(joining(","));
+    }
+
     /** These voters, with a port for each one that has none, if they are several. */
     private String voters(String configured) {
         return !hasOthers() ? configured : Stream.of(configured.split(","))
@@ -162,8 +169,8 @@ public final class PykraftProcess {
         return String.valueOf(properties.get("controller.quorum.voters")).contains(",");
     }
 
-    private int portOf(String voter) {
-        return PORTS.computeIfAbsent(clusterId + "/" + voter, unknown -> ThreadLocalRandom.current()
+    private int portOf(String owner) {
+        return PORTS.computeIfAbsent(clusterId + "/" + owner, unknown -> ThreadLocalRandom.current()
             .ints(PORT_TRIES_MAX, PORT_FIRST, PORT_END).filter(PykraftProcess::isFree).findFirst().orElseThrow());
     }
 
@@ -178,7 +185,7 @@ public final class PykraftProcess {
     private void write(Path file, int wanted) throws IOException {
         Properties text = new Properties();
         properties.forEach((key, value) -> text.setProperty(key, text(value)));
-        text.computeIfPresent("listeners", (key, value) -> ((String) value).replaceFirst(":0$", ":" + wanted));
+        text.computeIfPresent("listeners", (key, value) -> listeners((String) value, wanted));
         text.computeIfPresent("controller.quorum.voters", (key, value) -> voters((String) value));
         if (text.getProperty("authorizer.class.name", "").endsWith("$TestableStandardAuthorizer")) {
             // It decides as the standard one does, and only lets a test watch.
