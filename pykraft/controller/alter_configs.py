@@ -7,7 +7,7 @@ core/src/main/java/kafka/server/logger/RuntimeLoggerManager.java.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from enum import IntEnum
 from functools import partial
 from typing import Final, Protocol, TypeAlias, TypeVar
@@ -16,10 +16,11 @@ from pykraft.controller.authorizer import CLUSTER_NAME, AclOperation, AclResourc
 from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS, default_of_list
 from pykraft.controller.configs.client_metrics import check_client_metrics_configs
 from pykraft.controller.configs.controller_config import ControllerConfig
+from pykraft.controller.configs.cordoned import CORDONED_LOG_DIRS, check_cordoned_log_dirs
 from pykraft.controller.configs.effective import static_configs
 from pykraft.controller.configs.elr import check_min_insync_replicas, clear_elr_records
 from pykraft.controller.configs.group_definitions import check_group_configs
-from pykraft.controller.configs.topic_definitions import TopicConfigDefinition, topic_configs
+from pykraft.controller.configs.topic_definitions import topic_configs
 from pykraft.controller.configs.values import ConfigType, ConfigValueError, parse_integer, split_like_java
 from pykraft.controller.errors import ApiError, check_record_limit, default_error, default_message
 from pykraft.controller.parts import ANSWERED_US, JUDGED_US, Parts, Records, Turn, in_parts, judged
@@ -64,16 +65,23 @@ _ResourceT = TypeVar("_ResourceT", bound=_Resource)
 _AnswerT = TypeVar("_AnswerT")
 _Answer: TypeAlias = Callable[[int, str | None, int, str], _AnswerT]
 """Makes the answer for a resource, of error code, message, type and name."""
+VALUE_LENGTH_MAX: Final = 32_767
+"""The longest text that a record can hold."""
 _ALTERABLE_TYPES: Final = frozenset({ResourceType.TOPIC, ResourceType.BROKER, ResourceType.CLIENT_METRICS})
 
 
 def incremental_alter_configs(
-    ctx: OperationContext, request: IncrementalAlterConfigsRequestData, authorize: Authorize = allow_all
+    ctx: OperationContext,
+    request: IncrementalAlterConfigsRequestData,
+    authorize: Authorize = allow_all,
+    *,
+    forwarded: bool = False,
 ) -> ControllerResult[IncrementalAlterConfigsResponseData]:
     """Set, delete, append to and subtract from configs (v0 to v1).
 
     Needs ALTER_CONFIGS on the topic or group or, for other resources, on the cluster; for log levels CLUSTER_ACTION.
-    A resource with one bad change keeps all its configs. Raises ApiError POLICY_VIOLATION for too many records.
+    A resource with one bad change keeps all its configs. `forwarded`: the request came through a broker.
+    Raises ApiError POLICY_VIOLATION for too many records.
     """
     has_loggers = ctx.config.release.alters_own_loggers
     loggers: list[AlterConfigsResource] = []
@@ -83,7 +91,7 @@ def incremental_alter_configs(
 
     def alter(ctx: OperationContext, resource: ConfigResource, entry: AlterConfigsResource) -> Records:
         _check_allowed(resource, authorize)
-        return _altered(ctx, resource, _incremental_changes(ctx, resource, entry.configs))
+        return _altered(ctx, resource, _incremental_changes(ctx, resource, entry.configs), forwarded=forwarded)
 
     def work(turn: Turn) -> Parts[IncrementalAlterConfigsResponseData]:
         answers = yield from _alter_all(
@@ -99,12 +107,16 @@ def incremental_alter_configs(
 
 
 def alter_configs(
-    ctx: OperationContext, request: AlterConfigsRequestData, authorize: Authorize = allow_all
+    ctx: OperationContext,
+    request: AlterConfigsRequestData,
+    authorize: Authorize = allow_all,
+    *,
+    forwarded: bool = False,
 ) -> ControllerResult[legacy.AlterConfigsResponseData]:
     """Replace the whole set of configs of each resource (v0 to v2): what is not listed is deleted.
 
-    Needs ALTER_CONFIGS on the topic or group or, for other resources, on the cluster.
-    Raises ApiError POLICY_VIOLATION for too many records.
+    Needs ALTER_CONFIGS on the topic or group or, for other resources, on the cluster. `forwarded`: the request came
+    through a broker. Raises ApiError POLICY_VIOLATION for too many records.
     """
 
     def alter(ctx: OperationContext, resource: ConfigResource, entry: LegacyResource) -> Records:
@@ -113,7 +125,8 @@ def alter_configs(
         wanted = {config.name: config.value for config in entry.configs}
         changes = {name: value for name, value in wanted.items() if _is_written(resource, current.get(name), value)}
         check_record_limit(changes)
-        return _altered(ctx, resource, changes, dropped=[name for name in current if name not in wanted])
+        changes |= {name: None for name in current if name not in wanted}
+        return _altered(ctx, resource, changes, forwarded=forwarded)
 
     def work(turn: Turn) -> Parts[legacy.AlterConfigsResponseData]:
         answers = yield from _alter_all(
@@ -227,7 +240,6 @@ def _incremental_changes(
     An unknown operation, and appending null, crash Kafka's controller; here they are refused as its brokers do.
     """
     current = ctx.image.configs.get(resource, {})
-    definitions = topic_configs(ctx.config.release)
     changes: dict[str, str | None] = {}
     for change in {config.name: config for config in configs}.values():
         check_record_limit(changes)
@@ -239,7 +251,7 @@ def _incremental_changes(
             value = None
         elif change.config_operation not in (OpType.APPEND, OpType.SUBTRACT):
             raise ApiError(ErrorCode.INVALID_REQUEST, f"Unknown operation type {change.config_operation}.")
-        elif not _is_list(definitions, resource, change.name):
+        elif not _is_list(ctx.config.release, resource, change.name):
             operation = OpType(change.config_operation).name
             raise ApiError(
                 ErrorCode.INVALID_CONFIG, f"Can't {operation} to key {change.name} because its type is not LIST."
@@ -259,10 +271,13 @@ def _is_written(resource: ConfigResource, before: str | None, after: str | None)
     return before != after or resource.type == ResourceType.BROKER
 
 
-def _is_list(definitions: Mapping[str, TopicConfigDefinition], resource: ConfigResource, name: str) -> bool:
+def _is_list(release: Release, resource: ConfigResource, name: str) -> bool:
     if resource.type == ResourceType.TOPIC:
+        definitions = topic_configs(release)
         return name in definitions and definitions[name].type is ConfigType.LIST
     if resource.type == ResourceType.BROKER:
+        if name == CORDONED_LOG_DIRS:
+            return release.has_cordoned_log_dirs
         return name in BROKER_CONFIGS and BROKER_CONFIGS[name].type is ConfigType.LIST
     return False
 
@@ -270,7 +285,7 @@ def _is_list(definitions: Mapping[str, TopicConfigDefinition], resource: ConfigR
 def _default(release: Release, resource: ConfigResource, name: str) -> str | None:
     if resource.type == ResourceType.TOPIC:
         return topic_configs(release)[name].default
-    return default_of_list(name, release)
+    return None if name == CORDONED_LOG_DIRS else default_of_list(name, release)
 
 
 def _list_parts(text: str | None) -> list[str]:
@@ -287,18 +302,23 @@ def _altered_list(parts: list[str], given: Iterable[str], operation: OpType) -> 
 
 
 def _altered(
-    ctx: OperationContext, resource: ConfigResource, changes: Mapping[str, str | None], dropped: Collection[str] = ()
+    ctx: OperationContext, resource: ConfigResource, changes: Mapping[str, str | None], *, forwarded: bool
 ) -> list[ApiMessageAndVersion]:
-    """The records of `changes`, and of `dropped` configs. Raises ApiError when the configs would become invalid."""
-    check_min_insync_replicas(ctx.image, resource, changes, dropped)
+    """The records of `changes`, in which None deletes. Raises ApiError when the configs would become invalid."""
+    release = ctx.config.release
+    check_min_insync_replicas(ctx.image, resource, changes)
+    if release.has_cordoned_log_dirs:
+        check_cordoned_log_dirs(ctx.image, resource, changes, forwarded=forwarded)
+    written = {name: value for name, value in changes.items() if value is not None}
+    if release.limits_config_values and any(len(value) > VALUE_LENGTH_MAX for value in written.values()):
+        raise ApiError(
+            ErrorCode.INVALID_CONFIG,
+            f"The configuration value cannot be added because it exceeds the maximum value size of {VALUE_LENGTH_MAX}"
+            " bytes.",
+        )
     existing = ctx.image.configs.get(resource, {})
-    configs = {name: value for name, value in existing.items() if name not in changes and name not in dropped}
-    configs |= {name: value for name, value in changes.items() if value is not None}
-    _check(ctx, resource, configs, existing)
-    return [
-        *(_record(resource, name, value) for name, value in changes.items()),
-        *(_record(resource, name, None) for name in dropped),
-    ]
+    _check(ctx, resource, {name: value for name, value in existing.items() if name not in changes} | written, existing)
+    return [_record(resource, name, value) for name, value in changes.items()]
 
 
 def _record(resource: ConfigResource, name: str, value: str | None) -> ApiMessageAndVersion:
@@ -333,7 +353,8 @@ def _check_broker(ctx: OperationContext, name: str) -> None:
         raise ApiError(ErrorCode.INVALID_REQUEST, reason) from error
     if node_id < 0:
         raise ApiError(ErrorCode.INVALID_REQUEST, "Invalid negative broker ID.")
-    if node_id not in ctx.image.brokers and node_id not in ctx.controller_ids:
+    is_registered = node_id in ctx.image.controllers and ctx.config.release.configures_registered_controllers
+    if node_id not in ctx.image.brokers and node_id not in ctx.controller_ids and not is_registered:
         raise ApiError(ErrorCode.BROKER_ID_NOT_REGISTERED, f"No node with id {node_id} found.")
 
 

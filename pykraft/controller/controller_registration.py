@@ -69,17 +69,17 @@ def unregister_controller(
     """
     controller_id, version = request.controller_id, ctx.image.metadata_version
     if controller_id == ctx.config.node_id:
-        raise ApiError(
-            ErrorCode.INVALID_REQUEST,
-            f"Controller {controller_id} is the active controller: move the leadership to another one first",
-        )
+        raise ApiError(ErrorCode.INVALID_REQUEST, "Controller cannot unregister itself while it is active.")
     if not version.is_controller_unregistration_supported:
         raise ApiError(
             ErrorCode.UNSUPPORTED_VERSION,
-            f"Controllers can be unregistered from metadata.version 4.4-IV2 on, the cluster has {version.text}",
+            "The current MetadataVersion is too old to support controller unregistration. It is"
+            f" {version.text}, and 4.4-IV2 or later is needed.",
         )
     if controller_id not in ctx.image.controllers:
-        raise ApiError(ErrorCode.CONTROLLER_ID_NOT_REGISTERED, f"Controller {controller_id} is not registered")
+        raise ApiError(
+            ErrorCode.CONTROLLER_ID_NOT_REGISTERED, f"Controller ID {controller_id} is not currently registered."
+        )
     record = UnregisterControllerRecord(controller_id=controller_id)
     response = UnregisterControllerResponseData(error_message=None)
     return ControllerResult(response, [ApiMessageAndVersion(record, 0)], atomic=True)

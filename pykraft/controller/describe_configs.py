@@ -11,6 +11,7 @@ from typing import Final
 from pykraft.controller.authorizer import CLUSTER_NAME, AclOperation, AclResourceType, Authorize, allow_all
 from pykraft.controller.configs.broker_definitions import (
     BROKER_CONFIGS,
+    REPLICATION_QUOTAS,
     UpdateMode,
     broker_config_synonyms,
     broker_config_type,
@@ -28,6 +29,7 @@ from pykraft.controller.configs.group_definitions import group_config_definition
 from pykraft.controller.configs.topic_definitions import TopicConfigDefinition, listed_topic_configs
 from pykraft.controller.configs.values import ConfigType, ConfigValueError, parse_integer, parse_value, value_text
 from pykraft.controller.errors import ApiError, default_error
+from pykraft.controller.releases import Release
 from pykraft.controller.topic_names import topic_name_problem
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ConfigResource, ResourceType
@@ -155,7 +157,8 @@ def _topic_entry(
 def _broker_entries(image: MetadataImage, config: ControllerConfig, name: str) -> list[DescribeConfigsResourceResult]:
     layers = broker_configs(image, config)
     if not name:
-        return [_broker_entry(key, value, layers, per_broker=False) for key, value in sorted(layers.cluster.items())]
+        defaults = sorted(layers.cluster.items())
+        return [_broker_entry(config.release, key, value, layers, per_broker=False) for key, value in defaults]
     _check_own_id(config, name, may_be_empty=True)
     merged = layers.merged()
     shown = {definition.name for definition in BROKER_CONFIGS.values() if not definition.internal} | merged.keys()
@@ -165,12 +168,12 @@ def _broker_entries(image: MetadataImage, config: ControllerConfig, name: str) -
         text = merged.get(key, definition.default if definition is not None else None)
         if definition is not None and text is not None and not definition.internal:
             text = _normalized(key, text, definition.type)
-        entries.append(_broker_entry(key, text, layers, per_broker=True))
+        entries.append(_broker_entry(config.release, key, text, layers, per_broker=True))
     return entries
 
 
 def _broker_entry(
-    name: str, text: str | None, layers: BrokerConfigs, *, per_broker: bool
+    release: Release, name: str, text: str | None, layers: BrokerConfigs, *, per_broker: bool
 ) -> DescribeConfigsResourceResult:
     value_type = broker_config_type(name)
     synonyms = [
@@ -179,7 +182,10 @@ def _broker_entry(
         if per_broker or synonym.source == ConfigSource.DYNAMIC_DEFAULT_BROKER_CONFIG
     ]
     definition = BROKER_CONFIGS.get(name)
-    read_only = definition is None or definition.update_mode is UpdateMode.READ_ONLY
+    if name in REPLICATION_QUOTAS:
+        read_only = not release.shows_replication_quotas_as_dynamic
+    else:
+        read_only = definition is None or definition.update_mode is UpdateMode.READ_ONLY
     return _entry(name, text, value_type, synonyms, read_only=read_only)
 
 

@@ -6,17 +6,24 @@ Source: ReplicationControlManager.createPartitions, ControllerApis.createPartiti
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 
 from msgspec.structs import replace
 
 from pykraft.controller.authorizer import AclOperation, AclResourceType, Authorize, allow_all
-from pykraft.controller.errors import ApiError, check_record_limit, default_error
+from pykraft.controller.errors import (
+    RECORDS_PER_USER_OPERATION_MAX,
+    ApiError,
+    TooManyRecordsError,
+    check_record_limit,
+    default_error,
+)
 from pykraft.controller.mutation_quotas import UNBOUNDED, MutationQuota
 from pykraft.controller.partition_change import active_brokers, default_directory
 from pykraft.controller.parts import ANSWERED_US, Parts, Records, Turn, in_parts, judged
 from pykraft.controller.placement import StripedReplicaPlacer, check_manual_assignment, usable_brokers
 from pykraft.controller.result import ControllerResult, OperationContext
+from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import TopicImage
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.create_partitions_request import CreatePartitionsRequestData, CreatePartitionsTopic
@@ -107,6 +114,8 @@ def create_partitions(
     def work(turn: Turn) -> Parts[CreatePartitionsResponseData]:
         occurrences = Counter(topic.name for topic in request.topics)
         topics = [topic for topic in request.topics if occurrences[topic.name] == 1]
+        if turn.ctx.config.release.counts_additional_partitions:
+            _check_total(turn.ctx.image, topics)
         refusals, records = yield from judged(turn, topics, judge, admit=admit, reads_partitions=True)
         if not request.validate_only:
             turn.write(records)
@@ -123,6 +132,14 @@ def create_partitions(
         return CreatePartitionsResponseData(results=results)
 
     return in_parts(ctx, work)
+
+
+def _check_total(image: MetadataImage, topics: Iterable[CreatePartitionsTopic]) -> None:
+    """Raises TooManyRecordsError when the topics that exist are to get too many partitions together."""
+    known = image.topics_by_name
+    total = sum(max(0, each.count - len(known[each.name].partitions)) for each in topics if each.name in known)
+    if total > RECORDS_PER_USER_OPERATION_MAX:
+        raise TooManyRecordsError("Excessively large number of additional partitions per request.")
 
 
 def _add_partitions(

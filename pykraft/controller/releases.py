@@ -343,6 +343,15 @@ class Release(NamedTuple):
         return self >= (4, 3)
 
     @property
+    def checks_only_given_group_configs(self) -> bool:
+        """Whether bounds apply only to the configs that a group has, and errors name them as numbers.
+
+        Earlier releases check the defaults of the others too, and name the broker config that has the bound.
+        Source: GroupConfig.validate.
+        """
+        return self >= (4, 4)
+
+    @property
     def drops_unsupported_configs(self) -> bool:
         """Whether replaying the log leaves out configs of topics, groups and client metrics that this release does not
         have.
@@ -351,6 +360,43 @@ class Release(NamedTuple):
         Source: ConfigurationControlManager.replay.
         """
         return self >= (4, 2)
+
+    @property
+    def limits_config_values(self) -> bool:
+        """Whether the value of a config is refused when appending makes it too long for its record.
+
+        Source: ConfigurationControlManager.validateAlterConfig.
+        """
+        return self >= (4, 1)
+
+    @property
+    def has_cordoned_log_dirs(self) -> bool:
+        """Whether brokers have the config `cordoned.log.dirs` (KIP-1066). Source: ConfigurationControlManager.java."""
+        return self >= (4, 3)
+
+    @property
+    def configures_registered_controllers(self) -> bool:
+        """Whether a controller that is registered, and no voter, can have dynamic configs.
+
+        Source: QuorumController.ConfigResourceExistenceChecker.
+        """
+        return self >= (4, 3)
+
+    @property
+    def shows_replication_quotas_as_dynamic(self) -> bool:
+        """Whether DescribeConfigs says that the throttled rates of replication can be changed.
+
+        Earlier releases call them read-only, and change them all the same. Source: DynamicBrokerConfig.java.
+        """
+        return self >= (4, 3)
+
+    @property
+    def counts_additional_partitions(self) -> bool:
+        """Whether CreatePartitions refuses too many partitions before it checks any topic.
+
+        Source: ReplicationControlManager.validateTotalNumberOfPartitions.
+        """
+        return self >= (4, 3)
 
     @property
     def alters_own_loggers(self) -> bool:

@@ -6,19 +6,25 @@ from typing import Any
 
 import pytest
 
+from pykraft.controller.alter_configs import OpType, alter_configs, incremental_alter_configs
 from pykraft.controller.errors import ApiError
 from pykraft.controller.fencing import process_broker_heartbeat
 from pykraft.controller.placement import check_manual_assignment, usable_brokers
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.metadata_version import MetadataVersion
+from pykraft.image.model import ConfigResource, ResourceType
 from pykraft.image.snapshot import snapshot_records
 from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.messages import alter_configs_request as legacy
+from pykraft.protocol.messages import incremental_alter_configs_request as incremental
 from pykraft.protocol.messages.broker_heartbeat_request import BrokerHeartbeatRequestData
 from pykraft.protocol.record_frame import decode_record, encode_record
 from pykraft.protocol.uuids import Uuid
 from tests.controller.cluster import Cluster
 
 ONE, TWO = bytes([1]) * 16, bytes([2]) * 16
+CONFIG = "cordoned.log.dirs"
+BROKER_1 = ConfigResource(ResourceType.BROKER, "1")
 
 
 @pytest.fixture
@@ -80,3 +86,36 @@ def test_earlier_levels_have_no_such_list() -> None:
     cluster = Cluster(MetadataVersion.IBP_4_2_IV1)
     cluster.start(1)
     assert report(cluster, ONE) == []
+
+
+def configure(cluster: Cluster, value: str | None, *, forwarded: bool, operation: OpType = OpType.SET) -> ErrorCode:
+    resource = incremental.AlterConfigsResource(*BROKER_1, [incremental.AlterableConfig(CONFIG, operation, value)])
+    request = incremental.IncrementalAlterConfigsRequestData([resource])
+    [answer] = cluster.run(lambda ctx: incremental_alter_configs(ctx, request, forwarded=forwarded)).responses
+    return ErrorCode(answer.error_code)
+
+
+def test_only_through_its_broker_a_directory_is_cordoned(cluster: Cluster) -> None:
+    assert configure(cluster, "/a", forwarded=False) is ErrorCode.INVALID_CONFIG
+    assert configure(cluster, "/a, /b", forwarded=True) is ErrorCode.NONE
+    assert configure(cluster, "/b,/c", forwarded=False) is ErrorCode.INVALID_CONFIG
+    assert configure(cluster, " /b ", forwarded=False) is ErrorCode.NONE
+    assert configure(cluster, "", forwarded=False) is ErrorCode.NONE
+    replaced = legacy.AlterConfigsResource(*BROKER_1, [legacy.AlterableConfig(CONFIG, "/a")])
+    [answer] = cluster.run(lambda ctx: alter_configs(ctx, legacy.AlterConfigsRequestData([replaced]))).responses
+    assert answer.error_code == ErrorCode.INVALID_CONFIG
+
+
+def test_the_config_is_a_list(cluster: Cluster) -> None:
+    for directory in ("/a", "/b"):
+        assert configure(cluster, directory, forwarded=True, operation=OpType.APPEND) is ErrorCode.NONE
+    assert configure(cluster, "/a", forwarded=False, operation=OpType.SUBTRACT) is ErrorCode.NONE
+    assert cluster.image.configs[BROKER_1] == {CONFIG: "/b"}
+
+
+@pytest.mark.parametrize(("release", "code"), [("4.2", ErrorCode.NONE), ("4.3", ErrorCode.INVALID_CONFIG)])
+def test_the_config_needs_its_metadata_version(release: str, code: ErrorCode) -> None:
+    cluster = Cluster(MetadataVersion.IBP_4_2_IV1)
+    cluster.stand_for(release)
+    cluster.start(1)
+    assert configure(cluster, "", forwarded=True) is code

@@ -5,13 +5,18 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from pykraft.controller.alter_configs import alter_configs, incremental_alter_configs
+from pykraft.controller.alter_configs import OpType, alter_configs, incremental_alter_configs
+from pykraft.controller.controller_registration import register_controller
+from pykraft.controller.describe_configs import describe_configs
+from pykraft.controller.errors import TooManyRecordsError
 from pykraft.controller.features import update_features
+from pykraft.controller.partitions import create_partitions
 from pykraft.controller.reassignment import alter_partition_reassignments
 from pykraft.controller.result import Requester
 from pykraft.controller.tokens import create_delegation_token, expire_delegation_token
 from pykraft.controller.topics import create_topics
 from pykraft.image.metadata_version import MetadataVersion
+from pykraft.image.model import ResourceType
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import alter_configs_request as legacy
 from pykraft.protocol.messages import incremental_alter_configs_request as incremental
@@ -20,8 +25,11 @@ from pykraft.protocol.messages.alter_partition_reassignments_request import (
     ReassignablePartition,
     ReassignableTopic,
 )
+from pykraft.protocol.messages.controller_registration_request import ControllerRegistrationRequestData
 from pykraft.protocol.messages.create_delegation_token_request import CreateDelegationTokenRequestData
+from pykraft.protocol.messages.create_partitions_request import CreatePartitionsRequestData, CreatePartitionsTopic
 from pykraft.protocol.messages.create_topics_request import CreatableTopic, CreateTopicsRequestData
+from pykraft.protocol.messages.describe_configs_request import DescribeConfigsRequestData, DescribeConfigsResource
 from pykraft.protocol.messages.expire_delegation_token_request import ExpireDelegationTokenRequestData
 from pykraft.protocol.messages.update_features_request import FeatureUpdateKey, UpdateFeaturesRequestData
 from pykraft.protocol.record_frame import ApiMessageAndVersion
@@ -32,8 +40,8 @@ E = ErrorCode
 CLIENT_METRICS, BROKER_LOGGER = 16, 8
 
 
-def standing_for(release: str) -> Cluster:
-    cluster = Cluster(MetadataVersion.IBP_3_6_IV2, delegation_token_secret_key="secret")
+def standing_for(release: str, version: MetadataVersion = MetadataVersion.IBP_3_6_IV2) -> Cluster:
+    cluster = Cluster(version, delegation_token_secret_key="secret")
     cluster.stand_for(release)
     cluster.start(1, 2)
     return cluster
@@ -108,3 +116,70 @@ def test_a_replica_that_stays_is_not_in_sync_when_another_shall_go(release: str,
     request = AlterPartitionReassignmentsRequestData(topics=[moved])
     cluster.run(lambda ctx: alter_partition_reassignments(ctx, request))
     assert cluster.partition("a").removing_replicas == removing
+
+
+def alter(
+    cluster: Cluster, kind: ResourceType, name: str, key: str, value: str, operation: OpType = OpType.SET
+) -> tuple[ErrorCode, str | None]:
+    resource = incremental.AlterConfigsResource(kind, name, [incremental.AlterableConfig(key, operation, value)])
+    request = incremental.IncrementalAlterConfigsRequestData([resource])
+    [answer] = cluster.run(lambda ctx: incremental_alter_configs(ctx, request)).responses
+    return ErrorCode(answer.error_code), answer.error_message
+
+
+@pytest.mark.parametrize(("release", "code"), [("4.2", E.BROKER_ID_NOT_REGISTERED), ("4.3", E.NONE)])
+def test_configs_of_a_controller_that_is_no_voter(release: str, code: ErrorCode) -> None:
+    cluster = standing_for(release, MetadataVersion.IBP_3_9_IV0)
+    cluster.run(lambda ctx: register_controller(ctx, ControllerRegistrationRequestData(3001)))
+    assert alter(cluster, ResourceType.BROKER, "3001", "max.connections", "9")[0] is code
+    assert alter(cluster, ResourceType.BROKER, "3002", "max.connections", "9")[0] is E.BROKER_ID_NOT_REGISTERED
+
+
+@pytest.mark.parametrize(("release", "read_only"), [("4.2", True), ("4.3", False)])
+def test_throttled_rates_are_described(release: str, read_only: bool) -> None:
+    cluster, key = standing_for(release), "leader.replication.throttled.rate"
+    own_id = str(cluster.config.node_id)
+    assert alter(cluster, ResourceType.BROKER, "", key, "16800")[0] is E.NONE
+    request = DescribeConfigsRequestData([DescribeConfigsResource(ResourceType.BROKER, own_id, [key])])
+    [entry] = describe_configs(cluster.image, cluster.config, request).results[0].configs
+    assert (entry.value, entry.read_only) == ("16800", read_only)
+
+
+def test_a_list_that_grows_too_long() -> None:
+    cluster = standing_for("4.1")
+    where = ResourceType.BROKER, "1", "metric.reporters"
+    assert alter(cluster, *where, "x" * 32_765)[0] is E.NONE
+    assert alter(cluster, *where, "y", OpType.APPEND)[0] is E.NONE
+    assert alter(cluster, *where, "z", OpType.APPEND)[0] is E.INVALID_CONFIG
+
+
+@pytest.mark.parametrize(
+    ("release", "begin"), [("4.2", "Unable to perform excessively"), ("4.3", "Excessively large number of additional")]
+)
+def test_too_many_more_partitions(release: str, begin: str) -> None:
+    cluster = standing_for(release)
+    cluster.create("t", [1])
+    request = CreatePartitionsRequestData([CreatePartitionsTopic("t", 10_002, None)])
+    with pytest.raises(TooManyRecordsError, match=begin):
+        cluster.run(lambda ctx: create_partitions(ctx, request))
+
+
+@pytest.mark.parametrize(
+    ("release", "key", "value", "bound"),
+    [
+        ("4.3", "streams.session.timeout.ms", "1", "greater than or equal to group.streams.min.session.timeout.ms"),
+        ("4.4", "streams.session.timeout.ms", "1", "in the range 45000 to 60000 inclusive."),
+        ("4.4", "streams.num.standby.replicas", "3", "less than or equal to 2"),
+        ("4.4", "streams.task.offset.interval.ms", "1", "greater than or equal to 15000"),
+    ],
+)
+def test_the_words_for_bounds_of_group_configs(release: str, key: str, value: str, bound: str) -> None:
+    answer = alter(standing_for(release), ResourceType.GROUP, "g", key, value)
+    assert answer == (E.INVALID_CONFIG, f"{key} must be {bound}")
+
+
+@pytest.mark.parametrize(("release", "code"), [("4.3", E.INVALID_CONFIG), ("4.4", E.NONE)])
+def test_a_default_of_groups_that_is_out_of_bounds(release: str, code: ErrorCode) -> None:
+    cluster = Cluster(group_consumer_min_session_timeout_ms=50_000)
+    cluster.stand_for(release)
+    assert alter(cluster, ResourceType.GROUP, "g", "share.auto.offset.reset", "earliest")[0] is code

@@ -79,7 +79,13 @@ shows_defaults_of_client_metrics           -    -    -    -    -    -    -  yes 
 refuses_empty_entries                      -    -    -    -    -    -    -    -  yes  yes  yes
 has_group_configs                          -    -    -    -    -    -  yes  yes  yes  yes  yes
 shows_synonyms_of_group_configs            -    -    -    -    -    -    -    -    -  yes  yes
+checks_only_given_group_configs            -    -    -    -    -    -    -    -    -    -  yes
 drops_unsupported_configs                  -    -    -    -    -    -    -    -  yes  yes  yes
+limits_config_values                       -    -    -    -    -    -    -  yes  yes  yes  yes
+has_cordoned_log_dirs                      -    -    -    -    -    -    -    -    -  yes  yes
+configures_registered_controllers          -    -    -    -    -    -    -    -    -  yes  yes
+shows_replication_quotas_as_dynamic        -    -    -    -    -    -    -    -    -  yes  yes
+counts_additional_partitions               -    -    -    -    -    -    -    -    -  yes  yes
 alters_own_loggers                         -    -    -  yes  yes  yes  yes  yes  yes  yes  yes
 requires_finite_quotas                     -    -    -    -    -    -    -    -    -  yes  yes
 has_two_phase_commit_acls                  -    -    -    -    -    -    -  yes  yes  yes  yes

@@ -119,7 +119,7 @@ def test_a_cluster_goes_up_all_levels(tmp_path: Path, kafka_class_path: str) -> 
                 assert "metadata.version was upgraded to 33" in upgraded
                 unregister = (CLUSTER_TOOL, "unregister-controller", "--bootstrap-server", broker.address, "--id")
                 until(partial(reports_level, shell, V.IBP_4_4_IV2), "the broker's level")
-                with pytest.raises(LabError, match="Controller 7 is not registered"):
+                with pytest.raises(LabError, match="Controller ID 7 is not currently registered"):
                     tools.run(*unregister, "7", version=LATER)
                 workload.wait_flowing()
                 require_whole(workload.finish())

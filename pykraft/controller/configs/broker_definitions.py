@@ -406,7 +406,7 @@ _DEFINITIONS: Final = (
 BROKER_CONFIGS: Final[Mapping[str, BrokerConfigDefinition]] = {config.name: config for config in _DEFINITIONS}
 """Every broker config by name."""
 
-_REPLICATION_QUOTAS: Final = frozenset(
+REPLICATION_QUOTAS: Final = frozenset(
     {
         "follower.replication.throttled.rate",
         "leader.replication.throttled.rate",
@@ -470,7 +470,7 @@ def broker_config_type(name: str) -> ConfigType:
     for synonym in (name, *broker_config_synonyms(name)):
         if synonym in BROKER_CONFIGS:
             return BROKER_CONFIGS[synonym].type
-        if synonym in _REPLICATION_QUOTAS:
+        if synonym in REPLICATION_QUOTAS:
             return LONG
     return ConfigType.UNKNOWN
 

@@ -5,7 +5,7 @@ Source: metadata/.../controller/ConfigurationControlManager.java (Kafka 4.1).
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.controller.configs.effective import (
@@ -35,16 +35,16 @@ def elr_safety_records(image: MetadataImage, config: ControllerConfig) -> list[A
 
 
 def check_min_insync_replicas(
-    image: MetadataImage, resource: ConfigResource, changes: Mapping[str, str | None], dropped: Collection[str]
+    image: MetadataImage, resource: ConfigResource, changes: Mapping[str, str | None]
 ) -> None:
     """Raises ApiError INVALID_CONFIG for a value of a single broker, and for the removal of the cluster's."""
-    if not image.is_elr_enabled or not (MIN_INSYNC_REPLICAS in changes or MIN_INSYNC_REPLICAS in dropped):
+    if not image.is_elr_enabled or MIN_INSYNC_REPLICAS not in changes:
         return
     if _is_broker(resource):
         raise ApiError(
             ErrorCode.INVALID_CONFIG, f"Broker-level {MIN_INSYNC_REPLICAS} cannot be altered while ELR is enabled."
         )
-    if resource == CLUSTER_DEFAULT and changes.get(MIN_INSYNC_REPLICAS) is None:
+    if resource == CLUSTER_DEFAULT and changes[MIN_INSYNC_REPLICAS] is None:
         raise ApiError(
             ErrorCode.INVALID_CONFIG, f"Cluster-level {MIN_INSYNC_REPLICAS} cannot be removed while ELR is enabled."
         )

@@ -204,30 +204,41 @@ def check_group_configs(release: Release, static: Mapping[str, str], group: str,
     for name in configs:
         if name not in definitions:
             raise ApiError(ErrorCode.INVALID_CONFIG, f"Unknown group config name: {name}")
+    checked = {each.name: each.default for each in definitions.values()} | dict(configs)
+    if release.checks_only_given_group_configs:
+        checked = {name: configs[name] for name in definitions if name in configs}
     try:
-        values = {name: each.parse(configs.get(name, each.default)) for name, each in definitions.items()}
+        values = {name: definitions[name].parse(text) for name, text in checked.items()}
     except ConfigValueError as error:
         raise ApiError(ErrorCode.INVALID_CONFIG, str(error)) from error
-    for name, definition in definitions.items():
-        _check_bounds(definition, values[name], static)
+    for name, value in values.items():
+        if (bound := _broken_bound(release, definitions[name], value, static)) is not None:
+            raise ApiError(ErrorCode.INVALID_CONFIG, f"{name} must be {bound}")
+
+    def time_ms(name: str) -> int:
+        return parse_integer(checked.get(name, static.get(f"group.{name}", definitions[name].default)).strip(), 32)
+
     for kind in _KINDS:
         session, heartbeat = f"{kind}.session.timeout.ms", f"{kind}.heartbeat.interval.ms"
-        if session not in values:
-            continue
-        session_ms, heartbeat_ms = values[session], values[heartbeat]
-        assert isinstance(session_ms, int)
-        assert isinstance(heartbeat_ms, int)
-        if session_ms <= heartbeat_ms:
+        if (session in checked or heartbeat in checked) and time_ms(session) <= time_ms(heartbeat):
             raise ApiError(ErrorCode.INVALID_CONFIG, f"{session} must be greater than {heartbeat}")
 
 
-def _check_bounds(definition: GroupConfigDefinition, value: ConfigValue, static: Mapping[str, str]) -> None:
-    for bound, sign, relation in ((definition.minimum, 1, "greater"), (definition.maximum, -1, "less")):
-        if bound is None:
+def _broken_bound(
+    release: Release, definition: GroupConfigDefinition, value: ConfigValue, static: Mapping[str, str]
+) -> str | None:
+    """What the value would have to be, in the words of the release; None if it is."""
+    bounds = definition.minimum, definition.maximum
+    limits = [None if each is None else parse_integer(static.get(each[0], str(each[1])).strip(), 32) for each in bounds]
+    for bound, limit, sign, relation in zip(bounds, limits, (1, -1), ("greater", "less"), strict=True):
+        if bound is None or limit is None:
             continue
         assert isinstance(value, int)
-        key, default = bound
-        limit = parse_integer(static[key].strip(), 32) if key in static else default
-        if sign * value < sign * limit:
-            reason = f"{definition.name} must be {relation} than or equal to {key}"
-            raise ApiError(ErrorCode.INVALID_CONFIG, reason)
+        if sign * value >= sign * limit:
+            continue
+        if not release.checks_only_given_group_configs:
+            return f"{relation} than or equal to {bound[0]}"
+        if None in limits:
+            return f"{relation} than or equal to {limit}"
+        return f"in the range {limits[0]} to {limits[1]} inclusive."
+    return None

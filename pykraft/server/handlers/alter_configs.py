@@ -36,5 +36,6 @@ def _place_error(
 @handles(ApiKey.ALTER_CONFIGS, place_error=_place_error, forwardable=True)
 async def handle(context: RequestContext, request: AlterConfigsRequestData) -> AlterConfigsResponseData:
     return await context.services.writer.write(
-        lambda ctx: alter_configs(ctx, request, context.authorize), name="legacyAlterConfigs"
+        lambda ctx: alter_configs(ctx, request, context.authorize, forwarded=context.requester.forwarded),
+        name="legacyAlterConfigs",
     )

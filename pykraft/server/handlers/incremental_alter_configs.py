@@ -38,5 +38,6 @@ async def handle(
     context: RequestContext, request: IncrementalAlterConfigsRequestData
 ) -> IncrementalAlterConfigsResponseData:
     return await context.services.writer.write(
-        lambda ctx: incremental_alter_configs(ctx, request, context.authorize), name="incrementalAlterConfigs"
+        lambda ctx: incremental_alter_configs(ctx, request, context.authorize, forwarded=context.requester.forwarded),
+        name="incrementalAlterConfigs",
     )
