@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import logging
 from collections import Counter
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import aclosing
 from random import Random
 from typing import NamedTuple, TypeVar
@@ -69,6 +69,7 @@ async def copy_metadata(
     Raises ZooKeeperError, ZnodeError for a znode that cannot be read, ApiError when the log refuses the records.
     """
     manifest = Manifest()
+    buffer = BatchBuffer(max(batch_records_min, COPY_RECORDS_PER_WRITE_MIN))
     await _write(writer, _abort_open)
     in_transaction = await _write(writer, _begin)
 
@@ -82,9 +83,15 @@ async def copy_metadata(
             raise unwritable(batch, error) from None
         manifest.add(batch, (trio.current_time() - started_s) * 1000)
 
+    async def add(entities: Iterable[Records]) -> None:
+        for records in entities:
+            if full := buffer.add(records):
+                await append(full)
+
     try:
-        batches = _batches(port, passwords, rng, max(batch_records_min, COPY_RECORDS_PER_WRITE_MIN))
-        manifest.read_ms = await read_ahead(batches, append)
+        manifest.read_ms = await read_ahead(_entities(port, passwords, rng), add)
+        if rest := buffer.flush():
+            await append(rest)
         end = await _write(writer, _complete if in_transaction else _complete_without_transaction)
     except Exception as error:
         log.error(
@@ -96,29 +103,20 @@ async def copy_metadata(
     return end, manifest
 
 
-async def _batches(
-    port: ZooKeeperPort, passwords: PasswordEncoder, rng: Random, batch_records_min: int
-) -> AsyncIterator[Records]:
+async def _entities(port: ZooKeeperPort, passwords: PasswordEncoder, rng: Random) -> AsyncIterator[Iterable[Records]]:
+    """For each part that is read, the records of each entity in it.
+
+    Those of topics are made only when they are taken, so that ZooKeeper works on the next part meanwhile.
+    """
     names, deleting = await topic_names(port)
     for name in deleting:
         log.info("Not migrating pending deleted topic: %s", name)
     gone = set(deleting)
-    buffer = BatchBuffer(batch_records_min)
     wanted = [name for name in names if name not in gone]
     async with aclosing(read_topics(port, wanted, passwords, strict=True)) as chunks:
         async for chunk in chunks:
-            for name, topic in chunk.items():
-                if topic.exists:
-                    full = buffer.add(topic_records(name, topic))
-                    if full:
-                        yield full
-    for records in other_records(await read_others(port, passwords, strict=True), rng):
-        full = buffer.add(records)
-        if full:
-            yield full
-    rest = buffer.flush()
-    if rest:
-        yield rest
+            yield (topic_records(name, topic) for name, topic in chunk.items() if topic.exists)
+    yield other_records(await read_others(port, passwords, strict=True), rng)
 
 
 async def _write(writer: MetadataWriter, operation: Operation[T]) -> T:
