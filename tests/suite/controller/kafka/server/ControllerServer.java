@@ -65,7 +65,10 @@ public class ControllerServer {
 
     public void startup() {
         try {
-            Bootstrap.lower(Path.of(config().metadataLogDir()), MetadataVersion.latestProduction());
+            String directory = config().metadataLogDir();
+            Bootstrap.lower(Path.of(directory), MetadataVersion.latestProduction());
+            sharedServer.metaPropsEnsemble().logDirProps().get(directory).directoryId()
+                .ifPresent(id -> Bootstrap.setDirectoryId(Path.of(directory), id));
             int port = process.start(reservedPort());
             LOG.info("pykraft listens on port {}", port);
             firstBoundPort.complete(port);

@@ -7,9 +7,10 @@ import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.zip.CRC32C;
+import org.apache.kafka.common.Uuid;
 import org.apache.kafka.server.common.MetadataVersion;
 
-/** The first records of a cluster, which the tests of the newest release format at a metadata.version of no release. */
+/** Changes what a test has formatted, where it counts on what only a controller in its own process can know. */
 public final class Bootstrap {
     private static final String CHECKPOINT = "__cluster_metadata-0/00000000000000000000-0000000000.checkpoint";
 
@@ -23,7 +24,7 @@ public final class Bootstrap {
 
     /**
      * Writes this level over a higher one in a data directory; voters, passwords and other features stay as they are.
-     * Releases before 4.4 have their level in another file, which is left alone.
+     * The tests of 4.4 use a level that no release has. Earlier ones have theirs in another file, which is left alone.
      */
     public static void lower(Path directory, MetadataVersion level) {
         try {
@@ -43,6 +44,18 @@ public final class Bootstrap {
                 batches.putInt(start + CRC, (int) crc.getValue());
             }
             Files.write(file, bytes);
+        } catch (IOException error) {
+            throw new UncheckedIOException(error);
+        }
+    }
+
+    /** Tests format a directory with any id, and give the controller another one in memory, by which they know it. */
+    public static void setDirectoryId(Path directory, Uuid id) {
+        try {
+            Path file = directory.resolve("meta.properties");
+            if (Files.exists(file)) {
+                Files.writeString(file, Files.readString(file).replaceFirst("(?m)^directory\\.id=.*$", "directory.id=" + id));
+            }
         } catch (IOException error) {
             throw new UncheckedIOException(error);
         }
