@@ -25,7 +25,7 @@ TEST_TIMEOUT_S: Final = 240
 FOR_SHORT_RUNS: Final = (
     "-XX:+UseSerialGC", "-XX:+UnlockDiagnosticVMOptions", f"-XX:CompilerDirectivesFile={HERE / 'compilers.json'}",
 )  # fmt: skip
-"""The JVM's slow, optimising compiler is only for arithmetic: without it, making RSA keys is most of a test with TLS."""
+"""The JVM's optimising compiler is only for arithmetic: without it, making RSA keys is most of a test with TLS."""
 FOR_KERBEROS: Final = ("--add-opens=java.security.jgss/sun.security.krb5=ALL-UNNAMED",)
 """What the Kerberos server of some tests needs, as in Kafka's build."""
 JUNIT: Final = "org.junit.platform.console.ConsoleLauncher"
