@@ -13,6 +13,7 @@ from tests.simulator.mutants import MUTANTS
 
 NIGHTLY = os.environ.get("PYKRAFT_PROFILE") == "nightly"
 SEEDS = {"quorum": 10_000 if NIGHTLY else 300, "migration": 10_000 if NIGHTLY else 10}
+SEARCHED_SEEDS = 300
 PARTS = 100 if NIGHTLY else 10
 
 
@@ -28,7 +29,10 @@ def test_a_mistake_is_found(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     mutant = MUTANTS[name]
     mutant.change(monkeypatch)
     outcome = play(mutant.scenario, mutant.seed)
-    assert outcome.failure
+    if not outcome.failure:
+        # Whatever changes the order of steps makes another story of each seed.
+        finding = (seed for seed in range(1, SEARCHED_SEEDS) if play(mutant.scenario, seed).failure)
+        pytest.fail(f"seed {mutant.seed} does not find it; give `@mutant` the first that does: {next(finding, None)}")
     assert outcome.trace
 
 
