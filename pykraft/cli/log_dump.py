@@ -20,7 +20,8 @@ from pykraft.replay.recorded import NotALogError, base_offset
 
 DEFAULT_RELEASE: Final = "3.9"
 SUFFIXES: Final = (".log", ".checkpoint")
-CHUNK_CHARACTERS: Final = 1 << 20
+CHUNK_CHARACTERS: Final = 1 << 15
+"""Larger pieces are slower: each would get fresh pages of memory from the system."""
 
 
 def add_dump(parser: argparse.ArgumentParser) -> None:

@@ -6,7 +6,7 @@ from __future__ import annotations
 import base64
 import functools
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 from pykraft.protocol.java_double import java_double
 from pykraft.protocol.layout import Field, layout
@@ -17,29 +17,27 @@ from pykraft.replay.json_text import string_text
 CACHED_MAX: Final = 65_536
 BOOLEANS: Final = {False: "false", True: "true"}
 
+K = TypeVar("K")
 
-class Texts(dict[str, str]):
-    """The JSON of texts; forgets them all when there are too many."""
 
-    def __missing__(self, key: str) -> str:
+class Cached(dict[K, str]):
+    """The texts that a function gives, by its argument; forgets them all when there are too many."""
+
+    __slots__ = ("_text_of",)
+
+    def __init__(self, text_of: Callable[[K], str]) -> None:
+        super().__init__()
+        self._text_of = text_of
+
+    def __missing__(self, key: K) -> str:
         if len(self) >= CACHED_MAX:
             self.clear()
-        text = self[key] = string_text(key)
+        text = self[key] = self._text_of(key)
         return text
 
 
-class Uuids(dict[bytes, str]):
-    """The 22 characters of uuids; forgets them all when there are too many."""
-
-    def __missing__(self, key: bytes) -> str:
-        if len(self) >= CACHED_MAX:
-            self.clear()
-        text = self[key] = uuid_to_text(key)
-        return text
-
-
-TEXTS: Final = Texts()
-UUIDS: Final = Uuids()
+TEXTS: Final = Cached(string_text)
+UUIDS: Final = Cached(uuid_to_text)
 
 
 def base64_text(data: bytes) -> str:

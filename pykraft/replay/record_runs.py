@@ -19,16 +19,15 @@ from pykraft.protocol.layout import FIXED
 from pykraft.protocol.record_frame import FRAME_BYTES
 from pykraft.protocol.shapes import Part, Shaped, pattern, shape_of, sized
 from pykraft.replay.batch_walk import varint
-from pykraft.replay.compiled_json import BOOLEANS, TEXTS, UUIDS, base64_text
+from pykraft.replay.compiled_json import BOOLEANS, TEXTS, UUIDS, Cached, base64_text
 from pykraft.replay.record_text import UnreadableRecordError, parse
 
 RUN_MIN: Final = 4
 """Fewer records are printed one by one."""
 SHAPES_MAX: Final = 256
 """How many shapes are known at a time."""
-ARRAYS_MAX: Final = 4096
-"""How many arrays of one kind and length are kept as text. Where a cluster has more, one in two is still met twice in a
-row: the replicas of a partition are in sync."""
+ITEMS_MAX: Final = 32
+"""Records with a longer array are printed one by one: the code for a run has a variable for each item."""
 _DELTAS: Final = (64, 8192, BATCH_RECORDS_MAX)
 """The first offset deltas that take two bytes and three, and the end of those that are looked at."""
 
@@ -76,19 +75,15 @@ class RecordShape:
 
 def _compiled(body: Shaped, body_at: int, offsets: bool) -> Lines:
     fmt, variables, fields = f"{body_at}x", "", []
-    space: dict[str, Any] = {
-        "BOOL": BOOLEANS, "TEXT": TEXTS, "UUID": UUIDS, "BASE64": base64_text, "FLOAT": java_double,
-    }  # fmt: skip
     for number, part in enumerate(body.parts):
-        name, array = f"v{number}", f"ARRAY{number}"
-        fmt += "x" * len(part.prefix)
-        if part.fmt:
-            fmt += f"{part.size}s" if part.field.is_array else part.fmt
-            variables += f"{name}, "
-        if part.field.is_array and part.length > 0:
-            space[array] = _array_texts(part.field.kind, part.length)
-        fields.append(f'"{part.field.name}":{_json(part, name, array)}')
-    space["rows"] = struct.Struct(f">{fmt}2x").iter_unpack
+        fmt += "x" * len(part.prefix) + part.fmt
+        names = [f"v{number}_{item}" for item in range(part.length if part.field.is_array else bool(part.fmt))]
+        variables += "".join(f"{name}, " for name in names)
+        fields.append(f'"{part.field.name}":{_json(part, names)}')
+    space: dict[str, Any] = {
+        "BOOL": BOOLEANS, "TEXT": TEXTS, "UUID": UUIDS, "BASE64": base64_text, "FLOAT": java_double, "NUMBER": _NUMBERS,
+        "known_number": _NUMBERS.get, "known_uuid": UUIDS.get, "rows": struct.Struct(f">{fmt}2x").iter_unpack,
+    }  # fmt: skip
     line = "{head}{offset}{middle}" if offsets else "{middle}"
     source = f"""
 def lines(records, offset, head, middle, tail):
@@ -102,43 +97,21 @@ def lines(records, offset, head, middle, tail):
     return lines
 
 
-def _json(part: Part, name: str, array: str) -> str:
-    """The source, inside an f-string, of the JSON of a field that was read into a variable."""
+def _json(part: Part, names: list[str]) -> str:
+    """The source, inside an f-string, of the JSON of a field that was read into variables, one for each item."""
     if part.length < 0:
         return "null"
-    if part.field.is_array:
-        return f"[{{{array}[{name}]}}]" if part.length else "[]"
-    return _SCALARS.get(part.field.kind, "{{{}}}").format(name)
+    items = ",".join(map(_SCALARS.get(part.field.kind, "{{{}}}").format, names))
+    return f"[{items}]" if part.field.is_array else items
 
 
+_NUMBERS: Final = Cached[int](str)
+"""Ids of brokers and partitions, and epochs: a log has few, and looking one up takes half the time of writing it."""
 _SCALARS: Final = {
-    "bool": "{{BOOL[{}]}}", "float64": "{{FLOAT({})}}", "uuid": '"{{UUID[{}]}}"', "string": "{{TEXT[{}.decode()]}}",
-    "bytes": '"{{BASE64({})}}"',
+    "bool": "{{BOOL[{}]}}", "float64": "{{FLOAT({})}}", "string": "{{TEXT[{}.decode()]}}", "bytes": '"{{BASE64({})}}"',
+    # `get` is faster than the brackets of a class that has `__missing__`.
+    "int32": "{{known_number({0}) or NUMBER[{0}]}}", "uuid": '"{{known_uuid({0}) or UUID[{0}]}}"',
 }  # fmt: skip
-
-
-class _ArrayTexts(dict[bytes, str]):
-    """The JSON, without brackets, of arrays of one kind and length, by their bytes."""
-
-    def __init__(self, kind: str, length: int) -> None:
-        super().__init__()
-        item, text = _ITEMS.get(kind, ("%d", None))
-        self._text: Callable[[Any], str] | None = text
-        self._items = ",".join([item] * length)
-        self._unpack = struct.Struct(">" + FIXED[kind] * length).unpack
-
-    def __missing__(self, key: bytes) -> str:
-        if len(self) >= ARRAYS_MAX:
-            self.clear()
-        items = self._unpack(key)
-        text = self[key] = self._items % (items if self._text is None else tuple(map(self._text, items)))
-        return text
-
-
-_ITEMS: Final[dict[str, tuple[str, Callable[[Any], str]]]] = {
-    "uuid": ('"%s"', UUIDS.__getitem__), "bool": ("%s", BOOLEANS.__getitem__), "float64": ("%s", java_double),
-}  # fmt: skip
-_array_texts: Final = functools.cache(_ArrayTexts)
 
 
 @functools.cache
@@ -203,4 +176,6 @@ def _body(value: bytes, release: str) -> Shaped | None:
     if any(field.is_array and field.kind not in FIXED for field in sized(type(message), version)):
         return None
     body = Shaped(type(message), version, shape_of(message, version), flexible=True)
+    if any(part.field.is_array and part.length > ITEMS_MAX for part in body.parts):
+        return None
     return body if FRAME_BYTES + body.size == len(value) else None  # else it has tagged fields

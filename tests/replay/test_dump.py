@@ -9,9 +9,10 @@ from unittest import mock
 
 import pytest
 
-from pykraft.log.batch import iter_batches
+from pykraft.log.batch import encode_batch, iter_batches
 from pykraft.protocol.jsonconv import to_json
-from pykraft.protocol.record_frame import decode_record
+from pykraft.protocol.record_frame import decode_record, encode_record
+from pykraft.protocol.records.partition_record import PartitionRecord
 from pykraft.replay import record_runs
 from pykraft.replay.json_dump import JsonDump
 from pykraft.replay.json_text import json_text
@@ -53,6 +54,25 @@ def test_rows_are_looked_for(tmp_path: Path) -> None:
     with mock.patch("pykraft.replay.kafka_dump.payload", side_effect=payload) as single:
         dump_text(path, "3.9")
     assert single.call_count < 1_000
+
+
+@pytest.mark.parametrize("replicas", [0, 1, record_runs.ITEMS_MAX, record_runs.ITEMS_MAX + 1])
+def test_rows_of_arrays_that_all_differ(tmp_path: Path, replicas: int) -> None:
+    rng = random.Random(replicas)
+    partitions = [
+        PartitionRecord(
+            partition_id=number, topic_id=rng.randbytes(16), replicas=rng.sample(range(-50, 50), replicas), leader=-1,
+            directories=[rng.randbytes(16) for _ in range(replicas)],
+        )
+        for number in range(60)
+    ]  # fmt: skip
+    values = [encode_record(partition, 1) for partition in partitions]
+    path = tmp_path / SEGMENT
+    path.write_bytes(encode_batch(values, base_offset=0, leader_epoch=1, timestamp_ms=1))
+    with mock.patch("pykraft.replay.kafka_dump.payload", side_effect=payload) as single:
+        found = dump_text(path, "3.9")
+    assert found == one_by_one(path, "3.9")
+    assert single.call_count == (1 if replicas <= record_runs.ITEMS_MAX else len(partitions))
 
 
 def test_damage_in_a_row(tmp_path: Path) -> None:
