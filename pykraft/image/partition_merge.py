@@ -5,10 +5,28 @@ Source: metadata/src/main/java/org/apache/kafka/metadata/PartitionRegistration.j
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+from typing import Any, Final, TypeVar
+
 from pykraft.image.errors import ReplayError
 from pykraft.image.model import DIRECTORY_MIGRATING, NO_LEADER_CHANGE, PartitionRegistration, TopicImage
 from pykraft.protocol.records.partition_change_record import PartitionChangeRecord
 from pykraft.protocol.records.partition_record import PartitionRecord
+
+SHARED_MAX: Final = 65_536
+"""How many lists of brokers, and of directories, are kept for partitions to share."""
+
+T = TypeVar("T")
+
+_lists: Final[dict[tuple[Any, ...], tuple[Any, ...]]] = {}
+
+
+def _shared(items: Iterable[T]) -> tuple[T, ...]:
+    """One object for equal lists, which would otherwise take more memory than all the rest of a partition."""
+    if len(_lists) >= SHARED_MAX:
+        _lists.clear()
+    new = tuple(items)
+    return _lists.setdefault(new, new)
 
 
 def new_partition(topic: TopicImage, record: PartitionRecord, offset: int) -> PartitionRegistration:
@@ -19,15 +37,15 @@ def new_partition(topic: TopicImage, record: PartitionRecord, offset: int) -> Pa
             f" replicas and {len(record.directories)} directories"
         )
     return PartitionRegistration(
-        tuple(record.replicas),
-        tuple(record.isr),
+        _shared(record.replicas),
+        _shared(record.isr),
         record.leader,
         record.leader_epoch,
         record.partition_epoch,
         record.leader_recovery_state,
         tuple(record.removing_replicas),
         tuple(record.adding_replicas),
-        tuple(record.directories),
+        _shared(record.directories),
         tuple(record.eligible_leader_replicas or ()),
         tuple(record.last_known_elr or ()),
     )
@@ -51,9 +69,9 @@ def change_partition(
 def merge_partition(before: PartitionRegistration, record: PartitionChangeRecord) -> PartitionRegistration:
     """The partition after the record; a record that names a leader, even the same one, starts a new leader epoch."""
     names_leader = record.leader != NO_LEADER_CHANGE
-    replicas = before.replicas if record.replicas is None else tuple(record.replicas)
+    replicas = before.replicas if record.replicas is None else _shared(record.replicas)
     if record.directories is not None:
-        directories = tuple(record.directories)
+        directories = _shared(record.directories)
     elif record.replicas is None or not before.directories:
         directories = before.directories
     else:
@@ -61,7 +79,7 @@ def merge_partition(before: PartitionRegistration, record: PartitionChangeRecord
         directories = tuple(known.get(replica, DIRECTORY_MIGRATING) for replica in replicas)
     return PartitionRegistration(
         replicas,
-        before.isr if record.isr is None else tuple(record.isr),
+        before.isr if record.isr is None else _shared(record.isr),
         record.leader if names_leader else before.leader,
         before.leader_epoch + 1 if names_leader else before.leader_epoch,
         before.partition_epoch + 1,

@@ -17,14 +17,12 @@ from typing import Any, Final, NamedTuple
 
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import PartitionRegistration
+from pykraft.image.partition_merge import SHARED_MAX
 from pykraft.protocol.record_frame import FRAME_BYTES, FRAME_VERSION, decode_record
 from pykraft.protocol.records.partition_change_record import PartitionChangeRecord
 from pykraft.protocol.records.partition_record import PartitionRecord
 from pykraft.protocol.shapes import Shape, Shaped, pattern, shape_of
 from pykraft.protocol.uuids import ZERO_UUID, Uuid
-
-SHARED_MAX: Final = 65_536
-"""How many lists of brokers, and of directories, are kept for partitions to share."""
 
 SHAPES_MAX: Final = 1024
 """How many shapes have a reader."""

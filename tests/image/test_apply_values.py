@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from pykraft.image import replay
+from pykraft.image import partition_merge, replay
 from pykraft.image.errors import ReplayError
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.replay import apply_messages, apply_values
@@ -169,8 +169,21 @@ def test_the_short_cut_is_taken_and_shares_what_is_equal(version: int, monkeypat
     assert first.directories is second.directories
 
 
+def test_partitions_that_are_made_and_changed_by_messages_share_their_lists_too() -> None:
+    image = MetadataImage()
+    created = [msgspec.structs.replace(PLAIN, partition_id=number) for number in range(2)]
+    changed = [PartitionChangeRecord(partition_id=number, topic_id=TOPIC_ID, isr=[2, 3]) for number in range(2)]
+    apply_messages(image, [TopicRecord(name="t", topic_id=TOPIC_ID), *created, *changed], 0, 1)
+    first, second = image.topics_by_id[TOPIC_ID].partitions.values()
+    assert (first.replicas, first.isr, first.directories) == ((1, 2, 3), (2, 3), tuple(PLAIN.directories))
+    assert first.replicas is second.replicas
+    assert first.isr is second.isr
+    assert first.directories is second.directories
+
+
 def test_what_is_shared_has_a_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(replay, "SHARED_MAX", 8)
+    monkeypatch.setattr(partition_merge, "SHARED_MAX", 8)
     values = [TOPIC]
     for number in range(50):
         directories = [bytes([number]) * 16] * 2
@@ -186,6 +199,7 @@ def test_what_is_shared_has_a_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     assert_same(values)
     assert len(replay._ints) <= 8
     assert len(replay._directories) <= 8
+    assert len(partition_merge._lists) <= 8
 
 
 def test_a_change_after_it_and_a_record_again() -> None:
