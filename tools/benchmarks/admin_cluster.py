@@ -115,7 +115,7 @@ class Progress:
     @property
     def done(self) -> bool:
         """Whether everybody has everything."""
-        return self._have_records() and self._have_rpcs()
+        return self.has_records() and self._have_rpcs()
 
     def __str__(self) -> str:
         answered = {f"{key.name} at {broker}": len(found) for (broker, key), found in self._told.items()}
@@ -124,9 +124,9 @@ class Progress:
     def look(self, broker: int, arrived_s: float, key: ApiKey, data: bytes) -> None:
         """Take in one arrival."""
         if key is ApiKey.FETCH:
-            if broker in self._records and not self._have_records():
+            if broker in self._records and not self.has_records():
                 self._look_at_records(broker, data)
-                if self._have_records():
+                if self.has_records():
                     self.records_s = arrived_s
         elif (broker, key) in self._told and not self._have_rpcs():
             request = frame.decode_request(data)[2]
@@ -149,7 +149,8 @@ class Progress:
                 self._records[broker] += len(changes)
                 self.last_offset = max(self.last_offset, batch.header.base_offset + changes[-1])
 
-    def _have_records(self) -> bool:
+    def has_records(self) -> bool:
+        """Whether everybody has all records."""
         return all(count >= self._partitions for count in self._records.values())
 
     def _have_rpcs(self) -> bool:
@@ -269,6 +270,7 @@ class Cluster:
         sent_s, answer, answered_s = self._ask(key, version, request)
         _check(answer)
         looked = 0
+        waiting: list[tuple[int, float, ApiKey, bytes]] = []
         deadline_s = time.monotonic() + TIMEOUT_S
         while True:
             if offsets is not None:
@@ -276,10 +278,17 @@ class Cluster:
             time.sleep(POLL_S)
             if len(items) > looked and time.monotonic() - items[-1][1] > QUIET_S:
                 for item in items[looked : (looked := len(items))]:
-                    progress.look(*item)
+                    if item[2] is ApiKey.FETCH:
+                        progress.look(*item)
+                    else:
+                        waiting.append(item)
             znodes_s = None if offsets is None else offsets.reached(progress.last_offset)
-            if progress.done and (offsets is None or znodes_s is not None):
-                break
+            if progress.has_records() and (offsets is None or znodes_s is not None):
+                # Only now: decoding them takes seconds, during which nobody would see the last znode come.
+                while waiting:
+                    progress.look(*waiting.pop(0))
+                if progress.done:
+                    break
             if time.monotonic() > deadline_s:
                 raise LabError(f"{self.node.name} has not informed all brokers within {TIMEOUT_S:.0f} s: {progress}")
         ends = (answered_s, progress.records_s, progress.rpcs_s, float("nan") if znodes_s is None else znodes_s)
