@@ -317,9 +317,7 @@ class MigrationDriver:
     def _start_reconcile(self, image: MetadataImage) -> None:
         """What changes from now on is remembered, because the reconcile may be past it already."""
         self._pending, self._reconcile_needed, self._pending_while_reconciling = MetadataDelta(), False, True
-        self._start(
-            effects.Reconcile(self._next_job(), self.leadership.with_offset(image.offset, image.epoch)), snapshot=True
-        )
+        self._start(effects.Reconcile(self._next_job(), self.leadership, image.offset, image.epoch), snapshot=True)
 
     def _next_job(self) -> int:
         self._jobs += 1

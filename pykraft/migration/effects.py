@@ -53,10 +53,12 @@ class CopyMetadata:
 
 @dataclass(frozen=True, slots=True)
 class Reconcile:
-    """Make ZooKeeper equal to the image: Written."""
+    """Make ZooKeeper equal to the image, which is at `offset` of `epoch` or later, then store that offset: Written."""
 
     job: int
     state: ZkMigrationLeadershipState
+    offset: int
+    epoch: int
 
 
 @dataclass(frozen=True, slots=True)

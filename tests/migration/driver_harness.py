@@ -172,8 +172,8 @@ class DriverHarness:
                 )
             case effects.CopyMetadata(number):
                 return events.Copied(number, self.image.offset, self.image.epoch)
-            case effects.Reconcile(number, state):
-                return events.Written(number, self._store(state), {})
+            case effects.Reconcile(number, state, offset, epoch):
+                return events.Written(number, self._store(state.with_offset(offset, epoch)), {})
             case effects.WriteZk(number, state, operations):
                 return events.Written(number, self._store(state), count_by_type(operations))
         raise AssertionError("no job was started")

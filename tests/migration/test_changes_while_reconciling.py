@@ -16,7 +16,7 @@ from pykraft.protocol.records.topic_record import TopicRecord
 from pykraft.testing.fake_zookeeper import Fault, FaultKind, On
 from pykraft.zookeeper import paths
 
-from .migrating_controller import DUAL_WRITE, migrating_controller
+from .migrating_controller import DUAL_WRITE, content, migrating_controller
 from .test_failures import NEW, partition, zookeeper
 
 ACL = bytes(15) + b"\x41"
@@ -72,4 +72,27 @@ async def test_a_change_that_the_reconcile_saw_and_that_is_taken_back_is_taken_b
         await h.write(*back)
         await h.until_written()
         assert await h.differences() == []
+    assert server.unused_faults == []
+
+
+async def test_the_offset_of_a_reconcile_is_stored_only_with_its_last_write(
+    autojump_clock: trio.testing.MockClock,
+) -> None:
+    """`migration status` and `migration back` take ZooKeeper for complete up to the offset in `/migration`."""
+    server = zookeeper()
+
+    def stored() -> object:
+        return content(server, paths.MIGRATION)["kraft_metadata_offset"]
+
+    async with migrating_controller(server.connect()) as h:
+        await h.register_brokers(0, 1)
+        await h.until_written()
+        before = stored()
+        server.inject(Fault(FaultKind.LOSE_BEFORE_APPLY, On.WRITE))
+        server.inject(Fault(FaultKind.SLOW, On.READ, paths.BROKER_TOPICS, delay_s=STEP_S))
+        await h.write(topic_config("9"))
+        await trio.sleep(STEP_S / 2)
+        assert (content(server, paths.topic_config("old"))["config"], stored()) == ({"a": "1"}, before)
+        await h.until_written()
+        assert (content(server, paths.topic_config("old"))["config"], stored()) == ({"a": "9"}, h.image.offset)
     assert server.unused_faults == []

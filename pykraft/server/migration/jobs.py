@@ -22,6 +22,7 @@ from pykraft.controller.result import ControllerResult, OperationContext
 from pykraft.controller.transactions import abort_transaction
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ZkMigrationState
+from pykraft.migration.effects import Reconcile
 from pykraft.migration.operations import ZkOperation, count_by_type
 from pykraft.migration.states import ZkMigrationLeadershipState
 from pykraft.migration.unwritable import unwritable
@@ -204,13 +205,15 @@ async def reconcile(
     zookeeper: MigrationZooKeeper,
     writer: MetadataWriter,
     passwords: PasswordEncoder,
-    state: ZkMigrationLeadershipState,
+    job: Reconcile,
 ) -> tuple[ZkMigrationLeadershipState, Counter[str]]:
     """Make ZooKeeper equal to the image; returns the state with its new version, and the number of writes by type.
 
     The image is read part by part, each between two commits; the caller has to write what changes meanwhile afterwards.
-    `state` is stored in `/migration` first, so that an earlier transaction still in flight fails, and again at the end.
+    `/migration` is written first, so that an earlier transaction still in flight fails. It gets the new offset only
+    with the last write: who reads it takes ZooKeeper for complete up to there, and may roll back.
     """
+    state = job.state
     planner = ZkPlanner(state.kraft_controller_epoch, passwords)
     counts: Counter[str] = Counter()
 
@@ -239,6 +242,7 @@ async def reconcile(
     def other_operations(image: MetadataImage) -> list[ZkOperation]:
         return planner.reconcile_others(image, contents)
 
+    state = state.with_offset(job.offset, job.epoch)
     await write(await writer.read(other_operations), store=True)
     return state, counts
 

@@ -322,7 +322,7 @@ class MigrationRunner:
                 return await self._copy(job)
             case effects.Reconcile():
                 log.info("Performing a full metadata sync from KRaft to ZK.")
-                state, counts = await reconcile(self._port, self._zookeeper, self._writer, self._passwords, job.state)
+                state, counts = await reconcile(self._port, self._zookeeper, self._writer, self._passwords, job)
                 return events.Written(job.job, state, counts)
             case effects.WriteZk():
                 state = await self._zookeeper.write(job.operations, job.state, store=True)
