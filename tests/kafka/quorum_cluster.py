@@ -68,6 +68,24 @@ class Cluster:
         self.create_topic(f"without-{killed}-{time.monotonic_ns()}")
         self.quorum.restart(killed)
 
+    def elect(self, make: str) -> None:
+        """Have a controller of that make lead, in a quorum of three.
+
+        Killing the leader is not enough: with pre-votes the same make wins nearly every time. So a rival falls behind.
+        """
+        quorum = self.quorum
+        while quorum.makes[leader := quorum.wait_leader()] != make:
+            rivals = [node for id_, node in quorum.nodes.items() if id_ != leader and quorum.makes[id_] != make]
+            for rival in rivals:
+                rival.process.pause()
+            for _ in range(2):  # The first may be the answer to a Fetch that was under way.
+                self.create_topic(f"ahead-{time.monotonic_ns()}")
+            quorum.nodes[leader].kill()
+            for rival in rivals:
+                rival.process.resume()
+            quorum.wait_leader(other_than=leader)
+            quorum.restart(leader)
+
     def create_topic(self, name: str) -> None:
         create_topic(self.broker, name)
 

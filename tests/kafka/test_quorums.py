@@ -63,8 +63,7 @@ def test_configured_voters_move_to_the_log(leader: str, tmp_path: Path, kafka_cl
     with Lab(tmp_path, DYNAMIC) as lab:
         cluster = Cluster(lab, (PYKRAFT, DYNAMIC, DYNAMIC), "4.1")
         quorum = cluster.quorum
-        while quorum.makes[quorum.wait_leader()] != leader:
-            cluster.kill_leader()
+        cluster.elect(leader)
         upgrade = ("--bootstrap-controller", cluster.controllers[0], "upgrade", "--feature", "kraft.version=1")
 
         def is_upgraded() -> bool:
@@ -72,8 +71,7 @@ def test_configured_voters_move_to_the_log(leader: str, tmp_path: Path, kafka_cl
 
         until(is_upgraded, "all voters have said that they support it")
         for make in (DYNAMIC, PYKRAFT, DYNAMIC):
-            while quorum.makes[quorum.wait_leader()] != make:
-                cluster.kill_leader()
+            cluster.elect(make)
             facts = trio.run(read_facts, cluster.controllers)
             assert facts.voters.keys() == quorum.makes.keys()
             assert all(voter.replica_directory_id != ZERO_UUID for voter in facts.voters.values())
