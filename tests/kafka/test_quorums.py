@@ -84,10 +84,8 @@ def test_whichever_controller_migrates_the_others_go_on(tmp_path: Path, kafka_cl
         cluster = Cluster(lab, (PYKRAFT, PYKRAFT, "3.9.1"), "3.9-IV0", zookeeper)
         cluster.create_topic(TOPIC)
         _, epoch = cluster.registrations()
-        quorum = cluster.quorum
         for make in (PYKRAFT, "3.9.1", PYKRAFT):
-            while quorum.makes[quorum.wait_leader()] != make:
-                cluster.kill_leader()
+            cluster.elect(make)
         cluster.create_topic("last")
         topics, epoch_after = cluster.registrations()
         assert {TOPIC, "last"} <= topics
