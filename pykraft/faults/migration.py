@@ -35,7 +35,7 @@ class MigrationHold:
     async def __call__(self, message: Any, /, deliver: Callable[[Any], Awaitable[Any]]) -> Any:
         if isinstance(message, Event):
             if self.before and self._deliver is None:
-                await deliver(HeldBefore(self.before))
+                await self._inform(deliver)
             self._deliver = deliver
         return await deliver(message)
 
@@ -47,4 +47,11 @@ class MigrationHold:
         """Inform the driver of another `before`; it goes on from the states that are no longer in it."""
         if self._deliver is not None:
             with suppress(ApiError):  # The writer has stopped: the next run is informed when it begins.
-                await self._deliver(HeldBefore(self.before))
+                await self._inform(self._deliver)
+
+    async def _inform(self, deliver: Callable[[Event], Awaitable[None]]) -> None:
+        """A delivery may wait for the writer, and `before` change meanwhile: the last one must be the newest."""
+        sent = None
+        while sent != self.before:
+            sent = self.before
+            await deliver(HeldBefore(sent))

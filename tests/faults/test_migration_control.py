@@ -6,6 +6,9 @@ import pytest
 
 import pykraft.testing
 from pykraft.faults.errors import FaultError
+from pykraft.faults.migration import MigrationHold
+from pykraft.migration.events import Event, HeldBefore, Poll
+from pykraft.migration.states import MigrationDriverState
 from pykraft.testing import ControllerError
 from pykraft.testing.fake_zookeeper import FakeZooKeeper
 from pykraft.testing.zookeeper_access import differences
@@ -59,3 +62,19 @@ def test_a_state_that_there_is_not_and_one_that_does_not_come() -> None:
         c.migration.hold(before="DUAL_WRITE")
         with pytest.raises(ControllerError, match=r"is in UNINITIALIZED after 0.01 s; it is held before DUAL_WRITE"):
             c.migration.wait_held(timeout_s=0.01)
+
+
+async def test_going_on_while_the_driver_is_told_of_the_hold() -> None:
+    """`go()` right after a start, which is when the first event brings the hold to the driver."""
+    hold = MigrationHold()
+    hold.before = frozenset({MigrationDriverState.UNINITIALIZED})
+    delivered: list[Event] = []
+
+    async def deliver(event: Event) -> None:
+        delivered.append(event)
+        if len(delivered) == 1:
+            hold.before = frozenset()
+            await hold.apply()
+
+    await hold(Poll(), deliver)
+    assert delivered == [HeldBefore(frozenset({MigrationDriverState.UNINITIALIZED})), HeldBefore(frozenset()), Poll()]
