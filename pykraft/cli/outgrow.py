@@ -22,7 +22,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     """Arguments of `outgrow`."""
     parser.description = (
         "Hand a running cluster over from pykraft to Apache Kafka's controllers. Shows who votes, and says what to do"
-        " next; with --apply it does what can be done from here, until it is your turn. No broker has to restart."
+        " next; with --apply it does what can be done from here, until it is your turn. Brokers go on working;"
+        " pykraft may stop once they have restarted with the addresses of the new controllers."
     )
     parser.epilog = (
         "example: pykraft outgrow --bootstrap-controller localhost:9093 --leaving 1 --apply\n"

@@ -125,8 +125,9 @@ def next_step(facts: ClusterFacts, leaving: Collection[int], wanted: int) -> Ste
         )
     return Step(
         Turn.DONE,
-        f"Controllers {', '.join(map(str, sorted(staying)))} lead the cluster. Stop controller"
-        f" {', '.join(map(str, sorted(leaving)))}, and give the brokers the new addresses before their next restart:",
+        f"Controllers {', '.join(map(str, sorted(staying)))} lead the cluster. Keep controller"
+        f" {', '.join(map(str, sorted(leaving)))} running until every broker has restarted with the setting below:"
+        " after an election a broker asks only at those addresses who leads.",
         (f"controller.quorum.bootstrap.servers={','.join(facts.addresses(staying))}",),
     )
 

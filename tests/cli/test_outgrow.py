@@ -58,6 +58,7 @@ def test_a_cluster_is_handed_over(monkeypatch: pytest.MonkeyPatch, capsys: pytes
             (servers,) = done["commands"]
             assert servers == f"controller.quorum.bootstrap.servers={second.address},{third.address}"
             assert done["leader_id"] in (2, 3)
+            assert "Keep controller 1 running until every broker has restarted" in done["next"]
 
 
 def test_configured_voters_have_to_move_to_the_log_first() -> None:
