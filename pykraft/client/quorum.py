@@ -239,6 +239,8 @@ class LogReader:
 
     async def read(self, node: Node, facts: QuorumFacts) -> MetadataImage:
         """The image up to the high watermark of `facts`. A later read may change it. Raises AskError."""
+        if facts.high_watermark < 0:  # Its log would seem empty.
+            raise AskError(f"{node.address} was just elected and does not know what is committed: try again")
         self._node, self._facts = node, facts
         for _attempt in range(SNAPSHOT_RESTARTS_MAX):
             try:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from pykraft.client.quorum import AskError, LogReader, QuorumFacts, connected_to_leader
+from pykraft.client.quorum import LogReader, QuorumFacts, connected_to_leader
 from pykraft.client.survey import zookeeper_facts
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ZkMigrationState
@@ -31,8 +31,6 @@ class LeadersLog:
         """The quorum, and the image of all that is committed. A later read may change it. Raises AskError."""
         reader, self._reader = self._reader, None  # After an error it begins anew: the quorum may be another one.
         async with connected_to_leader(self._controllers, CONTROLLER_TIMEOUT_S, self._security) as (node, quorum):
-            if quorum.high_watermark < 0:  # Its log would seem empty.
-                raise AskError(f"{node.address} was just elected and does not know what is committed: try again")
             if reader is None or quorum.high_watermark < reader.next_offset:
                 self._for_zookeeper.clear()
                 reader = LogReader(self._remember)

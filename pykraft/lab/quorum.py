@@ -116,7 +116,9 @@ class Quorum:
             if not node.is_running:
                 raise node.process.failure(f"ended with {node.process.returncode}")
             described = self._described(self.nodes[self.wait_leader()])
-            return described is not None and any(
+            if described is None or described.high_watermark < 0:  # A new leader does not know it at once.
+                return False
+            return any(
                 each.replica_id == node_id and each.log_end_offset >= described.high_watermark - 1
                 for each in described.current_voters
             )

@@ -8,6 +8,7 @@ import pytest
 import trio
 
 import pykraft.testing
+from pykraft.client.outgrow import read_facts
 from pykraft.client.quorum import AskError, call_election
 from pykraft.client.status import leaders_image
 from pykraft.testing import Quorum
@@ -66,11 +67,12 @@ def test_without_a_majority_nothing_is_acknowledged(kraft_quorum: Quorum) -> Non
         each.wait(lambda image: set(image.topics_by_name) == topics)
 
 
-def test_the_log_of_a_leader_without_a_high_watermark_is_not_taken_for_empty() -> None:
+@pytest.mark.parametrize("read", [leaders_image, read_facts])
+def test_the_log_of_a_leader_without_a_high_watermark_is_not_taken_for_empty(read: Any) -> None:
     def just_elected(_request: object, answer: Any) -> None:
         answer.topics[0].partitions[0].high_watermark = -1
 
     with pykraft.testing.controller() as c:
         c.on("DescribeQuorum", change=just_elected)
         with pytest.raises(AskError, match="does not know what is committed"):
-            trio.run(leaders_image, [c.address])
+            trio.run(read, [c.address])
