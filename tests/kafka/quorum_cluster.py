@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from functools import partial
@@ -12,7 +12,8 @@ from typing import Final
 
 import trio
 
-from pykraft.client.quorum import connected_to_leader, read_image
+from pykraft.client.outgrow import ClusterFacts, read_facts
+from pykraft.client.quorum import AskError
 from pykraft.lab.cluster import HOST, Lab, Node, new_cluster_id
 from pykraft.lab.facts import read_tree
 from pykraft.lab.quorum import Quorum
@@ -42,6 +43,21 @@ def create_topic(broker: Node, name: str) -> None:
         return answer.error_code in (ErrorCode.NONE, ErrorCode.TOPIC_ALREADY_EXISTS)
 
     until(created, f"topic {name} is created", lambda: str(errors))
+
+
+def facts_when(controllers: list[str], what: str, holds: Callable[[ClusterFacts], bool] = bool) -> ClusterFacts:
+    """The cluster as its leader sees it, once there is one and the condition holds."""
+    seen: list[ClusterFacts] = []
+
+    def look() -> bool:
+        try:
+            seen[:] = [trio.run(read_facts, controllers)]
+        except AskError:
+            return False
+        return holds(seen[0])
+
+    until(look, what, lambda: str([each.quorum for each in seen]))
+    return seen[0]
 
 
 class Cluster:
@@ -111,10 +127,5 @@ class Cluster:
 
     def registrations(self) -> tuple[set[str], int]:
         """The topics, and the epoch of the broker."""
-
-        async def read() -> tuple[set[str], int]:
-            async with connected_to_leader(self.controllers, 10) as (node, quorum):
-                image = await read_image(node, quorum, lambda *_: None)
-                return set(image.topics_by_name), image.brokers[BROKER_ID].epoch
-
-        return trio.run(read)
+        image = facts_when(self.controllers, "a controller leads").image
+        return set(image.topics_by_name), image.brokers[BROKER_ID].epoch

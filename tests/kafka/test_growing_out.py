@@ -8,24 +8,20 @@ from __future__ import annotations
 import json
 import subprocess
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
-from functools import partial
 from pathlib import Path
 from typing import Final
 
 import pytest
-import trio
 
-from pykraft.client.outgrow import ClusterFacts, read_facts
-from pykraft.client.quorum import AskError
+from pykraft.client.outgrow import ClusterFacts
 from pykraft.lab import jars, tools
 from pykraft.lab.clients import Workload, require_whole
 from pykraft.lab.cluster import Lab, Node, new_cluster_id
 from pykraft.protocol.uuids import uuid_to_text
-from tests import waiting
-from tests.kafka.quorum_cluster import create_topic
+from tests.kafka.quorum_cluster import create_topic, facts_when
 
 DEADLINE_S: Final = 90.0
 OURS: Final = 1
@@ -34,23 +30,6 @@ THEIRS: Final = (11, 12, 13)
 BROKER_ID: Final = 2
 UPGRADES: Final = {"3.9.1": "3.9", "4.4.0": "4.4"}
 """The releases of Kafka's controllers, and what the cluster, at 3.9-IV0, is upgraded to in the end."""
-
-until = partial(waiting.until, deadline_s=DEADLINE_S)
-
-
-def facts_when(controllers: list[str], what: str, holds: Callable[[ClusterFacts], bool] = bool) -> ClusterFacts:
-    """The cluster as its leader sees it, once there is one and the condition holds."""
-    seen: list[ClusterFacts] = []
-
-    def look() -> bool:
-        try:
-            seen[:] = [trio.run(read_facts, controllers)]
-        except AskError:
-            return False
-        return holds(seen[0])
-
-    until(look, what, lambda: str([each.quorum for each in seen]))
-    return seen[0]
 
 
 @contextmanager
