@@ -37,8 +37,13 @@ def fill(sides: ToolSides, topic: str, records: int, size: int = 100) -> None:
     sides.same(
         "producer-perf-test", "--topic", topic, "--num-records", str(records), "--record-size", str(size),
         "--throughput", "-1", "--producer-props", "bootstrap.servers={broker}", "acks=all",
-        normal=lambda text: re.sub(r"sent, .*", "sent", text), contains=[f"{records} records sent"],
+        normal=total_sent, contains=[f"{records} records sent"],
     )  # fmt: skip
+
+
+def total_sent(text: str) -> str:
+    """Without the speeds, and without the line of progress that the tool prints every five seconds."""
+    return re.sub(r"sent, .*", "sent", re.sub(r"(?m)^\d+ records sent, .* max latency\.\n", "", text))
 
 
 def test_topics_created(sides: ToolSides) -> None:
