@@ -226,18 +226,25 @@ def test_kafkas_storage_tool_and_shell_know_the_directory(cluster: Cluster, tmp_
 
 
 def look_with_shell(data: Path, *paths: str) -> str:
-    """What Kafka's shell shows of a log. It waits for ever when it has applied the log before it knows where that ends
-    (MetadataShell.waitUntilCaughtUp, SnapshotFileReader.ShutdownEvent), so it is started again."""
+    """What Kafka's shell shows of a log; it is started again until it finds all `paths`.
+
+    It may answer from the part of the log that it has applied so far, and it waits for ever when it has applied the log
+    before it knows where that ends (MetadataShell.waitUntilCaughtUp, SnapshotFileReader.ShutdownEvent).
+    """
     (segment,) = data.glob("__cluster_metadata-0/*.log")
     arguments = ("--snapshot", str(segment), "cat", *paths)
     class_path = jars.ensure_metadata_shell()
+    shown = "it has not ended"
     for _ in range(SHELL_ATTEMPTS):
         try:
-            return tools.run(tools.METADATA_SHELL, *arguments, class_path=class_path, timeout_s=SHELL_S_MAX)
+            shown = tools.run(tools.METADATA_SHELL, *arguments, class_path=class_path, timeout_s=SHELL_S_MAX)
         except LabError as error:
             if "has not ended within" not in error.reason:
                 raise
-    raise AssertionError(f"Kafka's shell has not ended in any of {SHELL_ATTEMPTS} attempts")
+        else:
+            if "No such file or directory" not in shown:
+                return shown
+    raise AssertionError(f"Kafka's shell has not found {paths} in any of {SHELL_ATTEMPTS} attempts: {shown}")
 
 
 def test_tools_run_by_a_user(cluster: Cluster) -> None:
