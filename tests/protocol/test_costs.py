@@ -1,4 +1,4 @@
-"""What the package costs those who only import it: time, memory, space on disk."""
+"""What the package costs those who only import it: modules, memory, space on disk."""
 
 from __future__ import annotations
 
@@ -15,36 +15,37 @@ import pytest
 
 import pykraft.protocol
 
-IMPORT_MS_MAX: Final = 60.0
+MODULES_MAX: Final = 24
 MEMORY_KIB_MAX: Final = 15 * 1024
 PROTOCOL: Final = Path(pykraft.protocol.__file__).parent
 PROTOCOL_BYTES_MAX: Final = 1_300_000
 WHEEL_BYTES_MAX: Final = 1_500_000
 UNPACKED_BYTES_MAX: Final = 5_000_000
 PYC_HEADER_BYTES: Final = 16
-ATTEMPTS: Final = 5
 
-# Prints the processor time and the resident memory that the import added to a bare interpreter.
+# Prints the resident memory that the import added to a bare interpreter, and the modules beyond those of msgspec.
 MEASURE: Final = """
-import importlib, json, sys, time
+import importlib, json, sys
 def resident_kib():
     with open("/proc/self/statm") as told:
         return int(told.read().split()[1]) * 4
-memory, begun = resident_kib(), time.process_time()
+memory = resident_kib()
+import msgspec
+before = set(sys.modules)
 importlib.import_module(sys.argv[1])
-print(json.dumps([(time.process_time() - begun) * 1000, resident_kib() - memory]))
+print(json.dumps([resident_kib() - memory, sorted(set(sys.modules) - before)]))
 """
 
 
 @pytest.mark.skipif(not Path("/proc/self/statm").exists(), reason="reads resident memory from /proc")
 @pytest.mark.parametrize("module", ["pykraft.protocol", "pykraft.protocol.api", "pykraft.protocol.frame"])
 def test_import(module: str) -> None:
-    runs = []
-    for _ in range(ATTEMPTS):
-        done = subprocess.run([sys.executable, "-c", MEASURE, module], capture_output=True, text=True, check=True)
-        runs.append(json.loads(done.stdout))
-    assert min(time_ms for time_ms, _ in runs) <= IMPORT_MS_MAX
-    assert min(kib for _, kib in runs) <= MEMORY_KIB_MAX
+    """Modules stand for time, which depends on the machine: `tools/bench start` measures it beside Kafka."""
+    done = subprocess.run([sys.executable, "-c", MEASURE, module], capture_output=True, text=True, check=True)
+    memory_kib, modules = json.loads(done.stdout)
+    assert len(modules) <= MODULES_MAX, modules
+    assert "pykraft.protocol.codec.compiler" not in modules
+    assert memory_kib <= MEMORY_KIB_MAX
 
 
 def sources(package: Path) -> list[Path]:
@@ -70,9 +71,3 @@ def test_size_of_the_wheel() -> None:
             wheel.write(path)
     assert len(packed.getvalue()) <= WHEEL_BYTES_MAX
     assert sum(path.stat().st_size for path in files) <= UNPACKED_BYTES_MAX
-
-
-def test_the_compiler_is_not_imported_with_the_package() -> None:
-    code = "import sys, pykraft.protocol.frame; print('pykraft.protocol.codec.compiler' in sys.modules)"
-    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
-    assert done.stdout.strip() == "False"
