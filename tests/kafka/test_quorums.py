@@ -10,10 +10,8 @@ from pathlib import Path
 from typing import Final
 
 import pytest
-import trio
 
 from pykraft.cli.main import main
-from pykraft.client.outgrow import read_facts
 from pykraft.lab import jars, tools
 from pykraft.lab.clients import Workload, require_whole
 from pykraft.lab.cluster import Lab
@@ -21,7 +19,7 @@ from pykraft.lab.quorum import PYKRAFT
 from pykraft.protocol.uuids import ZERO_UUID
 
 from .own_process import NIGHTLY
-from .quorum_cluster import DEADLINE_S, Cluster, until
+from .quorum_cluster import DEADLINE_S, Cluster, facts_when, until
 
 KILLS: Final = 25 if NIGHTLY else 3
 RELEASES: Final = {"3.9.1": "3.9-IV0", **({"4.4.0": "3.9-IV0", "3.4.1": "3.4-IV0"} if NIGHTLY else {})}
@@ -72,7 +70,7 @@ def test_configured_voters_move_to_the_log(leader: str, tmp_path: Path, kafka_cl
         until(is_upgraded, "all voters have said that they support it")
         for make in (DYNAMIC, PYKRAFT, DYNAMIC):
             cluster.elect(make)
-            facts = trio.run(read_facts, cluster.controllers)
+            facts = facts_when(cluster.controllers, "a controller leads")
             assert facts.voters.keys() == quorum.makes.keys()
             assert all(voter.replica_directory_id != ZERO_UUID for voter in facts.voters.values())
 
