@@ -4,7 +4,7 @@ The names in `__all__` are the stable API for programs that read metadata logs a
 explains them. Each is imported when it is first used, so that `import pykraft` costs next to nothing.
 """
 
-__version__ = "0.1.0"
+__version__ = "0.2.0"
 __all__ = [
     "Frame",
     "LogError",

@@ -11,6 +11,8 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any, Protocol, TypeVar
 
+from pykraft.errors import root_causes
+
 MessageT = TypeVar("MessageT")
 AnswerT = TypeVar("AnswerT")
 
@@ -39,6 +41,11 @@ class KilledError(BaseException):
     def __init__(self, answer: bytes | None = None) -> None:
         super().__init__("the node was killed")
         self.answer = answer
+
+
+def is_killed(error: BaseException) -> bool:
+    """Return whether an interceptor ended the node as if its process were killed."""
+    return any(isinstance(cause, KilledError) for cause in root_causes(error))
 
 
 class Interceptor(Protocol):

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
 import msgspec
 import trio
 
+from pykraft.errors import PykraftError
 from pykraft.gate import Gate, UnansweredError
 from pykraft.protocol.api import ApiKey, response_class
 from pykraft.protocol.errors import ErrorCode, ProtocolError
@@ -46,7 +47,7 @@ _LENGTH: Final = struct.Struct(">i")
 ResponseT = TypeVar("ResponseT", bound=Message)
 
 
-class FrameError(Exception):
+class FrameError(PykraftError):
     """Bytes that are no frame, a frame that was cut short, or an answer to another request: the connection cannot be
     used any more."""
 

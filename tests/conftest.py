@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
     from pykraft.server.node import Node
 
-TIERS = ("fast", "oracle", "kafka")
+TIERS = ("fast", "integration", "oracle", "kafka")
 KAFKA_TIMEOUT_S = 900
 
 
@@ -42,8 +42,8 @@ _tallies = {tier: Tally() for tier in TIERS}
 
 
 def tier_of(item: pytest.Item) -> str:
-    """fast, oracle or kafka: the marker decides."""
-    return next((tier for tier in ("kafka", "oracle") if item.get_closest_marker(tier)), "fast")
+    """The last tier whose marker the test has, or fast."""
+    return next((tier for tier in reversed(TIERS[1:]) if item.get_closest_marker(tier)), "fast")
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:

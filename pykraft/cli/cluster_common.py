@@ -53,7 +53,7 @@ def zookeeper_security(options: argparse.Namespace) -> ZooKeeperSecurity:
 
 def zookeeper(options: argparse.Namespace) -> AbstractAsyncContextManager[ZooKeeperPort]:
     """A connection to the ZooKeeper of --zookeeper, which creates nothing there. Raises ZooKeeperError, UsageError."""
-    from pykraft.client import survey
+    from pykraft.ops import zk_survey as survey
 
     seconds = survey.ZOOKEEPER_TIMEOUT_MS // 1000
     notice = f"Waiting for ZooKeeper at {options.zookeeper}, for {seconds} s at most"
@@ -84,6 +84,6 @@ async def read_image(options: argparse.Namespace) -> MetadataImage:
         from pykraft.replay.recorded import open_log
 
         return open_log(options.data).image()
-    from pykraft.client.status import leaders_image
+    from pykraft.ops.status_facts import leaders_image
 
     return await leaders_image(options.bootstrap_controller, client_security(options))

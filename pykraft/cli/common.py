@@ -12,7 +12,8 @@ from importlib import import_module
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
-from pykraft.server.failures import root_causes
+from pykraft.address import AddressError, HostPort
+from pykraft.errors import PykraftError, is_expected, root_causes
 
 if TYPE_CHECKING:
     from pykraft.security.client import ClientSecurity
@@ -25,7 +26,7 @@ LEVELS: Final = ("DEBUG", "INFO", "WARNING", "ERROR")
 """What PYKRAFT_LOG can be."""
 
 
-class UsageError(Exception):
+class UsageError(PykraftError):
     """Arguments that do not work; the message names some that do."""
 
 
@@ -75,11 +76,6 @@ def set_up_logging() -> None:
     if not logging.getLogger().handlers:
         stream = open(sys.stderr.fileno(), "wb", buffering=0, closefd=False)  # noqa: SIM115 - open until the end
         logging.basicConfig(handlers=[LogHandler(stream)], level=level.upper())
-
-
-def is_expected(error: BaseException) -> bool:
-    """Whether an error is about a file, a node or an argument, so that its message is enough without a traceback."""
-    return isinstance(error, OSError) or type(error).__module__.startswith("pykraft.")
 
 
 class HelpFormatter(argparse.HelpFormatter):
@@ -164,12 +160,12 @@ def client_security(options: argparse.Namespace) -> ClientSecurity | None:
     return ClientSecurity.of_client(load_properties(options.command_config))
 
 
-def host_port(text: str) -> tuple[str, int]:
+def host_port(text: str) -> HostPort:
     """An argument HOST:PORT; an IPv6 address may be in brackets."""
-    host, colon, port = text.rpartition(":")
-    if not colon or not port.isdecimal() or int(port) > 65_535:
-        raise argparse.ArgumentTypeError(f"{text!r} is not HOST:PORT, such as 127.0.0.1:9093")
-    return host.strip("[]"), int(port)
+    try:
+        return HostPort.parse(text)
+    except AddressError as error:
+        raise argparse.ArgumentTypeError(str(error)) from None
 
 
 def load_properties(path: Path) -> dict[str, str]:

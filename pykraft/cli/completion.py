@@ -6,16 +6,16 @@ import argparse
 from collections.abc import Iterator
 from pathlib import Path
 
-from pykraft.cli.common import LateParser, UsageError
-from pykraft.cli.log_common import log_path
+from pykraft.cli.common import LateParser
+from pykraft.cli.log.common import log_path
+from pykraft.errors import require_extra
 
 
 def completion_script(parser: argparse.ArgumentParser, shell: str) -> str:
-    """The script for one of shtab's shells, from a parser with all commands; UsageError without shtab."""
-    try:
-        import shtab
-    except ImportError:
-        raise UsageError("--print-completion needs shtab: pip install 'pykraft[completion]'") from None
+    """The script for one of shtab's shells, from a parser with all commands; MissingExtraError without shtab."""
+    require_extra("shtab", "completion", "--print-completion")
+    import shtab
+
     load_all(parser)
     for each in (parser, *subparsers(parser)):
         for argument in each._actions:

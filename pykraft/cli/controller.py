@@ -13,15 +13,8 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
-from pykraft.cli.common import (
-    CANNOT_RUN,
-    DONE,
-    UsageError,
-    host_port,
-    is_expected,
-    load_properties,
-    set_up_logging,
-)
+from pykraft.cli.common import CANNOT_RUN, DONE, UsageError, host_port, load_properties, set_up_logging
+from pykraft.errors import is_expected
 from pykraft.gate import KilledError
 
 if TYPE_CHECKING:
@@ -301,7 +294,7 @@ def _listener(properties: dict[str, str], key: str, name: str) -> tuple[str, int
 
 def _report(errors: BaseExceptionGroup[BaseException]) -> None:
     """Log one line for each error that stopped the controller, with a traceback if it was not expected."""
-    from pykraft.server.failures import root_causes
+    from pykraft.errors import root_causes
 
     for error in root_causes(errors):
         log.critical("%s", str(error) or type(error).__name__, exc_info=None if is_expected(error) else error)

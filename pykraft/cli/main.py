@@ -12,7 +12,8 @@ from importlib import import_module
 from typing import Any, Final
 
 from pykraft import __version__
-from pykraft.cli.common import Parser, UsageError, run
+from pykraft.cli.common import Parser, run
+from pykraft.errors import MissingExtraError
 
 COMMANDS: Final = {
     "conformance": "judge a controller or a broker of any make",
@@ -43,7 +44,7 @@ class _PrintCompletion(argparse.Action):
 
         try:
             print(completion_script(make_parser(COMMANDS), shell))
-        except UsageError as error:
+        except MissingExtraError as error:
             parser.error(str(error))
         parser.exit()
 

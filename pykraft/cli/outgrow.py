@@ -10,7 +10,7 @@ from pykraft.cli.cluster_common import addresses, node_ids
 from pykraft.cli.common import CHECK_SAYS_NO, DONE, client_security, command_config_option, in_trio, json_option, say
 
 if TYPE_CHECKING:
-    from pykraft.client.outgrow import ClusterFacts, Step
+    from pykraft.ops.handover import ClusterFacts, Step
 
 PAUSE_S: Final = 1.0
 CONTROLLERS: Final = 3
@@ -51,8 +51,8 @@ async def run_outgrow(options: argparse.Namespace) -> int:
     import trio
     from msgspec.structs import replace
 
-    from pykraft.client.outgrow import Turn, carry_out, next_step, read_facts
     from pykraft.client.quorum import AskError
+    from pykraft.ops.handover import Turn, carry_out, next_step, read_facts
 
     security, config = client_security(options), options.command_config
     said, controllers, led_s = "", list(options.bootstrap_controller), trio.current_time()

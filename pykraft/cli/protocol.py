@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator
 from typing import Any, BinaryIO, Final, NoReturn
 
 from pykraft.cli.common import DONE
+from pykraft.errors import PykraftError
 from pykraft.protocol import api, jsonconv
 from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.frame import decode_frame
@@ -27,7 +28,7 @@ _EXAMPLES: Final = {
 }
 
 
-class LineError(ValueError):
+class LineError(PykraftError, ValueError):
     """A line that the action cannot answer."""
 
 

@@ -23,7 +23,7 @@ from pykraft.cli.common import (
 
 if TYPE_CHECKING:
     from pykraft.journal.journal import Sink
-    from pykraft.server.controller_addresses import Address
+    from pykraft.server.proxy.controller_addresses import Address
 
 LINES_QUEUED_MAX: Final = 10_000
 
@@ -70,7 +70,7 @@ async def run(options: argparse.Namespace) -> int:
     from pykraft.gate import Gate
     from pykraft.journal.journal import Journal
     from pykraft.server.events import LineWriter
-    from pykraft.server.proxy import Route, run_proxy
+    from pykraft.server.proxy.relay import Route, run_proxy
 
     if len(options.listen) != len(options.to):
         raise UsageError(f"{len(options.listen)} --listen for {len(options.to)} --to: give one for each controller")

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from pykraft.cli.common import DONE, host_port, say
-from pykraft.cli.log_common import Bar
+from pykraft.cli.progress import Bar
 
 if TYPE_CHECKING:
     from pykraft.ui.export import Exportable

@@ -101,9 +101,9 @@ def _add_diff(actions: argparse._SubParsersAction[argparse.ArgumentParser]) -> N
 
 async def run_diff(options: argparse.Namespace) -> int:
     """0 same, 1 different."""
-    from pykraft.client import survey
     from pykraft.migration.passwords import password_encoder
     from pykraft.migration.zk_contents import PlainPasswords
+    from pykraft.ops import zk_survey as survey
 
     properties = {} if options.properties is None else load_properties(options.properties)
     passwords = password_encoder(properties.get("password.encoder.secret", "")) or PlainPasswords()

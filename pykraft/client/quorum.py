@@ -15,6 +15,7 @@ from typing import Final, NamedTuple, TypeVar
 
 import trio
 
+from pykraft.errors import PykraftError
 from pykraft.image.errors import ReplayError
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.log.batch import iter_batches, whole_batches
@@ -37,6 +38,7 @@ from pykraft.protocol.messages import (
 from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData
 from pykraft.protocol.messages.api_versions_response import ApiVersionsResponseData
 from pykraft.protocol.messages.end_quorum_epoch_response import EndQuorumEpochResponseData
+from pykraft.protocol.metadata_topic import METADATA_TOPIC
 from pykraft.protocol.record_frame import decode_record
 from pykraft.protocol.uuids import METADATA_TOPIC_ID
 from pykraft.raft.requests import end_quorum_epoch
@@ -52,7 +54,6 @@ SNAPSHOT_BYTES_MAX: Final = 1 << 30
 SNAPSHOT_RESTARTS_MAX: Final = 5
 """Attempts to read the log, if the leader removes the snapshot while it is being read."""
 API_VERSIONS_VERSION: Final = 3
-TOPIC: Final = "__cluster_metadata"
 ANY_REPLICA: Final = -1
 CONTROLLERS: Final = 2
 """The endpoint type of DescribeCluster that names controllers."""
@@ -63,7 +64,7 @@ OnRecord = Callable[[Message, int], None]
 """Called with each metadata record and its offset, in order; those of a snapshot all have its last offset."""
 
 
-class AskError(Exception):
+class AskError(PykraftError):
     """A node cannot be reached or its answer cannot be used; the text says which node, why, and what to do."""
 
 
@@ -169,7 +170,7 @@ async def connected_to_leader(
 async def _describe_quorum(node: Node) -> tuple[QuorumFacts | None, list[str]]:
     """The facts from the leader; from another node None, and the addresses of nodes that may lead."""
     topic = describe_quorum_request.TopicData(
-        topic_name=TOPIC, partitions=[describe_quorum_request.PartitionData(partition_index=0)]
+        topic_name=METADATA_TOPIC, partitions=[describe_quorum_request.PartitionData(partition_index=0)]
     )
     answer = await node.ask(
         describe_quorum_request.DescribeQuorumRequestData(topics=[topic]),
@@ -275,7 +276,7 @@ class LogReader:
             max_wait_ms=FETCH_WAIT_MS,
             min_bytes=1,
             max_bytes=FETCH_BYTES,
-            topics=[fetch_request.FetchTopic(topic=TOPIC, topic_id=METADATA_TOPIC_ID, partitions=[partition])],
+            topics=[fetch_request.FetchTopic(topic=METADATA_TOPIC, topic_id=METADATA_TOPIC_ID, partitions=[partition])],
         )
         answer = await self._node.ask(request, fetch_response.FetchResponseData)
         found = [each for topic in answer.responses for each in topic.partitions]
@@ -337,7 +338,7 @@ class LogReader:
         request = fetch_snapshot_request.FetchSnapshotRequestData(
             replica_id=ANY_REPLICA,
             max_bytes=FETCH_BYTES,
-            topics=[fetch_snapshot_request.TopicSnapshot(name=TOPIC, partitions=[partition])],
+            topics=[fetch_snapshot_request.TopicSnapshot(name=METADATA_TOPIC, partitions=[partition])],
         )
         answer = await self._node.ask(request, fetch_snapshot_response.FetchSnapshotResponseData)
         found = [each for topic in answer.topics for each in topic.partitions]

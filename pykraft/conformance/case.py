@@ -8,6 +8,7 @@ from enum import StrEnum
 from typing import Any, Final, Generic, TypeAlias, TypeVar
 
 from pykraft.controller.releases import Release
+from pykraft.errors import PykraftError
 from pykraft.protocol.errors import error_name
 from pykraft.protocol.layout import layout
 from pykraft.protocol.message import AnyStruct
@@ -52,7 +53,7 @@ class Option(StrEnum):
         return self in (Option.ZOOKEEPER, Option.RESTART_COMMAND)
 
 
-class FailedError(Exception):
+class FailedError(PykraftError):
     """The target did something else than the case expects. Both are values, or fields by Kafka's names."""
 
     def __init__(self, expected: object, got: object) -> None:
@@ -61,7 +62,7 @@ class FailedError(Exception):
         self.got = got
 
 
-class SkippedError(Exception):
+class SkippedError(PykraftError):
     """The case cannot be run here; the text says what is missing."""
 
 

@@ -16,6 +16,7 @@ import msgspec
 
 from pykraft.conformance.case import Case
 from pykraft.conformance.wire import Sent, frames
+from pykraft.errors import PykraftError
 from pykraft.journal.request import Request
 from pykraft.protocol.errors import ProtocolError, error_name
 from pykraft.transport import KafkaRequest
@@ -38,7 +39,7 @@ class Verdict(StrEnum):
     """The suite could not judge: a defect of its own, or no connection."""
 
 
-class ReportError(ValueError):
+class ReportError(PykraftError, ValueError):
     """A file is no report; the message names it."""
 
 

@@ -19,6 +19,7 @@ from pykraft.conformance.known import KnownFailures
 from pykraft.conformance.report import Result, Verdict, applicable, conversation, result
 from pykraft.conformance.wire import Sent
 from pykraft.controller.releases import Release
+from pykraft.errors import PykraftError
 
 CASE_TIMEOUT_S: Final = 600.0
 STALL_S: Final = 0.2
@@ -58,7 +59,7 @@ class Target(Protocol):
 T = TypeVar("T", bound=Target)
 
 
-class ChoiceError(ValueError):
+class ChoiceError(PykraftError, ValueError):
     """Nothing can be run like this; the message says what to do."""
 
 

@@ -13,6 +13,7 @@ from pykraft.controller.configs.elr import elr_safety_records
 from pykraft.controller.copied_by_3_4 import repair_records
 from pykraft.controller.result import ControllerResult, OperationContext
 from pykraft.controller.transactions import abort_transaction
+from pykraft.errors import PykraftError
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.metadata_version import ELR_VERSION, FEATURE_NAME, MINIMUM_BOOTSTRAP_VERSION, MetadataVersion
 from pykraft.image.model import NO_PRODUCER_IDS, ZkMigrationState
@@ -29,7 +30,7 @@ FINALIZE_FORCE: Final = "pykraft.migration.finalize.force"
 """`true` finalizes a migration although brokers are registered in ZooKeeper mode, which are cut off then."""
 
 
-class ActivationError(Exception):
+class ActivationError(PykraftError):
     """The log and the configuration contradict each other: this controller must not lead."""
 
 

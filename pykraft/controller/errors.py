@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sized
 from typing import Final
 
+from pykraft.errors import PykraftError
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import BrokerRegistration
 from pykraft.protocol.errors import ErrorCode
@@ -33,7 +34,7 @@ DEFAULT_MESSAGES: Final[Mapping[ErrorCode, str]] = {
 """What clients show for an error without a message (Errors.java)."""
 
 
-class ApiError(Exception):
+class ApiError(PykraftError):
     """A request is refused, or one entry of it where the operation answers entry by entry.
 
     When an operation raises it, the whole request is refused: the server puts the code where Kafka's

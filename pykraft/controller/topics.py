@@ -38,12 +38,12 @@ from pykraft.protocol.messages.create_topics_response import (
 )
 from pykraft.protocol.messages.delete_topics_request import DeleteTopicsRequestData
 from pykraft.protocol.messages.delete_topics_response import DeletableTopicResult, DeleteTopicsResponseData
+from pykraft.protocol.metadata_topic import METADATA_TOPIC
 from pykraft.protocol.record_frame import ApiMessageAndVersion
 from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
 from pykraft.protocol.records.topic_record import TopicRecord
 from pykraft.protocol.uuids import ZERO_UUID, Uuid, random_uuid
 
-CLUSTER_METADATA_TOPIC: Final = "__cluster_metadata"
 USE_DEFAULT: Final = -1
 """In CreateTopics: as many partitions or replicas as the controller's configuration says."""
 
@@ -155,8 +155,8 @@ def _permitted(
             yield
         if occurrences[topic.name] > 1:
             continue
-        if topic.name == CLUSTER_METADATA_TOPIC:
-            message = f"Creation of internal topic {CLUSTER_METADATA_TOPIC} is prohibited."
+        if topic.name == METADATA_TOPIC:
+            message = f"Creation of internal topic {METADATA_TOPIC} is prohibited."
             refused.append(_refused(topic.name, own_topic_refusal, message))
         elif not may_create_all and not authorize(AclOperation.CREATE, AclResourceType.TOPIC, topic.name):
             refused.append(_refused(topic.name, ErrorCode.TOPIC_AUTHORIZATION_FAILED, "Authorization failed."))

@@ -5,12 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterable
 from difflib import get_close_matches
 
+from pykraft.errors import PykraftError
 
-class FaultError(ValueError):
+
+class FaultError(PykraftError, ValueError):
     """A rule that makes no sense; the message says what is wrong and what was probably meant."""
 
 
-class UnmetRuleError(Exception):
+class UnmetRuleError(PykraftError):
     """A rule never met anything; the message says what came instead."""
 
 

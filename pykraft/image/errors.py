@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from pykraft.errors import PykraftError
 
-class ReplayError(Exception):
+
+class ReplayError(PykraftError):
     """A record that cannot follow on what was replayed before it; the image is unchanged."""

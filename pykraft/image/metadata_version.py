@@ -9,6 +9,8 @@ from __future__ import annotations
 import re
 from enum import IntEnum
 
+from pykraft.errors import PykraftError
+
 FEATURE_NAME = "metadata.version"
 ELR_VERSION = "eligible.leader.replicas.version"
 GROUP_VERSION = "group.version"
@@ -184,7 +186,7 @@ LATEST_PRODUCTION = MetadataVersion.IBP_3_9_IV0
 """The highest level that Kafka 3.9 takes for finished: what a new cluster gets unless it asks for another."""
 
 
-class UnknownMetadataVersionError(ValueError):
+class UnknownMetadataVersionError(PykraftError, ValueError):
     """The text names no metadata.version that this release knows."""
 
 

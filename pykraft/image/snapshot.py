@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from pykraft.errors import PykraftError
 from pykraft.image.delta import KEYED, MetadataDelta
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.metadata_version import FEATURE_NAME, MINIMUM_BOOTSTRAP_VERSION, MetadataVersion
@@ -41,7 +42,7 @@ from pykraft.protocol.uuids import Uuid
 CHUNK_RECORDS: Final = 1_000
 
 
-class UnwritableMetadataError(Exception):
+class UnwritableMetadataError(PykraftError):
     """The image holds something that its metadata.version has no records for; a snapshot would lose it."""
 
     def __init__(self, version: MetadataVersion, what: str) -> None:

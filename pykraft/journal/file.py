@@ -18,6 +18,7 @@ from typing import Annotated, BinaryIO, Final, TypeAlias
 
 import msgspec
 
+from pykraft.errors import PykraftError
 from pykraft.journal.request import Request
 from pykraft.log.files import open_private
 from pykraft.protocol.api import api_name
@@ -42,7 +43,7 @@ TIME_MS_MAX: Final = 253_402_300_799_999
 """The end of the year 9999."""
 
 
-class JournalError(Exception):
+class JournalError(PykraftError):
     """A file that is no journal or cannot be used as one; the message names it and says what to do."""
 
 

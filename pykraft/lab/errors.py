@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from pykraft.errors import PykraftError
+
 LAST_LINES_MAX = 15
 
 
-class LabError(Exception):
+class LabError(PykraftError):
     """A real process did not do what was expected, or something the lab needs is missing.
 
     `reason` says what happened and what to do; `process` and `log` name the process, if one is concerned,

@@ -14,6 +14,7 @@ from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.messages.describe_quorum_request import DescribeQuorumRequestData, PartitionData, TopicData
 from pykraft.protocol.messages.describe_quorum_response import DescribeQuorumResponseData
 from pykraft.protocol.messages.describe_quorum_response import PartitionData as Described
+from pykraft.protocol.metadata_topic import METADATA_TOPIC
 from pykraft.transport import FrameError, connect
 
 FIRST_ID: Final = 3000
@@ -21,7 +22,6 @@ PYKRAFT: Final = "pykraft"
 LEADER_TIMEOUT_S: Final = 120.0
 ASK_TIMEOUT_S: Final = 5.0
 POLL_INTERVAL_S: Final = 0.02
-METADATA_TOPIC: Final = "__cluster_metadata"
 
 T = TypeVar("T")
 

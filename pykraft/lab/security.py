@@ -7,10 +7,11 @@ from functools import cached_property
 from pathlib import Path
 from typing import Final
 
+from pykraft.errors import require_extra
 from pykraft.lab.errors import LabError
 from pykraft.lab.jars import keytool
 from pykraft.security.client import ClientSecurity
-from pykraft.security.settings import LOGIN_FILE, SecurityProtocol, need
+from pykraft.security.settings import LOGIN_FILE, SecurityProtocol
 
 PROTOCOLS: Final = ("ssl", "sasl_plaintext", "sasl_ssl")
 INTERNAL: Final = "INTERNAL"
@@ -33,7 +34,7 @@ class Security:
     def __init__(self, folder: Path, protocol: str) -> None:
         self.protocol = SecurityProtocol[protocol.upper()]
         if self.protocol.has_sasl:
-            need("puresasl", f"a cluster with {protocol}")
+            require_extra("puresasl", "tls", f"a cluster with {protocol}")
         self._folder = folder
         folder.mkdir(parents=True, exist_ok=True)
 

@@ -17,6 +17,7 @@ from kazoo.exceptions import KazooException
 from pykraft.lab.cluster import Node, PykraftNode
 from pykraft.lab.facts import zookeeper_client
 from pykraft.lab.process import LogReader
+from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 
 WATCH_INTERVAL_S = 0.25
 BATCH_HEADER = struct.Struct(">qi11xi30xi")  # baseOffset, batchLength, …, lastOffsetDelta, …, record count
@@ -62,7 +63,7 @@ class LogEnd:
     """
 
     def __init__(self, data: Path) -> None:
-        self._folder = data / "__cluster_metadata-0"
+        self._folder = data / METADATA_DIRECTORY
         self._path: Path | None = None
         self._position = 0
         self.offset = self.last_change = -1

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from pykraft.errors import PykraftError
 
-class LogError(Exception):
+
+class LogError(PykraftError):
     """Base of every error of `pykraft.log`."""
 
 

@@ -44,8 +44,8 @@ from pykraft.log.files import DirectoryLock, open_private, sync_data, sync_direc
 from pykraft.log.loading import LoadedLog, load_log, start_over
 from pykraft.log.partition_metadata import check_topic
 from pykraft.log.segment import Progress, Segment, read_chunks
+from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 
-DIRECTORY_NAME = "__cluster_metadata-0"
 SEGMENT_BYTES_MIN = BATCH_BYTES_MAX
 
 
@@ -113,7 +113,7 @@ class MetadataLog:
         `LogStateError` for files that do not belong together, `UnusableDirectoryError` where the directory cannot be
         written.
         """
-        directory = data_directory / DIRECTORY_NAME
+        directory = data_directory / METADATA_DIRECTORY
         try:
             data_directory.mkdir(parents=True, exist_ok=True)
             lock = DirectoryLock(data_directory)

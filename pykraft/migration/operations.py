@@ -13,6 +13,7 @@ from typing import Final
 
 import msgspec
 
+from pykraft.errors import PykraftError
 from pykraft.migration.states import ZkMigrationLeadershipState
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.errors import ZkCode
@@ -72,7 +73,7 @@ class ZkOperation(msgspec.Struct, frozen=True, gc=False):
     ops: tuple[Op, ...]
 
 
-class UnrepairableError(Exception):
+class UnrepairableError(PykraftError):
     """Operations do not fit the content of ZooKeeper, and only a full reconcile can repair that."""
 
 

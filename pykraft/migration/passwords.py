@@ -11,7 +11,7 @@ import hashlib
 from random import Random, SystemRandom
 from typing import Final
 
-from pykraft.controller.configs.controller_config import ConfigError
+from pykraft.errors import require_extra
 from pykraft.migration.zk_contents import PasswordEncoder
 
 KEY_FACTORY_ALGORITHM: Final = "PBKDF2WithHmacSHA512"
@@ -29,14 +29,11 @@ _HASHES: Final = {"SHA1": "sha1", "SHA224": "sha224", "SHA256": "sha256", "SHA38
 def password_encoder(secret: str) -> PasswordEncoder | None:
     """The encoder for a `password.encoder.secret`; None when it is empty and secrets are not encrypted.
 
-    Raises ConfigError when the package that does the encryption is not installed.
+    Raises MissingExtraError when the package that does the encryption is not installed.
     """
     if not secret:
         return None
-    try:
-        import cryptography  # noqa: F401  (optional: few clusters hold secrets, and the package is large)
-    except ImportError as error:
-        raise ConfigError("password.encoder.secret needs the package cryptography: install pykraft[secrets]") from error
+    require_extra("cryptography", "secrets", "password.encoder.secret")
     return EncryptingPasswordEncoder(secret, SystemRandom())
 
 

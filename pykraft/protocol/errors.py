@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import enum
 
+from pykraft.errors import PykraftError
 
-class ProtocolError(ValueError):
+
+class ProtocolError(PykraftError, ValueError):
     """Bytes, a value or a version that the protocol does not allow."""
 
 

@@ -6,7 +6,7 @@ Source: raft/src/main/java/org/apache/kafka/raft/RaftUtil.java, `KafkaRaftClient
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Final, Protocol, TypeVar
+from typing import Protocol, TypeVar
 
 import msgspec
 
@@ -20,13 +20,11 @@ from pykraft.protocol.messages import (
 )
 from pykraft.protocol.messages.describe_quorum_request import DescribeQuorumRequestData
 from pykraft.protocol.messages.fetch_request import FetchRequestData
+from pykraft.protocol.metadata_topic import METADATA_PARTITION, METADATA_TOPIC
 from pykraft.protocol.uuids import METADATA_TOPIC_ID
 from pykraft.raft.divergence import Diverging, SnapshotNeeded, Verdict
 from pykraft.raft.leadership import Leadership, ReplicaProgress
 from pykraft.raft.voter_set import Endpoint, VoterSet
-
-TOPIC: Final = "__cluster_metadata"
-PARTITION: Final = 0
 
 T = TypeVar("T")
 
@@ -68,8 +66,8 @@ def names_metadata_partition(topics: Sequence[_Topic]) -> bool:
     """Whether a request is for the metadata partition and nothing else."""
     return (
         len(topics) == 1
-        and topics[0].topic_name == TOPIC
-        and [partition.partition_index for partition in topics[0].partitions] == [PARTITION]
+        and topics[0].topic_name == METADATA_TOPIC
+        and [partition.partition_index for partition in topics[0].partitions] == [METADATA_PARTITION]
     )
 
 
@@ -79,7 +77,7 @@ def fetches_metadata_partition(request: FetchRequestData) -> bool:
     return (
         len(topics) == 1
         and topics[0].topic_id == METADATA_TOPIC_ID
-        and [partition.partition for partition in topics[0].partitions] == [PARTITION]
+        and [partition.partition for partition in topics[0].partitions] == [METADATA_PARTITION]
     )
 
 
@@ -93,7 +91,7 @@ def fetch(
 ) -> fetch_response.FetchResponseData:
     """A Fetch answer without records; the leader is named whatever the error."""
     partition = fetch_response.PartitionData(
-        partition_index=PARTITION,
+        partition_index=METADATA_PARTITION,
         error_code=error,
         high_watermark=-1 if high_watermark is None else high_watermark,
         log_start_offset=log_start_offset,
@@ -105,7 +103,9 @@ def fetch(
             partition.diverging_epoch = fetch_response.EpochEndOffset(epoch=epoch, end_offset=offset)
         case SnapshotNeeded(offset, epoch):
             partition.snapshot_id = fetch_response.SnapshotId(end_offset=offset, epoch=epoch)
-    topic = fetch_response.FetchableTopicResponse(topic=TOPIC, topic_id=METADATA_TOPIC_ID, partitions=[partition])
+    topic = fetch_response.FetchableTopicResponse(
+        topic=METADATA_TOPIC, topic_id=METADATA_TOPIC_ID, partitions=[partition]
+    )
     return fetch_response.FetchResponseData(
         responses=[topic], node_endpoints=node_endpoints(leader, fetch_response.NodeEndpoint)
     )
@@ -114,31 +114,31 @@ def fetch(
 def vote(leader: Leader, error: ErrorCode, *, granted: bool = False) -> vote_response.VoteResponseData:
     m = vote_response
     partition = m.PartitionData(
-        partition_index=PARTITION,
+        partition_index=METADATA_PARTITION,
         error_code=error,
         leader_id=leader.id,
         leader_epoch=leader.epoch,
         vote_granted=granted,
     )
-    topic = m.TopicData(topic_name=TOPIC, partitions=[partition])
+    topic = m.TopicData(topic_name=METADATA_TOPIC, partitions=[partition])
     return m.VoteResponseData(topics=[topic], node_endpoints=node_endpoints(leader, m.NodeEndpoint))
 
 
 def begin_quorum_epoch(leader: Leader, error: ErrorCode) -> begin_quorum_epoch_response.BeginQuorumEpochResponseData:
     m = begin_quorum_epoch_response
     partition = m.PartitionData(
-        partition_index=PARTITION, error_code=error, leader_id=leader.id, leader_epoch=leader.epoch
+        partition_index=METADATA_PARTITION, error_code=error, leader_id=leader.id, leader_epoch=leader.epoch
     )
-    topic = m.TopicData(topic_name=TOPIC, partitions=[partition])
+    topic = m.TopicData(topic_name=METADATA_TOPIC, partitions=[partition])
     return m.BeginQuorumEpochResponseData(topics=[topic], node_endpoints=node_endpoints(leader, m.NodeEndpoint))
 
 
 def end_quorum_epoch(leader: Leader, error: ErrorCode) -> end_quorum_epoch_response.EndQuorumEpochResponseData:
     m = end_quorum_epoch_response
     partition = m.PartitionData(
-        partition_index=PARTITION, error_code=error, leader_id=leader.id, leader_epoch=leader.epoch
+        partition_index=METADATA_PARTITION, error_code=error, leader_id=leader.id, leader_epoch=leader.epoch
     )
-    topic = m.TopicData(topic_name=TOPIC, partitions=[partition])
+    topic = m.TopicData(topic_name=METADATA_TOPIC, partitions=[partition])
     return m.EndQuorumEpochResponseData(topics=[topic], node_endpoints=node_endpoints(leader, m.NodeEndpoint))
 
 
@@ -181,14 +181,14 @@ def describe_quorum(
 
     high_watermark = leadership.high_watermark
     partition = m.PartitionData(
-        partition_index=PARTITION,
+        partition_index=METADATA_PARTITION,
         leader_id=leader_id,
         leader_epoch=leadership.epoch,
         high_watermark=-1 if high_watermark is None else high_watermark,
         current_voters=[state(voter) for voter in leadership.voters],
         observers=[state(observer) for observer in leadership.observers(now_ms)],
     )
-    response = m.DescribeQuorumResponseData(topics=[m.TopicData(topic_name=TOPIC, partitions=[partition])])
+    response = m.DescribeQuorumResponseData(topics=[m.TopicData(topic_name=METADATA_TOPIC, partitions=[partition])])
     if version >= 2:
         response.nodes = [
             m.Node(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
+from pykraft.errors import PykraftError
 from pykraft.protocol.uuids import ZERO_UUID, Uuid
 from pykraft.raft.voter_set import Endpoint, RecordedVoters, ReplicaKey, VoterNode, VoterSet
 
@@ -54,5 +55,5 @@ class QuorumConfig(msgspec.Struct, frozen=True):
         return min(limit, (limit >> (len(successors) - 1)) << (position - 1))
 
 
-class VoterSetError(Exception):
+class VoterSetError(PykraftError):
     """The configured voters are not supported, or are not those in quorum-state."""

@@ -17,8 +17,8 @@ from pykraft.protocol.messages import (
     vote_request,
 )
 from pykraft.protocol.messages.fetch_request import FetchPartition, FetchRequestData, FetchTopic, ReplicaState
+from pykraft.protocol.metadata_topic import METADATA_PARTITION, METADATA_TOPIC
 from pykraft.protocol.uuids import METADATA_TOPIC_ID
-from pykraft.raft.answers import PARTITION, TOPIC
 from pykraft.raft.divergence import LogFacts
 from pykraft.raft.voter_set import Endpoint, ReplicaKey, VoterNode
 
@@ -34,7 +34,7 @@ def vote(
     after that epoch."""
     m = vote_request
     partition = m.PartitionData(
-        partition_index=PARTITION,
+        partition_index=METADATA_PARTITION,
         candidate_epoch=epoch,
         candidate_id=candidate.id,
         candidate_directory_id=candidate.directory_id,
@@ -43,7 +43,7 @@ def vote(
         last_offset=log.end_offset,
         pre_vote=pre_vote,
     )
-    topic = m.TopicData(topic_name=TOPIC, partitions=[partition])
+    topic = m.TopicData(topic_name=METADATA_TOPIC, partitions=[partition])
     return m.VoteRequestData(cluster_id=cluster_id, voter_id=voter.id, topics=[topic])
 
 
@@ -53,12 +53,15 @@ def begin_quorum_epoch(
     """Tells a voter who leads, and where that node is reached."""
     m = begin_quorum_epoch_request
     partition = m.PartitionData(
-        partition_index=PARTITION, voter_directory_id=voter.directory_id, leader_id=leader_id, leader_epoch=epoch
+        partition_index=METADATA_PARTITION,
+        voter_directory_id=voter.directory_id,
+        leader_id=leader_id,
+        leader_epoch=epoch,
     )
     return m.BeginQuorumEpochRequestData(
         cluster_id=cluster_id,
         voter_id=voter.id,
-        topics=[m.TopicData(topic_name=TOPIC, partitions=[partition])],
+        topics=[m.TopicData(topic_name=METADATA_TOPIC, partitions=[partition])],
         leader_endpoints=[
             m.LeaderEndpoint(name=name, host=host, port=port) for name, (host, port) in endpoints.items()
         ],
@@ -71,7 +74,7 @@ def end_quorum_epoch(
     """Tells a voter that the leader has resigned, and who should stand for election first."""
     m = end_quorum_epoch_request
     partition = m.PartitionData(
-        partition_index=PARTITION,
+        partition_index=METADATA_PARTITION,
         leader_id=leader_id,
         leader_epoch=epoch,
         preferred_successors=[each.id for each in successors],
@@ -81,7 +84,7 @@ def end_quorum_epoch(
     )
     return m.EndQuorumEpochRequestData(
         cluster_id=cluster_id,
-        topics=[m.TopicData(topic_name=TOPIC, partitions=[partition])],
+        topics=[m.TopicData(topic_name=METADATA_TOPIC, partitions=[partition])],
         leader_endpoints=[
             m.LeaderEndpoint(name=name, host=host, port=port) for name, (host, port) in endpoints.items()
         ],
@@ -91,7 +94,7 @@ def end_quorum_epoch(
 def fetch(cluster_id: str, replica: ReplicaKey, epoch: int, log: LogFacts) -> FetchRequestData:
     """Asks for what comes after this log; its end says that all before is on disk."""
     partition = FetchPartition(
-        partition=PARTITION,
+        partition=METADATA_PARTITION,
         current_leader_epoch=epoch,
         fetch_offset=log.end_offset,
         last_fetched_epoch=log.last_epoch,
@@ -102,7 +105,7 @@ def fetch(cluster_id: str, replica: ReplicaKey, epoch: int, log: LogFacts) -> Fe
         replica_state=ReplicaState(replica_id=replica.id),
         max_wait_ms=FETCH_WAIT_MS,
         max_bytes=FETCH_BYTES_MAX,
-        topics=[FetchTopic(topic=TOPIC, topic_id=METADATA_TOPIC_ID, partitions=[partition])],
+        topics=[FetchTopic(topic=METADATA_TOPIC, topic_id=METADATA_TOPIC_ID, partitions=[partition])],
     )
 
 
@@ -140,7 +143,7 @@ def fetch_snapshot(
     m = fetch_snapshot_request
     end_offset, snapshot_epoch = snapshot
     partition = m.PartitionSnapshot(
-        partition=PARTITION,
+        partition=METADATA_PARTITION,
         current_leader_epoch=epoch,
         snapshot_id=m.SnapshotId(end_offset=end_offset, epoch=snapshot_epoch),
         position=position,
@@ -150,5 +153,5 @@ def fetch_snapshot(
         cluster_id=cluster_id,
         replica_id=replica.id,
         max_bytes=FETCH_BYTES_MAX,
-        topics=[m.TopicSnapshot(name=TOPIC, partitions=[partition])],
+        topics=[m.TopicSnapshot(name=METADATA_TOPIC, partitions=[partition])],
     )

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from pykraft.errors import PykraftError
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.uuids import ZERO_UUID
 from pykraft.raft.quorum import QuorumNode
@@ -18,7 +19,7 @@ SILENCE_MS_MAX: Final = 3_600_000
 """For how long a replica that caught up once may not have fetched."""
 
 
-class VoterChangeError(Exception):
+class VoterChangeError(PykraftError):
     """The voters cannot change so, or not now."""
 
     def __init__(self, code: ErrorCode, message: str) -> None:

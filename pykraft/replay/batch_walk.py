@@ -12,6 +12,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from pykraft.errors import PykraftError
 from pykraft.log.batch import HEADER_SIZE, LENGTH_OVERHEAD, MAGIC, BatchHeader, read_header
 
 COMPRESSION_NAMES: Final = ("none", "gzip", "snappy", "lz4", "zstd")
@@ -21,7 +22,7 @@ _RECORD_OVERHEAD_MIN: Final = 14
 Buffer = bytes | mmap.mmap
 
 
-class UnreadableError(Exception):
+class UnreadableError(PykraftError):
     """Bytes that Kafka's reader gives up at."""
 
 

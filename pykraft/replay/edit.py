@@ -25,13 +25,13 @@ from pykraft.log.checkpoint import (
     last_contained_timestamp_ms,
 )
 from pykraft.log.epochs import EpochCache, OffsetAndEpoch
-from pykraft.log.metadata_log import DIRECTORY_NAME
 from pykraft.log.quorum_state import read_quorum_state, write_quorum_state
 from pykraft.log.segment import segment_name
 from pykraft.protocol.api_tables import RECORDS
 from pykraft.protocol.message import AnyStruct, Message
 from pykraft.protocol.messages.leader_change_message import LeaderChangeMessage
 from pykraft.protocol.messages.voters_record import VotersRecord
+from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from pykraft.protocol.record_frame import ApiMessageAndVersion, decode_record, encode_record
 from pykraft.protocol.records.no_op_record import NoOpRecord
 from pykraft.replay.anonymise import Names
@@ -265,7 +265,7 @@ class _Copy:
 
     def __init__(self, log: RecordedLog, edits: Edits, target: Path) -> None:
         self._log, self._edits, self._target = log, edits, target
-        self._directory = target / DIRECTORY_NAME
+        self._directory = target / METADATA_DIRECTORY
         self._editor = Editor(edits)
 
     def write(self, progress: Progress | None) -> Editor:

@@ -10,6 +10,7 @@ from importlib import import_module
 from pathlib import Path
 from typing import Any, Final
 
+from pykraft.errors import require_extra
 from pykraft.protocol.layout import Field, layout
 from pykraft.protocol.message import AnyStruct, Message
 from pykraft.protocol.record_frame import decode_record
@@ -25,16 +26,10 @@ _TYPES: Final = {
 }  # fmt: skip
 
 
-class NoArrowError(Exception):
-    """pyarrow is not installed."""
-
-
 def export_parquet(log: RecordedLog, directory: Path, progress: Progress | None = None) -> dict[str, int]:
-    """Write the tables to `directory`; the number of rows by table. NoArrowError, CorruptLogError, OSError."""
-    try:
-        arrow, parquet = import_module("pyarrow"), import_module("pyarrow.parquet")
-    except ImportError:
-        raise NoArrowError("export --parquet needs pyarrow: pip install 'pykraft[parquet]'") from None
+    """Write the tables to `directory`; the number of rows by table. MissingExtraError, CorruptLogError, OSError."""
+    require_extra("pyarrow", "parquet", "export --parquet")
+    arrow, parquet = import_module("pyarrow"), import_module("pyarrow.parquet")
     directory.mkdir(parents=True, exist_ok=True)
     tables: dict[str, _Table] = {}
     try:

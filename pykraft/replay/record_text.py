@@ -10,6 +10,7 @@ import functools
 import re
 from typing import Final, NamedTuple
 
+from pykraft.errors import PykraftError
 from pykraft.protocol.api import record_class, record_versions, releases
 from pykraft.protocol.api_tables import RECORDS
 from pykraft.protocol.errors import ProtocolError
@@ -24,7 +25,7 @@ _SHAPED_OTHERWISE: Final = {"3.4.1": frozenset({10, 11})}
 _WORD: Final = re.compile(r"(?<!^)(?=[A-Z])")
 
 
-class UnknownReleaseError(ValueError):
+class UnknownReleaseError(PykraftError, ValueError):
     """The text names no release of Kafka that is known here."""
 
 
@@ -51,7 +52,7 @@ def type_name(name: str) -> str:
     return _WORD.sub("_", name).upper()
 
 
-class UnreadableRecordError(Exception):
+class UnreadableRecordError(PykraftError):
     """Bytes that a release takes for no record; the text is the message of Kafka's exception."""
 
 

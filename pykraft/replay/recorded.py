@@ -21,11 +21,11 @@ from pykraft.log.batch import HEADER_SIZE, Batch, check_header, read_header
 from pykraft.log.checkpoint import BOOTSTRAP_NAME, iter_checkpoint, last_contained_timestamp_ms
 from pykraft.log.epochs import OffsetAndEpoch
 from pykraft.log.errors import CorruptBatchError, CorruptLogError, LogError
-from pykraft.log.metadata_log import DIRECTORY_NAME
 from pykraft.log.recovery import not_torn_because
 from pykraft.log.segment import iter_file
 from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.message import Message
+from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from pykraft.protocol.record_frame import decode_record
 
 log = logging.getLogger(__name__)
@@ -153,13 +153,13 @@ class RecordedLog:
 
     @classmethod
     def _of_directory(cls, path: Path) -> Self:
-        directory = path / DIRECTORY_NAME if (path / DIRECTORY_NAME).is_dir() else path
+        directory = path / METADATA_DIRECTORY if (path / METADATA_DIRECTORY).is_dir() else path
         entries = sorted(directory.iterdir())
         segments = tuple(entry for entry in entries if SEGMENT_NAME.fullmatch(entry.name))
         checkpoints = tuple(filter(None, (_checkpoint(entry) for entry in entries if entry.name != BOOTSTRAP_NAME)))
         if not segments and not checkpoints:
             raise NotALogError(
-                f"{path} holds neither segments nor checkpoints of a metadata log: name the {DIRECTORY_NAME} of a"
+                f"{path} holds neither segments nor checkpoints of a metadata log: name the {METADATA_DIRECTORY} of a"
                 " controller or broker, or the directory that holds it"
             )
         return cls(directory, segments, checkpoints)
@@ -363,7 +363,7 @@ def base_offset(segment: Path) -> int:
             return header.base_offset
     raise NotALogError(
         f"{segment} is no metadata log: {reason}; name the data directory of a controller or broker, or a file of its"
-        f" {DIRECTORY_NAME}"
+        f" {METADATA_DIRECTORY}"
     )
 
 

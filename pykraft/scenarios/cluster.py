@@ -10,12 +10,12 @@ from typing import Final, Protocol
 import trio
 
 from pykraft.controller.releases import Release
+from pykraft.fakes.zookeeper.small_cluster import BROKERS, small_zookeeper
 from pykraft.lab import jars
 from pykraft.lab.cluster import Lab
 from pykraft.lab.errors import LabError
 from pykraft.testing import Controller, SimulatedBroker, simulated_brokers
 from pykraft.testing.real_kafka import require_kafka
-from pykraft.testing.small_cluster import BROKERS, small_zookeeper
 from pykraft.testing.zookeeper_access import ZooKeeper, connected, copy_tree
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.ops import get_children

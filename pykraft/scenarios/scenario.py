@@ -14,11 +14,12 @@ import trio
 
 import pykraft.scenarios
 import pykraft.testing
+from pykraft.errors import PykraftError
+from pykraft.fakes.zookeeper.small_cluster import BROKERS, TOPICS
 from pykraft.protocol.messages.delete_topics_request import DeleteTopicsRequestData, DeleteTopicState
 from pykraft.protocol.messages.delete_topics_response import DeleteTopicsResponseData
 from pykraft.scenarios.cluster import Cluster, SimulatedCluster
 from pykraft.testing import Controller
-from pykraft.testing.small_cluster import BROKERS, TOPICS
 from pykraft.testing.zookeeper_access import connected, differences
 from pykraft.transport import BlockingConnection
 from pykraft.zookeeper import paths
@@ -32,7 +33,7 @@ CONTROLLER_ID: Final = 3000
 DELETE_TOPICS_VERSION: Final = 6
 
 
-class ScenarioError(Exception):
+class ScenarioError(PykraftError):
     """A scenario did not go as it should."""
 
 

@@ -10,9 +10,10 @@ from collections.abc import Callable, Generator, Mapping
 from functools import partial
 from typing import Final, TypeAlias
 
+from pykraft.errors import require_extra
 from pykraft.security.jaas import parse_jaas
 from pykraft.security.sasl import TOKEN_EXTENSION
-from pykraft.security.settings import HandshakeError, SecurityError, SecurityProtocol, SecuritySettings, need
+from pykraft.security.settings import HandshakeError, SecurityError, SecurityProtocol, SecuritySettings
 from pykraft.security.tls import client_context
 
 SCRAM_MECHANISMS: Final = ("SCRAM-SHA-256", "SCRAM-SHA-512")
@@ -68,7 +69,7 @@ def _login(mechanism: str, mechanism_key: str, line: str, key: str) -> Callable[
         raise SecurityError(f"{key} needs both username and password")
     if mechanism == "PLAIN":
         return partial(_plain, options["username"], options["password"])
-    need("scramp", f"{mechanism_key}={mechanism}")
+    require_extra("scramp", "tls", f"{mechanism_key}={mechanism}")
     by_token = options.get("tokenauth", "").lower() == "true"
     return partial(_scram, mechanism, options["username"], options["password"], by_token=by_token)
 

@@ -13,7 +13,8 @@ from pathlib import Path
 from tempfile import NamedTemporaryFile
 from typing import TYPE_CHECKING, Final
 
-from pykraft.security.settings import SecurityError, SecuritySettings, need
+from pykraft.errors import require_extra
+from pykraft.security.settings import SecurityError, SecuritySettings
 
 if TYPE_CHECKING:
     from cryptography.hazmat.primitives.serialization.pkcs12 import PKCS12KeyAndCertificates
@@ -112,7 +113,7 @@ def _read_pkcs12(settings: SecuritySettings, store: str) -> PKCS12KeyAndCertific
             f"{store}.location={location} is in Java's old format JKS. Convert it with: keytool -importkeystore"
             f" -srckeystore {location} -destkeystore {location}.p12 -deststoretype PKCS12"
         )
-    need("cryptography", f"{store}.type={type_}")
+    require_extra("cryptography", "tls", f"{store}.type={type_}")
     from cryptography.hazmat.primitives.serialization import pkcs12
 
     try:

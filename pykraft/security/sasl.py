@@ -9,11 +9,13 @@ import hmac
 from collections.abc import Mapping
 from typing import Final, NamedTuple, Protocol, TypeAlias
 
+from pykraft.errors import PykraftError
+
 TOKEN_EXTENSION: Final = "tokenauth=true"
 """What a peer adds to its first message of SCRAM that logs in with a delegation token."""
 
 
-class LoginError(Exception):
+class LoginError(PykraftError):
     """A login that failed. The message is for the log; it says why and what to do, and has no secret."""
 
 

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from enum import IntEnum
-from importlib.util import find_spec
 from typing import Final
 
 import msgspec
+
+from pykraft.errors import PykraftError
 
 ANONYMOUS: Final = "User:ANONYMOUS"
 """The principal of a peer that proves no name."""
@@ -35,19 +36,13 @@ class SecurityProtocol(IntEnum):
         return self in (SecurityProtocol.SASL_PLAINTEXT, SecurityProtocol.SASL_SSL)
 
 
-class SecurityError(Exception):
+class SecurityError(PykraftError):
     """A setting, or a file that it names, that cannot be used. The message names the key and what to do, and has no
     secret."""
 
 
 class HandshakeError(ConnectionError):
     """One of both sides does not accept the other; the message says why and what to do."""
-
-
-def need(package: str, setting: str, extra: str = "tls") -> None:
-    """Raises SecurityError when a package is missing that a setting needs, and that an extra of pykraft brings."""
-    if find_spec(package) is None:
-        raise SecurityError(f"{setting} needs the package {package}: pip install 'pykraft[{extra}]'")
 
 
 class SecuritySettings(msgspec.Struct, frozen=True):

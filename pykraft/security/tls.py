@@ -13,8 +13,9 @@ from typing import Any, Final, TypeAlias, cast
 
 import trio
 
+from pykraft.errors import require_extra
 from pykraft.security.key_stores import load_own_certificate, load_trusted_certificates
-from pykraft.security.settings import HandshakeError, SecurityError, SecurityProtocol, SecuritySettings, need
+from pykraft.security.settings import HandshakeError, SecurityError, SecurityProtocol, SecuritySettings
 
 HANDSHAKE_S_MAX: Final = 10.0
 """How long a peer may take for its handshake."""
@@ -50,7 +51,7 @@ def server_context(settings: SecuritySettings, protocol: SecurityProtocol) -> ss
         raise SecurityError(f"ssl.client.auth={client_auth}: it is one of {', '.join(_CLIENT_AUTH)}")
     context.verify_mode = _CLIENT_AUTH[client_auth]
     if context.verify_mode is not ssl.CERT_NONE:
-        need("cryptography", f"ssl.client.auth={client_auth}")
+        require_extra("cryptography", "tls", f"ssl.client.auth={client_auth}")
         load_trusted_certificates(context, settings)
     return context
 

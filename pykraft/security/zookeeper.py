@@ -11,8 +11,9 @@ from collections.abc import Mapping
 from pathlib import Path, PurePath
 from typing import Final, NamedTuple
 
+from pykraft.errors import require_extra
 from pykraft.security.jaas import parse_section
-from pykraft.security.settings import LOGIN_FILE, SecurityError, SecuritySettings, need
+from pykraft.security.settings import LOGIN_FILE, SecurityError, SecuritySettings
 from pykraft.security.tls import client_context
 
 PREFIX: Final = "zookeeper."
@@ -101,5 +102,5 @@ def _login(location: str, own: Mapping[str, str]) -> ZooKeeperLogin | None:
         raise SecurityError(f"{source} has {module.name} in {section}: pykraft logs in with {DIGEST_MODULE}")
     if "username" not in module.options or "password" not in module.options:
         raise SecurityError(f"{source} needs both username and password in {section}")
-    need("puresasl", f"the login of {source}")
+    require_extra("puresasl", "tls", f"the login of {source}")
     return ZooKeeperLogin(module.options["username"], module.options["password"])

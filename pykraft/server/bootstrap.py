@@ -22,7 +22,7 @@ from pykraft.controller.result import ControllerResult, OperationContext
 from pykraft.image.metadata_version import FEATURE_NAME, MetadataVersion
 from pykraft.log.checkpoint import BOOTSTRAP_NAME, checkpoint_name, read_checkpoint
 from pykraft.log.epochs import OffsetAndEpoch
-from pykraft.log.metadata_log import DIRECTORY_NAME
+from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from pykraft.protocol.record_frame import ApiMessageAndVersion, decode_record
 from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
 from pykraft.server.storage import StorageError
@@ -40,7 +40,7 @@ def activate(ctx: OperationContext, directory: Path) -> ControllerResult[None]:
     """
     if ctx.image.features:
         return activation_records(ctx)
-    for path in (directory / DIRECTORY_NAME / checkpoint_name(FORMATTED), directory / BOOTSTRAP_NAME):
+    for path in (directory / METADATA_DIRECTORY / checkpoint_name(FORMATTED), directory / BOOTSTRAP_NAME):
         bootstrap = [decode_record(value) for value in read_checkpoint(path)] if path.exists() else []
         if bootstrap:
             break

@@ -14,6 +14,7 @@ import msgspec
 
 from pykraft.controller.errors import ApiError
 from pykraft.controller.result import Requester
+from pykraft.errors import PykraftError
 from pykraft.gate import UnansweredError
 from pykraft.protocol.api import ApiKey, request_class
 from pykraft.protocol.errors import DecodeError, EncodeError, ErrorCode, ProtocolError, UnsupportedVersionError
@@ -39,7 +40,7 @@ AT_ONCE_BYTES_MAX: Final = 32 * 1024
 _BEFORE_LOGIN: Final = (ApiKey.API_VERSIONS, ApiKey.SASL_HANDSHAKE, ApiKey.SASL_AUTHENTICATE)
 
 
-class BadRequestError(Exception):
+class BadRequestError(PykraftError):
     """A request that Kafka answers by closing the connection; the message says what it was and what to do."""
 
 

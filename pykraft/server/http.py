@@ -19,6 +19,8 @@ import h11
 import msgspec
 import trio
 
+from pykraft.errors import PykraftError
+
 log = logging.getLogger(__name__)
 
 CONNECTIONS_MAX: Final = 100
@@ -29,7 +31,7 @@ WAITING_S_MAX: Final = 60.0
 RECEIVE_BYTES_MAX: Final = 64 * 1024
 
 
-class HttpError(Exception):
+class HttpError(PykraftError):
     """A request that is refused; the message is for its sender, and so are `details`."""
 
     def __init__(self, status: HTTPStatus, message: str, **details: object) -> None:

@@ -22,7 +22,7 @@ from pykraft.image.metadata_image import MetadataImage
 from pykraft.protocol.api import api_name, request_class
 from pykraft.protocol.frame import decode_request_header
 from pykraft.server.http import Content, HttpError, HttpRequest, HttpServer
-from pykraft.server.quorum_driver import QuorumDriver
+from pykraft.server.quorum.driver import QuorumDriver
 
 if TYPE_CHECKING:
     from pykraft.server.migration.session import Migration

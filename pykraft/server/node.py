@@ -21,6 +21,7 @@ from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.controller.configs.unsupported import drop_unsupported_configs
 from pykraft.controller.controller_registration import missing_registration
 from pykraft.controller.mutation_quotas import ControllerMutationQuotas
+from pykraft.errors import require_extra
 from pykraft.gate import Gate
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import Endpoint
@@ -31,17 +32,17 @@ from pykraft.raft.config import QuorumConfig
 from pykraft.raft.events import LeaderChanged
 from pykraft.raft.voter import Voter
 from pykraft.raft.voter_set import ReplicaKey, VoterNode
-from pykraft.security.settings import SecurityError, SecurityProtocol, need
+from pykraft.security.settings import SecurityError, SecurityProtocol
 from pykraft.server.announcer import Announcer
 from pykraft.server.clock import wall_clock
-from pykraft.server.connection_limits import ConnectionLimits
 from pykraft.server.events import Emit, with_ready
 from pykraft.server.gated_disk import gated_disk
-from pykraft.server.leadership import FollowsImage, LeadershipTask
-from pykraft.server.listener import Door, Listener, bind
 from pykraft.server.maintenance import run_maintenance
-from pykraft.server.quorum_driver import QuorumDriver
-from pykraft.server.recorded_quorum import recorded_voters
+from pykraft.server.network.connection_limits import ConnectionLimits
+from pykraft.server.network.listener import Door, Listener, bind
+from pykraft.server.quorum.driver import QuorumDriver
+from pykraft.server.quorum.leadership import FollowsImage, LeadershipTask
+from pykraft.server.quorum.recorded_quorum import recorded_voters
 from pykraft.server.refusals import Refusals
 from pykraft.server.registry import handler
 from pykraft.server.services import FinalizedFeatures, Services
@@ -52,11 +53,11 @@ from pykraft.server.writer import Writer
 
 if TYPE_CHECKING:
     from pykraft.security.client import ClientSecurity
-    from pykraft.server.listener_security import ListenerSecurity
     from pykraft.server.metrics import Metrics
     from pykraft.server.migration.session import Migration, ZooKeeperClient, ZooKeeperSession
-    from pykraft.server.standby import Standby
-    from pykraft.server.voter_connections import VoterConnections
+    from pykraft.server.network.listener_security import ListenerSecurity
+    from pykraft.server.quorum.standby import Standby
+    from pykraft.server.quorum.voter_connections import VoterConnections
 
 log = logging.getLogger(__name__)
 
@@ -158,7 +159,7 @@ def _security(config: ControllerConfig, listener: str) -> ListenerSecurity | Non
     """What the peers of a listener must prove; None for PLAINTEXT. Raises SecurityError."""
     if config.protocol_of(listener) is SecurityProtocol.PLAINTEXT:
         return None
-    from pykraft.server.listener_security import ListenerSecurity  # most controllers of tests need none
+    from pykraft.server.network.listener_security import ListenerSecurity  # most controllers of tests need none
 
     return ListenerSecurity(config, listener)
 
@@ -274,7 +275,7 @@ def _assemble(
     )
 
     def standby() -> Standby:
-        from pykraft.server.standby import Standby  # only where there are several
+        from pykraft.server.quorum.standby import Standby  # only where there are several
 
         return Standby(
             opened=storage.log,
@@ -292,7 +293,7 @@ def _assemble(
 
 def _metrics(quorum: QuorumDriver, migration: Migration | None) -> Metrics:
     """Raises SecurityError without prometheus-client."""
-    need("prometheus_client", "--metrics", "metrics")
+    require_extra("prometheus_client", "metrics", "--metrics")
     from pykraft.server.metrics import Metrics  # most controllers of tests need none
 
     return Metrics(quorum, migration)
@@ -423,7 +424,7 @@ def _quorum(
     own = VoterNode(ReplicaKey(config.node_id, storage.directory_id), {name: (endpoint.host, endpoint.port)})
 
     def connect() -> VoterConnections:
-        from pykraft.server.voter_connections import VoterConnections  # only where there are several
+        from pykraft.server.quorum.voter_connections import VoterConnections  # only where there are several
 
         own = _own_security(config, endpoint.name)
         return VoterConnections(config.node_id, config.controller_quorum_request_timeout_ms, gate, own)

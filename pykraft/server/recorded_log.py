@@ -38,9 +38,9 @@ from pykraft.replay.edit import Editor, Edits
 from pykraft.replay.recorded import RecordedLog
 from pykraft.security.settings import SecurityProtocol
 from pykraft.server.clock import wall_clock
-from pykraft.server.connection_limits import ConnectionLimits
 from pykraft.server.events import Emit
-from pykraft.server.listener import Door, Listener, bind
+from pykraft.server.network.connection_limits import ConnectionLimits
+from pykraft.server.network.listener import Door, Listener, bind
 from pykraft.server.registry import handler, top_level_code
 from pykraft.server.services import (
     FinalizedFeatures,

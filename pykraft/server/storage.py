@@ -15,6 +15,7 @@ from typing import Final
 import msgspec
 
 from pykraft.controller.configs.controller_config import ControllerConfig
+from pykraft.errors import PykraftError
 from pykraft.image.delta import MetadataDelta
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.replay import apply_values
@@ -33,7 +34,7 @@ FROZEN_PARTITIONS_MIN: Final = 10_000
 """From this many partitions on, the image is excluded from garbage collection, to avoid pauses at any time."""
 
 
-class StorageError(Exception):
+class StorageError(PykraftError):
     """A data directory that cannot be used as configured; the message says why and what to do."""
 
 

@@ -24,6 +24,7 @@ from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.controller.errors import ApiError
 from pykraft.controller.heartbeats import BrokerHeartbeatManager, SessionChange
 from pykraft.controller.result import ControllerResult, OperationContext
+from pykraft.errors import PykraftError
 from pykraft.image.delta import MetadataDelta
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ZkMigrationState
@@ -63,11 +64,11 @@ class CommitLog(Protocol):
         """Make record batches durable and committed. Raises LeadershipLostError, LogError, OSError."""
 
 
-class LeadershipLostError(Exception):
+class LeadershipLostError(PykraftError):
     """This node does not lead any more: whether its last records are committed, the next leader decides."""
 
 
-class WriterStoppedError(Exception):
+class WriterStoppedError(PykraftError):
     """The log cannot be written any more: nothing is acknowledged from now on."""
 
 

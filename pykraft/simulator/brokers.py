@@ -15,6 +15,7 @@ from pykraft.controller.fencing import process_broker_heartbeat
 from pykraft.controller.registration import register_broker
 from pykraft.controller.result import ControllerResult, OperationContext
 from pykraft.controller.topics import create_topics, delete_topics
+from pykraft.fakes.broker.zk_replicas import SimulatedReplicas
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.metadata_version import FEATURE_NAME, MetadataVersion
 from pykraft.migration.propagator import ControlRequest, RequestType
@@ -27,7 +28,6 @@ from pykraft.protocol.messages.delete_topics_request import DeleteTopicsRequestD
 from pykraft.protocol.messages.update_metadata_request import UpdateMetadataRequestData
 from pykraft.protocol.uuids import random_uuid
 from pykraft.simulator.controllers import CLUSTER_ID, Controller
-from pykraft.testing.simulated_replicas import SimulatedReplicas
 
 RELEASE: Final = "3.9.1"
 HEARTBEAT_INTERVAL_S: Final = 0.5

@@ -22,11 +22,11 @@ from pykraft.protocol.message import Message
 from pykraft.protocol.uuids import random_uuid
 from pykraft.raft.events import Effect, HighWatermarkAdvanced, LeaderChanged
 from pykraft.raft.roles import Role
-from pykraft.server.leadership import LeadershipTask
 from pykraft.server.maintenance import run_maintenance
 from pykraft.server.migration.broker_channels import Asks, BrokerChannels
 from pykraft.server.migration.runner import MigrationRunner
-from pykraft.server.standby import Standby
+from pykraft.server.quorum.leadership import LeadershipTask
+from pykraft.server.quorum.standby import Standby
 from pykraft.server.storage import replay
 from pykraft.server.writer import LeadershipLostError, Writer
 from pykraft.simulator.disk import Disk, Record

@@ -17,6 +17,9 @@ import trio
 from pykraft.client.zk_reader import read_contents
 from pykraft.controller.controller_registration import register_controller
 from pykraft.controller.errors import ApiError
+from pykraft.errors import root_causes
+from pykraft.fakes.zookeeper.fake import Fault, FaultKind
+from pykraft.fakes.zookeeper.small_cluster import BROKERS, TOPICS, small_zookeeper
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.log.batch import Batch
 from pykraft.migration.states import MigrationDriverState
@@ -25,16 +28,13 @@ from pykraft.migration.zk_planner import ZkPlanner
 from pykraft.protocol.messages.controller_registration_response import ControllerRegistrationResponseData
 from pykraft.protocol.record_frame import decode_record
 from pykraft.protocol.records.topic_record import TopicRecord
-from pykraft.server.failures import root_causes
-from pykraft.server.voter_connections import VoterUnreachableError
+from pykraft.server.quorum.voter_connections import VoterUnreachableError
 from pykraft.simulator.brokers import SILENCE_S_MAX, Broker, Client
 from pykraft.simulator.controllers import Controller
 from pykraft.simulator.invariants import InvariantError
 from pykraft.simulator.process import Process
 from pykraft.simulator.simulation import Faults, Node, Simulation
 from pykraft.simulator.zookeeper import Session
-from pykraft.testing.fake_zookeeper import Fault, FaultKind
-from pykraft.testing.small_cluster import BROKERS, TOPICS, small_zookeeper
 
 FAULTS_MS: Final = 12_000
 START_MS: Final = 1_700_000_000_000

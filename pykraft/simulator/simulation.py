@@ -10,6 +10,7 @@ from collections.abc import Callable, Generator
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
+from pykraft.errors import PykraftError
 from pykraft.raft.events import RequestFailed, ResponseReceived, SendRequest, Tick
 from pykraft.raft.voter_set import ReplicaKey, VoterNode, VoterSet
 from pykraft.simulator.disk import Disk
@@ -38,7 +39,7 @@ class Note(NamedTuple):
     what: object
 
 
-class SimulationError(Exception):
+class SimulationError(PykraftError):
     """An invariant was broken; `notes` are what happened before."""
 
     def __init__(self, seed: int, reason: str, notes: list[Note]) -> None:

@@ -7,9 +7,9 @@ from typing import Any, Final, Protocol
 
 import trio
 
+from pykraft.fakes.zookeeper.fake import FakeZooKeeper, FakeZooKeeperPort, On
+from pykraft.fakes.zookeeper.tree import Tree
 from pykraft.simulator.invariants import InvariantError
-from pykraft.testing.fake_zookeeper import FakeZooKeeper, FakeZooKeeperPort, On
-from pykraft.testing.zookeeper_tree import Tree
 from pykraft.zookeeper import paths, znodes
 from pykraft.zookeeper.port import (
     JUTE_MAXBUFFER_BYTES,

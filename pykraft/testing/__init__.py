@@ -24,32 +24,32 @@ __all__ = [
 
 TYPE_CHECKING = False  # Type checkers take it for True, and `typing` need not be imported.
 if TYPE_CHECKING:
+    from pykraft.fakes.broker.broker import SimulatedBroker, SimulatedBrokerError
     from pykraft.testing.async_handle import AsyncController, async_controller, async_simulated_brokers, in_thread
     from pykraft.testing.errors import ControllerError
     from pykraft.testing.handle import Controller
+    from pykraft.testing.quorum_handle import Quorum, quorum
     from pykraft.testing.real_kafka import KafkaCluster, NoKafkaError, kafka_cluster
-    from pykraft.testing.several import Quorum, quorum
-    from pykraft.testing.simulated_broker import SimulatedBroker, SimulatedBrokerError
     from pykraft.testing.simulated_group import simulated_brokers
     from pykraft.testing.start import controller, serve_controller
 else:
     _MODULES = {
-        "AsyncController": "async_handle",
-        "Controller": "handle",
-        "ControllerError": "errors",
-        "KafkaCluster": "real_kafka",
-        "NoKafkaError": "real_kafka",
-        "Quorum": "several",
-        "SimulatedBroker": "simulated_broker",
-        "SimulatedBrokerError": "simulated_broker",
-        "async_controller": "async_handle",
-        "async_simulated_brokers": "async_handle",
-        "controller": "start",
-        "in_thread": "async_handle",
-        "kafka_cluster": "real_kafka",
-        "quorum": "several",
-        "serve_controller": "start",
-        "simulated_brokers": "simulated_group",
+        "AsyncController": "pykraft.testing.async_handle",
+        "Controller": "pykraft.testing.handle",
+        "ControllerError": "pykraft.testing.errors",
+        "KafkaCluster": "pykraft.testing.real_kafka",
+        "NoKafkaError": "pykraft.testing.real_kafka",
+        "Quorum": "pykraft.testing.quorum_handle",
+        "SimulatedBroker": "pykraft.fakes.broker.broker",
+        "SimulatedBrokerError": "pykraft.fakes.broker.broker",
+        "async_controller": "pykraft.testing.async_handle",
+        "async_simulated_brokers": "pykraft.testing.async_handle",
+        "controller": "pykraft.testing.start",
+        "in_thread": "pykraft.testing.async_handle",
+        "kafka_cluster": "pykraft.testing.real_kafka",
+        "quorum": "pykraft.testing.quorum_handle",
+        "serve_controller": "pykraft.testing.start",
+        "simulated_brokers": "pykraft.testing.simulated_group",
     }
 
     def __getattr__(name):
@@ -57,7 +57,7 @@ else:
             raise AttributeError(f"module 'pykraft.testing' has no attribute {name!r}")
         from importlib import import_module
 
-        value = globals()[name] = getattr(import_module(f"pykraft.testing.{_MODULES[name]}"), name)
+        value = globals()[name] = getattr(import_module(_MODULES[name]), name)
         return value
 
     def __dir__():

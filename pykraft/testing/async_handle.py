@@ -11,10 +11,10 @@ from typing import Any, ParamSpec, TypeVar
 
 import trio
 
+from pykraft.fakes.broker.broker import SimulatedBroker
 from pykraft.faults.requests import RequestRule
 from pykraft.journal.request import Request
 from pykraft.testing.handle import Controller
-from pykraft.testing.simulated_broker import SimulatedBroker
 from pykraft.testing.simulated_group import simulated_brokers
 from pykraft.testing.start import controller
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from pykraft.errors import PykraftError
 
-class ControllerError(Exception):
+
+class ControllerError(PykraftError):
     """A controller did not start, failed or ended, or what a test waits for did not come in time."""

@@ -324,7 +324,7 @@ class Controller(FaultsBelowTheWire):
     def check(self) -> None:
         """Raises ControllerError if the controller has failed."""
         if self._error is not None:
-            from pykraft.server.failures import root_causes
+            from pykraft.errors import root_causes
 
             causes = "; ".join(str(cause) or type(cause).__name__ for cause in root_causes(self._error))
             raise ControllerError(f"the controller of {self.data_directory} failed: {causes}") from self._error

@@ -26,11 +26,11 @@ from typing import TYPE_CHECKING, Any, Final
 import pytest
 
 if TYPE_CHECKING:
+    from pykraft.fakes.broker.broker import SimulatedBroker
     from pykraft.lab.cluster import Node, ZooKeeperNode
     from pykraft.testing.handle import Controller
+    from pykraft.testing.quorum_handle import Quorum
     from pykraft.testing.real_kafka import KafkaCluster, SharedKafka
-    from pykraft.testing.several import Quorum
-    from pykraft.testing.simulated_broker import SimulatedBroker
 
 MARKS: Final = {
     "kraft_controller": "see pykraft.testing.controller",
@@ -75,7 +75,7 @@ def kraft_controller_factory() -> Iterator[Callable[..., Controller]]:
 @pytest.fixture
 def kraft_quorum(request: pytest.FixtureRequest) -> Iterator[Quorum]:
     """Three controllers that elect a leader among them: `kraft_quorum.leader`, `.kill_leader()`."""
-    from pykraft.testing.several import quorum
+    from pykraft.testing.quorum_handle import quorum
 
     with _logs(), quorum(**_marked(request, "kraft_quorum")) as controllers:
         yield controllers

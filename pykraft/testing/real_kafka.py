@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any, Final, Literal, TypeAlias, TypeVar, cast
 from weakref import WeakSet
 
+from pykraft.errors import PykraftError
 from pykraft.lab import jars
 from pykraft.lab.cluster import Lab, Node, ZooKeeperNode, new_cluster_id
 from pykraft.lab.errors import LabError
@@ -28,7 +29,7 @@ STARTED: Final = "started (kafka.server."
 KAFKA_CONTROLLER_ID: Final = 1
 
 
-class NoKafkaError(Exception):
+class NoKafkaError(PykraftError):
     """Real Kafka cannot run on this machine; the message says what is missing."""
 
 

@@ -8,9 +8,9 @@ from itertools import count, islice
 from typing import Any, Final
 
 from pykraft.controller.releases import Release
+from pykraft.fakes.broker.broker import Kind, SimulatedBroker, running
 from pykraft.testing.handle import Controller
-from pykraft.testing.several import Quorum
-from pykraft.testing.simulated_broker import Kind, SimulatedBroker, running
+from pykraft.testing.quorum_handle import Quorum
 
 START_TIMEOUT_S: Final = 60.0
 START_TIMEOUT_S_EACH: Final = 0.5

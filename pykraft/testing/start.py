@@ -19,8 +19,8 @@ if TYPE_CHECKING:
     import trio
 
     from pykraft.controller.configs.controller_config import ControllerConfig
+    from pykraft.fakes.zookeeper.fake import FakeZooKeeper
     from pykraft.server.node import Node
-    from pykraft.testing.fake_zookeeper import FakeZooKeeper
 
 started: Final[WeakSet[Controller]] = WeakSet()
 """All that were started and are not forgotten: for the report of a failed test."""
@@ -43,7 +43,7 @@ def controller(
 
     `release` is the Kafka release that it behaves like, and the metadata.version of a new cluster unless
     `inter_broker_protocol_version` gives another; without `data_directory` it keeps its data in a temporary one;
-    `zookeeper` is the connect string of a cluster to migrate, or a `pykraft.testing.fake_zookeeper.FakeZooKeeper`;
+    `zookeeper` is the connect string of a cluster to migrate, or a `pykraft.fakes.zookeeper.fake.FakeZooKeeper`;
     `seed` makes random values repeatable; `overrides`
     are Kafka's keys with `_` for `.`, such as `broker_session_timeout_ms=1000`.
     Raises ConfigError for an invalid release or override and for a key that Kafka does not have, ControllerError with

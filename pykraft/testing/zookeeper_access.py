@@ -8,10 +8,10 @@ from typing import Final, TypeAlias
 
 import trio
 
-from pykraft.client import survey
+from pykraft.fakes.zookeeper.fake import FakeZooKeeper
 from pykraft.migration.operations import ZkOperation
 from pykraft.migration.zk_contents import PlainPasswords
-from pykraft.testing.fake_zookeeper import FakeZooKeeper
+from pykraft.ops import zk_survey as survey
 from pykraft.testing.handle import Controller
 from pykraft.zookeeper.acls import WORLD_ALL
 from pykraft.zookeeper.kazoo_port import ZooKeeperConfig, open_zookeeper

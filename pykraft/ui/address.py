@@ -8,10 +8,12 @@ from urllib.parse import urlencode
 
 import msgspec
 
+from pykraft.errors import PykraftError
+
 NUMBER_MAX: Final = 2**63 - 1
 
 
-class AddressError(ValueError):
+class LinkError(PykraftError, ValueError):
     """A link that the page cannot follow; the message says what is wrong with it."""
 
 
@@ -25,15 +27,15 @@ class Address(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fi
 
     @classmethod
     def of(cls, query: Mapping[str, str]) -> Self:
-        """That of a URL's query. Raises AddressError."""
+        """That of a URL's query. Raises LinkError."""
         given = {name: value for name, value in query.items() if value}
         try:
             address = msgspec.convert(given, cls, strict=False)
             for number in msgspec.structs.astuple(address):
                 if isinstance(number, int) and not -1 <= number <= NUMBER_MAX:
-                    raise AddressError(f"this link does not work: {number} is no place in what is shown")
+                    raise LinkError(f"this link does not work: {number} is no place in what is shown")
         except msgspec.ValidationError as error:
-            raise AddressError(f"this link does not work: {error}") from None
+            raise LinkError(f"this link does not work: {error}") from None
         return address
 
     def fields(self, *left_out: str) -> dict[str, str]:

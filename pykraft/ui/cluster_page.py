@@ -85,11 +85,11 @@ class ClusterPage:
             yield step
 
     def opening(self, query: Mapping[str, str]) -> View:
-        """While the log is read. Raises AddressError."""
+        """While the log is read. Raises LinkError."""
         return self._reading.nothing(ClusterAddress.of(query), self.version)
 
     def show(self, query: Mapping[str, str]) -> View:
-        """What a link asks for. Raises AddressError, LogError, OSError."""
+        """What a link asks for. Raises LinkError, LogError, OSError."""
         address, version, size = ClusterAddress.of(query), self.version, self._size
         if not size:
             return self._reading.nothing(address, version)

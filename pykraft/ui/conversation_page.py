@@ -13,7 +13,7 @@ from pykraft.faults.options import description
 from pykraft.journal.request import Request
 from pykraft.journal.text import outcome, sender
 from pykraft.protocol.errors import ErrorCode, ProtocolError
-from pykraft.ui.address import AddressError, ClusterAddress, ConversationAddress
+from pykraft.ui.address import ClusterAddress, ConversationAddress, LinkError
 from pykraft.ui.elements import Element, Node, e
 from pykraft.ui.frame_table import frame_tables
 from pykraft.ui.lanes import Span, axis, clock, lane
@@ -110,11 +110,11 @@ class ConversationPage:
         return e("a", "by ", e("bdi", f"{line.api} of {line.who}"), href=link, class_="cause")
 
     def opening(self, query: Mapping[str, str]) -> View:
-        """While the journal is read. Raises AddressError."""
+        """While the journal is read. Raises LinkError."""
         return self._reading.nothing(ConversationAddress.of(query), self.version)
 
     def show(self, query: Mapping[str, str]) -> View:
-        """What a link asks for. Raises AddressError."""
+        """What a link asks for. Raises LinkError."""
         address, version, (first, lines) = ConversationAddress.of(query), self.version, self._kept
         size = len(lines)
         if not size:
@@ -193,10 +193,10 @@ class ConversationPage:
         yield from frame_tables(request)
 
     def frame(self, number: int) -> bytes:
-        """That of a request. Raises AddressError when it is not there any more."""
+        """That of a request. Raises LinkError when it is not there any more."""
         first, lines = self._kept
         if not first <= number < first + len(lines):
-            raise AddressError("this request is not kept any more")
+            raise LinkError("this request is not kept any more")
         return lines[number - first].request.sent.frame
 
 

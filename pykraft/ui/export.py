@@ -7,6 +7,7 @@ from typing import Any, Final, Protocol, TypeVar
 
 import msgspec
 
+from pykraft.errors import PykraftError
 from pykraft.replay.recorded import Progress
 from pykraft.ui.address import Address
 from pykraft.ui.elements import Element, Node, e
@@ -32,7 +33,7 @@ class Exportable(Protocol[AddressT]):
         ...
 
 
-class NothingToShowError(Exception):
+class NothingToShowError(PykraftError):
     """A log without any metadata, a journal without requests."""
 
 

@@ -49,15 +49,15 @@ class LivePages:
         return self._requests if query.get("page") == "requests" else self._cluster
 
     def opening(self, query: Mapping[str, str]) -> View:
-        """While the log is read. Raises AddressError."""
+        """While the log is read. Raises LinkError."""
         return self._page(query).opening(query)._replace(version=self.version)
 
     def show(self, query: Mapping[str, str]) -> View:
-        """What a link asks for. Raises AddressError, LogError, OSError."""
+        """What a link asks for. Raises LinkError, LogError, OSError."""
         return self._page(query).show(query)._replace(version=self.version)
 
     def send_again(self, number: int) -> None:
-        """Send a request once more, and wait a little for the answer. Raises AddressError, OSError."""
+        """Send a request once more, and wait a little for the answer. Raises LinkError, OSError."""
         assert self._shown.address is not None
         host, _, port = self._shown.address.rpartition(":")
         with BlockingConnection(host, int(port), "", ANSWER_WAIT_S) as connection:

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from pykraft.image.metadata_image import MetadataImage
-from pykraft.migration.status import Stage, StageName, StageState, StatusFacts, stages, verdict
+from pykraft.ops.status import Stage, StageName, StageState, StatusFacts, stages, verdict
 from pykraft.ui.elements import Element, Node, e, shortened
 from pykraft.ui.lanes import clock
 from pykraft.ui.present import Lag, Present, ZooKeeperView

@@ -42,11 +42,11 @@ class Page(Protocol):
         ...
 
     def opening(self, query: Mapping[str, str]) -> View:
-        """What stands there for a moment while a long file is read; it costs nothing. Raises AddressError."""
+        """What stands there for a moment while a long file is read; it costs nothing. Raises LinkError."""
         ...
 
     def show(self, query: Mapping[str, str]) -> View:
-        """What a link asks for. Runs in a worker thread. Raises AddressError, LogError, OSError."""
+        """What a link asks for. Runs in a worker thread. Raises LinkError, LogError, OSError."""
         ...
 
 

@@ -11,14 +11,15 @@ from typing import Final, NamedTuple, TypeAlias
 
 import trio
 
-from pykraft.client import survey
 from pykraft.controller.errors import ApiError
 from pykraft.image.model import ZkMigrationState
 from pykraft.migration.operations import ZkOperation
-from pykraft.migration.status import ZooKeeperFacts
+from pykraft.ops import zk_survey as survey
+from pykraft.ops.status import ZooKeeperFacts
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import describe_quorum_request
 from pykraft.protocol.messages.describe_quorum_response import DescribeQuorumResponseData, PartitionData
+from pykraft.protocol.metadata_topic import METADATA_TOPIC
 from pykraft.server.migration.session import Migration
 from pykraft.server.node import Node
 from pykraft.zookeeper.errors import ZooKeeperError
@@ -142,7 +143,7 @@ async def look(node: Node, *, is_shown: bool, reads_zookeeper: bool) -> Present:
 
 async def _quorum(node: Node) -> PartitionData | None:
     topic = describe_quorum_request.TopicData(
-        topic_name="__cluster_metadata", partitions=[describe_quorum_request.PartitionData(partition_index=0)]
+        topic_name=METADATA_TOPIC, partitions=[describe_quorum_request.PartitionData(partition_index=0)]
     )
     request = describe_quorum_request.DescribeQuorumRequestData(topics=[topic])
     answer = await node.services.quorum.ask(request, 1, node.services.endpoint.name)

@@ -14,7 +14,7 @@ import trio
 
 from pykraft.server.control.runs import Changes
 from pykraft.server.http import HttpServer, is_loopback
-from pykraft.server.listener import bind
+from pykraft.server.network.listener import bind
 from pykraft.ui.page import Page
 from pykraft.ui.site import SendAgain, Site
 

@@ -16,7 +16,7 @@ import trio
 from pykraft.log.errors import LogError
 from pykraft.server.control.runs import Changes
 from pykraft.server.http import Content, HttpError, HttpRequest
-from pykraft.ui.address import AddressError, ConversationAddress
+from pykraft.ui.address import ConversationAddress, LinkError
 from pykraft.ui.elements import Element, e, to_html
 from pykraft.ui.page import Page, View
 
@@ -40,7 +40,7 @@ _HEADERS: Final = {
 """No other page can read what this server sends."""
 
 SendAgain: TypeAlias = Callable[[int], None]
-"""Sends the request with a number to the controller once more. Raises AddressError when there is none."""
+"""Sends the request with a number to the controller once more. Raises LinkError when there is none."""
 
 
 class Site:
@@ -73,7 +73,7 @@ class Site:
     ) -> Content:
         try:
             return await trio.to_thread.run_sync(lambda: form(show(query)), limiter=self._views)
-        except AddressError as error:
+        except LinkError as error:
             raise HttpError(HTTPStatus.BAD_REQUEST, str(error)) from None
         except (LogError, OSError) as error:
             raise HttpError(HTTPStatus.GONE, str(error)) from None  # the log has changed since it was read
@@ -81,7 +81,7 @@ class Site:
     async def _ask_again(self, send_again: SendAgain, query: Mapping[str, str]) -> None:
         try:
             await trio.to_thread.run_sync(send_again, ConversationAddress.of(query).at or 0)
-        except AddressError as error:
+        except LinkError as error:
             raise HttpError(HTTPStatus.BAD_REQUEST, str(error)) from None
         except OSError as error:
             raise HttpError(HTTPStatus.GONE, f"the controller does not answer: {error}") from None

@@ -2,6 +2,8 @@
 
 import enum
 
+from pykraft.errors import PykraftError
+
 
 class ZkCode(enum.IntEnum):
     """ZooKeeper's result codes.
@@ -48,7 +50,7 @@ class ZkCode(enum.IntEnum):
         return cls.SYSTEM_ERROR
 
 
-class ZooKeeperError(Exception):
+class ZooKeeperError(PykraftError):
     """A request or the connection failed as a whole; errors of single operations are returned as values."""
 
 

@@ -6,6 +6,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from typing import Protocol, TypeVar
 
+from pykraft.errors import PykraftError
 from pykraft.gate import Gate
 from pykraft.zookeeper.acls import ZkAcls
 from pykraft.zookeeper.errors import (
@@ -42,7 +43,7 @@ class ZooKeeperTransaction:
     ops: Sequence[Op]
 
 
-class BrokenConnectionError(Exception):
+class BrokenConnectionError(PykraftError):
     """Raised by an interceptor instead of an answer: the connection breaks, and with `expires` the session ends, too.
 
     Who asked gets the error that the port raises then.

@@ -11,6 +11,7 @@ from typing import Final, TypeVar
 
 import msgspec
 
+from pykraft.errors import PykraftError
 from pykraft.zookeeper import paths
 
 _T = TypeVar("_T")
@@ -21,7 +22,7 @@ PRODUCER_ID_BLOCK_SIZE: Final = 1000
 """Producer ids in one block. Source: server-common ProducerIdsBlock."""
 
 
-class ZnodeError(ValueError):
+class ZnodeError(PykraftError, ValueError):
     """A znode holds something that its reader cannot accept.
 
     Args: the znode's `path`, the `reason`, and the `remedy`, which says what the operator can do.

@@ -13,7 +13,7 @@ from pykraft.cli.main import main
 from pykraft.gate import Gate
 from pykraft.protocol.errors import ErrorCode
 from pykraft.security.client import ClientSecurity
-from pykraft.server.proxy import Route, run_proxy
+from pykraft.server.proxy.relay import Route, run_proxy
 from pykraft.testing import Controller, controller
 from tests.security.certificates import key_file, trust_file
 from tests.security.test_sasl_listener import ADMINS, PLAIN, sasl

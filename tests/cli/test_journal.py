@@ -15,7 +15,7 @@ import pytest
 
 import pykraft.testing
 from pykraft.cli.main import main
-from pykraft.testing.simulated_broker import SimulatedBroker, running
+from pykraft.fakes.broker.broker import SimulatedBroker, running
 from tests.waiting import until
 
 PYKRAFT: Final = (sys.executable, "-m", "pykraft")

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from pykraft.cli.log import SUBCOMMANDS
-from pykraft.cli.log_common import Bar
 from pykraft.cli.main import main
+from pykraft.cli.progress import Bar
 from pykraft.replay.verify import UNFINISHED
 from tests.replay.samples import (
     CONTROLLER_DATA,
@@ -187,7 +187,7 @@ def test_edit(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
 
 def test_bar(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
     now = [0.0]
-    monkeypatch.setattr("pykraft.cli.log_common.time.monotonic", lambda: now[0])
+    monkeypatch.setattr("pykraft.cli.log.common.time.monotonic", lambda: now[0])
     with Bar("read") as bar:
         now[0] = 9.0
         bar(1, 2)

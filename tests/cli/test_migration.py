@@ -16,9 +16,8 @@ import trio
 
 import pykraft.testing
 from pykraft.cli.main import main
-from pykraft.client import survey
 from pykraft.client.quorum import LogReader, connected_to_leader
-from pykraft.client.status import CONTROLLER_TIMEOUT_S, leaders_image
+from pykraft.fakes.zookeeper.fake import FakeZooKeeper, FakeZooKeeperPort
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ZkMigrationState
 from pykraft.image.snapshot import snapshot_records
@@ -26,9 +25,12 @@ from pykraft.log.batch import encode_batch
 from pykraft.log.checkpoint import CheckpointWriter
 from pykraft.log.epochs import OffsetAndEpoch
 from pykraft.log.meta_properties import MetaProperties, write_meta_properties
-from pykraft.log.metadata_log import DIRECTORY_NAME, MetadataLog
+from pykraft.log.metadata_log import MetadataLog
 from pykraft.migration.states import ZkMigrationLeadershipState
-from pykraft.migration.status import StatusFacts, ZooKeeperFacts, metrics
+from pykraft.ops import zk_survey as survey
+from pykraft.ops.status import StatusFacts, ZooKeeperFacts, metrics
+from pykraft.ops.status_facts import CONTROLLER_TIMEOUT_S, leaders_image
+from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from pykraft.protocol.record_frame import encode_record
 from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
 from pykraft.protocol.records.no_op_record import NoOpRecord
@@ -40,7 +42,6 @@ from pykraft.protocol.records.zk_migration_state_record import ZkMigrationStateR
 from pykraft.replay.image_json import image_to_json
 from pykraft.replay.recorded import RecordedLog
 from pykraft.testing import ControllerError
-from pykraft.testing.fake_zookeeper import FakeZooKeeper, FakeZooKeeperPort
 from pykraft.zookeeper.port import ANY_VERSION, SetData
 from tests.migration.migrating_controller import load, make
 from tests.zookeeper.fixture_trees import tree
@@ -175,7 +176,7 @@ def test_the_log_is_read_from_a_live_controller_with_and_without_a_snapshot(run:
     image = RecordedLog.at(data).image()
     for with_snapshot in (False, True):
         if with_snapshot:
-            directory = data / DIRECTORY_NAME
+            directory = data / METADATA_DIRECTORY
             end = OffsetAndEpoch(image.offset + 1, image.epoch)
             writer = CheckpointWriter(directory, end, last_contained_timestamp_ms=1, timestamp_ms=1)
             writer.append([encode_record(message, version) for message, version in snapshot_records(image)])

@@ -20,16 +20,17 @@ import trio
 
 import pykraft.testing
 from pykraft.cli.main import main
-from pykraft.cli.migration_run import Run, cluster_of
-from pykraft.client import node_files, survey
-from pykraft.client.conductors import ROOT, Seat, Shared
-from pykraft.client.planned_cluster import PlannedCluster, release
-from pykraft.migration.conductor import BACK, FORWARD, Do, Facts, Leg, Step
-from pykraft.migration.node_settings import Mode
-from pykraft.migration.plan import PlanError, first_plan, parse_plan
+from pykraft.cli.migration.run import Run, cluster_of
+from pykraft.fakes.zookeeper.fake import FakeZooKeeper, FakeZooKeeperPort
+from pykraft.fakes.zookeeper.small_cluster import small_zookeeper
+from pykraft.ops import zk_survey as survey
+from pykraft.ops.orchestrator import node_files
+from pykraft.ops.orchestrator.cluster import PlannedCluster, release
+from pykraft.ops.orchestrator.lock import ROOT, Seat, Shared
+from pykraft.ops.orchestrator.node_properties import Mode
+from pykraft.ops.orchestrator.plan import PlanError, first_plan, parse_plan
+from pykraft.ops.orchestrator.steps import BACK, FORWARD, Do, Facts, Leg, Step
 from pykraft.testing import simulated_brokers
-from pykraft.testing.fake_zookeeper import FakeZooKeeper, FakeZooKeeperPort
-from pykraft.testing.small_cluster import small_zookeeper
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.errors import ZooKeeperError
 from pykraft.zookeeper.ops import get_data

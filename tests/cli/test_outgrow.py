@@ -10,9 +10,9 @@ import pytest
 import trio
 
 from pykraft.cli.main import main
-from pykraft.client import outgrow
-from pykraft.client.outgrow import ClusterFacts, Turn, next_step, read_facts
 from pykraft.client.quorum import AskError
+from pykraft.ops import handover as outgrow
+from pykraft.ops.handover import ClusterFacts, Turn, next_step, read_facts
 from pykraft.raft import voter_changes
 from pykraft.testing import Controller, controller, simulated_brokers
 from tests.security.test_sasl_listener import ADMIN, sasl

@@ -9,8 +9,8 @@ from pathlib import Path
 import trio
 
 from pykraft.cli.common import load_properties
+from pykraft.fakes.broker.serving import ServingBroker
 from pykraft.log.meta_properties import read_meta_properties
-from pykraft.testing.serving_broker import ServingBroker
 
 
 async def main() -> None:

@@ -9,6 +9,9 @@ from typing import Any
 import trio
 
 from pykraft.conformance.case import Mutant
+from pykraft.errors import root_causes
+from pykraft.fakes.broker.serving import ServingBroker
+from pykraft.fakes.zookeeper.fake import FakeZooKeeper
 from pykraft.faults.kinds import ON
 from pykraft.faults.requests import RequestFaults, request_rule
 from pykraft.faults.rule import Rules
@@ -16,10 +19,7 @@ from pykraft.gate import Gate, UnansweredError
 from pykraft.journal.request import Request
 from pykraft.lab.process import is_open
 from pykraft.protocol.uuids import random_uuid
-from pykraft.server.failures import root_causes
-from pykraft.server.proxy import Route, run_proxy
-from pykraft.testing.fake_zookeeper import FakeZooKeeper
-from pykraft.testing.serving_broker import ServingBroker
+from pykraft.server.proxy.relay import Route, run_proxy
 from tests.conformance.simulated_zk import ZkServingBroker
 
 

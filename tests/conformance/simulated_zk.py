@@ -7,6 +7,9 @@ from typing import Any, Final
 
 import trio
 
+from pykraft.fakes.broker.partition import SimulatedPartition
+from pykraft.fakes.broker.serving import ServingBroker
+from pykraft.fakes.zookeeper.fake import FakeZooKeeper
 from pykraft.image.model import TopicPartition
 from pykraft.migration.propagator import LEADER_DURING_DELETE, NO_EPOCH, RequestType
 from pykraft.protocol.api import ApiKey
@@ -35,9 +38,6 @@ from pykraft.protocol.messages.update_metadata_request import (
 )
 from pykraft.protocol.messages.update_metadata_response import UpdateMetadataResponseData
 from pykraft.protocol.uuids import Uuid, random_uuid
-from pykraft.testing.fake_zookeeper import FakeZooKeeper
-from pykraft.testing.serving_broker import ServingBroker
-from pykraft.testing.simulated_partition import SimulatedPartition
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.ops import ensure_paths, get_data
 from pykraft.zookeeper.port import Create

@@ -25,7 +25,7 @@ from pykraft.protocol.messages.broker_heartbeat_response import BrokerHeartbeatR
 from pykraft.protocol.messages.fetch_response import FetchResponseData
 from pykraft.protocol.record_frame import decode_record, encode_record
 from pykraft.protocol.records.partition_change_record import PartitionChangeRecord
-from pykraft.server.proxy import Route, run_proxy
+from pykraft.server.proxy.relay import Route, run_proxy
 from tests.waiting import until
 
 PATIENCE_S: Final = 2.0

@@ -20,8 +20,8 @@ from pykraft.conformance.report import Result, Verdict
 from pykraft.conformance.runner import Choice, run
 from pykraft.conformance.zk_broker.target import ZkBroker
 from pykraft.controller.releases import Release
+from pykraft.fakes.zookeeper.fake import FakeZooKeeper
 from pykraft.protocol.messages.alter_partition_request import AlterPartitionRequestData, TopicData
-from pykraft.testing.fake_zookeeper import FakeZooKeeper
 from tests.conformance.blame import Changes
 from tests.conformance.simulated import SimulatedProcess
 

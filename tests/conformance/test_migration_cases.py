@@ -18,8 +18,8 @@ from pykraft.conformance.report import Result, Verdict
 from pykraft.conformance.runner import Choice, run
 from pykraft.conformance.terminal import details
 from pykraft.controller.releases import Release
+from pykraft.fakes.zookeeper.fake import FakeZooKeeper
 from pykraft.faults.kinds import ON
-from pykraft.testing.fake_zookeeper import FakeZooKeeper
 from pykraft.zookeeper.port import Create, ZooKeeperPort
 
 CLUSTER_ID: Final = "X-9PC9aZTaKjyjLnbX3gmA"

@@ -11,8 +11,8 @@ import javaproperties
 from ruamel.yaml import YAML
 
 from pykraft.cli.main import parse
-from pykraft.migration.preflight import Severity
-from pykraft.migration.preflight_properties import check_properties
+from pykraft.ops.preflight import Severity
+from pykraft.ops.preflight_properties import check_properties
 
 FILE: Final = Path(__file__).parents[2] / "docs/examples/compose.yaml"
 TIMEOUT_S: Final = 60

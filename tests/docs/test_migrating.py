@@ -5,11 +5,11 @@ from __future__ import annotations
 import shlex
 
 from pykraft.cli.main import parse
-from pykraft.migration.node_settings import Kind, Mode, in_mode
-from pykraft.migration.node_settings import parse as parse_properties
-from pykraft.migration.plan import first_plan, parse_plan
-from pykraft.migration.preflight import Severity
-from pykraft.migration.preflight_properties import check_properties
+from pykraft.ops.orchestrator.node_properties import Kind, Mode, in_mode
+from pykraft.ops.orchestrator.node_properties import parse as parse_properties
+from pykraft.ops.orchestrator.plan import first_plan, parse_plan
+from pykraft.ops.preflight import Severity
+from pykraft.ops.preflight_properties import check_properties
 from tests.docs.checkout import blocks
 
 PAGE = "migrating.md"

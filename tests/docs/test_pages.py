@@ -31,9 +31,9 @@ import pytest
 
 import pykraft.testing
 from pykraft.cli import main
+from pykraft.fakes.broker.broker import SimulatedBroker, running
 from pykraft.faults.plan import load_plan
 from pykraft.faults.rule import Rules
-from pykraft.testing.simulated_broker import SimulatedBroker, running
 
 ROOT: Final = Path(__file__).parents[2]
 DATA: Final = ROOT / "tests/data/log/controller-3.9.1"
@@ -50,7 +50,7 @@ from pathlib import Path
 
 import pytest
 
-from pykraft.testing.simulated_broker import SimulatedBroker, running
+from pykraft.fakes.broker.broker import SimulatedBroker, running
 
 
 @pytest.fixture(autouse=True)

@@ -12,6 +12,7 @@ from typing import Any, Final, TypeVar
 from uuid import uuid4
 
 import pykraft.testing
+from pykraft.fakes.zookeeper.fake import FakeZooKeeper
 from pykraft.faults.crash import CrashPoint
 from pykraft.faults.rule import Rule
 from pykraft.protocol.errors import ErrorCode
@@ -21,7 +22,6 @@ from pykraft.protocol.messages.broker_registration_response import BrokerRegistr
 from pykraft.protocol.messages.create_topics_request import CreatableTopic, CreateTopicsRequestData
 from pykraft.protocol.messages.create_topics_response import CreateTopicsResponseData
 from pykraft.testing import Controller, ControllerError
-from pykraft.testing.fake_zookeeper import FakeZooKeeper
 from pykraft.testing.simulated_group import simulated_brokers
 from pykraft.testing.zookeeper_access import ZooKeeper, copy_tree, differences
 from pykraft.transport import BlockingConnection

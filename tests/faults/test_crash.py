@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 import pykraft.testing
+from pykraft.fakes.broker.broker import SimulatedBroker
 from pykraft.faults.crash import crash_rule
 from pykraft.faults.errors import FaultError
 from pykraft.faults.rule import Rules
@@ -16,7 +17,6 @@ from pykraft.protocol.messages.create_topics_request import CreatableTopic, Crea
 from pykraft.protocol.messages.create_topics_response import CreateTopicsResponseData
 from pykraft.protocol.messages.envelope_response import EnvelopeResponseData
 from pykraft.testing import Controller, ControllerError
-from pykraft.testing.simulated_broker import SimulatedBroker
 from pykraft.testing.simulated_group import simulated_brokers
 from pykraft.transport import BlockingConnection
 from tests.server.client import envelope

@@ -5,12 +5,12 @@ from __future__ import annotations
 import pytest
 
 import pykraft.testing
+from pykraft.fakes.zookeeper.fake import FakeZooKeeper
 from pykraft.faults.errors import FaultError
 from pykraft.faults.migration import MigrationHold
 from pykraft.migration.events import Event, HeldBefore, Poll
 from pykraft.migration.states import MigrationDriverState
 from pykraft.testing import ControllerError
-from pykraft.testing.fake_zookeeper import FakeZooKeeper
 from pykraft.testing.zookeeper_access import differences
 from pykraft.zookeeper import paths
 from tests.migration.migrating_controller import make

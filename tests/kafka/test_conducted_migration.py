@@ -11,7 +11,7 @@ from pykraft.cli.main import main
 from pykraft.lab.clients import require_whole
 from pykraft.lab.cluster import HOST
 from pykraft.lab.facts import read_tree
-from pykraft.migration.plan import parse_plan
+from pykraft.ops.orchestrator.plan import parse_plan
 from tests.docs.test_migrating import commands
 
 from .conducted_cluster import TOPIC, conducted

@@ -18,13 +18,13 @@ from typing import Final
 import pytest
 
 from pykraft.cli.main import main
-from pykraft.cli.migration_run import FINAL, STAGES, WORD
-from pykraft.client.conductors import CONDUCTOR, ROOT
+from pykraft.cli.migration.run import FINAL, STAGES, WORD
 from pykraft.lab import releases
 from pykraft.lab.clients import require_whole
 from pykraft.lab.cluster import Node
 from pykraft.lab.facts import read_tree
 from pykraft.lab.process import Process
+from pykraft.ops.orchestrator.lock import CONDUCTOR, ROOT
 
 from .conducted_cluster import DEADLINE_S, FIRST_CONTROLLER, Cluster, conducted, until
 from .network import relayed

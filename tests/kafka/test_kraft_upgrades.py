@@ -19,7 +19,7 @@ from pykraft.lab.clients import Workload, require_whole
 from pykraft.lab.cluster import Lab
 from pykraft.lab.errors import LabError
 from pykraft.log.batch import iter_batches
-from pykraft.log.metadata_log import DIRECTORY_NAME
+from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from pykraft.protocol.record_frame import ApiMessageAndVersion, decode_record
 from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
 from pykraft.testing import Controller
@@ -162,5 +162,5 @@ def test_a_running_cluster_goes_up_from_4_1(version: str, tmp_path: Path, kafka_
             workload.wait_flowing()
             require_whole(workload.finish())
     assert FAULT not in broker.process.log.read_text()
-    name = f"{DIRECTORY_NAME}/{0:020d}.log"
+    name = f"{METADATA_DIRECTORY}/{0:020d}.log"
     assert dump_text(data / name, jars.release(version), shown=name) == kafkas_text(version, data, [name])

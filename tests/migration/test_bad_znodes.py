@@ -12,10 +12,10 @@ from typing import Any, Final
 import pytest
 import trio
 
+from pykraft.fakes.zookeeper.fake import FakeZooKeeper
 from pykraft.image.model import ZkMigrationState
 from pykraft.migration.states import MigrationDriverState as S
 from pykraft.protocol.uuids import uuid_to_text
-from pykraft.testing.fake_zookeeper import FakeZooKeeper
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.port import ANY_VERSION, Delete, SetData
 

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 
 import pytest
 
+from pykraft.fakes.zookeeper.fake import FakeZooKeeper, Fault, FaultKind, On
 from pykraft.migration.claim import AlreadyClaimed, ClaimAttempt, ClaimRefusal, judge_claim, plan_claim
 from pykraft.migration.operations import (
     Applied,
@@ -25,7 +26,6 @@ from pykraft.migration.operations import (
 )
 from pykraft.migration.states import EMPTY, ZkMigrationLeadershipState
 from pykraft.server.migration.fenced_writes import FencedError, MigrationChangedError, MigrationZooKeeper
-from pykraft.testing.fake_zookeeper import FakeZooKeeper, Fault, FaultKind, On
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.errors import ConnectionLossError, RequestFailedError, RequestTooLargeError, ZkCode
 from pykraft.zookeeper.port import ANY_VERSION, Check, Create, DataResult, Delete, Op, OpResult, SetData, Stat

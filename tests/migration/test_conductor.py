@@ -10,10 +10,10 @@ import msgspec
 import pytest
 
 from pykraft.image.model import ZkMigrationState
-from pykraft.migration.conductor import BACK, FORWARD, Do, Facts, Leg, Node, Step, next_step
-from pykraft.migration.node_settings import Kind, Mode
 from pykraft.migration.states import ZkMigrationLeadershipState
-from pykraft.migration.status import StatusFacts, ZooKeeperFacts
+from pykraft.ops.orchestrator.node_properties import Kind, Mode
+from pykraft.ops.orchestrator.steps import BACK, FORWARD, Do, Facts, Leg, Node, Step, next_step
+from pykraft.ops.status import StatusFacts, ZooKeeperFacts
 from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
 from pykraft.protocol.records.register_controller_record import ControllerEndpoint, RegisterControllerRecord
 from pykraft.zookeeper.znodes import Controller

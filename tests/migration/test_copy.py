@@ -12,6 +12,7 @@ import trio
 
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.controller.errors import ApiError
+from pykraft.fakes.zookeeper.fake import FakeZooKeeper, Fault, FaultKind, On
 from pykraft.image.metadata_version import MetadataVersion
 from pykraft.image.model import ConfigResource, ZkMigrationState
 from pykraft.image.model import ResourceType as ImageResourceType
@@ -30,7 +31,6 @@ from pykraft.protocol.records.producer_ids_record import ProducerIdsRecord
 from pykraft.protocol.records.zk_migration_state_record import ZkMigrationStateRecord
 from pykraft.protocol.uuids import uuid_to_text
 from pykraft.server.migration.jobs import copy_metadata, read_ahead
-from pykraft.testing.fake_zookeeper import FakeZooKeeper, Fault, FaultKind, On
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.acl_znodes import AclEntry, AclResource, Operation, PermissionType, ResourceType
 from pykraft.zookeeper.paths import PatternType

@@ -10,6 +10,7 @@ from typing import Any, Final
 import pytest
 import trio
 
+from pykraft.fakes.zookeeper.fake import FakeZooKeeper, FakeZooKeeperPort, Fault, FaultKind
 from pykraft.migration.states import EMPTY
 from pykraft.migration.states import MigrationDriverState as S
 from pykraft.protocol.records.access_control_entry_record import AccessControlEntryRecord
@@ -22,7 +23,6 @@ from pykraft.protocol.records.producer_ids_record import ProducerIdsRecord
 from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
 from pykraft.protocol.records.topic_record import TopicRecord
 from pykraft.protocol.uuids import uuid_to_text
-from pykraft.testing.fake_zookeeper import FakeZooKeeper, FakeZooKeeperPort, Fault, FaultKind
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.acls import ZkAcls
 from pykraft.zookeeper.errors import ZooKeeperError

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from pykraft.migration.node_settings import (
+from pykraft.ops.orchestrator.node_properties import (
     Kind,
     Mode,
     SettingsError,

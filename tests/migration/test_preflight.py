@@ -9,8 +9,8 @@ from typing import Any
 import msgspec
 import pytest
 
-from pykraft.migration.preflight import ClusterFacts, Finding, Severity, Survey, check_zookeeper
-from pykraft.migration.preflight_properties import STANDARD_AUTHORIZER, check_properties
+from pykraft.ops.preflight import ClusterFacts, Finding, Severity, Survey, check_zookeeper
+from pykraft.ops.preflight_properties import STANDARD_AUTHORIZER, check_properties
 from pykraft.security.zookeeper import ZooKeeperLogin, ZooKeeperSecurity
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.acls import CREATOR_ALL_WORLD_READ, PERM_ALL, PERM_READ, WORLD_ALL, ZkAcl

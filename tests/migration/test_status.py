@@ -8,7 +8,7 @@ import pytest
 
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ZkMigrationState
-from pykraft.migration.status import Stage, StageName, StageState, StatusFacts, ZooKeeperFacts, stages
+from pykraft.ops.status import Stage, StageName, StageState, StatusFacts, ZooKeeperFacts, stages
 from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
 from pykraft.protocol.records.register_broker_record import RegisterBrokerRecord
 from pykraft.protocol.records.register_controller_record import ControllerEndpoint, RegisterControllerRecord

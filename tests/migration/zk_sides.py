@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from pykraft.client.zk_reader import read_contents
+from pykraft.fakes.zookeeper.fake import FakeZooKeeper
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.migration.operations import ZkOperation, count_by_type
 from pykraft.migration.states import EMPTY, ZkMigrationLeadershipState
@@ -17,7 +18,6 @@ from pykraft.protocol.records.partition_record import PartitionRecord
 from pykraft.protocol.records.topic_record import TopicRecord
 from pykraft.protocol.records.user_scram_credential_record import UserScramCredentialRecord
 from pykraft.server.migration.fenced_writes import MigrationZooKeeper
-from pykraft.testing.fake_zookeeper import FakeZooKeeper
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.port import ANY_VERSION, Delete, SetData
 

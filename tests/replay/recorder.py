@@ -18,7 +18,6 @@ from pathlib import Path
 
 from pykraft.lab import jars, tools
 from pykraft.lab.cluster import Lab, new_cluster_id
-from pykraft.log.metadata_log import DIRECTORY_NAME
 from pykraft.protocol.api import ApiKey, release_apis, spec
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.message import Message
@@ -48,6 +47,7 @@ from pykraft.protocol.messages.create_topics_request import (
 from pykraft.protocol.messages.delete_acls_request import DeleteAclsFilter, DeleteAclsRequestData
 from pykraft.protocol.messages.delete_topics_request import DeleteTopicsRequestData, DeleteTopicState
 from pykraft.protocol.messages.unregister_controller_request import UnregisterControllerRequestData
+from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from tests.kafka.admin_sides import Connection
 from tests.replay.samples import DATA, SEGMENT
 
@@ -72,7 +72,7 @@ def record(folder: Path, release: str) -> Path:
                 api = release_apis(release).get(ApiKey(request.API_KEY))
                 if api is not None and "controller" in api.listeners:
                     _ask(connection, release, request)
-            directory = node.folder / "data" / DIRECTORY_NAME
+            directory = node.folder / "data" / METADATA_DIRECTORY
             before = set(directory.glob("*.checkpoint"))
             deadline = time.monotonic() + CHECKPOINT_TIMEOUT_S
             # The first of two new ones may have been begun before the last request.
@@ -106,7 +106,7 @@ def write_sample(release: str) -> None:
     for old in kept.iterdir():
         old.unlink()
     with tempfile.TemporaryDirectory() as folder:
-        written = record(Path(folder), release) / DIRECTORY_NAME
+        written = record(Path(folder), release) / METADATA_DIRECTORY
         names = [SEGMENT, max(path.name for path in written.glob("*.checkpoint"))]
         for name in names:
             (kept / name).write_bytes((written / name).read_bytes())

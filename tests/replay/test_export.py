@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import sys
 from collections import Counter
-from importlib import import_module
 from pathlib import Path
 from unittest import mock
 
 import pytest
 
+from pykraft.errors import MissingExtraError
 from pykraft.protocol.record_frame import decode_record
 from pykraft.replay import export
 from pykraft.replay.record_text import type_name
@@ -49,10 +50,5 @@ def test_groups_of_rows(tmp_path: Path) -> None:
 
 
 def test_without_pyarrow(tmp_path: Path) -> None:
-    def absent(name: str) -> object:
-        if name.startswith("pyarrow"):
-            raise ImportError(name)
-        return import_module(name)
-
-    with mock.patch.object(export, "import_module", absent), pytest.raises(export.NoArrowError, match="pip install"):
+    with mock.patch.dict(sys.modules, pyarrow=None), pytest.raises(MissingExtraError, match="pip install"):
         export.export_parquet(RecordedLog.at(CONTROLLER_LOG), tmp_path)

@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 from pykraft.log.batch import encode_control_batch, iter_headers
-from pykraft.log.metadata_log import DIRECTORY_NAME
 from pykraft.protocol.messages.kraft_version_record import KRaftVersionRecord
 from pykraft.protocol.messages.snapshot_header_record import SnapshotHeaderRecord
 from pykraft.protocol.messages.voters_record import Endpoint, KRaftVersionFeature, Voter, VotersRecord
+from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from tests.kafka.own_process import NIGHTLY, NIGHTLY_ONLY
 from tests.replay.recorder import kafkas_text, record
 from tests.replay.samples import (
@@ -31,7 +31,7 @@ pytestmark = [pytest.mark.oracle, pytest.mark.timeout(600)]
 def test_a_log_that_the_releases_controller_writes(release: str, tmp_path: Path) -> None:
     data = record(tmp_path, release)
     names = sorted(
-        str(path.relative_to(data)) for path in (data / DIRECTORY_NAME).iterdir()
+        str(path.relative_to(data)) for path in (data / METADATA_DIRECTORY).iterdir()
         if path.suffix in (".log", ".checkpoint")
     )  # fmt: skip
     names += [path.name for path in data.glob("bootstrap.checkpoint")]

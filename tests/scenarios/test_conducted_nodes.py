@@ -12,19 +12,20 @@ from typing import Any, Final
 import pytest
 import trio
 
-from pykraft.cli import migration_agent, migration_run
-from pykraft.cli.migration_run import BACK_GOAL, UNATTENDED, Run, have_agents
-from pykraft.client import agents, node_files
-from pykraft.client.agents import Agent, AgentsCluster
-from pykraft.client.conductors import CONDUCTOR, NODES, ROOT, read_shared, update_shared
-from pykraft.client.managed_node import Execute, ManagedNode
-from pykraft.client.planned_cluster import Connect, PlannedCluster
+from pykraft.cli.migration import agent as migration_agent
+from pykraft.cli.migration import run as migration_run
+from pykraft.cli.migration.run import BACK_GOAL, UNATTENDED, Run, have_agents
+from pykraft.fakes.zookeeper.fake import Fault, FaultKind, On
+from pykraft.fakes.zookeeper.small_cluster import small_zookeeper
 from pykraft.log.files import replace_file
-from pykraft.migration.conductor import BACK, FORWARD, Leg
-from pykraft.migration.node_settings import Kind
-from pykraft.scenarios.simulated_nodes import SimulatedNodes
-from pykraft.testing.fake_zookeeper import Fault, FaultKind, On
-from pykraft.testing.small_cluster import small_zookeeper
+from pykraft.ops.orchestrator import agents, node_files
+from pykraft.ops.orchestrator.agents import Agent, AgentsCluster
+from pykraft.ops.orchestrator.cluster import Connect, PlannedCluster
+from pykraft.ops.orchestrator.lock import CONDUCTOR, NODES, ROOT, read_shared, update_shared
+from pykraft.ops.orchestrator.managed_node import Execute, ManagedNode
+from pykraft.ops.orchestrator.node_properties import Kind
+from pykraft.ops.orchestrator.steps import BACK, FORWARD, Leg
+from pykraft.rehearsal.simulated_nodes import SimulatedNodes
 from pykraft.zookeeper.port import ANY_VERSION, Delete, Op, OpResult, ZooKeeperPort
 
 BROKERS: Final = (0, 1)

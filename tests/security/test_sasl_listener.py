@@ -31,7 +31,7 @@ from pykraft.protocol.messages.sasl_handshake_request import SaslHandshakeReques
 from pykraft.protocol.messages.sasl_handshake_response import SaslHandshakeResponseData
 from pykraft.security.client import ClientSecurity
 from pykraft.security.settings import HandshakeError
-from pykraft.server.listener import LOGIN_S_MAX
+from pykraft.server.network.listener import LOGIN_S_MAX
 from pykraft.server.node import Node
 from pykraft.testing import serve_controller
 from pykraft.transport import Connection, connect

@@ -8,7 +8,7 @@ import pytest
 
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.security.settings import SecurityError, SecuritySettings
-from pykraft.server.listener_security import ListenerSecurity, _versions
+from pykraft.server.network.listener_security import ListenerSecurity, _versions
 from tests.security.certificates import key_file, pkcs12_file, trust_file
 from tests.security.test_sasl_listener import PLAIN
 

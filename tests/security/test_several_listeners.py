@@ -12,8 +12,8 @@ from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.protocol.messages.describe_cluster_request import DescribeClusterRequestData
 from pykraft.protocol.messages.describe_cluster_response import DescribeClusterResponseData
 from pykraft.security.client import ClientSecurity
-from pykraft.server.connection_limits import ListenError
-from pykraft.server.listener import bind
+from pykraft.server.network.connection_limits import ListenError
+from pykraft.server.network.listener import bind
 from pykraft.server.node import FurtherListener, Node, NodeSettings, run_node
 from pykraft.transport import connect
 from tests.security.certificates import HOST, key_file, trust_file

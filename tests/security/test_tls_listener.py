@@ -21,7 +21,7 @@ from pykraft.protocol.messages.incremental_alter_configs_request import (
 )
 from pykraft.security.settings import HandshakeError
 from pykraft.security.tls import HANDSHAKE_S_MAX, connect_tls
-from pykraft.server.listener_security import CHECK_INTERVAL_S
+from pykraft.server.network.listener_security import CHECK_INTERVAL_S
 from pykraft.server.node import Node
 from pykraft.testing import serve_controller
 from tests.security.certificates import HOST, authority, client_certificate, key_file, pkcs12_file, trust_file

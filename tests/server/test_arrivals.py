@@ -13,8 +13,8 @@ import trio
 import trio.testing
 
 from pykraft.protocol.frame import encode_request
-from pykraft.server.arrivals import ARRIVALS_AT_ONCE, Arrivals
 from pykraft.server.dispatch import answer
+from pykraft.server.network.arrivals import ARRIVALS_AT_ONCE, Arrivals
 from pykraft.server.node import Node
 from tests.server.client import connected, fetch, header
 
@@ -91,7 +91,7 @@ async def test_only_some_fetches_are_read_in_one_turn_of_the_loop(node: Node, mo
         asked += 1
         return await answer(*args)
 
-    monkeypatch.setattr("pykraft.server.listener.answer", counted)
+    monkeypatch.setattr("pykraft.server.network.listener.answer", counted)
     request = fetch(node, 0)
     async with AsyncExitStack() as stack:
         replicas = [await stack.enter_async_context(connected(node)) for _ in range(5 * ARRIVALS_AT_ONCE)]

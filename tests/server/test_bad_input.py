@@ -22,8 +22,8 @@ from pykraft.protocol.messages.incremental_alter_configs_request import (
     IncrementalAlterConfigsRequestData,
 )
 from pykraft.protocol.messages.metadata_request import MetadataRequestData
-from pykraft.server.connection_limits import ListenError
-from pykraft.server.listener import IDLE_S_MIN
+from pykraft.server.network.connection_limits import ListenError
+from pykraft.server.network.listener import IDLE_S_MIN
 from pykraft.server.node import Node
 from pykraft.testing import serve_controller
 from tests.server.client import Client, connected, header, heartbeat, register, registration

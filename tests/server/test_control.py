@@ -11,12 +11,12 @@ import trio
 from pykraft.cli.common import UsageError
 from pykraft.cli.faults import ask
 from pykraft.controller.configs.controller_config import ControllerConfig
+from pykraft.fakes.broker.broker import SimulatedBroker
+from pykraft.fakes.zookeeper.fake import FakeZooKeeper
 from pykraft.faults.rule import Rules
 from pykraft.journal.journal import Journal
 from pykraft.server.control.serve import ControlSettings, run_controlled_node
 from pykraft.server.node import NodeSettings
-from pykraft.testing.fake_zookeeper import FakeZooKeeper
-from pykraft.testing.simulated_broker import SimulatedBroker
 from tests.faults.migrating_cluster import fake_zookeeper
 
 HOST = "127.0.0.1"

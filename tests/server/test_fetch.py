@@ -29,7 +29,7 @@ from pykraft.protocol.messages.update_raft_voter_request import UpdateRaftVoterR
 from pykraft.protocol.messages.vote_request import VoteRequestData
 from pykraft.protocol.record_frame import decode_record
 from pykraft.server.node import Node
-from pykraft.server.quorum_driver import FETCHES_AT_ONCE
+from pykraft.server.quorum.driver import FETCHES_AT_ONCE
 from pykraft.testing import serve_controller
 from tests.server.client import connected, fetch, register
 

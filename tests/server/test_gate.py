@@ -8,6 +8,8 @@ from typing import Any
 import pytest
 import trio
 
+from pykraft.fakes.broker.broker import SimulatedBroker
+from pykraft.fakes.zookeeper.fake import FakeZooKeeper
 from pykraft.gate import Gate, KilledError
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.log.disk import DiskOperation, DiskStep
@@ -22,8 +24,6 @@ from pykraft.server.migration.broker_channels import BrokerChannels
 from pykraft.server.node import Node
 from pykraft.server.recorded_log import RecordedMetadata
 from pykraft.testing import serve_controller
-from pykraft.testing.fake_zookeeper import FakeZooKeeper
-from pykraft.testing.simulated_broker import SimulatedBroker
 from pykraft.transport import KafkaRequest
 from pykraft.zookeeper.errors import ConnectionLossError, NotConnectedError, ZooKeeperError
 from pykraft.zookeeper.gated_port import GatedPort, ZooKeeperAclReads, ZooKeeperReads, ZooKeeperTransaction

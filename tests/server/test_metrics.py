@@ -13,10 +13,10 @@ import trio
 from prometheus_client.parser import text_string_to_metric_families
 
 from pykraft.controller.configs.controller_config import ControllerConfig
+from pykraft.fakes.zookeeper.fake import FakeZooKeeper
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData
 from pykraft.server.node import Node
-from pykraft.testing.fake_zookeeper import FakeZooKeeper
 from pykraft.testing.handle import start_node
 from tests.server.client import connected, register
 

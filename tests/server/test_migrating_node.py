@@ -13,6 +13,8 @@ import trio
 import trio.testing
 
 from pykraft.controller.activation import ActivationError
+from pykraft.fakes.broker.broker import SimulatedBroker
+from pykraft.fakes.zookeeper.fake import FakeZooKeeper, FakeZooKeeperPort, Fault, FaultKind, On
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData
 from pykraft.protocol.messages.broker_registration_request import Feature
@@ -30,8 +32,6 @@ from pykraft.server.migration import session
 from pykraft.server.node import Node
 from pykraft.server.storage import StorageError
 from pykraft.testing import serve_controller
-from pykraft.testing.fake_zookeeper import FakeZooKeeper, FakeZooKeeperPort, Fault, FaultKind, On
-from pykraft.testing.simulated_broker import SimulatedBroker
 from pykraft.zookeeper.errors import ConnectTimeoutError
 from pykraft.zookeeper.kazoo_port import ZooKeeperConfig
 from pykraft.zookeeper.ops import ensure_paths, get_data

@@ -41,7 +41,7 @@ from pykraft.protocol.records.topic_record import TopicRecord
 from pykraft.protocol.records.user_scram_credential_record import UserScramCredentialRecord
 from pykraft.server import snapshots
 from pykraft.server.node import Node
-from pykraft.server.quorum_driver import QuorumDriver
+from pykraft.server.quorum.driver import QuorumDriver
 from pykraft.server.storage import StorageError
 from pykraft.testing import serve_controller
 from tests.server.client import connected, create, fetch, header, heartbeat, register, registration

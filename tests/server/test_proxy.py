@@ -24,9 +24,9 @@ from pykraft.protocol.messages.describe_quorum_request import DescribeQuorumRequ
 from pykraft.protocol.messages.fetch_request import FetchRequestData
 from pykraft.protocol.messages.snapshot_header_record import SnapshotHeaderRecord
 from pykraft.protocol.messages.voters_record import Endpoint, Voter, VotersRecord
-from pykraft.server.controller_addresses import ControllerAddresses
 from pykraft.server.node import Node
-from pykraft.server.proxy import Route, run_proxy
+from pykraft.server.proxy.controller_addresses import ControllerAddresses
+from pykraft.server.proxy.relay import Route, run_proxy
 from pykraft.transport import KafkaRequest
 from tests.server.client import Client, connected, create, envelope, fetch, header, register
 

@@ -11,6 +11,7 @@ from typing import Any, Final
 import pytest
 import trio
 
+from pykraft.errors import root_causes
 from pykraft.log.disk import DiskOperation, DiskStep
 from pykraft.log.metadata_log import MetadataLog
 from pykraft.protocol.uuids import ZERO_UUID
@@ -18,10 +19,9 @@ from pykraft.raft import requests
 from pykraft.raft.config import QuorumConfig
 from pykraft.raft.voter import Voter
 from pykraft.raft.voter_set import ReplicaKey, VoterNode
-from pykraft.server.failures import root_causes
-from pykraft.server.quorum_driver import QuorumDriver
+from pykraft.server.quorum.driver import QuorumDriver
+from pykraft.server.quorum.voter_connections import VoterUnreachableError
 from pykraft.server.unsent import UnsentAnswers
-from pykraft.server.voter_connections import VoterUnreachableError
 
 LISTENER: Final = "CONTROLLER"
 

@@ -19,8 +19,8 @@ from pykraft.protocol.messages.remove_raft_voter_request import RemoveRaftVoterR
 from pykraft.protocol.messages.update_features_request import FeatureUpdateKey, UpdateFeaturesRequestData
 from pykraft.raft import voter_changes
 from pykraft.server.node import Node
-from pykraft.server.quorum_driver import QuorumDriver
-from pykraft.server.voter_connections import VoterConnections
+from pykraft.server.quorum.driver import QuorumDriver
+from pykraft.server.quorum.voter_connections import VoterConnections
 from pykraft.testing import serve_controller
 from tests.server.client import connected, create, register
 

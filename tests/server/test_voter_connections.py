@@ -8,7 +8,7 @@ import trio
 from pykraft.gate import Gate
 from pykraft.protocol.messages.describe_cluster_request import DescribeClusterRequestData
 from pykraft.server.node import Node
-from pykraft.server.voter_connections import VoterConnections
+from pykraft.server.quorum.voter_connections import VoterConnections
 
 
 async def test_one_whose_answer_comes_after_the_end_is_closed(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+from pykraft.fakes.broker.followed_log import FollowedLog
 from pykraft.log.batch import encode_batch
 from pykraft.protocol.message import Message
 from pykraft.protocol.record_frame import encode_record
 from pykraft.protocol.records.begin_transaction_record import BeginTransactionRecord
 from pykraft.protocol.records.topic_record import TopicRecord
-from pykraft.testing.followed_log import FollowedLog
 
 
 def batch(offset: int, record: Message) -> bytes:

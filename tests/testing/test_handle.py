@@ -13,13 +13,13 @@ import trio
 
 import pykraft.testing
 from pykraft.controller.configs.controller_config import ConfigError
+from pykraft.fakes.broker.broker import SimulatedBroker, running
 from pykraft.faults.errors import FaultError
 from pykraft.image.metadata_version import MetadataVersion
 from pykraft.protocol.uuids import uuid_from_text
 from pykraft.server import maintenance
 from pykraft.server.writer import Writer
 from pykraft.testing import ControllerError
-from pykraft.testing.simulated_broker import SimulatedBroker, running
 
 
 def broker_of(c: pykraft.testing.Controller) -> SimulatedBroker:

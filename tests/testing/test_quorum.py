@@ -8,9 +8,9 @@ import pytest
 import trio
 
 import pykraft.testing
-from pykraft.client.outgrow import read_facts
 from pykraft.client.quorum import AskError, call_election
-from pykraft.client.status import leaders_image
+from pykraft.ops.handover import read_facts
+from pykraft.ops.status_facts import leaders_image
 from pykraft.testing import Quorum
 from tests.waiting import until
 

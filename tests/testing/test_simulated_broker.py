@@ -11,6 +11,7 @@ from functools import partial
 import pytest
 
 import pykraft.testing
+from pykraft.fakes.broker.broker import SimulatedBroker, SimulatedBrokerError, running
 from pykraft.log.batch import iter_headers
 from pykraft.protocol import frame
 from pykraft.protocol.api import ApiKey
@@ -30,7 +31,6 @@ from pykraft.protocol.messages.stop_replica_request import (
 )
 from pykraft.protocol.messages.update_metadata_request import UpdateMetadataBroker, UpdateMetadataRequestData
 from pykraft.server import maintenance
-from pykraft.testing.simulated_broker import SimulatedBroker, SimulatedBrokerError, running
 from tests import waiting
 
 DEADLINE_S = 15.0

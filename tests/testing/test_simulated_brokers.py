@@ -6,9 +6,9 @@ from functools import partial
 
 import pytest
 
+from pykraft.fakes.broker.broker import SimulatedBrokerError
 from pykraft.server import snapshots
 from pykraft.testing import controller, simulated_brokers
-from pykraft.testing.simulated_broker import SimulatedBrokerError
 from tests import waiting
 
 until = partial(waiting.until, deadline_s=15.0, poll_s=0.01)

@@ -8,11 +8,11 @@ from typing import Any, Final
 
 import pytest
 
+from pykraft.fakes.broker.broker import SimulatedBroker, running
 from pykraft.protocol.api import ApiKey, api_name
 from pykraft.protocol.frame import decode_request
 from pykraft.protocol.jsonconv import to_json
 from pykraft.testing import controller
-from pykraft.testing.simulated_broker import SimulatedBroker, running
 
 WIRE: Final = Path(__file__).parents[1] / "data/wire"
 COMPARED: Final = tuple(

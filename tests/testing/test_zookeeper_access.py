@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pykraft.testing.fake_zookeeper import FakeZooKeeper
+from pykraft.fakes.zookeeper.fake import FakeZooKeeper
 from pykraft.testing.zookeeper_access import connected
 from pykraft.zookeeper.port import SessionState
 

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from pykraft.fakes.broker import broker as simulated_broker
 from pykraft.lab import process
 from pykraft.log.batch import encode_batch
 from pykraft.protocol import frame
@@ -26,7 +27,6 @@ from pykraft.protocol.messages.update_metadata_request import (
 from pykraft.protocol.record_frame import encode_record
 from pykraft.protocol.records.no_op_record import NoOpRecord
 from pykraft.protocol.records.partition_change_record import PartitionChangeRecord
-from pykraft.testing import simulated_broker
 from tools.benchmarks import admin, admin_cluster
 from tools.benchmarks.admin_cluster import Progress, Times, clusters, parts
 

@@ -15,8 +15,8 @@ import pytest
 from playwright.sync_api import expect
 
 import pykraft.testing
+from pykraft.fakes.broker.broker import SimulatedBroker, SimulatedBrokerError, running
 from pykraft.testing import Quorum
-from pykraft.testing.simulated_broker import SimulatedBroker, SimulatedBrokerError, running
 from pykraft.ui import beside
 from tests.ui.conftest import Open
 

@@ -8,8 +8,8 @@ from typing import Protocol
 
 import trio
 
+from pykraft.fakes.zookeeper.fake import FakeZooKeeper, FakeZooKeeperPort
 from pykraft.lab.cluster import Node
-from pykraft.testing.fake_zookeeper import FakeZooKeeper, FakeZooKeeperPort
 from pykraft.zookeeper.kazoo_port import KazooPort, ZooKeeperConfig, open_zookeeper
 from pykraft.zookeeper.port import ZooKeeperPort
 

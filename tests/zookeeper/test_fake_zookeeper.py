@@ -3,8 +3,8 @@
 import pytest
 import trio
 
-from pykraft.testing.fake_zookeeper import FakeZooKeeper, Fault, FaultKind, On
-from pykraft.testing.zookeeper_tree import valid_path
+from pykraft.fakes.zookeeper.fake import FakeZooKeeper, Fault, FaultKind, On
+from pykraft.fakes.zookeeper.tree import valid_path
 from pykraft.zookeeper.errors import ConnectionLossError, NotConnectedError, SessionExpiredError, ZkCode
 from pykraft.zookeeper.ops import get_data
 from pykraft.zookeeper.port import Create, GetData, Op, ReadError, SessionState, SetData, ZooKeeperPort

@@ -17,6 +17,7 @@ from typing import Any, Final
 
 from kazoo.client import KazooClient
 
+from pykraft.fakes.broker.broker import SimulatedBroker, running
 from pykraft.lab.cluster import HOST, Lab, Node, new_cluster_id
 from pykraft.lab.errors import LabError
 from pykraft.lab.facts import zookeeper_client
@@ -40,7 +41,6 @@ from pykraft.protocol.records.partition_change_record import PartitionChangeReco
 from pykraft.protocol.records.partition_record import PartitionRecord
 from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
 from pykraft.protocol.records.topic_record import TopicRecord
-from pykraft.testing.simulated_broker import SimulatedBroker, running
 from pykraft.transport import BlockingConnection
 from pykraft.zookeeper import paths, znodes
 from tools.benchmarks import tree

@@ -25,6 +25,11 @@ from typing import Final
 
 import trio
 
+from pykraft.fakes.broker.broker import (
+    FETCH_BYTES_MAX,
+    SimulatedBroker,
+    running,
+)
 from pykraft.image.model import ResourceType
 from pykraft.lab import jars
 from pykraft.lab.cluster import HOST, Lab, Node, new_cluster_id
@@ -46,11 +51,6 @@ from pykraft.protocol.messages.fetch_request import FetchPartition, FetchRequest
 from pykraft.protocol.messages.fetch_response import FetchResponseData
 from pykraft.protocol.messages.request_header import RequestHeaderData
 from pykraft.protocol.uuids import METADATA_TOPIC_ID
-from pykraft.testing.simulated_broker import (
-    FETCH_BYTES_MAX,
-    SimulatedBroker,
-    running,
-)
 from pykraft.transport import BlockingConnection, connect
 from tools.benchmarks.admin_cluster import HEAP_MB, JVM_OPTIONS, NODE_ID, SETTINGS
 from tools.benchmarks.compare import Figure, alternating_runs, parser, progress, report, work_folder

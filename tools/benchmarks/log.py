@@ -37,7 +37,7 @@ WIDE = Cluster(partitions=200_000, partitions_per_topic=50, brokers=100, record_
 _REPLAY = """
 import json, sys
 from pathlib import Path
-from pykraft.cli.log_common import Bar
+from pykraft.cli.progress import Bar
 from pykraft.replay.recorded import RecordedLog
 from tools.benchmarks.start import resident_mb
 import os, time

@@ -8,13 +8,13 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from pykraft.log.batch import BATCH_RECORDS_MAX, encode_batch, encode_control_batch
-from pykraft.log.metadata_log import DIRECTORY_NAME
 from pykraft.log.quorum_state import write_quorum_state
 from pykraft.log.segment import segment_name
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages.leader_change_message import LeaderChangeMessage
 from pykraft.protocol.messages.leader_change_message import Voter as LogVoter
 from pykraft.protocol.messages.quorum_state_data import QuorumStateData, Voter
+from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from pykraft.protocol.record_frame import encode_record
 from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
 from pykraft.protocol.records.partition_record import PartitionRecord
@@ -79,7 +79,7 @@ def _partition(number: int, topic_id: bytes, directories: list[bytes], rng: rand
 
 def write_log(data: Path, cluster: Cluster, cluster_id: str) -> Path:
     """Write a formatted data directory with a log of one segment; the segment's path."""
-    directory = data / DIRECTORY_NAME
+    directory = data / METADATA_DIRECTORY
     directory.mkdir(parents=True)
     path = directory / segment_name(0)
     voter = LogVoter(voter_id=NODE_ID)

@@ -12,6 +12,7 @@ import sys
 import time
 from pathlib import Path
 
+from pykraft.fakes.broker.broker import SimulatedBroker, running
 from pykraft.lab import jars
 from pykraft.lab.cluster import HOST, Lab, Node
 from pykraft.lab.errors import LabError
@@ -20,7 +21,6 @@ from pykraft.log.batch import Batch, iter_batches
 from pykraft.protocol.record_frame import decode_record
 from pykraft.protocol.records.begin_transaction_record import BeginTransactionRecord
 from pykraft.protocol.records.end_transaction_record import EndTransactionRecord
-from pykraft.testing.simulated_broker import SimulatedBroker, running
 from tools.benchmarks import tree
 from tools.benchmarks.compare import Figure, alternating_runs, parser, progress, report, work_folder
 

@@ -17,10 +17,10 @@ from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestDat
 from pykraft.protocol.messages.create_topics_request import CreatableTopic, CreateTopicsRequestData
 from pykraft.protocol.messages.describe_quorum_request import DescribeQuorumRequestData, PartitionData, TopicData
 from pykraft.protocol.messages.metadata_request import MetadataRequestData
+from pykraft.protocol.metadata_topic import METADATA_TOPIC
 
 GROUP: Final = Group[Broker]("B-FWD", "forwarding")
 
-METADATA_TOPIC: Final = "__cluster_metadata"
 TIMEOUT_S: Final = 60.0
 """For so long a broker tries to forward a request. Source: BrokerServer.startup (retryTimeoutMs)."""
 

@@ -13,13 +13,13 @@ from pykraft.log.checkpoint import list_checkpoints
 from pykraft.log.epochs import OffsetAndEpoch
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.fetch_response import SnapshotId
+from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 
 GROUP: Final = Group[Broker]("B-SNP", "snapshots of the metadata")
 
 PIECE_BYTES: Final = 1_000
 PARTITIONS: Final = 100
 """Enough to be more than a piece, and for a snapshot to be due."""
-PARTITION_DIRECTORY: Final = "__cluster_metadata-0"
 
 
 async def begins_with_snapshot(broker: Broker) -> tuple[Topic, OffsetAndEpoch]:
@@ -28,7 +28,7 @@ async def begins_with_snapshot(broker: Broker) -> tuple[Topic, OffsetAndEpoch]:
     await broker.peer()
     topic = await Topic.create_on(broker, [PEER_ID], partitions=PARTITIONS)
     offset = await broker.controller.read(lambda image: image.offset)
-    directory = broker.controller.data_directory / PARTITION_DIRECTORY
+    directory = broker.controller.data_directory / METADATA_DIRECTORY
 
     def written() -> OffsetAndEpoch | None:
         latest = max(list_checkpoints(directory), default=OffsetAndEpoch(0, 0))

@@ -18,6 +18,7 @@ from pykraft.conformance.broker.process import BrokerProcess
 from pykraft.conformance.case import FailedError, SkippedError, require
 from pykraft.conformance.wire import CLIENT_ID, WireConnection, connected
 from pykraft.controller.releases import RELEASES, Release
+from pykraft.fakes.broker.serving import ServingBroker
 from pykraft.faults.requests import api_key, match_requests
 from pykraft.gate import Gate
 from pykraft.image.metadata_version import FEATURE_NAME, MetadataVersion
@@ -28,9 +29,8 @@ from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData
 from pykraft.protocol.uuids import Uuid
-from pykraft.server.proxy import Route, run_proxy
+from pykraft.server.proxy.relay import Route, run_proxy
 from pykraft.testing.async_handle import AsyncController, AsyncRule, async_controller
-from pykraft.testing.serving_broker import ServingBroker
 from pykraft.testing.zookeeper_access import ZooKeeper
 from pykraft.transport import connect
 

@@ -16,15 +16,15 @@ from pykraft.protocol.message import Message
 from pykraft.protocol.messages import fetch_snapshot_request as snapshot_request
 from pykraft.protocol.messages.fetch_request import FetchPartition, FetchRequestData, FetchTopic
 from pykraft.protocol.messages.fetch_response import PartitionData, SnapshotId
+from pykraft.protocol.metadata_topic import METADATA_TOPIC
 from pykraft.protocol.record_frame import decode_record
 from pykraft.protocol.uuids import METADATA_TOPIC_ID
 
-TOPIC: Final = "__cluster_metadata"
 FETCH_BYTES: Final = 8 << 20
 AFTER_FIRST_RECORD: Final = (1, 1)
 """Where a replica is not sent to a snapshot while the log goes back to its beginning."""
 
-_TOPIC: Final = {"topic_id": METADATA_TOPIC_ID, "topic_name": TOPIC, "name": TOPIC}
+_TOPIC: Final = {"topic_id": METADATA_TOPIC_ID, "topic_name": METADATA_TOPIC, "name": METADATA_TOPIC}
 _PARTITION: Final = {"partition_index": 0, "index": 0}
 """The fields that name it, of which each answer has others."""
 
@@ -40,7 +40,9 @@ def fetch_request(
         "current_leader_epoch": leader_epoch, "fetch_offset": offset, "last_fetched_epoch": last_epoch,
         "partition_max_bytes": FETCH_BYTES,
     }  # fmt: skip
-    topic = FetchTopic(topic=TOPIC, topic_id=METADATA_TOPIC_ID, partitions=[FetchPartition(**(wanted | fields))])
+    topic = FetchTopic(
+        topic=METADATA_TOPIC, topic_id=METADATA_TOPIC_ID, partitions=[FetchPartition(**(wanted | fields))]
+    )
     return FetchRequestData(max_wait_ms=max_wait_ms, max_bytes=FETCH_BYTES, topics=[topic])
 
 
@@ -53,7 +55,7 @@ def snapshot_piece_request(
         snapshot_id=snapshot_request.SnapshotId(snapshot.end_offset, snapshot.epoch),
         position=position,
     )
-    topic = snapshot_request.TopicSnapshot(TOPIC, [partition])
+    topic = snapshot_request.TopicSnapshot(METADATA_TOPIC, [partition])
     return snapshot_request.FetchSnapshotRequestData(max_bytes=max_bytes, topics=[topic])
 
 

@@ -18,6 +18,7 @@ from pykraft.conformance.case import Case, FailedError, Group, Level, Option, Sk
 from pykraft.conformance.controller.observation import Failures, Observation
 from pykraft.conformance.controller.target import BROKER_IDS, Controller
 from pykraft.conformance.controller.topics import create, topic
+from pykraft.fakes.broker.broker import Answer, SimulatedBroker, SimulatedBrokerError
 from pykraft.image.metadata_version import FEATURE_NAME
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.message import Message
@@ -26,7 +27,6 @@ from pykraft.protocol.messages.delete_topics_request import DeleteTopicsRequestD
 from pykraft.protocol.messages.stop_replica_request import StopReplicaRequestData
 from pykraft.protocol.messages.update_metadata_request import UpdateMetadataRequestData
 from pykraft.protocol.uuids import random_uuid, uuid_to_text
-from pykraft.testing.simulated_broker import Answer, SimulatedBroker, SimulatedBrokerError
 from pykraft.transport import FrameError
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.ops import get_data, require_applied

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from pykraft.conformance.case import FailedError, expect, only, require
-from pykraft.conformance.controller.metadata_log import TOPIC, fetch_request, metadata_partition
+from pykraft.conformance.controller.metadata_log import fetch_request, metadata_partition
 from pykraft.conformance.controller.target import Controller
 from pykraft.log.batch import HEADER_SIZE, BatchHeader, read_header
 from pykraft.protocol.errors import ErrorCode
@@ -20,12 +20,15 @@ from pykraft.protocol.messages import (
 from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData
 from pykraft.protocol.messages.fetch_request import FetchRequestData, ReplicaState
 from pykraft.protocol.messages.fetch_response import PartitionData
+from pykraft.protocol.metadata_topic import METADATA_TOPIC
 
 REPLICA_STATE_SINCE_VERSION: Final = 15
 """From this version on a Fetch has its replica id in another field (KIP-903)."""
 
 
-def describe_request(topic: str = TOPIC, partition: int = 0) -> describe_quorum_request.DescribeQuorumRequestData:
+def describe_request(
+    topic: str = METADATA_TOPIC, partition: int = 0
+) -> describe_quorum_request.DescribeQuorumRequestData:
     """A DescribeQuorum."""
     m = describe_quorum_request
     return m.DescribeQuorumRequestData([m.TopicData(topic, [m.PartitionData(partition)])])
@@ -89,14 +92,14 @@ def set_replica(request: FetchRequestData, replica_id: int, version: int) -> Non
         request.replica_state = ReplicaState(replica_id=replica_id)
 
 
-def vote(topic: str = TOPIC, cluster_id: str | None = None, **fields: Any) -> vote_request.VoteRequestData:
+def vote(topic: str = METADATA_TOPIC, cluster_id: str | None = None, **fields: Any) -> vote_request.VoteRequestData:
     """A Vote with these fields of its partition."""
     m = vote_request
     return m.VoteRequestData(cluster_id, topics=[m.TopicData(topic, [m.PartitionData(**fields)])])
 
 
 def begin_epoch(
-    topic: str = TOPIC, cluster_id: str | None = None, **fields: Any
+    topic: str = METADATA_TOPIC, cluster_id: str | None = None, **fields: Any
 ) -> begin_quorum_epoch_request.BeginQuorumEpochRequestData:
     """A BeginQuorumEpoch with these fields of its partition."""
     m = begin_quorum_epoch_request
@@ -104,7 +107,7 @@ def begin_epoch(
 
 
 def end_epoch(
-    topic: str = TOPIC, cluster_id: str | None = None, **fields: Any
+    topic: str = METADATA_TOPIC, cluster_id: str | None = None, **fields: Any
 ) -> end_quorum_epoch_request.EndQuorumEpochRequestData:
     """An EndQuorumEpoch with these fields of its partition."""
     m = end_quorum_epoch_request

@@ -11,6 +11,7 @@ from pykraft.conformance.broker.target import Broker, Settings
 from pykraft.conformance.broker.topic import Topic
 from pykraft.conformance.case import expect_errors
 from pykraft.controller.releases import RELEASES, Release
+from pykraft.fakes.zookeeper.fake import FakeZooKeeper
 from pykraft.lab.cluster import new_cluster_id
 from pykraft.migration.propagator import RequestType
 from pykraft.protocol.errors import ErrorCode
@@ -20,7 +21,6 @@ from pykraft.protocol.messages.leader_and_isr_request import (
     LeaderAndIsrRequestData,
     LeaderAndIsrTopicState,
 )
-from pykraft.testing.fake_zookeeper import FakeZooKeeper
 from pykraft.testing.zookeeper_access import ZooKeeper, connected
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.kazoo_port import ZooKeeperConfig, open_zookeeper

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS
 from pykraft.controller.configs.values import ConfigType
 from pykraft.controller.releases import DEFAULT_RELEASE, Release
+from pykraft.errors import PykraftError
 from pykraft.image.metadata_version import MetadataVersion, UnknownMetadataVersionError, metadata_version_from_text
 from pykraft.security.settings import SecurityProtocol
 
@@ -39,7 +40,7 @@ _CANNOT_OBEY: Final[Mapping[str, str]] = {
 """Settings that have to be absent, empty or false, with the reason and what to do."""
 
 
-class ConfigError(ValueError):
+class ConfigError(PykraftError, ValueError):
     """An invalid configuration; the message names the key, the value and what would be valid."""
 
 

@@ -11,6 +11,7 @@ from collections.abc import Callable, Sequence
 from enum import IntEnum
 from typing import Final, TypeAlias
 
+from pykraft.errors import PykraftError
 from pykraft.protocol.java_double import java_double
 
 ConfigValue: TypeAlias = bool | int | float | str | tuple[str, ...]
@@ -40,7 +41,7 @@ class ConfigType(IntEnum):
         return self in (ConfigType.PASSWORD, ConfigType.UNKNOWN)
 
 
-class ConfigValueError(ValueError):
+class ConfigValueError(PykraftError, ValueError):
     """A config that Kafka does not allow; the message names the key, the value and what would be right."""
 
 

@@ -17,7 +17,7 @@ from pykraft.server.control.resources import Control
 from pykraft.server.control.runs import Changes, Runs
 from pykraft.server.events import Emit, with_ready
 from pykraft.server.http import HttpServer, is_loopback
-from pykraft.server.listener import bind
+from pykraft.server.network.listener import bind
 from pykraft.server.node import Node, NodeSettings
 
 

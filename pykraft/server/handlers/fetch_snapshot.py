@@ -22,7 +22,8 @@ from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import fetch_snapshot_request as requests
 from pykraft.protocol.messages import fetch_snapshot_response as responses
-from pykraft.raft.answers import PARTITION, TOPIC, Leader, node_endpoints
+from pykraft.protocol.metadata_topic import METADATA_PARTITION, METADATA_TOPIC
+from pykraft.raft.answers import Leader, node_endpoints
 from pykraft.raft.divergence import BOOTSTRAP_SNAPSHOT
 from pykraft.server.registry import handles
 from pykraft.server.services import RequestContext
@@ -46,7 +47,7 @@ async def handle(
         current_leader=responses.LeaderIdAndEpoch(leader_id=leader.id, leader_epoch=leader.epoch),
         unaligned_records=b"",
     )
-    if name != TOPIC or partition.partition != PARTITION:
+    if name != METADATA_TOPIC or partition.partition != METADATA_PARTITION:
         answer.error_code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
     else:
         await _fill(context, partition, request.max_bytes, answer)

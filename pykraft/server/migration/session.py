@@ -12,7 +12,7 @@ from typing import Protocol
 import trio
 
 from pykraft.controller.configs.controller_config import ControllerConfig
-from pykraft.gate import Gate
+from pykraft.gate import Gate, is_killed
 from pykraft.image.delta import MetadataDelta
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.log.meta_properties import read_meta_properties
@@ -22,7 +22,6 @@ from pykraft.migration.zk_contents import PasswordEncoder, PlainPasswords
 from pykraft.security.client import ClientSecurity
 from pykraft.security.zookeeper import ZooKeeperSecurity
 from pykraft.server.events import Emit
-from pykraft.server.failures import is_killed
 from pykraft.server.migration.broker_channels import BrokerChannels
 from pykraft.server.migration.runner import MigrationMetrics, MigrationRunner
 from pykraft.server.services import Services

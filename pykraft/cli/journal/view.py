@@ -1,0 +1,38 @@
+"""`pykraft journal view`."""
+
+from __future__ import annotations
+
+import argparse
+
+from pykraft.cli.common import in_trio
+from pykraft.cli.journal.common import filter_options, journal_argument, requests
+from pykraft.cli.view import export_page, show_page, view_options
+
+
+def add_view(parser: argparse.ArgumentParser) -> None:
+    """Arguments of `view`."""
+    parser.epilog = (
+        "examples:\n"
+        "  pykraft journal view --broker 2 controller.journal\n"
+        "  pykraft journal view --anonymise --export requests.html controller.journal"
+    )
+    journal_argument(parser)
+    filter_options(parser)
+    view_options(parser)
+    parser.set_defaults(func=in_trio(run_view))
+
+
+async def run_view(options: argparse.Namespace) -> int:
+    """0 after SIGTERM or SIGINT, or when the file is written."""
+    from pykraft.journal.anonymise import anonymised
+    from pykraft.ui.conversation_page import ConversationPage
+    from pykraft.ui.page import Reading
+
+    found, name = requests(options.file, options), str(options.file)
+    if options.anonymise:
+        found, name = anonymised(found), "anonymised journal"
+    page = ConversationPage(Reading(name))
+    if options.export is None:
+        return await show_page(options, page, lambda on_more: page.read(found, on_more))
+    page.read(found, lambda: None)
+    return export_page(options.export, page, len(page), "requests")

@@ -1,0 +1,109 @@
+"""`pykraft log image` and `pykraft log diff`."""
+
+from __future__ import annotations
+
+import argparse
+import json
+import sys
+from pathlib import Path
+from typing import Any, Final
+
+from pykraft.cli.common import CHECK_SAYS_NO, DONE, UsageError
+from pykraft.cli.log.common import log_argument, log_path, until_options
+from pykraft.cli.progress import Bar
+from pykraft.replay.difference import ABSENT, Difference, differences
+from pykraft.replay.image_json import image_to_json
+from pykraft.replay.json_text import json_text
+from pykraft.replay.recorded import RecordedLog
+
+# Every record changes them: no difference between two clusters.
+_MOVES_ALWAYS: Final = ("offset", "epoch")
+
+
+def add_image(parser: argparse.ArgumentParser) -> None:
+    """Arguments of `image`."""
+    parser.epilog = "example: pykraft log image --until 2024-05-01T12:00:00Z /var/kafka/metadata | jq .topics.orders"
+    log_argument(parser)
+    until_options(parser)
+    parser.add_argument(
+        "--salvage", action="store_true", help="print the last state before damage in the log, instead of an error"
+    )
+    parser.add_argument("--compact", action="store_true", help="print it on one line")
+    parser.add_argument("--json", action="store_true", help=argparse.SUPPRESS)
+    parser.set_defaults(func=run_image)
+
+
+def run_image(options: argparse.Namespace) -> int:
+    """0, the image on stdout."""
+    with Bar("replay") as bar:
+        image = RecordedLog.at(options.log).image(options.until, salvage=options.salvage, progress=bar)
+    indent, separators = (None, (",", ":")) if options.compact else (1, (",", ": "))
+    json.dump(image_to_json(image), sys.stdout, indent=indent, separators=separators, ensure_ascii=False)
+    print()
+    return DONE
+
+
+def add_diff(parser: argparse.ArgumentParser) -> None:
+    """Arguments of `diff`."""
+    parser.epilog = (
+        "examples:\n"
+        "  pykraft log diff /var/kafka/metadata@1200 /var/kafka/metadata@1300\n"
+        "  pykraft log diff before.json after.json\n"
+        "Exit code: 0 equal, 1 different, 2 error."
+    )
+    where = "a log, LOG@OFFSET or LOG@TIME for an earlier point of it, or a .json file of `pykraft log image`"
+    parser.add_argument("left", type=Path, metavar="LEFT", help=where)
+    parser.add_argument("right", type=Path, metavar="RIGHT", help="like LEFT")
+    parser.add_argument("--json", action="store_true", help='print {"path", "left", "right"} for each difference')
+    parser.set_defaults(func=run_diff)
+
+
+def run_diff(options: argparse.Namespace) -> int:
+    """0 same, 1 different."""
+    try:
+        return CHECK_SAYS_NO if _print_differences(options) else DONE
+    except RecursionError:
+        raise UsageError("LEFT or RIGHT is nested too deep to be an image") from None
+
+
+def _print_differences(options: argparse.Namespace) -> bool:
+    """Whether there are any."""
+    left, right = (_image(str(side)) for side in (options.left, options.right))
+    for key in _MOVES_ALWAYS:
+        left.pop(key, None)
+        right.pop(key, None)
+    found = False
+    for difference in differences(left, right):
+        found = True
+        print(_as_json(difference) if options.json else _as_text(difference))
+    return found
+
+
+def _image(text: str) -> dict[str, Any]:
+    path, _, point = text.rpartition("@")
+    if not path or Path(text).exists():
+        path, point = text, ""
+    if path.endswith(".json"):
+        try:
+            found = json.loads(Path(path).read_text())
+        except ValueError as error:
+            raise UsageError(f"{path} is not JSON: {error}") from None
+        if not isinstance(found, dict):
+            raise UsageError(f"{path} is not an image: it holds {type(found).__name__}, not an object")
+        return found
+    with Bar("replay") as bar:
+        return image_to_json(RecordedLog.at(log_path(path)).image(point or None, progress=bar))
+
+
+def _as_text(difference: Difference) -> str:
+    lines = []
+    for sign, value in (("-", difference.left), ("+", difference.right)):
+        if value is not ABSENT:
+            lines.append(f"{sign} {'.'.join(difference.path)}: {json_text(value)}")
+    return "\n".join(lines)
+
+
+def _as_json(difference: Difference) -> str:
+    sides = {"left": difference.left, "right": difference.right}
+    there = {key: value for key, value in sides.items() if value is not ABSENT}
+    return json_text({"path": list(difference.path), **there})

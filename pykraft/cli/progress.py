@@ -1,0 +1,46 @@
+"""A progress bar for commands that take long."""
+
+from __future__ import annotations
+
+import sys
+import time
+from types import TracebackType
+from typing import Final, Self
+
+BAR_AFTER_S: Final = 2.0
+BAR_INTERVAL_S: Final = 0.2
+BAR_WIDTH: Final = 40
+
+
+class Bar:
+    """A bar on stderr, on a terminal only, once the work has taken `BAR_AFTER_S`; call it with (done, in all)."""
+
+    def __init__(self, label: str) -> None:
+        self._label = label
+        self._begun = self._shown = time.monotonic()
+        self._live = sys.stderr.isatty()
+        self._visible = False
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        if self._visible:
+            sys.stderr.write("\r\x1b[K")
+            sys.stderr.flush()
+
+    def __call__(self, done: int, total: int) -> None:
+        if not self._live:
+            return
+        now = time.monotonic()
+        if now - self._begun < BAR_AFTER_S or now - self._shown < BAR_INTERVAL_S:
+            return
+        self._shown, self._visible = now, True
+        share = done / total if total else 1.0
+        filled = int(share * BAR_WIDTH)
+        left_s = (now - self._begun) * (1 - share) / share if share else 0.0
+        bar = "#" * filled + "." * (BAR_WIDTH - filled)
+        sys.stderr.write(f"\r{self._label} [{bar}] {share:4.0%}, {left_s:.0f} s left\x1b[K")
+        sys.stderr.flush()

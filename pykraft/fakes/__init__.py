@@ -1,0 +1,1 @@
+"""In-memory fakes of the nodes around a controller, shared by tests, scenarios, the simulator and conformance."""

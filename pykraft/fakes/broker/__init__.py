@@ -1,0 +1,1 @@
+"""The fake broker: registers, sends heartbeats, follows the metadata log and serves clients from memory."""

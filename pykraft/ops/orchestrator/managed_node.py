@@ -1,0 +1,89 @@
+"""One node of a plan: its server.properties on this machine, and the commands that restart, stop and check it."""
+
+from __future__ import annotations
+
+import subprocess
+from collections.abc import Awaitable, Callable
+from functools import partial
+from pathlib import Path
+from typing import Final, TypeAlias
+
+import trio
+
+from pykraft.errors import PykraftError
+from pykraft.ops.orchestrator.node_files import NodeFile
+from pykraft.ops.orchestrator.node_properties import Kind, Mode, NodeSettings, parse
+from pykraft.ops.orchestrator.plan import Plan, PlanError
+from pykraft.ops.preflight_properties import node_id_of
+
+CHECK_TIMEOUT_S: Final = 30.0
+COMMAND_TIMEOUT_S: Final = 900.0
+
+Execute: TypeAlias = Callable[[str], Awaitable[int]]
+"""Runs the text of a command; its exit code."""
+
+
+class CommandError(PykraftError):
+    """A command of the plan failed; the message names it and the node."""
+
+
+async def in_shell(folder: Path, command: str, *, quiet: bool = False) -> int:
+    """Run a command in `folder`; with `quiet` its output is not shown."""
+    # Otherwise it goes where ours goes: a pipe would stay open in a node that is started in the background.
+    output = subprocess.DEVNULL if quiet else None
+    done = await trio.run_process(["/bin/sh", "-c", command], cwd=folder, stdout=output, stderr=output, check=False)
+    return done.returncode
+
+
+class ManagedNode:
+    """A node of `plan`; the paths in that are relative to `folder`. Methods raise OSError, PlanError."""
+
+    def __init__(self, plan: Plan, folder: Path, kind: Kind, node_id: int, execute: Execute | None) -> None:
+        """`execute` runs the commands, a shell unless it says otherwise."""
+        self.node_id, self.kind = node_id, kind
+        self._plan, self._nodes = plan, plan.of(kind)
+        self.file = NodeFile(folder / self._nodes.path(node_id), kind)
+        self._execute = execute or partial(in_shell, folder)
+        self._check = execute or partial(in_shell, folder, quiet=True)
+
+    def settings(self) -> NodeSettings:
+        """What its server.properties says."""
+        settings = self.file.read()
+        try:
+            named = node_id_of(parse(settings.text))
+        except ValueError as error:
+            raise PlanError(f"{self.file.path} cannot be read: {error}") from error
+        if named not in (None, self.node_id):
+            node = f"{self.kind} {self.node_id}"
+            raise PlanError(f"{self.file.path} is that of node {named}: copy the server.properties of {node} there")
+        return settings
+
+    async def runs(self) -> bool:
+        """Whether `check` says so in time."""
+        with trio.move_on_after(CHECK_TIMEOUT_S):
+            return await self._check(self._nodes.command(self._nodes.check, self.node_id)) == 0
+        return False
+
+    async def change(self, text: str, mode: Mode, *, is_new: bool) -> None:
+        """Give it the server.properties of a mode, and restart it; a controller does not run in ZooKeeper mode. One
+        that `is_new` is formatted first. Raises CommandError."""
+        if self.kind is Kind.CONTROLLER:
+            controllers = self._plan.controllers
+            if mode is Mode.ZOOKEEPER:
+                await self._require(controllers.stop)
+                self.file.restore(text)
+                return
+            if is_new and controllers.format is not None:
+                await self._require(controllers.format)
+        self.file.begin(text)
+        await self._require(self._nodes.restart)
+        self.file.end(mode)
+
+    async def _require(self, command: str) -> None:
+        filled = self._nodes.command(command, self.node_id)
+        with trio.move_on_after(COMMAND_TIMEOUT_S):
+            code = await self._execute(filled)
+            if code == 0:
+                return
+            raise CommandError(f"`{filled}` ended with {code}: repair it and run this again, it goes on from there")
+        raise CommandError(f"`{filled}` did not end within {COMMAND_TIMEOUT_S:.0f} s: see whether the node runs")

@@ -1,0 +1,82 @@
+"""Gathers what the status of a migration is decided from: the metadata log, the quorum, ZooKeeper and its brokers."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from pykraft.client.quorum import LogReader, QuorumFacts, connected_to_leader
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.image.model import ZkMigrationState
+from pykraft.ops.status import DUAL_WRITE_LAG_MAX, StatusFacts, is_written_to_zookeeper
+from pykraft.ops.zk_survey import zookeeper_facts
+from pykraft.protocol.message import Message
+from pykraft.security.client import ClientSecurity
+from pykraft.zookeeper.port import ZooKeeperPort
+
+CONTROLLER_TIMEOUT_S: Final = 60.0
+"""For all that is read from one controller, its log included."""
+BROKER_TIMEOUT_S: Final = 5.0
+
+
+class LeadersLog:
+    """What is committed in the quorum behind `controllers`, each HOST:PORT. A second read takes only what is new."""
+
+    def __init__(self, controllers: Sequence[str], security: ClientSecurity | None = None) -> None:
+        self._controllers, self._security = controllers, security
+        self._reader: LogReader | None = None
+        self._for_zookeeper: list[int] = []
+
+    async def read(self) -> tuple[QuorumFacts, MetadataImage]:
+        """The quorum, and the image of all that is committed. A later read may change it. Raises AskError."""
+        reader, self._reader = self._reader, None  # After an error it begins anew: the quorum may be another one.
+        async with connected_to_leader(self._controllers, CONTROLLER_TIMEOUT_S, self._security) as (node, quorum):
+            if reader is None or quorum.high_watermark < reader.next_offset:
+                self._for_zookeeper.clear()
+                reader = LogReader(self._remember)
+            image = await reader.read(node, quorum)
+        self._reader = reader
+        return quorum, image
+
+    def _remember(self, record: Message, offset: int) -> None:
+        if is_written_to_zookeeper(record):
+            self._for_zookeeper.append(offset)
+
+    def unwritten(self, written_to: int) -> int:
+        """How many records after this offset are to be written to ZooKeeper. It is never asked about an earlier one."""
+        self._for_zookeeper = [offset for offset in self._for_zookeeper if offset > written_to]
+        return len(self._for_zookeeper)
+
+
+async def leaders_image(controllers: Sequence[str], security: ClientSecurity | None = None) -> MetadataImage:
+    """The image of all that is committed, read from the leader among `controllers`, each HOST:PORT. Raises AskError."""
+    return (await LeadersLog(controllers, security).read())[1]
+
+
+async def status_facts(
+    log: LeadersLog,
+    port: ZooKeeperPort | None,
+    *,
+    expected: frozenset[int] = frozenset(),
+    lag_max: int = DUAL_WRITE_LAG_MAX,
+) -> StatusFacts:
+    """The facts of the quorum that has the `log`, and of ZooKeeper where there is a `port`.
+
+    `expected` and `lag_max` are handed on. Raises AskError, ZnodeError, ZooKeeperError.
+    """
+    quorum, image = await log.read()
+    facts = None
+    if port is not None:
+        before_copy = image.zk_migration_state is ZkMigrationState.PRE_MIGRATION
+        facts = await zookeeper_facts(port, before_copy=before_copy, ask_timeout_s=BROKER_TIMEOUT_S)
+    # ZooKeeper was written while the log was read: what counts is the offset that it has afterwards.
+    stored = -1 if facts is None or facts.migration is None else facts.migration.kraft_metadata_offset
+    return StatusFacts(
+        image=image,
+        leader_id=quorum.leader_id,
+        voters={voter: max(0, quorum.high_watermark - end) for voter, end in quorum.voters.items()},
+        zookeeper=facts,
+        expected=expected,
+        unwritten=log.unwritten(stored),
+        lag_max=lag_max,
+    )

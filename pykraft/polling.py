@@ -1,0 +1,46 @@
+"""Polls a condition until a deadline, in a thread or in trio."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Awaitable, Callable
+from typing import Final, TypeVar
+
+import trio
+
+T = TypeVar("T")
+
+POLL_INTERVAL_S: Final = 0.05
+
+
+def poll(
+    probe: Callable[[], T],
+    timeout_s: float,
+    *,
+    until: Callable[[T], object] = bool,
+    interval_s: float = POLL_INTERVAL_S,
+) -> T:
+    """Call `probe` until `until` accepts its result or `timeout_s` has passed, and return the last result.
+
+    `probe` is called at least once, and once more at the deadline. The caller decides what a timeout means.
+    """
+    deadline_s = time.monotonic() + timeout_s
+    while not until(result := probe()) and (left_s := deadline_s - time.monotonic()) > 0:
+        time.sleep(min(interval_s, left_s))
+    return result
+
+
+async def async_poll(
+    probe: Callable[[], Awaitable[T]],
+    timeout_s: float,
+    *,
+    until: Callable[[T], object] = bool,
+    interval_s: float = POLL_INTERVAL_S,
+) -> T:
+    """Like `poll`, on trio's clock. A running `probe` is not cancelled at the deadline."""
+    deadline_s = trio.current_time() + timeout_s
+    while True:
+        result = await probe()
+        if until(result) or (left_s := deadline_s - trio.current_time()) <= 0:
+            return result
+        await trio.sleep(min(interval_s, left_s))

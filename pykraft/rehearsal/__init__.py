@@ -1,0 +1,1 @@
+"""Rehearses a migration in a lab, with the metadata of a real cluster and with simulated or real nodes."""

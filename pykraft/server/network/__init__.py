@@ -1,0 +1,1 @@
+"""Listeners: accepts and authenticates connections, and limits their number and memory."""

@@ -1,0 +1,277 @@
+"""A listener: accepts connections and answers their requests, each connection's in order, one at a time.
+
+As in Kafka, a connection's next request is read once the last one is answered. So at most one response waits for a
+peer that does not read. A throttled connection is not read until its throttle time is over. A bad frame closes only
+its own connection.
+
+When there are too many connections, a new one takes the place of the one that has been open the longest without ever
+sending a request, or else of the one whose last request is the longest ago. If all are in use, it is closed. So is a
+connection of an address that has as many as `max.connections.per.ip` allows.
+"""
+
+from __future__ import annotations
+
+import logging
+import resource
+from collections import Counter, OrderedDict
+from collections.abc import Callable, Sequence
+from contextlib import closing
+from functools import partial
+from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
+
+import trio
+
+from pykraft.gate import KilledError, UnansweredError
+from pykraft.image.model import Endpoint
+from pykraft.protocol.api import ApiKey
+from pykraft.security.settings import HandshakeError
+from pykraft.server.dispatch import BadRequestError, Connection, answer
+from pykraft.server.network.arrivals import ARRIVALS_AT_ONCE, HANDSHAKES_AT_ONCE, Arrivals
+from pykraft.server.network.connection_limits import ConnectionLimits, ListenError
+from pykraft.server.services import Services
+from pykraft.transport import FrameError, FrameStream, KafkaRequest
+
+if TYPE_CHECKING:
+    from pykraft.security.login import Login
+    from pykraft.server.network.listener_security import ListenerSecurity
+
+log = logging.getLogger(__name__)
+
+LISTEN_BACKLOG: Final = 128
+DESCRIPTORS_RESERVED: Final = 64
+"""What connections leave of the descriptors that the process may have (RLIMIT_NOFILE): the log needs some, too."""
+IDLE_S_MIN: Final = 10.0
+"""A connection without a request for so long can be closed for another one. Brokers send heartbeats more often."""
+LOGIN_S_MAX: Final = 10.0
+"""How long a peer that has not logged in may take for its next request."""
+_FETCH: Final = ApiKey.FETCH.to_bytes(2)
+"""How a Fetch begins. The connection on which a replica sends one has nothing but Fetches."""
+_REGISTRATION: Final = ApiKey.BROKER_REGISTRATION.to_bytes(2)
+
+
+_Waiting: TypeAlias = OrderedDict[trio.CancelScope, tuple[str, float]]
+"""Connections that wait for their peers, and since when, in seconds of trio's clock; the first one first."""
+
+
+class Door(NamedTuple):
+    """One of Kafka's listeners: where it is bound, where others reach it, and what peers must prove, if anything."""
+
+    sockets: list[trio.SocketListener]
+    endpoint: Endpoint
+    security: ListenerSecurity | None = None
+
+
+class Listener:
+    """All bound addresses, which share the limits of connections. `serve` runs until cancelled."""
+
+    def __init__(
+        self,
+        services: Services,
+        doors: Sequence[Door],
+        limits: ConnectionLimits,
+        on_answer: Callable[[bytes, float], None] | None = None,
+    ) -> None:
+        """`on_answer` is called with each request that was answered, and how long that took, in seconds."""
+        self._services = services
+        self._config = services.config
+        self._doors = doors
+        self._connections = 0
+        self._by_host: Counter[str] = Counter()
+        self._limits = limits
+        self._on_answer = on_answer
+        self._arrivals = Arrivals(HANDSHAKES_AT_ONCE) if any(door.security for door in doors) else Arrivals()
+        self._silent: _Waiting = OrderedDict()
+        """Connections that have not sent a request yet."""
+        self._idle: _Waiting = OrderedDict()
+        """Connections whose last request is answered, or that do not read the answer."""
+
+    @property
+    def connections(self) -> int:
+        """How many connections are open."""
+        return self._connections
+
+    async def serve(self) -> None:
+        """Accept connections and answer them."""
+        with closing(self._arrivals):
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(self._arrivals.run)
+                nursery.start_soon(self._limits.run)
+                for door in self._doors:
+                    if door.security is not None:
+                        nursery.start_soon(door.security.run)
+                    nursery.start_soon(trio.serve_listeners, partial(self._connect, door), door.sockets)
+
+    async def _connect(self, door: Door, stream: trio.SocketStream) -> None:
+        async with stream:
+            try:
+                host, port = stream.socket.getpeername()[:2]
+            except OSError:
+                return
+            connection = Connection(f"{host}:{port}", host, door.endpoint.name)
+            host_max = self._limits.of_host(host)
+            if self._by_host[host] >= host_max:
+                log.warning(
+                    "Rejected connection from %s, address already has the configured maximum of %d connections"
+                    " (max.connections.per.ip).",
+                    connection.peer,
+                    host_max,
+                )
+                return
+            limit = self._reached_limit(stream)
+            if limit is not None and not self._make_room(connection.peer, limit):
+                return
+            self._connections += 1
+            self._by_host[host] += 1
+            try:
+                await self._serve(stream, connection, door.security)
+            except (BadRequestError, FrameError, HandshakeError) as error:
+                log.warning("%s: connection closed: %s", connection.peer, error)
+            except (OSError, trio.BrokenResourceError) as error:
+                log.debug("%s: connection lost: %s", connection.peer, error)
+            except Exception:
+                log.exception("%s: connection closed: unexpected error", connection.peer)
+            finally:
+                self._connections -= 1
+                self._by_host[host] -= 1
+                if not self._by_host[host]:
+                    del self._by_host[host]
+
+    def _reached_limit(self, stream: trio.SocketStream) -> str | None:
+        """The limit that a new connection exceeds. A descriptor is always the lowest number that is free."""
+        if self._connections >= self._limits.total:
+            return "max.connections"
+        allowed = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
+        if 0 <= max(allowed - DESCRIPTORS_RESERVED, allowed // 2) <= stream.socket.fileno():
+            return "RLIMIT_NOFILE, see ulimit -n"
+        return None
+
+    def _make_room(self, peer: str, limit: str) -> bool:
+        """Close the connection that is needed the least; False if all are in use."""
+        for waiting, idle_s_min in ((self._silent, 0.0), (self._idle, IDLE_S_MIN)):
+            first = next(iter(waiting), None)
+            if first is None:
+                continue
+            idle_peer, since = waiting[first]
+            idle_s = trio.current_time() - since
+            if idle_s >= idle_s_min:
+                del waiting[first]
+                first.cancel()
+                log.warning(
+                    "%s: connection closed: no request for %d s, and others need the place (%s)",
+                    idle_peer,
+                    idle_s,
+                    limit,
+                )
+                return True
+        log.warning(
+            "%s: refused, %d connections are open already (%s); close some or raise the limit",
+            peer,
+            self._connections,
+            limit,
+        )
+        return False
+
+    async def _serve(
+        self, stream: trio.SocketStream, connection: Connection, security: ListenerSecurity | None
+    ) -> None:
+        unsent = self._services.unsent
+        throttle_time_ms = 0
+
+        async def respond(request: KafkaRequest) -> bytes:
+            nonlocal throttle_time_ms
+            begun_s = trio.current_time()
+            answered = await answer(self._services, request, connection)
+            if self._on_answer is not None:
+                self._on_answer(request.frame, trio.current_time() - begun_s)
+            throttle_time_ms = answered.throttle_time_ms
+            return answered.frame
+
+        # How long a peer may leave a frame unfinished, send nothing or not read a response; negative for no limit.
+        idle_ms_max = self._config.connections_max_idle_ms
+        idle_s_max = idle_ms_max / 1000 if idle_ms_max >= 0 else float("inf")
+        with trio.CancelScope() as idle:
+            waiting = self._silent
+            waiting[idle] = connection.peer, trio.current_time()
+            idle.deadline = trio.current_time() + idle_s_max
+            can_wait = False
+            try:
+                await self._arrivals.heard(stream.socket)
+                frames = await self._open(stream, connection, security)
+                while True:
+                    idle.deadline = trio.current_time() + (LOGIN_S_MAX if connection.must_log_in else idle_s_max)
+                    if can_wait and self._connections > ARRIVALS_AT_ONCE and not frames.has_more:
+                        await self._arrivals.heard(stream.socket)
+                    frame = await frames.read()
+                    waiting.pop(idle, None)
+                    waiting = self._idle
+                    if frame is None or idle.cancel_called:
+                        return
+                    idle.deadline = float("inf")
+                    can_wait = security is None and frame.startswith(_FETCH)  # TLS may have read it already
+                    if self._services.refusals is not None and frame.startswith(_REGISTRATION):
+                        self._services.refusals.note_registration(frame)
+                    request = KafkaRequest(frame, connection.peer, is_incoming=True)
+                    try:
+                        response = await self._services.gate.pass_on(request, respond, is_incoming=True)
+                    except UnansweredError as fault:
+                        idle.deadline = trio.current_time() + idle_s_max
+                        await frames.break_off(fault)
+                        return
+                    except KilledError as end:
+                        if end.answer is not None:
+                            await frames.write(end.answer)
+                        raise
+                    now = trio.current_time()
+                    idle.deadline = now + idle_s_max
+                    waiting[idle] = connection.peer, now
+                    unsent.size += len(response)
+                    try:
+                        await frames.write(response)
+                    finally:
+                        unsent.size -= len(response)
+                    if connection.login is not None:
+                        self._check(connection.login, frames)
+                    # They can be large, and the next request may take minutes.
+                    del frame, request, response
+                    if throttle_time_ms > 0:
+                        idle.deadline = float("inf")
+                        await trio.sleep(throttle_time_ms / 1000)
+            finally:
+                waiting.pop(idle, None)
+        if trio.current_time() >= idle.deadline:
+            if connection.must_log_in:
+                raise HandshakeError(f"it has not logged in within {LOGIN_S_MAX:.0f} s")
+            log.info("%s: connection closed: idle for %d ms (connections.max.idle.ms)", connection.peer, idle_ms_max)
+
+    async def _open(
+        self, stream: trio.SocketStream, connection: Connection, security: ListenerSecurity | None
+    ) -> FrameStream:
+        """The frames of a peer that has sent something, inside of TLS where the listener has that.
+
+        Raises HandshakeError, OSError.
+        """
+        if security is None:
+            return FrameStream(stream, self._config.socket_request_max_bytes)
+        inside, connection.certified, connection.login = await security.accept(stream)
+        config = self._config
+        return FrameStream(
+            inside, config.sasl_server_max_receive_size if connection.must_log_in else config.socket_request_max_bytes
+        )
+
+    def _check(self, login: Login, frames: FrameStream) -> None:
+        """Called after each answer to a peer that has to log in. Raises HandshakeError when it has failed."""
+        if login.failure is not None:
+            raise HandshakeError(login.failure)
+        if login.identity is not None:
+            frames.bytes_max = self._config.socket_request_max_bytes
+
+
+async def bind(host: str, port: int) -> list[trio.SocketListener]:
+    """Listen on an address; port 0 takes a free one. Raises ListenError."""
+    try:
+        return await trio.open_tcp_listeners(port, host=host or None, backlog=LISTEN_BACKLOG)
+    except OSError as error:
+        raise ListenError(
+            f"cannot listen on {host}:{port}: {error.strerror or error}; stop the process that uses it, or give another"
+            " address"
+        ) from error

@@ -1,0 +1,1 @@
+"""A proxy between brokers and controllers of any implementation."""

@@ -1,0 +1,172 @@
+"""A proxy between brokers and controllers: all that they say passes a gate."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Mapping, Sequence
+from functools import partial
+from typing import Any, Final, NamedTuple
+
+import trio
+from msgspec.structs import replace
+
+from pykraft.gate import Gate, UnansweredError
+from pykraft.protocol.api import ApiKey
+from pykraft.protocol.errors import ErrorCode, ProtocolError
+from pykraft.protocol.frame import (
+    decode_request,
+    decode_request_header,
+    decode_response,
+    encode_request,
+    encode_response,
+)
+from pykraft.protocol.messages.envelope_request import EnvelopeRequestData
+from pykraft.protocol.messages.envelope_response import EnvelopeResponseData
+from pykraft.security.client import ClientSecurity
+from pykraft.server.dispatch import BadRequestError, refusal
+from pykraft.server.network.listener import bind
+from pykraft.server.proxy.controller_addresses import Address, ControllerAddresses
+from pykraft.transport import FrameError, FrameStream, KafkaRequest, broker_of, open_stream
+
+log = logging.getLogger(__name__)
+
+WILDCARDS: Final = ("", "0.0.0.0", "::")
+
+
+class Route(NamedTuple):
+    """Requests to `listen` go on to `controller`. Port 0 of `listen` is any free one."""
+
+    listen: Address
+    controller: Address
+
+
+class _RefusedEnvelopeError(Exception):
+    """An Envelope was answered with an error of its own, so that the request inside has no answer."""
+
+    def __init__(self, answer: bytes) -> None:
+        super().__init__("the Envelope was refused")
+        self.answer = answer
+
+
+async def run_proxy(
+    routes: Sequence[Route],
+    gate: Gate,
+    security: ClientSecurity | None = None,
+    *,
+    task_status: trio.TaskStatus[list[Address]] = trio.TASK_STATUS_IGNORED,
+) -> None:
+    """Pass on requests until cancelled; reports started with the addresses that brokers are to connect to.
+
+    The controllers are reached with `security`, the proxy without.
+
+    Raises ListenError.
+    """
+    async with trio.open_nursery() as nursery:
+        bound = [await bind(*route.listen) for route in routes]
+        reached = [
+            (route.listen[0], sockets[0].socket.getsockname()[1]) for route, sockets in zip(routes, bound, strict=True)
+        ]
+        controllers = [route.controller for route in routes]
+        proxy = _Proxy(gate, dict(zip(controllers, reached, strict=True)), security)
+        for controller, sockets in zip(controllers, bound, strict=True):
+            nursery.start_soon(trio.serve_listeners, partial(proxy.connect, controller), sockets)
+        task_status.started(reached)
+
+
+class _Proxy:
+    """Accepts connections; `reached` has the address that stands for each controller."""
+
+    def __init__(self, gate: Gate, reached: Mapping[Address, Address], security: ClientSecurity | None) -> None:
+        self._security = security
+        self._gate = gate
+        self._reached = reached
+        self._addresses: dict[str, ControllerAddresses] = {}
+
+    async def connect(self, controller: Address, stream: trio.SocketStream) -> None:
+        """Serve a connection that is meant for a controller."""
+        async with stream:
+            peer = "a client"
+            try:
+                host, port = stream.socket.getpeername()[:2]
+                peer = f"{host}:{port}"
+                addresses = self._addresses_for(stream.socket.getsockname()[0])
+                async with await open_stream(*controller, self._security) as onward:
+                    await _Connection(stream, onward, peer, self._gate, addresses).serve()
+            except (BadRequestError, FrameError, ProtocolError) as error:
+                log.warning("%s: connection closed: %s", peer, error)
+            except (OSError, trio.BrokenResourceError) as error:
+                log.info("%s: connection to the controller %s:%d lost: %s", peer, *controller, error)
+            except Exception:
+                log.exception("%s: connection closed: unexpected error", peer)
+
+    def _addresses_for(self, own_host: str) -> ControllerAddresses:
+        """The addresses for a client that reached the proxy at `own_host`: others may be out of its reach."""
+        if own_host not in self._addresses:
+            self._addresses[own_host] = ControllerAddresses(
+                {
+                    controller: (own_host if host in WILDCARDS else host, port)
+                    for controller, (host, port) in self._reached.items()
+                }
+            )
+        return self._addresses[own_host]
+
+
+class _Connection:
+    """One connection of a broker and that to the controller behind it."""
+
+    def __init__(
+        self, stream: trio.abc.Stream, onward: trio.abc.Stream, peer: str, gate: Gate, addresses: ControllerAddresses
+    ) -> None:
+        self._asked, self._answered = FrameStream(stream), FrameStream(onward)
+        self._peer = peer
+        self._gate = gate
+        self._addresses = addresses
+
+    async def serve(self) -> None:
+        """Pass on requests one after the other, as Kafka handles those of a connection, until the broker closes it."""
+        while (frame := await self._asked.read()) is not None:
+            request = KafkaRequest(frame, self._peer, is_incoming=True)
+            try:
+                answer = await self._gate.pass_on(request, self._deliver, is_incoming=True)
+            except UnansweredError as fault:
+                await self._asked.break_off(fault)
+                return
+            await self._asked.write(answer)
+
+    async def _deliver(self, request: KafkaRequest) -> bytes:
+        if request.error:
+            return refusal(request)
+        header = decode_request_header(request.frame)[0]
+        if header.request_api_key != ApiKey.ENVELOPE:
+            return await self._exchange(request.frame)
+        envelope = decode_request(request.frame).body
+        assert isinstance(envelope, EnvelopeRequestData)
+
+        async def deliver_inner(inner: KafkaRequest) -> bytes:
+            if inner.error is ErrorCode.NOT_CONTROLLER:  # It makes the broker ask again, unless it is inside.
+                raise _RefusedEnvelopeError(refusal(replace(request, error=inner.error)))
+            if inner.error:
+                return refusal(inner)
+            envelope.request_data = inner.frame
+            answer = await self._exchange(encode_request(header, envelope))
+            body: Any = decode_response(answer, ApiKey.ENVELOPE, header.request_api_version).body
+            if body.response_data is None:
+                raise _RefusedEnvelopeError(answer)
+            data: bytes = body.response_data
+            return data
+
+        forwarded = KafkaRequest(envelope.request_data, self._peer, True, broker_of(header.client_id))
+        try:
+            data = await self._gate.pass_on(forwarded, deliver_inner, is_incoming=True)
+        except _RefusedEnvelopeError as refused:
+            return refused.answer
+        response = EnvelopeResponseData(response_data=data, error_code=ErrorCode.NONE)
+        return encode_response(ApiKey.ENVELOPE, header.request_api_version, header.correlation_id, response)
+
+    async def _exchange(self, frame: bytes) -> bytes:
+        """Raises trio.BrokenResourceError when the controller closes the connection."""
+        await self._answered.write(self._addresses.asked(frame))
+        answer = await self._answered.read()
+        if answer is None:
+            raise trio.BrokenResourceError("the controller closed the connection")
+        return self._addresses.replaced(frame, answer)

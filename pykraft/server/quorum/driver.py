@@ -1,0 +1,499 @@
+"""Runs the quorum node: passes it requests and time, and carries out its effects in order."""
+
+from __future__ import annotations
+
+import itertools
+import logging
+from collections import deque
+from collections.abc import Awaitable, Callable, Sequence
+from functools import cached_property, partial
+from typing import Any, Final, Protocol, cast
+
+import trio
+
+from pykraft.controller.result import ControlRecord
+from pykraft.gate import Gate
+from pykraft.log.batch import check_crc, encode_control_batch, iter_headers, read_header, whole_batches
+from pykraft.log.disk import DiskOperation, DiskStep
+from pykraft.log.epochs import OffsetAndEpoch
+from pykraft.log.errors import CorruptBatchError, CorruptLogError, LogError, OffsetOutOfRangeError
+from pykraft.log.metadata_log import MetadataLog
+from pykraft.log.quorum_state import FILE_NAME, write_quorum_state
+from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.message import Message
+from pykraft.protocol.messages.fetch_request import FetchRequestData
+from pykraft.protocol.messages.fetch_response import FetchResponseData
+from pykraft.protocol.messages.update_raft_voter_request import UpdateRaftVoterRequestData
+from pykraft.raft.events import (
+    AppendControlRecords,
+    AppendFetched,
+    Effect,
+    Event,
+    HighWatermarkAdvanced,
+    Ignored,
+    LeaderChanged,
+    LogFlushed,
+    PersistQuorumState,
+    RaftRequest,
+    RaftResponse,
+    Reply,
+    ReplyFetch,
+    RequestDropped,
+    RequestFailed,
+    RequestReceived,
+    ResignRequested,
+    ResponseReceived,
+    SendRequest,
+    ShutdownBegun,
+    Started,
+    StoreSnapshot,
+    Tick,
+    TruncateLog,
+)
+from pykraft.raft.quorum import QuorumNode
+from pykraft.raft.roles import Role
+from pykraft.raft.voter_set import Endpoint, VoterNode
+from pykraft.server.quorum.recorded_quorum import voters_in, voters_in_snapshot
+from pykraft.server.quorum.voter_changes import VoterChanges, VoterRequest
+from pykraft.server.services import MetadataWriter
+from pykraft.server.unsent import UnsentAnswers
+from pykraft.server.writer import LeadershipLostError
+
+log = logging.getLogger(__name__)
+
+_HEARD: Final = (ErrorCode.NONE, ErrorCode.UNSUPPORTED_VERSION)
+"""Answers to UpdateRaftVoter after which it is not sent again: a leader of 3.9 keeps nothing at kraft.version 0."""
+TAIL_RECORDS_MAX: Final = 3_000
+"""How far from the end a Fetch is answered without a worker thread, which would have to wait for the next step of a
+migration: a commit of 1 000 topics, or of as many partitions as a failed broker leaves at once."""
+FETCHES_AT_ONCE: Final = 16
+"""How many Fetches are looked at, or answered, before other requests are read: each takes some 0.2 ms. An append
+answers all replicas, and then all of them ask again."""
+
+
+class _Waiting:
+    """A request that has no answer yet."""
+
+    __slots__ = ("may_go_on", "response")
+
+    def __init__(self) -> None:
+        self.may_go_on = trio.Event()
+        self.response: RaftResponse | ReplyFetch | None = None
+
+
+class OtherNodes(Protocol):
+    """Sends requests to other controllers."""
+
+    async def ask(self, endpoint: Endpoint | None, request: Message, /) -> Any:
+        """The response. Raises VoterUnreachableError, UnknownRequestError."""
+
+    def close(self) -> None:
+        """Close all connections."""
+
+
+class QuorumDriver:
+    """The only caller of `QuorumNode.step`.
+
+    `on_leader_change` is called with each new leader, in order; `now_ms` is wall-clock time in ms that never goes back;
+    `own` is this node as a voter, and `connect` gives what reaches the others, called when there is one. The
+    rest is as in `VoterChanges`.
+    """
+
+    def __init__(
+        self,
+        quorum: QuorumNode,
+        opened: MetadataLog,
+        *,
+        now_ms: Callable[[], int],
+        on_leader_change: Callable[[LeaderChanged], None],
+        unsent: UnsentAnswers,
+        own: VoterNode,
+        connect: Callable[[], OtherNodes],
+        cluster_id: str = "",
+        joins: bool = False,
+        upgrades_live: bool = False,
+        gate: Gate | None = None,
+    ) -> None:
+        self._node_id = own.key.id
+        self._connect = connect
+        self.has_grown = trio.Event()
+        """Set once the only voter gets another one beside it."""
+        self._changes = VoterChanges(
+            quorum,
+            own,
+            lambda: self._others,
+            now_ms,
+            spawn=self._spawn,
+            wait_progress=self.wait_progress,
+            cluster_id=cluster_id,
+            joins=joins,
+            upgrades_live=upgrades_live,
+        )
+        self._nursery: trio.Nursery | None = None
+        self._progress = trio.Event()
+        self._quorum = quorum
+        self._log = opened
+        self._now_ms = now_ms
+        self._on_leader_change = on_leader_change
+        self._unsent = unsent
+        self._gate = gate or Gate()
+        self._tokens = itertools.count()
+        self._waiting: dict[int, _Waiting] = {}
+        self._ready: deque[_Waiting] = deque()
+        self._has_ready = trio.Event()
+        self._free = 0
+        """How many more requests may go on in this turn of the event loop."""
+        self._stepping = trio.Lock()
+        self._appending = trio.Lock()
+        self._rescheduled = trio.Event()
+
+    @property
+    def leader_id(self) -> int | None:
+        """The leader of `epoch`, None while there is none."""
+        return self._quorum.leader_id
+
+    @property
+    def epoch(self) -> int:
+        """The latest leader epoch."""
+        return self._quorum.epoch
+
+    @property
+    def high_watermark(self) -> int | None:
+        """The offset before which everything is committed, None while this node does not know."""
+        return self._quorum.high_watermark
+
+    @property
+    def leads(self) -> bool:
+        """Whether this node leads, and the first record of its epoch is committed."""
+        return self._quorum.role is Role.LEADER and self._quorum.high_watermark is not None
+
+    @property
+    def follows(self) -> bool:
+        """Whether another node leads, and is known."""
+        return self.leader_id not in (None, self._node_id)
+
+    @property
+    def kraft_version(self) -> int:
+        """1 when the voters are kept in the log, 0 when they are configured."""
+        return self._quorum.kraft_version
+
+    @property
+    def role(self) -> Role:
+        """The part that this node plays in its epoch."""
+        return self._quorum.role
+
+    @property
+    def end_offset(self) -> int:
+        """Where the log on disk ends."""
+        return self._log.end_offset
+
+    def leader_endpoint(self, listener: str) -> Endpoint | None:
+        """Where clients of this listener reach the leader, None when that is unknown."""
+        return self._quorum.leader_endpoint(listener)
+
+    @property
+    def voter_ids(self) -> tuple[int, ...]:
+        """The node ids of the voters."""
+        return self._quorum.voters.ids
+
+    @property
+    def is_voter(self) -> bool:
+        """Whether this node votes, or only follows."""
+        return self._quorum.is_voter
+
+    @property
+    def has_others(self) -> bool:
+        """Whether another node may lead."""
+        return self._quorum.has_others
+
+    def control_records(self, offset: int) -> Sequence[ControlRecord]:
+        """The records that a snapshot of everything before an offset begins with: the voters, if the log has them."""
+        voters = self._quorum.voters_before(offset)
+        return () if voters is None else voters.control_records()
+
+    @cached_property
+    def _others(self) -> OtherNodes:
+        return self._connect()
+
+    def _spawn(self, task: Callable[..., Awaitable[None]], *arguments: object) -> None:
+        if self._nursery is not None:
+            self._nursery.start_soon(task, *arguments)
+
+    async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
+        """Start the node, then send it a Tick whenever one is due, until `stop`: a node that is cancelled still has the
+        other voters to take leave of."""
+        async with trio.open_nursery() as nursery:
+            nursery.cancel_scope.shield = True
+            self._nursery = nursery
+            try:
+                await self._step(Started())
+                task_status.started()
+                nursery.start_soon(self._tick)
+                nursery.start_soon(self._hand_out)
+                await trio.sleep_forever()
+            finally:
+                self._nursery = None
+                self._has_progress()
+
+    @property
+    def _says_goodbye(self) -> bool:
+        return self._nursery is not None and self._quorum.says_goodbye
+
+    async def _hand_out(self) -> None:
+        """Let requests go on, some at a time."""
+        while True:
+            self._free = FETCHES_AT_ONCE
+            while self._ready and self._free:
+                self._free -= 1
+                self._ready.popleft().may_go_on.set()
+            if self._free < FETCHES_AT_ONCE:
+                await trio.lowlevel.checkpoint()
+            else:
+                self._has_ready = trio.Event()
+                await self._has_ready.wait()
+
+    async def _tick(self) -> None:
+        while True:
+            deadline_ms = self._quorum.deadline_ms
+            self._rescheduled = trio.Event()
+            wait_s = float("inf") if deadline_ms is None else max(0, deadline_ms - self._now_ms()) / 1000
+            with trio.move_on_after(wait_s) as waited:
+                await self._rescheduled.wait()
+            if waited.cancelled_caught:
+                await self._step(Tick())
+
+    async def ask(self, request: RaftRequest, api_version: int, listener: str) -> RaftResponse:
+        """The answer to a Fetch, Vote, BeginQuorumEpoch, EndQuorumEpoch or DescribeQuorum; a Fetch may wait."""
+        if isinstance(request, FetchRequestData):
+            arrived = _Waiting()
+            self._let_go_on(arrived)
+            await arrived.may_go_on.wait()
+        token = next(self._tokens)
+        waiting = self._waiting[token] = _Waiting()
+        try:
+            await self._step(RequestReceived(token, request, api_version, listener))
+            await waiting.may_go_on.wait()
+        except trio.Cancelled:
+            del self._waiting[token]
+            with trio.CancelScope(shield=True):
+                await self._step(RequestDropped(token))
+            raise
+        except (LogError, OSError) as error:
+            # The quorum goes by what is not on the disk, such as a vote: after a restart it could give another one.
+            self._spawn(_end_node, error)
+            raise
+        del self._waiting[token]
+        if isinstance(waiting.response, ReplyFetch):
+            # Not while the node steps: commits would wait for the disk.
+            return await self._with_records(waiting.response)
+        return cast("RaftResponse", waiting.response)
+
+    async def append(self, batches: Sequence[bytes]) -> None:
+        """Make data batches durable and committed. Raises LeadershipLostError, LogError, OSError."""
+        epoch = read_header(batches[0]).leader_epoch
+        async with self._appending:
+            self._check_leads(epoch)
+            end_offset = await trio.to_thread.run_sync(self._log.append, batches)
+        voters = voters_in(batches)
+        await self._gate.pass_on(LogFlushed(end_offset, voters), self._step)
+        if voters:
+            self._has_progress()
+            if self.has_others:
+                self.has_grown.set()
+        while (self.high_watermark or 0) < end_offset:
+            self._check_leads(epoch)
+            await self._progress.wait()
+        self._check_leads(epoch)
+
+    def _check_leads(self, epoch: int) -> None:
+        if self._quorum.epoch != epoch or self._quorum.role is not Role.LEADER:
+            raise LeadershipLostError(f"this node does not lead epoch {epoch} any more")
+
+    async def wait_progress(self) -> None:
+        """Wait until more is committed, or the leader changes."""
+        await self._progress.wait()
+
+    async def resign(self, epoch: int) -> None:
+        """Give up leadership: the controller cannot continue."""
+        await self._step(ResignRequested(epoch))
+
+    async def change_voters(self, request: VoterRequest, writer: MetadataWriter) -> None:
+        """Add, remove or update a voter. Raises ApiError."""
+        await self._changes.change(request, writer)
+
+    def announcement(self) -> VoterRequest | None:
+        """What the leader is to record of this node as a voter, if anything."""
+        return self._changes.announcement()
+
+    async def announce(self, request: Message) -> int:
+        """Send the leader something about this node; its error code. Raises VoterUnreachableError."""
+        epoch = self.epoch
+        answer = await self._others.ask(self._quorum.leader_address, request)
+        if isinstance(request, UpdateRaftVoterRequestData) and answer.error_code in _HEARD:
+            self._changes.is_told(epoch)
+        return int(answer.error_code)
+
+    async def upgrade_kraft_version(self, writer: MetadataWriter) -> None:
+        """Keep the voters in the log from now on, which is kraft.version 1. Raises ApiError."""
+        await self._changes.upgrade(writer)
+
+    async def shut_down(self) -> None:
+        """Answer the waiting requests: the node is about to stop. A leader has the other voters elect another one."""
+        if self._nursery is None:
+            return  # It was killed, and says nothing more.
+        if self.has_others:
+            await self._step(ResignRequested(self.epoch))
+        await self._step(ShutdownBegun())
+        while self._says_goodbye:
+            await self._progress.wait()
+
+    def stop(self) -> None:
+        """End `run`."""
+        if "_others" in vars(self):
+            self._others.close()
+        if self._nursery is not None:
+            self._nursery.cancel_scope.cancel()
+
+    async def _step(self, event: Event) -> None:
+        # Nearly always nobody holds the lock. To wait for it nevertheless would let others run first, while it is held:
+        # then an append, and all heartbeats with it, wait for hundreds of replicas.
+        try:
+            self._stepping.acquire_nowait()
+        except trio.WouldBlock:
+            await self._stepping.acquire()
+        try:
+            events = [event]
+            while events:
+                effects = self._quorum.step(events.pop(0), self._now_ms())
+                # Effects also answer other requests: cancelling this one must not interrupt them.
+                with trio.CancelScope(shield=True):
+                    for effect in effects:
+                        follow_up = await self._perform(effect)
+                        if follow_up is not None:
+                            events.append(follow_up)
+        finally:
+            self._stepping.release()
+        self._rescheduled.set()
+
+    async def _perform(self, effect: Effect) -> Event | None:
+        match effect:
+            case Reply(token, response):
+                self._answer(token, response)
+            case ReplyFetch(token):
+                self._answer(token, effect)
+            case PersistQuorumState(state):
+                directory = self._log.directory
+                write = partial(write_quorum_state, directory, state, self._quorum.kraft_version)
+                operation = DiskOperation(DiskStep.REPLACE, directory / FILE_NAME)
+                await trio.to_thread.run_sync(self._log.disk, operation, write)
+            case AppendControlRecords(epoch, records):
+                return await self._append_control(epoch, records)
+            case LeaderChanged():
+                self._on_leader_change(effect)
+                self._has_progress()
+            case HighWatermarkAdvanced():
+                self._has_progress()
+            case SendRequest():
+                self._spawn(self._ask_voter, effect)
+            case AppendFetched(records, epoch):
+                return await self._append_fetched(records, epoch)
+            case TruncateLog(end_offset):
+                log.info("Truncating the log to offset %d: the leader has other records there.", end_offset)
+                async with self._appending:
+                    return LogFlushed(await trio.to_thread.run_sync(self._log.truncate, end_offset))
+            case StoreSnapshot(end_offset, epoch, position, data, is_last):
+                store = partial(self._log.receive_snapshot, OffsetAndEpoch(end_offset, epoch), position, data)
+                async with self._appending:
+                    stored_to = await trio.to_thread.run_sync(partial(store, is_last=is_last))
+                    return LogFlushed(stored_to, voters_in_snapshot(self._log) if is_last else ())
+            case Ignored(reason):
+                log.warning("Ignored what another controller says: %s", reason)
+        return None
+
+    def _has_progress(self) -> None:
+        self._progress.set()
+        self._progress = trio.Event()
+
+    async def _ask_voter(self, effect: SendRequest) -> None:
+        from pykraft.server.quorum.voter_connections import (  # only for several
+            UnknownRequestError,
+            VoterUnreachableError,
+        )
+
+        try:
+            response = await self._others.ask(effect.endpoint, effect.request)
+        except VoterUnreachableError as error:
+            log.debug("%s", error)
+            await self._step(RequestFailed(effect.request_id))
+        except UnknownRequestError:
+            await self._step(RequestFailed(effect.request_id, is_unknown=True))
+        else:
+            await self._step(ResponseReceived(effect.request_id, response))
+        self._has_progress()
+
+    async def _append_fetched(self, records: bytes, epoch: int) -> LogFlushed:
+        """Append what continues the log, and nothing if anything of it is damaged."""
+        async with self._appending:
+            try:
+                batches = _sound_batches(records, epoch)
+            except CorruptBatchError as damage:
+                log.warning("The leader sent records that are damaged (%s); asking for them again.", damage)
+                batches = []
+            if batches and read_header(batches[0]).base_offset == self._log.end_offset:
+                return LogFlushed(await trio.to_thread.run_sync(self._log.append, batches), voters_in(batches))
+            return LogFlushed(self._log.end_offset)
+
+    async def _append_control(self, epoch: int, records: list[tuple[int, bytes]]) -> LogFlushed:
+        async with self._appending:
+            batch = encode_control_batch(
+                records, base_offset=self._log.end_offset, leader_epoch=epoch, timestamp_ms=self._now_ms()
+            )
+            return LogFlushed(await trio.to_thread.run_sync(self._log.append, [batch]), voters_in([batch]))
+
+    def _answer(self, token: int, response: RaftResponse | ReplyFetch) -> None:
+        waiting = self._waiting.get(token)
+        if waiting is not None:
+            waiting.response = response
+            self._let_go_on(waiting)
+
+    def _let_go_on(self, waiting: _Waiting) -> None:
+        if self._free:
+            self._free -= 1
+            waiting.may_go_on.set()
+        else:
+            self._ready.append(waiting)
+        self._has_ready.set()
+
+    async def _with_records(self, effect: ReplyFetch) -> FetchResponseData:
+        """The answer with its records; the latest ones are in the page cache, others are read in a worker thread."""
+        partition = effect.response.responses[0].partitions[0]
+        is_tail = self._log.end_offset - effect.offset <= TAIL_RECORDS_MAX
+        try:
+            if is_tail:
+                bytes_max = min(effect.max_bytes, self._unsent.records_bytes_max)
+                partition.records = self._log.read(effect.offset, bytes_max)
+            else:
+                async with self._unsent.reading:
+                    bytes_max = min(effect.max_bytes, self._unsent.records_bytes_max)
+                    partition.records = await trio.to_thread.run_sync(self._log.read, effect.offset, bytes_max)
+        except OffsetOutOfRangeError:
+            log.debug("offset %d was removed meanwhile: the replica gets a snapshot with its next Fetch", effect.offset)
+        except CorruptLogError as damage:
+            log.error("%s", damage)
+            partition.error_code = ErrorCode.KAFKA_STORAGE_ERROR
+        return effect.response
+
+
+async def _end_node(error: Exception) -> None:
+    raise error
+
+
+def _sound_batches(records: bytes, epoch: int) -> list[bytes]:
+    """What was fetched, by batches, without those of an epoch after this one. Raises CorruptBatchError."""
+    records = whole_batches(records)
+    found = []
+    for position, header in iter_headers(records):
+        check_crc(records, header, position)
+        if header.leader_epoch <= epoch:
+            found.append(records[position : position + header.size])
+    return found

@@ -1,0 +1,39 @@
+"""Expected errors are printed in one line. A bug keeps its traceback."""
+
+import sys
+
+import pytest
+
+from pykraft.cli.common import UsageError, run
+from pykraft.errors import MissingExtraError, require_extra
+from pykraft.migration.states import IllegalTransitionError
+
+
+def raising(error):
+    def command():
+        raise error
+
+    return command
+
+
+def test_expected_errors_are_printed_without_a_traceback(capsys):
+    errors = ExceptionGroup("both", [UsageError("no such file"), ExceptionGroup("inner", [OSError("disk full")])])
+    assert run("log", raising(errors)) == 2
+    assert capsys.readouterr().err == "pykraft log: no such file\npykraft log: disk full\n"
+
+
+def test_an_illegal_transition_keeps_its_traceback():
+    with pytest.raises(IllegalTransitionError):
+        run("controller", raising(IllegalTransitionError.__new__(IllegalTransitionError)))
+
+
+def test_a_bug_beside_an_expected_error_keeps_its_traceback():
+    with pytest.raises(ExceptionGroup):
+        run("log", raising(ExceptionGroup("both", [UsageError("no such file"), KeyError(1)])))
+
+
+def test_a_missing_package_is_named_with_its_extra(monkeypatch):
+    require_extra("trio", "tls", "--tls")
+    monkeypatch.setitem(sys.modules, "trio", None)
+    with pytest.raises(MissingExtraError, match=r"^--tls needs the package trio: pip install 'pykraft\[tls\]'$"):
+        require_extra("trio", "tls", "--tls")

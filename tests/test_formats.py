@@ -1,0 +1,18 @@
+import pytest
+
+from pykraft.formats import FormatVersionError, check_format_version
+
+
+def test_no_version_means_version_1():
+    assert [check_format_version(found, 2, "plan.toml") for found in (None, 1, 2)] == [1, 1, 2]
+
+
+def test_a_newer_version_is_rejected():
+    with pytest.raises(FormatVersionError, match=r"plan\.toml has format version 3, .* up to version 2: upgrade"):
+        check_format_version(3, 2, "plan.toml")
+
+
+@pytest.mark.parametrize("found", [0, -1, True, "1", 1.0, []])
+def test_a_value_that_is_no_version_is_rejected(found):
+    with pytest.raises(FormatVersionError, match="expected a whole number"):
+        check_format_version(found, 2, "plan.toml")
