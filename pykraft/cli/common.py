@@ -7,8 +7,9 @@ import io
 import logging
 import os
 import sys
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Container, Iterable, Mapping, Sequence
 from importlib import import_module
+from itertools import zip_longest
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -88,11 +89,27 @@ class HelpFormatter(argparse.HelpFormatter):
 
 
 class Parser(argparse.ArgumentParser):
-    """A parser with this help, as are those of its subcommands."""
+    """The parser of every command. Formats help with `HelpFormatter` and resolves abbreviations as `alias` promises."""
 
     def __init__(self, **settings: Any) -> None:
         super().__init__(**settings)
         self.formatter_class = HelpFormatter
+
+    def _get_option_tuples(self, option_string: str) -> Any:
+        matches = super()._get_option_tuples(option_string)
+        renamed = {action for flag, action in self._option_string_actions.items() if flag not in action.option_strings}
+        older = [match for match in matches if match[0] not in renamed or match[1] not in match[0].option_strings]
+        return list({match[0]: match for match in older or matches}.values())
+
+
+def alias(parser: argparse.ArgumentParser, flag: str, *old_spellings: str) -> None:
+    """Accept earlier spellings of `flag`, which the parser already has. Help and completion show only `flag`.
+
+    An abbreviation that matches both `flag` and another flag of the command keeps meaning the other flag, so renaming
+    a flag breaks no command line. If a new flag makes an abbreviation ambiguous, list the abbreviation here.
+    """
+    actions = parser._option_string_actions
+    actions.update(dict.fromkeys(old_spellings, actions[flag]))
 
 
 class LateParser(Parser):
@@ -136,6 +153,16 @@ def in_trio(command: Callable[[argparse.Namespace], Awaitable[int]]) -> Callable
 def say(text: str) -> None:
     """Print a line on stderr."""
     print(text, file=sys.stderr, flush=True)
+
+
+def table(rows: Iterable[Sequence[object]], *, right: Container[int] = ()) -> str:
+    """Return the rows as lines of columns, two spaces apart. `right` has the indexes of the right-aligned columns."""
+    cells = [[str(cell) for cell in row] for row in rows]
+    widths = [max(map(len, column)) for column in zip_longest(*cells, fillvalue="")]
+    return "\n".join(
+        "  ".join(f"{cell:{'>' if at in right else '<'}{widths[at]}}" for at, cell in enumerate(row)).rstrip()
+        for row in cells
+    )
 
 
 def json_option(parser: argparse.ArgumentParser, help_: str = "print one JSON object") -> None:
