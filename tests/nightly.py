@@ -26,7 +26,8 @@ REPEATED: Final = [f"{kind}/kafka-{version}" for kind in ("controllers", "broker
 
 def jobs(results: Path) -> Iterator[tuple[str, tuple[str, ...]]]:
     """Each job's name and what Python runs for it, with PYKRAFT_PROFILE=nightly: more releases, seeds and values."""
-    yield "fast", (*PYTEST, "fast", "--numprocesses", "auto", "--maxprocesses", "4", "--dist", "worksteal")
+    for tier in ("fast", "integration"):
+        yield tier, (*PYTEST, tier, "--numprocesses", "auto", "--maxprocesses", "4", "--dist", "worksteal")
     for tier in ("oracle", "kafka"):
         for file in _files(tier):
             yield f"{tier} {file}", (*PYTEST, tier, file)

@@ -14,7 +14,7 @@ concurrency:
 
 jobs:
   fast:
-    name: fast, Python ${{ matrix.python }}
+    name: without Java, Python ${{ matrix.python }}
     runs-on: ubuntu-latest
     timeout-minutes: 20
     strategy:
@@ -29,6 +29,7 @@ jobs:
           cache: pip
           cache-dependency-path: pyproject.toml
       - run: tools/test fast
+      - run: tools/test integration
 
   image:
     name: container image

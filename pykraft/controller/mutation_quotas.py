@@ -48,10 +48,10 @@ class MutationQuota(Protocol):
 
 
 class UnboundedQuota:
-    """The quota of clients without one."""
+    """The quota of clients that have no limit."""
 
     def record(self, partitions: int, now_ms: int) -> None:
-        """Nothing to draw from."""
+        """Record nothing: an unbounded quota has no token bucket."""
 
     def throttle_time_ms(self, now_ms: int) -> int:
         return 0

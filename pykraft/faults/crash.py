@@ -1,4 +1,4 @@
-"""Rules that end the controller at a point of its work, as if its process were killed there."""
+"""Rules that crash the controller at a step of its work, as if its process were killed."""
 
 from __future__ import annotations
 
@@ -24,16 +24,16 @@ from pykraft.zookeeper.gated_port import ZooKeeperTransaction
 
 
 class CrashPoint(Enum):
-    """Where a controller can end; a change goes through the first four in this order."""
+    """The steps at which a controller can crash. A change passes the first four in this order."""
 
     APPEND = "append"
     """Records are written to the log."""
     FSYNC = "fsync"
-    """They are made durable."""
+    """The records are made durable."""
     COMMIT = "commit"
-    """They count as committed, and change the image."""
+    """The records are committed and applied to the image."""
     REPLY = "reply"
-    """A request is answered."""
+    """The response is sent."""
     ZOOKEEPER_WRITE = "zookeeper-write"
     """A transaction changes ZooKeeper."""
 
@@ -45,7 +45,7 @@ _DISK_POINTS: Final = {DiskStep.APPEND: CrashPoint.APPEND, DiskStep.FSYNC: Crash
 
 
 class CrashRule(Rule[Any]):
-    """A rule that ends the controller. `met` has the message at which it did."""
+    """A rule that crashes the controller. `met` holds the message at which the rule fired."""
 
     point: CrashPoint
     before: bool
@@ -116,7 +116,7 @@ def crash_rule(
 
 
 _is_inner: ContextVar[bool] = ContextVar("_is_inner", default=False)
-"""Whether a request came inside an Envelope, whose own answer is the one that is sent."""
+"""Whether a request arrived inside an Envelope, so that only the Envelope's response is sent."""
 
 
 class Crashes:

@@ -1,4 +1,4 @@
-"""What is wrong with a rule, or became of it."""
+"""Errors of fault rules."""
 
 from __future__ import annotations
 
@@ -9,15 +9,15 @@ from pykraft.errors import PykraftError
 
 
 class FaultError(PykraftError, ValueError):
-    """A rule that makes no sense; the message says what is wrong and what was probably meant."""
+    """A rule is invalid. The message says what is wrong and suggests the closest valid spelling."""
 
 
 class UnmetRuleError(PykraftError):
-    """A rule never met anything; the message says what came instead."""
+    """A rule never fired. The message lists the requests that arrived instead."""
 
 
 def unknown(what: str, word: object, known: Iterable[str]) -> FaultError:
-    """The error for a word that is not known, with the nearest one."""
+    """Return the error for an unknown name, with the closest known name."""
     words = list(known)
     lower = {each.lower(): each for each in words}
     nearest = get_close_matches(str(word).lower(), lower, n=1, cutoff=0.5)

@@ -1,7 +1,7 @@
-"""The kinds of rules with their words, as plans, the control interface and the documentation have them.
+"""The kinds of fault rules and their options, shared by fault plans, the control interface and the documentation.
 
-Each kind is a function of the handle that a test has, by the same name and with the same words:
-`c.on("Fetch", delay_s=1.5)` is `[[on]]` with `api = "Fetch"` and `delay_s = 1.5`.
+Each kind is a method of a test's handle, with the same name and options: `c.on("Fetch", delay_s=1.5)` is `[[on]]` with
+`api = "Fetch"` and `delay_s = 1.5`.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ T = TypeVar("T")
 
 
 class Form(Enum):
-    """What a word takes; the value is for people."""
+    """The type of an option's value, as the documentation and error messages name it."""
 
     TEXT = "text"
     WHOLE = "whole number"
@@ -88,7 +88,7 @@ def call(function: Callable[..., T], words: Words, options: Mapping[str, object]
 
 
 def kind_named(name: str) -> Kind:
-    """Raises FaultError with the nearest one."""
+    """Return a kind of rule. Raises FaultError with the closest name."""
     if name not in KINDS:
         raise unknown("kind of rule", name, KINDS)
     return KINDS[name]
@@ -173,7 +173,7 @@ REQUESTS: Final[Words] = {
     "client_id": Word(Form.TEXT, "the client id of the request"),
     "when": Word(Form.FUNCTION, "whether it is true for the request"),
 }
-"""Which requests are meant."""
+"""The options that select requests."""
 
 FREQUENCY: Final[Words] = {
     "times": Word(

@@ -1,4 +1,4 @@
-"""A plan: rules in a TOML file, in the words that a test in Python has for them."""
+"""Fault plans: rules in a TOML file, with the same options as in Python."""
 
 from __future__ import annotations
 
@@ -7,12 +7,17 @@ import tomllib
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from typing import Final
 
 from pykraft.faults.errors import FaultError, UnmetRuleError
 from pykraft.faults.kinds import kind_named
 from pykraft.faults.rule import Rules
+from pykraft.formats import check_format_version
 
 log = logging.getLogger(__name__)
+
+FORMAT: Final = 1
+"""The newest version of the plan format. A plan may state its version with the top-level key `format`."""
 
 
 @contextmanager
@@ -33,11 +38,13 @@ def planned_rules(path: Path | None) -> Iterator[Rules]:
 
 
 def load_plan(path: Path, rules: Rules) -> None:
-    """Add the rules of a file. Raises FaultError with the file and the number of the rule, OSError."""
+    """Add the rules of a file. Raises FaultError with the file and the number of the rule, FormatVersionError,
+    OSError."""
     try:
         plan = tomllib.loads(path.read_text("utf-8"))
     except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
         raise FaultError(f"{path}: {error}") from None
+    check_format_version(plan.pop("format", None), FORMAT, str(path))
     for name, tables in plan.items():
         try:
             kind = kind_named(name)

@@ -1,4 +1,4 @@
-"""Rules for Kafka's requests: those that come to the controller, and those that it sends to ZooKeeper-mode brokers."""
+"""Fault injection for the requests that the controller receives, and that it sends to ZooKeeper-mode brokers."""
 
 from __future__ import annotations
 
@@ -36,8 +36,8 @@ APIS: Final = {api_name(key): key for key in ApiKey}
 
 @dataclass(frozen=True, slots=True)
 class Match:
-    """Which requests a rule matches, or a test asks for: those of `api`, `broker`, `version`, `client_id` where given,
-    with these values in `fields` of the request, for which `when` is true."""
+    """Selects requests for a rule or a test: by `api`, `broker`, `version` and `client_id`, by the values in `fields`,
+    and by the predicate `when`."""
 
     api: ApiKey | None = None
     broker: int | None = None
@@ -58,7 +58,7 @@ class Match:
                 raise unknown(f"option, and no field of {api_name(self.api)}", name, [*OPTIONS, *known])
 
     def __call__(self, request: Request) -> bool:
-        """Whether it matches. Raises ProtocolError when `fields` are given and the request cannot be decoded."""
+        """Return whether the request matches. Raises ProtocolError if `fields` are given and decoding fails."""
         return (
             self.api in (None, request.header.request_api_key)
             and self.broker in (None, request.broker)
@@ -71,12 +71,13 @@ class Match:
 
 @dataclass(frozen=True, slots=True)
 class Action:
-    """What a rule does to a request. `delay_s` and `hold` come first, and go with every other action.
+    """The fault that a rule injects into a request.
 
-    `error` answers it with an error, where Kafka places it; `drop` never answers, and leaves the connection open;
-    `close` closes it. `respond` gives the whole response. Otherwise the request is handled as usual: `change_request`
-    changes it before, `change` the response, `corrupt` the first batch of records in the response to a Fetch;
-    `truncate` sends so many bytes of the response, its length included, and closes the connection.
+    `delay_s` and `hold` come first and combine with every other action. `error` responds with that error code, where
+    Kafka puts it. `drop` never responds and leaves the connection open. `close` closes the connection. `respond`
+    supplies the whole response. Otherwise the request is handled as usual: `change_request` edits the request, `change`
+    edits the response, `corrupt` damages the first record batch of a Fetch response, and `truncate` sends only that
+    many bytes of the response, its length included, and closes the connection.
     """
 
     delay_s: float = 0.0
@@ -110,11 +111,11 @@ class Action:
 _INSTEAD: Final = ("error", "drop", "close", "respond")
 ACTIONS: Final = tuple(Action.__dataclass_fields__)
 OPTIONS: Final = ("broker", "version", "client_id", "when", *FREQUENCY, *ACTIONS, "optional")
-"""Those of `request_rule`; all others are fields of the request."""
+"""The options of `request_rule`. Every other option names a field of the request."""
 
 
 class RequestRule(Rule[Request]):
-    """A rule for requests. `requests` are those it applied to, oldest first."""
+    """A rule for requests. `requests` lists the requests that the rule applied to, oldest first."""
 
     match: Match
     action: Action
@@ -125,7 +126,7 @@ class RequestRule(Rule[Request]):
 
 
 def api_key(name: str) -> ApiKey:
-    """The key of an API by Kafka's name. Raises FaultError with the nearest one."""
+    """Return the key of an API by Kafka's name. Raises FaultError with the closest name."""
     key = APIS.get(name)
     if key is None:
         raise unknown("API", name, APIS)
@@ -141,7 +142,7 @@ def match_requests(
     when: When | None = None,
     **fields: object,
 ) -> Match:
-    """Which requests a test or a rule means. Raises FaultError for an unknown API or field, with the nearest one."""
+    """Build the Match of a test or a rule. Raises FaultError for an unknown API or field, with the closest name."""
     return Match(None if api is None else api_key(api), broker, version, client_id, when, fields)
 
 
@@ -182,7 +183,7 @@ def _corruption(name: object, api: ApiKey | None) -> Corruption:
 
 
 class RequestFaults:
-    """The interceptor that does to requests what `rules` say."""
+    """The interceptor that applies `rules` to requests."""
 
     def __init__(self, rules: Rules) -> None:
         self._rules = rules
@@ -264,7 +265,7 @@ def _with_length(frame: bytes) -> bytes:
 
 
 def _version(header: RequestHeaderData, response: Any) -> int:
-    """That of a response: 0 for the refusal of an ApiVersions version (KIP-511), else that of the request."""
+    """The version of a response: 0 for a rejected ApiVersions version (KIP-511), otherwise the request's version."""
     is_refused = header.request_api_key == ApiKey.API_VERSIONS and response.error_code == ErrorCode.UNSUPPORTED_VERSION
     return 0 if is_refused else header.request_api_version
 
@@ -276,7 +277,7 @@ def _encoded(rule: RequestRule, request: Request, response: Message, version: in
 
 
 def _written(rule: RequestRule, write: Callable[[], bytes]) -> bytes:
-    """What `write` returns. A message that cannot be written closes the connection, as in `_call`."""
+    """Return the result of `write`. A message that cannot be encoded closes the connection, as in `_call`."""
     try:
         return write()
     except ProtocolError as error:
@@ -287,9 +288,9 @@ def _written(rule: RequestRule, write: Callable[[], bytes]) -> bytes:
 def _call(
     rule: RequestRule, function: Callable[..., Any], wanted: type[Message], if_none: Message | None, *args: object
 ) -> Message:
-    """What a function of a test returns; None stands for `if_none`, which it may have changed.
+    """Call a test's function and return its result. None stands for `if_none`, which the function may have changed.
 
-    A function that fails, or returns something else, closes the connection; `Rule.wait` raises the error in the test.
+    If the function fails or returns another type, the connection closes and `Rule.wait` raises the error in the test.
     """
     try:
         result = function(*args)

@@ -1,6 +1,6 @@
-"""Rules: to which of the things they match they apply, what they met, and what they hold.
+"""Fault rules: how often a rule fires, the messages that it fired on, and the messages that it holds.
 
-Every kind of fault has the same: requests, operations on ZooKeeper, writes to the disk.
+Rules for requests, for ZooKeeper operations and for disk operations share these classes.
 """
 
 from __future__ import annotations
@@ -22,9 +22,9 @@ log = logging.getLogger(__name__)
 
 RULES_MAX: Final = 1_000
 HELD_MAX: Final = 1_000
-"""How many messages all rules of a controller hold at once; more are not held."""
+"""The number of messages that all rules of a controller may hold at once. Further messages are not held."""
 MET_KEPT_MAX: Final = 10_000
-"""How many of those it met a rule keeps; the oldest go first."""
+"""The length of `Rule.met`. The oldest messages are dropped first."""
 SEEN_SHOWN_MAX: Final = 20
 
 T = TypeVar("T")
@@ -33,8 +33,8 @@ RuleT = TypeVar("RuleT", bound="Rule[Any]")
 
 @dataclass(frozen=True, slots=True)
 class Frequency:
-    """To which of those that a rule matches it applies: to all from the `nth` on, or to one in `every` so many, each
-    with a `probability`; at most `times` (None: for ever). Raises FaultError."""
+    """Selects the matching messages on which a rule fires: all from the `nth` on, or one in `every`, each with a
+    `probability`, and at most `times` (None: unlimited). Raises FaultError."""
 
     times: int | None = 1
     nth: int | None = None
@@ -52,7 +52,7 @@ class Frequency:
             raise FaultError("nth and every: give one of them")
 
     def applies(self, matched: int, applied: int, rng: Random) -> bool:
-        """Whether a rule that matched so many, this one included, and applied to so many applies to this one."""
+        """Return whether a rule fires on match number `matched`, after it has fired `applied` times."""
         if self.times is not None and applied >= self.times:
             return False
         if self.nth is not None and matched < self.nth:
@@ -63,10 +63,10 @@ class Frequency:
 
 
 class Rule(Generic[T]):
-    """One rule of a controller. Its methods may be called from any thread but the controller's own.
+    """A fault rule of a controller. Its methods may be called from any thread but the controller's own.
 
-    `description` is the rule as its author wrote it; `met` has those it applied to, oldest first, and `finished` counts
-    those of them that are dealt with. `number` counts the rules of a controller from 1.
+    `description` is the rule as its author wrote it. `met` lists the messages that the rule fired on, oldest first, and
+    `finished` counts those that are completed. `number` counts the rules of a controller from 1.
     """
 
     def __init__(self, rules: Rules, description: str, frequency: Frequency, *, optional: bool = False) -> None:
@@ -79,7 +79,7 @@ class Rule(Generic[T]):
         self.applied = 0
         self.finished = 0
         self.failure: Exception | None = None
-        """What a function that belongs to the rule raised."""
+        """The first exception that a callback of the rule raised."""
         self._rules = rules
         self._released = False
         self._held: dict[trio.Event, trio.lowlevel.TrioToken] = {}
@@ -88,7 +88,7 @@ class Rule(Generic[T]):
         return f"<{self.description}: applied to {self.applied} of {self.matched}>"
 
     def meets(self, thing: T) -> bool:
-        """Whether the rule applies to something it matches; counts it."""
+        """Count a matching message, and return whether the rule fires on it."""
         self.matched += 1
         if not self.frequency.applies(self.matched, self.applied, self._rules.rng):
             return False
@@ -99,32 +99,32 @@ class Rule(Generic[T]):
         return True
 
     def take_back(self, thing: T) -> None:
-        """The rule could not be applied to this one after all: it waits for the next."""
+        """Undo `meets` for a message that the fault could not be injected into. The rule waits for the next match."""
         self.matched -= 1
         self.applied -= 1
         self.finished -= 1  # `finish` still counts it.
         self.met.remove(thing)
 
     def finish(self) -> None:
-        """One that it applied to is dealt with."""
+        """Count a message that the rule fired on as completed."""
         self.finished += 1
         self._rules.notify()
 
     def fail(self, error: Exception) -> None:
-        """Keep what a function of the rule raised for the test: `wait` and `Rules.check` raise it."""
+        """Keep the exception of a callback, which `wait` and `Rules.check` raise in the test."""
         self.failure = self.failure or error
         self._rules.notify()
 
     @property
     def is_done(self) -> bool:
-        """Whether the rule applied as often as `times` says, or once for `times=None`, and is through with them: they
-        are answered, or held."""
+        """Whether the rule has fired `times` times (once for `times=None`), and these messages are completed or
+        held."""
         return self.finished + self.held >= (self.frequency.times or 1)
 
     def wait(self, timeout_s: float = 10.0) -> None:
-        """Until the rule `is_done`: what it met has its answer by then, unless the rule still holds it.
+        """Wait until the rule `is_done`: each request that it fired on has its response or is still held.
 
-        Raises UnmetRuleError after `timeout_s`, with what came instead, and what a function of the rule raised.
+        Raises UnmetRuleError after `timeout_s`, with the requests that arrived instead, or the exception of a callback.
         """
         self._rules.wait_for(lambda: self.failure is not None or self.is_done, timeout_s)
         if self.failure is not None:
@@ -135,19 +135,19 @@ class Rule(Generic[T]):
             raise UnmetRuleError(f"{self!r}{more} within {timeout_s} s, {self._rules.seen()}")
 
     def release(self) -> None:
-        """Let go what the rule holds, and hold nothing from now on."""
+        """Release the held messages, and hold no further messages."""
         self._released = True
         for event, token in list(self._held.items()):
             with suppress(trio.RunFinishedError):
                 token.run_sync_soon(event.set)
 
     def remove(self) -> None:
-        """The end of the rule: what it holds is released."""
+        """Remove the rule and release the held messages."""
         self._rules.discard(self)
         self.release()
 
     async def hold(self) -> None:
-        """Until `release` or `remove`; at once when too much is held already."""
+        """Wait for `release` or `remove`. Returns at once if HELD_MAX messages are held already."""
         if not self._rules.may_hold():
             log.warning("%s: %d messages are held already; this one is not", self.description, HELD_MAX)
             return
@@ -163,15 +163,15 @@ class Rule(Generic[T]):
 
     @property
     def held(self) -> int:
-        """How many the rule holds now."""
+        """The number of messages that the rule holds now."""
         return len(self._held)
 
 
 class Rules:
-    """The rules of a controller, in the order in which they are asked: those for a limited number of times first, the
-    oldest before newer ones. The first that applies is the only one that does.
+    """The rules of a controller, in the order of evaluation: rules with a limited `times` first, then older before
+    newer. Only the first rule that applies fires.
 
-    `seed` makes `probability` repeatable. `on_change` is called when a rule applies, from any thread.
+    `seed` makes `probability` repeatable. `on_change` is called from any thread when a rule fires.
     """
 
     def __init__(self, seed: int | None = None) -> None:
@@ -189,7 +189,7 @@ class Rules:
         return len(self._rules)
 
     def add(self, rule: RuleT) -> RuleT:
-        """Raises FaultError when there are RULES_MAX already."""
+        """Add a rule. Raises FaultError if there are RULES_MAX rules already."""
         if len(self._rules) >= RULES_MAX:
             raise FaultError(f"there are {RULES_MAX} rules already: remove some first")
         with self._changed:
@@ -203,13 +203,15 @@ class Rules:
             self._rules = tuple(each for each in self._rules if each is not rule)
 
     def clear(self) -> None:
-        """Remove all rules; what they hold is released."""
+        """Remove all rules and release the held messages."""
         for rule in self._rules:
             rule.remove()
 
     def check(self, rules: Iterable[Rule[Any]] | None = None) -> None:
-        """Raises UnmetRuleError for rules that never applied and are not `optional`, and what a function of a rule
-        raised. Checks all of them, or only those given."""
+        """Raise the exception of a callback, or UnmetRuleError for rules that never fired and are not `optional`.
+
+        Checks the given rules, or all rules.
+        """
         rules = self._rules if rules is None else tuple(rules)
         for rule in rules:
             if rule.failure is not None:
@@ -221,11 +223,11 @@ class Rules:
             )
 
     def see(self, thing: str) -> None:
-        """Count something that passed, for messages about rules that never applied."""
+        """Count a message that passed the gate, for the error about rules that never fired."""
         self._seen[thing] = self._seen.get(thing, 0) + 1
 
     def seen(self) -> str:
-        """What passed since there are rules."""
+        """Describe the messages that passed the gate since the first rule was added."""
         if not self._seen:
             return "nothing came"
         most = sorted(self._seen.items(), key=lambda item: -item[1])
@@ -236,13 +238,13 @@ class Rules:
         return sum(rule.held for rule in self._rules) < HELD_MAX
 
     def notify(self) -> None:
-        """Wake those who wait for a rule."""
+        """Wake the threads that wait for a rule."""
         self.on_change()
         with self._changed:
             self._changed.notify_all()
 
     def wait_for(self, condition: Any, timeout_s: float) -> None:
-        """Until `condition()`, asked after each change, or `timeout_s` are over."""
+        """Wait at most `timeout_s` for `condition()`, which is evaluated after each change."""
         deadline_s = time.monotonic() + timeout_s
         with self._changed:
             while not condition() and (left_s := deadline_s - time.monotonic()) > 0:

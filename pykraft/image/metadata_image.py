@@ -67,9 +67,8 @@ from pykraft.protocol.uuids import Uuid, uuid_to_text
 class MetadataImage(PartitionTallies):
     """The cluster's metadata at `offset` (the last applied record, −1 when there is none).
 
-    `structure_offset` is that of the last record that changed more than leaders, ISRs and replicas of partitions.
-    Everything here is read-only to all but the writer, who calls `apply` for each record in turn and `take_delta`
-    for what to publish.
+    `structure_offset` is the offset of the last record that changed more than leaders, ISRs and replicas of partitions.
+    The image is read-only for all but the writer, which calls `apply` for each record and `take_delta` to publish.
     """
 
     def __init__(self) -> None:
@@ -117,7 +116,7 @@ class MetadataImage(PartitionTallies):
 
     @property
     def transaction_changes(self) -> MetadataDelta | None:
-        """What the open transaction has changed so far, None when none is open."""
+        """The changes of the open transaction so far, or None if no transaction is open."""
         return self._delta if self.in_transaction else None
 
     @property
@@ -132,7 +131,7 @@ class MetadataImage(PartitionTallies):
 
     @property
     def stable_zk_migration_state(self) -> ZkMigrationState:
-        """The migration state without what an open transaction made of it."""
+        """The migration state without the changes of an open transaction."""
         if self.in_transaction and self._delta.zk_migration_state is not None:
             return self._delta.zk_migration_state
         return self.zk_migration_state
@@ -164,7 +163,8 @@ class MetadataImage(PartitionTallies):
         return self.configs.get(ConfigResource(ResourceType.TOPIC, name), {})
 
     def take_delta(self) -> MetadataDelta | None:
-        """What changed since the last call, or None. Changes of an open transaction are held back until its end."""
+        """Return the changes since the last call, or None. An open transaction's changes are held back until its
+        end."""
         if self.in_transaction:
             delta, self._delta_before_transaction = self._delta_before_transaction, None
         else:
@@ -554,7 +554,7 @@ def _restore(mine: dict[Any, Any], before: Mapping[Any, Any]) -> None:
 
 
 _OF_PARTITIONS: Final = frozenset({PartitionChangeRecord, ProducerIdsRecord, NoOpRecord})
-"""What brokers cause all the time, and most requests do not depend on."""
+"""The records that brokers cause all the time, and that most requests do not depend on."""
 _HANDLERS: dict[type, Callable[[MetadataImage, Any, int], None]] = {
     RegisterBrokerRecord: MetadataImage._register_broker,
     RegisterControllerRecord: MetadataImage._register_controller,

@@ -1,7 +1,7 @@
-"""Journals in files: one JSON object a line, appended by a thread, so that a slow disk does not block the event loop.
+"""Journal files: one JSON object a line, appended by a thread, so that a slow disk does not block the event loop.
 
-The format is described in docs/journal.md. A request has a line of its own, so that one without an answer is there,
-too; the line of its answer follows later.
+The format is described in docs/journal.md. A request and its response have a line each, so that a request without a
+response is recorded too.
 """
 
 from __future__ import annotations
@@ -29,22 +29,22 @@ log = logging.getLogger(__name__)
 
 FORMAT: Final = 1
 QUEUED_BYTES_MAX: Final = 64 * 1024 * 1024
-"""Of frames that wait to be written. When there are more, further requests are left out and counted."""
+"""The size of the frames that wait to be written. Beyond this limit, requests are dropped and counted."""
 QUEUED_REQUESTS_MAX: Final = 100_000
 CLOSE_WAIT_S: Final = 10.0
 LINE_BYTES_MAX: Final = FRAME_BYTES_MAX * 4 // 3 + 65_536
 """A frame in base64, and the rest of its line."""
 WAITING_BYTES_MAX: Final = 16 * 1024 * 1024
-"""Of requests that the reader keeps back while an earlier one has no answer."""
+"""The size of the requests that the reader holds back while an earlier request has no response."""
 REQUEST_BYTES: Final = 1_000
-"""What a request takes besides its frames, about."""
+"""The approximate memory of a request, without its frames."""
 FOLLOW_INTERVAL_S: Final = 0.1
 TIME_MS_MAX: Final = 253_402_300_799_999
 """The end of the year 9999."""
 
 
 class JournalError(PykraftError):
-    """A file that is no journal or cannot be used as one; the message names it and says what to do."""
+    """A file is not a usable journal. The message names the file and says what to do."""
 
 
 class Begin(msgspec.Struct, tag="journal", tag_field="type"):
@@ -69,7 +69,7 @@ class Asked(msgspec.Struct, tag="request", tag_field="type", omit_defaults=True,
 
 
 class Answered(msgspec.Struct, tag="answer", tag_field="type", omit_defaults=True):
-    """The answer to request `number`, or why there is none."""
+    """The response to request `number`, or the reason why there is none."""
 
     number: int
     duration_ms: float
@@ -230,12 +230,11 @@ def read_journal(
     on_gap: Callable[[str], None] = lambda reason: None,
     follow: bool = False,
 ) -> Iterator[Request]:
-    """The requests of a journal in the order in which they came, read bit by bit.
+    """Yield the requests of a journal in the order of their arrival, without reading the whole file.
 
-    One that has no answer for long comes after others: WAITING_BYTES_MAX of them wait for it. `on_gap` is called where
-    something is missing, with what. With `follow` it goes on waiting for more, and requests come when they are
-    answered.
-    Raises JournalError, OSError.
+    A request whose response is very late may be yielded after later requests: at most WAITING_BYTES_MAX are held back
+    for it. `on_gap` is called with a description wherever entries are missing. With `follow` the generator waits for
+    new entries and yields each request when its response is written. Raises JournalError, OSError.
     """
     unfinished = _Unfinished(in_order=not follow)
     is_first = True
@@ -264,7 +263,7 @@ def read_journal(
 
 
 class _Unfinished:
-    """The requests without an answer, and later ones that wait for them, so that all keep their order."""
+    """The requests without a response, and the later requests that are held back to keep the order."""
 
     def __init__(self, *, in_order: bool) -> None:
         self._in_order = in_order
@@ -275,7 +274,7 @@ class _Unfinished:
         self._requests[request.number] = request
 
     def end(self, entry: Answered) -> Iterator[Request]:
-        """Set a request's answer; those whose turn has come."""
+        """Record a response, and return the requests that are no longer held back."""
         request = self._requests.get(entry.number)
         if request is None:
             return

@@ -1,4 +1,4 @@
-"""A request and its answer, as tests, fault rules and journals see them: decoded when a part is asked for."""
+"""A request and its response, as tests, fault rules and journals see them. Frames are decoded on first use."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ from pykraft.transport import KafkaRequest, broker_of
 
 
 class Request(msgspec.Struct, eq=False, dict=True):
-    """A request that passed the gate.
+    """A request that the controller received or sent.
 
-    `time_ms` is when it came, in ms since 1970; `answer` is the frame of its response, None while there is none, and
-    `duration_s` how long that took. `unanswered` says why there will never be one. `records` has the first and last
-    offset of each run of records that it led to. A journal counts its requests: `number`.
+    `time_ms` is the time of arrival in ms since 1970. `answer` is the response frame, None while there is no response,
+    and `duration_s` is the response time. `unanswered` says why there will never be a response. `records` has the first
+    and last offset of each run of records that the request wrote. `number` is the request's position in its journal.
     """
 
     sent: KafkaRequest
@@ -34,12 +34,12 @@ class Request(msgspec.Struct, eq=False, dict=True):
 
     @property
     def faults(self) -> list[str]:
-        """The rules that applied to it, as they were written."""
+        """The descriptions of the fault rules that fired on this request."""
         return self.sent.faults
 
     @cached_property
     def header(self) -> RequestHeaderData:
-        """Raises ProtocolError when the frame does not begin with one."""
+        """The decoded request header. Raises ProtocolError."""
         return decode_request_header(self.sent.frame)[0]
 
     @property
@@ -57,7 +57,7 @@ class Request(msgspec.Struct, eq=False, dict=True):
 
     @property
     def summary(self) -> str:
-        """Which API and broker, such as `BrokerHeartbeat of broker 2`."""
+        """The API and the broker, such as `BrokerHeartbeat of broker 2`."""
         if not self.is_readable:
             return "unreadable request"
         way = "of" if self.sent.is_incoming else "to"
@@ -85,7 +85,7 @@ class Request(msgspec.Struct, eq=False, dict=True):
 
     @cached_property
     def broker(self) -> int | None:
-        """The broker that sent the request, that forwards it in an Envelope, or that it is sent to; None for others."""
+        """The id of the broker that sent, forwarded or receives the request. None for other clients."""
         if self.sent.broker_id is not None:
             return self.sent.broker_id
         if self.header.request_api_key in _NAMES_ITS_BROKER:
@@ -97,12 +97,12 @@ class Request(msgspec.Struct, eq=False, dict=True):
 
     @property
     def errors(self) -> list[str]:
-        """The errors anywhere in the response, each once, such as `NOT_CONTROLLER`. Raises ProtocolError."""
+        """The distinct error names anywhere in the response, such as `NOT_CONTROLLER`. Raises ProtocolError."""
         return list(dict.fromkeys(_errors(self.response)))
 
 
 current_request: Final[ContextVar[Request | None]] = ContextVar("current_request", default=None)
-"""What the journal keeps of the request that is being handled, for those who know more of it; None without one."""
+"""The journal entry of the request that is being handled, so that handlers can add to it. None outside a request."""
 
 _NAMES_ITS_BROKER = frozenset({
     ApiKey.BROKER_REGISTRATION, ApiKey.BROKER_HEARTBEAT, ApiKey.FETCH, ApiKey.ALTER_PARTITION,

@@ -1,4 +1,4 @@
-"""What can go wrong with the files of the metadata log; every error names the file and the place in it."""
+"""Errors of the metadata log's files. Every error names the file and the position."""
 
 from __future__ import annotations
 

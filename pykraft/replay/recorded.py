@@ -44,7 +44,7 @@ Point = int | str | datetime
 
 
 class NotALogError(LogError):
-    """A path that holds no metadata log, or not the part of it that is asked for; the text says what to do."""
+    """A path holds no metadata log, or not the requested part of the log. The message says what to do."""
 
 
 class DamagedLogError(CorruptLogError):
@@ -62,11 +62,11 @@ class DamagedLogError(CorruptLogError):
 
 
 class PointError(LogError, ValueError):
-    """A text or number that is no point of any log."""
+    """A text or number is neither an offset nor a time."""
 
 
 class RecordError(LogError):
-    """A record that cannot be read, or cannot follow those before it; says which file, offset and batch."""
+    """A record cannot be decoded, or contradicts earlier records. The message names the file, offset and batch."""
 
     def __init__(self, path: Path, offset: int, position: int, reason: str) -> None:
         self.path, self.offset, self.position, self.reason = path, offset, position, reason
@@ -108,27 +108,26 @@ class LoggedBatch(NamedTuple):
 
     @property
     def end(self) -> Place:
-        """Where the next one begins."""
+        """The position at which the next batch begins."""
         return Place(self.path, self.position + self.batch.header.size, self.batch.header.next_offset)
 
 
 def open_log(path: str | os.PathLike[str]) -> RecordedLog:
-    """The metadata log at a path: a data directory, a `__cluster_metadata-0`, a segment or a checkpoint.
+    """Open the metadata log at a path: a data directory, a `__cluster_metadata-0`, a segment or a checkpoint.
 
-    A file of any other name is read as a segment. Takes no lock and changes nothing. Raises LogError, OSError.
+    A file with any other name is read as a segment. Takes no lock and changes nothing. Raises LogError, OSError.
     """
     return RecordedLog.at(Path(path))
 
 
 @dataclass(frozen=True, slots=True)
 class RecordedLog:
-    """The segments and checkpoints of one log, each oldest first.
+    """The segments and checkpoints of a metadata log, oldest first.
 
-    Iterating gives the metadata records of the segments as LogRecord, control records left out; those of the
-    newest checkpoint if there are no segments. Raises LogError and OSError at the first that cannot be read.
+    Iteration yields the metadata records of the segments as LogRecord, without control records. A log without segments
+    yields the records of its newest checkpoint. Raises LogError or OSError at the first unreadable record.
 
-    The log of a running or killed controller may end with an append that was not finished. Reading ends before it and
-    logs a warning.
+    The log of a running or killed controller may end with an incomplete append. Reading stops there with a warning.
     """
 
     root: Path
@@ -181,23 +180,23 @@ class RecordedLog:
 
     @property
     def start_offset(self) -> int:
-        """The first offset of the segments; that of the last checkpoint when there are none."""
+        """The first offset of the segments, or the end offset of the newest checkpoint if there are no segments."""
         if self.segments:
             return base_offset(self.segments[0])
         return self.checkpoints[-1].end.offset if self.checkpoints else 0
 
     @property
     def size(self) -> int:
-        """Bytes in all segments; OSError."""
+        """The total size of all segments in bytes. Raises OSError."""
         return sum(path.stat().st_size for path in self.segments)
 
     def batches(
         self, progress: Progress | None = None, *, start: Place | None = None, is_live: bool = False
     ) -> Iterator[LoggedBatch]:
-        """The batches of all segments, every field checked, offsets in step, up to an unfinished append at the end.
+        """Yield the validated batches of all segments, up to an incomplete append at the end.
 
-        With `start` those from there on. With `is_live` an unfinished append is no reason for a warning: more comes.
-        Raises DamagedLogError at the first other damage, NotALogError when what was before `start` is gone, OSError.
+        `start` is the position of the first batch to read. With `is_live` an incomplete append logs no warning. Raises
+        DamagedLogError at any other damage, NotALogError if `start` was deleted from the log, and OSError.
         """
         if start is not None and start.path not in self.segments:
             raise NotALogError(f"{start.path} was removed: {self.root} begins at offset {self.start_offset} now")
@@ -230,9 +229,9 @@ class RecordedLog:
             done += path.stat().st_size
 
     def checkpoint_before(self, offset: int | None, time_ms: int | None = None) -> Checkpoint | None:
-        """The newest checkpoint that replay up to `offset`, that record included, or up to `time_ms` can begin with.
+        """Return the newest checkpoint from which a replay can reach `offset` (inclusive) or `time_ms`.
 
-        None where the log goes back to its beginning, which is the better start. Raises CorruptLogError, OSError.
+        Returns None if the log goes back to its beginning, which is the better start. Raises CorruptLogError, OSError.
         """
         if self.segments and self.start_offset == 0:
             return None
@@ -248,11 +247,11 @@ class RecordedLog:
     def image(
         self, at: Point | None = None, *, salvage: bool = False, progress: Progress | None = None
     ) -> MetadataImage:
-        """The cluster after the record at an offset, or after the last batch not newer than a time.
+        """Return the metadata image after the record at an offset, or after the last batch not newer than a time.
 
-        Without `at` after the last record. With `salvage` damage is no error: the image is that of the last record
-        before it, and a warning is logged. Raises PointError, NotALogError for a point that the log does not have,
-        CorruptLogError, RecordError, OSError.
+        Without `at`, the whole log is replayed. With `salvage`, damage logs a warning and the image is that of the last
+        record before the damage. Raises PointError, NotALogError for a point outside the log, CorruptLogError,
+        RecordError, OSError.
         """
         offset, time_ms = _offset_or_time(at)
         replay = Replay.starting(self, offset, time_ms)
@@ -279,7 +278,7 @@ class RecordedLog:
 
 
 class Replay:
-    """An image that takes batches in turn."""
+    """Applies batches to an image, in order."""
 
     def __init__(self, image: MetadataImage) -> None:
         self.image = image
@@ -311,10 +310,8 @@ class Replay:
         self.image.offset, self.image.epoch = end.offset - 1, end.epoch
 
     def apply(self, logged: LoggedBatch, until: int | None = None) -> MetadataDelta | None:
-        """Apply the records of a batch that the image does not have yet, up to `until`; what brokers see change.
-
-        Raises RecordError.
-        """
+        """Apply the new records of a batch, up to `until`, and return the changes that brokers see. Raises
+        RecordError."""
         path, position, batch = logged
         header, image = batch.header, self.image
         if header.is_control:

@@ -51,7 +51,7 @@ class Token(NamedTuple):
 
 
 class Credentials(Protocol):
-    """Those of the cluster."""
+    """The cluster's SCRAM credentials and delegation tokens."""
 
     def of_user(self, mechanism: str, name: str, /) -> Credential | None: ...
 

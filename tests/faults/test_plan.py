@@ -19,6 +19,7 @@ from pykraft.faults.errors import FaultError
 from pykraft.faults.kinds import KINDS, ON, Kind
 from pykraft.faults.plan import load_plan
 from pykraft.faults.rule import Rules
+from pykraft.formats import FormatVersionError
 from pykraft.protocol.messages.fetch_request import FetchPartition, FetchRequestData, FetchTopic, ReplicaState
 from pykraft.protocol.messages.fetch_response import FetchResponseData
 from pykraft.protocol.uuids import METADATA_TOPIC_ID
@@ -34,6 +35,17 @@ def plan(folder: Path, text: str) -> Path:
     path = folder / "plan.toml"
     path.write_text(text)
     return path
+
+
+def test_a_plan_may_state_its_format(tmp_path):
+    rules = Rules()
+    load_plan(plan(tmp_path, 'format = 1\n[[on]]\napi = "Fetch"\ndrop = true'), rules)
+    assert len(rules) == 1
+
+
+def test_a_newer_format_is_rejected_before_its_unknown_rules(tmp_path):
+    with pytest.raises(FormatVersionError, match="has format version 2"):
+        load_plan(plan(tmp_path, "format = 2\n[[on_clock]]\nskew_s = 5"), Rules())
 
 
 def test_a_plan_is_obeyed(c: Controller, tmp_path: Path) -> None:
