@@ -10,7 +10,7 @@ from functools import partial
 from pathlib import Path
 from random import Random
 from types import MappingProxyType
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import msgspec
 import trio
@@ -96,6 +96,13 @@ class NodeSettings(msgspec.Struct, frozen=True):
     further: tuple[FurtherListener, ...] = ()
 
 
+class FeatureLevels(NamedTuple):
+    """The finalized feature levels, and the offset at which they last changed (-1: none yet)."""
+
+    levels: Mapping[str, int]
+    offset: int
+
+
 class Node(msgspec.Struct, frozen=True):
     """A running controller."""
 
@@ -112,6 +119,17 @@ class Node(msgspec.Struct, frozen=True):
     def address(self) -> str:
         """Where brokers reach the node, `host:port`."""
         return f"{self.services.endpoint.host}:{self.services.endpoint.port}"
+
+    @property
+    def leader_id(self) -> int:
+        """The node id of the quorum leader, or -1 while there is no leader."""
+        leader_id = self.services.quorum.leader_id
+        return -1 if leader_id is None else leader_id
+
+    @property
+    def finalized_features(self) -> FeatureLevels:
+        """The finalized features at this moment."""
+        return FeatureLevels(self.services.features.levels, self.services.features.offset)
 
 
 async def run_node(

@@ -40,8 +40,6 @@ def test_defaults_have_the_types_of_their_fields() -> None:
     [
         ("alter.config.policy.class.name", "org.example.Policy", "a policy is a Java class"),
         ("create.topic.policy.class.name", "org.example.Policy", "a policy is a Java class"),
-        ("unstable.api.versions.enable", "true", "pykraft offers what its release offers to everyone"),
-        ("unstable.feature.versions.enable", "true", "pykraft offers what its release offers to everyone"),
     ],
 )
 def test_what_would_not_be_obeyed_is_refused(key: str, value: str, reason: str) -> None:

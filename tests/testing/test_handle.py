@@ -200,3 +200,20 @@ def test_broker_properties() -> None:
         with pytest.raises(ConfigError, match="this controller migrates no cluster"):
             c.broker_properties(2, mode="zk")
     assert not directory.exists()
+
+
+@pytest.mark.parametrize("key", ["unstable.api.versions.enable", "unstable.feature.versions.enable"])
+def test_settings_for_unstable_versions_get_a_warning(key, caplog):
+    with pykraft.testing.controller(**{key.replace(".", "_"): False}):
+        assert key not in caplog.text
+    with pykraft.testing.controller(**{key.replace(".", "_"): True}) as c:
+        assert c.is_active
+    assert [each.levelname for each in caplog.records if f"{key}=true has no effect" in each.message] == ["WARNING"]
+
+
+async def test_a_served_controller_has_its_leader_and_features(nursery):
+    node = await pykraft.testing.serve_controller(nursery, node_id=5, release="3.7-IV4")
+    assert node.leader_id == 5
+    levels, offset = node.finalized_features
+    assert node.finalized_features.levels == levels == {"metadata.version": 19}
+    assert 0 < node.finalized_features.offset == offset <= await node.writer.read(lambda image: image.offset)

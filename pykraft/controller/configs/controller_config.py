@@ -6,6 +6,7 @@ says otherwise.
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable, Mapping
 from types import MappingProxyType
 from typing import Any, Final, NamedTuple
@@ -23,21 +24,11 @@ from pykraft.security.settings import SecurityProtocol
 STANDARD_AUTHORIZER: Final = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
 
 
-_POLICY: Final = (
-    "a policy is a Java class, and pykraft cannot run it. Remove the key: topics and configs are then accepted without"
-    " the policy"
-)
-_UNSTABLE: Final = (
-    "pykraft offers what its release offers to everyone. Remove the key, or give a later release that has what you want"
-    " to try"
-)
-_CANNOT_OBEY: Final[Mapping[str, str]] = {
-    "alter.config.policy.class.name": _POLICY,
-    "create.topic.policy.class.name": _POLICY,
-    "unstable.api.versions.enable": _UNSTABLE,
-    "unstable.feature.versions.enable": _UNSTABLE,
-}
-"""Settings that have to be absent, empty or false, with the reason and what to do."""
+_POLICY_KEYS: Final = ("alter.config.policy.class.name", "create.topic.policy.class.name")
+_UNSTABLE_KEYS: Final = ("unstable.api.versions.enable", "unstable.feature.versions.enable")
+"""Kafka's test harnesses set these for every node, so they get a warning instead of an error."""
+
+log = logging.getLogger(__name__)
 
 
 class ConfigError(PykraftError, ValueError):
@@ -295,9 +286,7 @@ class ControllerConfig(msgspec.Struct, frozen=True):
         Raises ConfigError for an invalid value, for values that contradict each other, and for what it cannot
         obey.
         """
-        for key, reason in _CANNOT_OBEY.items():
-            if properties.get(key, "").strip().lower() not in ("", "false"):
-                raise ConfigError(f"{key}={properties[key]}: {reason}")
+        _check_unsupported(properties)
         config = cls(**_parsed(properties), properties=MappingProxyType(dict(properties)))
         named_by_protocol = properties.get("security.inter.broker.protocol", "").strip()
         if named_by_protocol and not properties.get("inter.broker.listener.name", "").strip():
@@ -359,6 +348,24 @@ SETTINGS: Final[Mapping[str, str]] = {
     if key != name
 }
 """The fields of ControllerConfig by their Kafka key; those without one are left out."""
+
+
+def _check_unsupported(properties: Mapping[str, str]) -> None:
+    """Raise ConfigError for a policy class, and log a warning for a setting that enables unstable versions."""
+    for key in (*_POLICY_KEYS, *_UNSTABLE_KEYS):
+        if properties.get(key, "").strip().lower() in ("", "false"):
+            continue
+        if key in _POLICY_KEYS:
+            raise ConfigError(
+                f"{key}={properties[key]}: a policy is a Java class, and pykraft cannot run it. Remove the key: topics"
+                " and configs are then accepted without the policy"
+            )
+        log.warning(
+            "%s=%s has no effect: pykraft offers only the stable versions of its release. For newer versions, choose a"
+            " later release",
+            key,
+            properties[key],
+        )
 
 
 def _parsed(properties: Mapping[str, str]) -> dict[str, Any]:
