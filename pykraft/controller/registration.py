@@ -19,6 +19,7 @@ from pykraft.controller.partition_change import (
 )
 from pykraft.controller.releases import Release
 from pykraft.controller.result import ControllerResult, OperationContext
+from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.metadata_version import FEATURE_NAME, KRAFT_VERSION, MINIMUM_VERSION
 from pykraft.image.model import BrokerRegistration, ZkMigrationState
 from pykraft.protocol.errors import ErrorCode
@@ -178,7 +179,7 @@ def _checked_features(ctx: OperationContext, request: BrokerRegistrationRequestD
     """The features for the record, each checked against its finalized level."""
     release = ctx.config.release
     finalized = {FEATURE_NAME: MINIMUM_VERSION.value, **ctx.image.features}
-    if ctx.kraft_version:
+    if ctx.kraft_version and (_lists_dynamic_quorum(request) or not _accepts_static_quorum_broker(ctx, request)):
         finalized[KRAFT_VERSION] = ctx.kraft_version
     listed = list(request.features)
     lacks_version = all(feature.name != FEATURE_NAME for feature in listed)
@@ -194,6 +195,30 @@ def _checked_features(ctx: OperationContext, request: BrokerRegistrationRequestD
         for name in finalized.keys() - {feature.name for feature in listed}:
             _check_feature(request.broker_id, Feature(name, 0, 0), finalized[name])
     return [BrokerFeature(f.name, f.min_supported_version, f.max_supported_version) for f in listed]
+
+
+def _lists_dynamic_quorum(request: BrokerRegistrationRequestData) -> bool:
+    return any(feature.name == KRAFT_VERSION and feature.max_supported_version > 0 for feature in request.features)
+
+
+def _accepts_static_quorum_broker(ctx: OperationContext, request: BrokerRegistrationRequestData) -> bool:
+    """Whether a broker that does not support kraft.version 1 may register although the log is at that version.
+
+    Kafka rejects such a broker, but is only at kraft.version 1 when its operator has asked for that. A controller
+    without quorum settings chooses the version itself, and is as good as a static quorum while it is the only voter.
+    A broker that was accepted that way is not locked out when the quorum grows.
+    """
+    is_static_in_effect = ctx.config.leaves_quorum_open and len(ctx.controller_ids) <= 1
+    return is_static_in_effect or request.broker_id in static_quorum_brokers(ctx.image)
+
+
+def static_quorum_brokers(image: MetadataImage) -> list[int]:
+    """Return the ids of the registered brokers that do not support kraft.version 1."""
+    return sorted(
+        broker.id
+        for broker in image.brokers.values()
+        if not any(feature.name == KRAFT_VERSION and feature.max_version > 0 for feature in broker.features)
+    )
 
 
 def _check_feature(broker_id: int, feature: Feature, level: int) -> None:

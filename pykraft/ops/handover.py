@@ -12,6 +12,7 @@ from typing import Final
 import msgspec
 
 from pykraft.client.quorum import CONTROLLERS, connected_to_leader, read_image
+from pykraft.controller.registration import static_quorum_brokers
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.metadata_version import FEATURE_NAME
 from pykraft.protocol.errors import error_name
@@ -94,6 +95,14 @@ def next_step(facts: ClusterFacts, leaving: Collection[int], wanted: int) -> Ste
             "The voters are configured (kraft.version 0): move them to the log first. Every broker has to be of release"
             " 3.9 or later, every controller of 4.1 or later: start pykraft with --release 4.1 for that.",
             (f"kafka-features.sh {facts.tool_options} upgrade --feature kraft.version=1",),
+        )
+    if unsupported := static_quorum_brokers(facts.image):
+        return Step(
+            Turn.YOURS,
+            f"Broker {', '.join(map(str, unsupported))} does not support kraft.version 1, so Apache Kafka's controllers"
+            " would reject its next registration. Restart it with a release that lists that feature (Kafka 3.9 or"
+            " later). If the broker is gone for good, unregister it:",
+            tuple(f"kafka-cluster.sh unregister --bootstrap-server BROKER --id {each}" for each in unsupported),
         )
     staying = facts.voters.keys() - set(leaving)
     joining = facts.observers.keys() - set(leaving)

@@ -13,9 +13,11 @@ from pykraft.cli.main import main
 from pykraft.client.quorum import AskError
 from pykraft.ops import handover as outgrow
 from pykraft.ops.handover import ClusterFacts, Turn, next_step, read_facts
+from pykraft.protocol.messages.broker_registration_request import Feature
 from pykraft.raft import voter_changes
-from pykraft.testing import Controller, controller, simulated_brokers
+from pykraft.testing import Controller, controller, serve_controller, simulated_brokers
 from tests.security.test_sasl_listener import ADMIN, sasl
+from tests.server.client import connected, register
 
 CLUSTER_ID = "MkU3OEVBNTcwNTJENDM2Qg"
 QUICK: dict[str, Any] = {"cluster_id": CLUSTER_ID, "controller_quorum_election_timeout_ms": 150}
@@ -68,6 +70,16 @@ def test_configured_voters_have_to_move_to_the_log_first() -> None:
     assert step.commands == (
         f"kafka-features.sh --bootstrap-controller {first.address} upgrade --feature kraft.version=1",
     )
+
+
+async def test_a_broker_without_kraft_version_stops_the_handover(nursery: trio.Nursery) -> None:
+    node = await serve_controller(nursery)
+    async with connected(node) as client:
+        await register(client, node, 4)
+        await register(client, node, 5, features=[Feature("metadata.version", 1, 21)])
+    step = next_step(await read_facts([node.address]), {node.services.config.node_id}, 3)
+    assert step.turn is Turn.YOURS
+    assert step.text.startswith("Broker 5 does not support kraft.version 1")
 
 
 def test_a_cluster_with_passwords(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

@@ -293,7 +293,8 @@ def test_registrations_as_4_takes_them(release: str) -> None:
 
 def test_a_broker_has_to_know_the_kraft_version_of_the_quorum() -> None:
     cluster = cluster_of("3.9")
-    ctx = replace(cluster.ctx(), kraft_version=1)
+    config = replace(cluster.ctx().config, controller_quorum_bootstrap_servers="localhost:9093")
+    ctx = replace(cluster.ctx(), kraft_version=1, config=config)
     request = cluster.registration(1)
     with pytest.raises(ApiError, match=r"version 1 of kraft\.version"):
         register_broker(ctx, request)

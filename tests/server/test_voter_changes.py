@@ -13,6 +13,7 @@ from pykraft.controller.releases import EVERY_FEATURE
 from pykraft.log.meta_properties import MetaProperties, write_meta_properties
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.add_raft_voter_request import AddRaftVoterRequestData, Listener
+from pykraft.protocol.messages.broker_registration_request import Feature
 from pykraft.protocol.messages.describe_quorum_request import DescribeQuorumRequestData, PartitionData, TopicData
 from pykraft.protocol.messages.fetch_request import FetchRequestData
 from pykraft.protocol.messages.remove_raft_voter_request import RemoveRaftVoterRequestData
@@ -22,7 +23,7 @@ from pykraft.server.node import Node
 from pykraft.server.quorum.driver import QuorumDriver
 from pykraft.server.quorum.voter_connections import VoterConnections
 from pykraft.testing import serve_controller
-from tests.server.client import connected, create, register
+from tests.server.client import connected, create, register, registration
 
 CLUSTER: Final = "MkU3OEVBNTcwNTJENDM2Qg"
 DEADLINE_S: Final = 20
@@ -100,6 +101,28 @@ async def test_a_lone_controller_grows_and_goes(nursery: trio.Nursery, tmp_path:
         while await leader.writer.read(lambda image: image.controllers[1].features) != EVERY_FEATURE:  # noqa: ASYNC110
             await trio.sleep(0.01)
     assert not is_voter(first)
+
+
+@pytest.mark.integration
+async def test_a_broker_without_kraft_version_registers_until_the_quorum_grows(
+    nursery: trio.Nursery, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    async def error_code(node, broker_id):
+        async with connected(node) as client:
+            request = registration(node, broker_id, features=[Feature("metadata.version", 1, 21)])
+            return (await client.ask(request)).error_code
+
+    first = await start(nursery, tmp_path, 1, release="3.9-IV0")
+    assert first.services.quorum.kraft_version == 1
+    assert await error_code(first, 5) == ErrorCode.NONE
+
+    second = await join(nursery, tmp_path, 2, first)
+    await until(lambda: "Broker 5 does not support kraft.version 1" in caplog.text)
+    assert await error_code(first, 6) == ErrorCode.UNSUPPORTED_VERSION
+    assert await remove(first, 1) == 0
+    await until(lambda: second.writer.is_active)
+    assert await error_code(second, 5) == ErrorCode.NONE
+    assert await error_code(second, 6) == ErrorCode.UNSUPPORTED_VERSION
 
 
 async def test_a_removed_voter_that_joins_by_itself_is_back(nursery: trio.Nursery, tmp_path: Path) -> None:

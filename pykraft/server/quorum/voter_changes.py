@@ -13,6 +13,7 @@ from typing import Any, Final, Protocol, TypeAlias
 import trio
 
 from pykraft.controller.errors import ApiError
+from pykraft.controller.registration import static_quorum_brokers
 from pykraft.controller.result import ControllerResult, ControlRecord
 from pykraft.image.metadata_version import KRAFT_VERSION
 from pykraft.protocol.errors import ErrorCode
@@ -92,6 +93,7 @@ class VoterChanges:
         voter_changes.check_node(node, self._listener)
         voter_changes.check_can_change(self._quorum)
         voter_changes.check_is_new(self._quorum, node.key)
+        unsupported = await writer.read(static_quorum_brokers)
         node = VoterNode(node.key, node.endpoints, await self._supported(node))
         voter_changes.check_node(node, self._listener)
         voters = voter_changes.added(self._quorum, node, self._now_ms())
@@ -101,7 +103,13 @@ class VoterChanges:
             # The new voter fetches, and so commits the change, only after it has this answer.
             self._spawn(self._record_aside, voters.control_records()[1:], writer)
             await self._until_written(voters)
-        log.info("Controller %s is a voter now: %s.", node.key, voters)
+        log.info("Added voter %s; the voter set is %s.", node.key, voters)
+        for broker_id in unsupported:
+            log.warning(
+                "Broker %d does not support kraft.version 1: it only finds a leader that is in its"
+                " controller.quorum.voters, and an Apache Kafka controller rejects its next registration.",
+                broker_id,
+            )
 
     async def _remove(self, request: RemoveRaftVoterRequestData, writer: MetadataWriter) -> None:
         key = ReplicaKey(request.voter_id, request.voter_directory_id)
