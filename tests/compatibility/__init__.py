@@ -1,0 +1,1 @@
+"""Tests of the two promises of docs/stability.md."""

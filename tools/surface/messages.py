@@ -1,0 +1,22 @@
+"""The generated classes with their fields in positional order."""
+
+from __future__ import annotations
+
+import pkgutil
+from importlib import import_module
+
+from tools.surface import Listing
+
+
+def listing() -> Listing:
+    """List `module.Class` with its fields. `unknown_tagged_fields` is always last, and is passed by name."""
+    found: Listing = {}
+    for kind in ("messages", "records"):
+        package = import_module(f"pykraft.protocol.{kind}")
+        for entry in pkgutil.iter_modules(package.__path__):
+            module = import_module(f"{package.__name__}.{entry.name}")
+            for name, cls in vars(module).items():
+                if isinstance(cls, type) and cls.__module__ == module.__name__:
+                    fields = [each for each in cls.__struct_fields__ if each != "unknown_tagged_fields"]  # type: ignore[attr-defined]
+                    found[f"{kind}.{entry.name}.{name}"] = " ".join(["fields", *fields])
+    return found

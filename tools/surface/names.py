@@ -1,0 +1,84 @@
+"""Python names with their signatures and members, and the fixtures and marks of the pytest plugin."""
+
+from __future__ import annotations
+
+import inspect
+from types import SimpleNamespace
+from typing import Final
+
+from tools.surface import Listing
+from tools.surface.members import describe, find, members
+
+MODULES: Final = (
+    "pykraft",
+    "pykraft.testing",
+    *(f"pykraft.protocol.{name}" for name in ("api", "message", "fields", "layout")),
+)
+"""Their `__all__` is public."""
+
+NAMES: Final = (
+    "pykraft.journal.file:read_journal",
+    "pykraft.lab.admin:AdminShell",
+    "pykraft.lab.clients:Workload",
+    "pykraft.lab.cluster:Lab",
+    "pykraft.lab.cluster:Node",
+    "pykraft.lab.cluster:PykraftNode",
+    "pykraft.lab.cluster:ZooKeeperNode",
+    "pykraft.lab.jars:ensure",
+    "pykraft.lab.process:Process",
+    "pykraft.lab.quorum:Quorum",
+    "pykraft.protocol.errors:ErrorCode",
+    "pykraft.testing.fake_zookeeper:FakeZooKeeper",
+)
+
+RETURNED: Final = {
+    "AdminShell.run_tool()": "pykraft.lab.admin:ToolResult",
+    "PykraftNode.process": "pykraft.lab.process:EventProcess",
+    "Workload.finish()": "pykraft.lab.clients:Accounts",
+}
+"""Classes that only a real Kafka hands out: their members are public, their names are not."""
+
+NOT_CONSTRUCTED: Final = frozenset(
+    {"AsyncController", "Controller", "KafkaCluster", "Node", "PykraftNode", "ZooKeeperNode"}
+)
+"""Users get these from a function or a fixture. The constructors take internal objects."""
+
+DOCUMENTED: Final = {
+    "RecordedLog": ("image", "__iter__"),
+    "LogRecord": ("offset", "epoch", "timestamp_ms", "version", "message"),
+    "MetadataImage": ("offset", "epoch", "features", "brokers", "topics_by_name", "topic_configs"),
+    "Frame": ("header", "body"),
+}
+"""Classes of `pykraft` of which only the members in docs/library.md are public."""
+
+
+def listing() -> Listing:
+    offered = [f"{module}:{name}" for module in MODULES for name in getattr(find(module), "__all__", ())]
+    found: Listing = {}
+    for path in (*offered, *NAMES):
+        if (value := find(path)) is None:
+            continue
+        dotted, name = path.replace(":", "."), path.partition(":")[2]
+        if name in DOCUMENTED:
+            found |= {dotted: ""} | members(dotted, value, DOCUMENTED[name])
+        else:
+            is_returned = name in NOT_CONSTRUCTED or path == "pykraft.testing:Quorum"
+            found |= describe(dotted, value, constructor=not is_returned)
+    for name, path in RETURNED.items():
+        if (value := find(path)) is not None:
+            found |= members(name, value)
+    return found | _plugin()
+
+
+def _plugin() -> Listing:
+    plugin = find("pykraft.testing.pytest_plugin")
+    found: Listing = {}
+    for name, value in inspect.getmembers(plugin):
+        # The first attribute is that of pytest 8.4 and later.
+        marker = getattr(value, "_fixture_function_marker", None) or getattr(value, "_pytestfixturefunction", None)
+        if marker is not None and not name.startswith("_"):
+            found[f"fixture {marker.name or name}"] = f"= {marker.scope}"
+    marks: list[str] = []
+    if hasattr(plugin, "pytest_configure"):
+        plugin.pytest_configure(SimpleNamespace(addinivalue_line=lambda _, line: marks.append(line)))
+    return found | {f"mark {line.partition('(')[0]}": "" for line in marks}
