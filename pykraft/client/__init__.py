@@ -1,1 +1,1 @@
-"""Asks clusters from outside: controllers and brokers over Kafka's protocol, ZooKeeper through its port."""
+"""Clients for a running cluster: controllers and brokers over Kafka's protocol, and ZooKeeper."""

@@ -1,0 +1,216 @@
+"""Reads the metadata log over the wire, with Fetch and FetchSnapshot.
+
+The request builders and response readers do no IO. `LogReader` uses them as an anonymous observer (replica id −1),
+which the leader does not track.
+"""
+
+from __future__ import annotations
+
+import tempfile
+from collections.abc import Awaitable, Callable, Iterable
+from itertools import repeat
+from pathlib import Path
+from typing import Any, Final
+
+from pykraft.client.quorum import AskError, Node, QuorumFacts
+from pykraft.errors import PykraftError
+from pykraft.image.errors import ReplayError
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.image.replay import apply_values
+from pykraft.log.batch import Batch, iter_batches, whole_batches
+from pykraft.log.checkpoint import checkpoint_name, iter_checkpoint
+from pykraft.log.epochs import OffsetAndEpoch
+from pykraft.log.errors import LogError
+from pykraft.protocol.errors import ErrorCode, ProtocolError, error_name
+from pykraft.protocol.message import Message
+from pykraft.protocol.messages import fetch_snapshot_request as snapshot_request
+from pykraft.protocol.messages.fetch_request import FetchPartition, FetchRequestData, FetchTopic, ReplicaState
+from pykraft.protocol.messages.fetch_response import FetchResponseData, PartitionData, SnapshotId
+from pykraft.protocol.messages.fetch_snapshot_request import FetchSnapshotRequestData
+from pykraft.protocol.messages.fetch_snapshot_response import FetchSnapshotResponseData, PartitionSnapshot
+from pykraft.protocol.metadata_topic import METADATA_TOPIC
+from pykraft.protocol.record_frame import decode_record
+from pykraft.protocol.uuids import METADATA_TOPIC_ID
+
+FETCH_BYTES: Final = 8 << 20
+FETCH_WAIT_MS: Final = 500
+SNAPSHOT_BYTES_MAX: Final = 1 << 30
+"""Larger snapshots are not read."""
+SNAPSHOT_RESTARTS_MAX: Final = 5
+"""Attempts to read the log, if the leader deletes the snapshot while it is being read."""
+REPLICA_STATE_SINCE: Final = 15
+"""The version of Fetch that moves the replica id into ReplicaState. Source: FetchRequest.json."""
+
+OnRecord = Callable[[Message, int], None]
+"""Called with each metadata record and its offset, in order; the records of a snapshot all have its last offset."""
+
+
+class FetchError(PykraftError):
+    """A Fetch or FetchSnapshot response has an error code, or cannot be used."""
+
+    def __init__(self, message: str, error_code: int = ErrorCode.UNKNOWN_SERVER_ERROR) -> None:
+        super().__init__(message)
+        self.error_code = error_code
+
+
+def fetch_request(
+    leader_epoch: int, offset: int, last_epoch: int, *, max_wait_ms: int = 0, **partition_fields: Any
+) -> FetchRequestData:
+    """Build an anonymous Fetch of the metadata log from `offset`, where the previous record has `last_epoch`."""
+    usual: dict[str, Any] = {
+        "current_leader_epoch": leader_epoch, "fetch_offset": offset, "last_fetched_epoch": last_epoch,
+        "partition_max_bytes": FETCH_BYTES,
+    }  # fmt: skip
+    partition = FetchPartition(**(usual | partition_fields))
+    topic = FetchTopic(topic=METADATA_TOPIC, topic_id=METADATA_TOPIC_ID, partitions=[partition])
+    return FetchRequestData(max_wait_ms=max_wait_ms, max_bytes=FETCH_BYTES, topics=[topic])
+
+
+def set_replica(request: FetchRequestData, version: int, replica_id: int, replica_epoch: int = -1) -> None:
+    """Name the sender of a Fetch, in the field that `version` has for it."""
+    if version >= REPLICA_STATE_SINCE:
+        request.replica_id, request.replica_state = -1, ReplicaState(replica_id, replica_epoch)
+    else:
+        request.replica_id, request.replica_state = replica_id, ReplicaState()
+
+
+def fetch_snapshot_request(
+    leader_epoch: int, snapshot: SnapshotId, position: int, max_bytes: int = FETCH_BYTES
+) -> FetchSnapshotRequestData:
+    """Build an anonymous FetchSnapshot for the chunk at byte `position`."""
+    partition = snapshot_request.PartitionSnapshot(
+        current_leader_epoch=leader_epoch,
+        snapshot_id=snapshot_request.SnapshotId(snapshot.end_offset, snapshot.epoch),
+        position=position,
+    )
+    return FetchSnapshotRequestData(
+        max_bytes=max_bytes, topics=[snapshot_request.TopicSnapshot(METADATA_TOPIC, [partition])]
+    )
+
+
+def fetched_partition(response: FetchResponseData) -> PartitionData:
+    """Return the partition of a Fetch response, even with an error code of its own. Raises FetchError without one."""
+    partitions = [partition for topic in response.responses for partition in topic.partitions]
+    _check("Fetch", response.error_code or (ErrorCode.NONE if partitions else ErrorCode.UNKNOWN_SERVER_ERROR))
+    return partitions[0]
+
+
+def snapshot_chunk(response: FetchSnapshotResponseData) -> PartitionSnapshot:
+    """Return the chunk in a FetchSnapshot response. Raises FetchError for any error code."""
+    chunks = [chunk for topic in response.topics for chunk in topic.partitions]
+    _check("FetchSnapshot", response.error_code or (chunks[0].error_code if chunks else ErrorCode.UNKNOWN_SERVER_ERROR))
+    return chunks[0]
+
+
+def _check(api: str, error_code: int) -> None:
+    if error_code:
+        raise FetchError(f"{api} failed with {error_name(error_code)}", error_code)
+
+
+async def download_snapshot(
+    fetch_chunk: Callable[[int], Awaitable[PartitionSnapshot]], write: Callable[[bytes], object]
+) -> None:
+    """Call `fetch_chunk` with one byte position after another, and pass the bytes of the snapshot to `write`.
+
+    Raises FetchError for an empty chunk, and for a snapshot larger than SNAPSHOT_BYTES_MAX.
+    """
+    position, size = 0, 1
+    while position < size:
+        chunk = await fetch_chunk(position)
+        size, data = chunk.size, chunk.unaligned_records
+        if size > SNAPSHOT_BYTES_MAX:
+            raise FetchError(f"the snapshot has {size} bytes, and the limit is {SNAPSHOT_BYTES_MAX}")
+        if not data:
+            raise FetchError(f"FetchSnapshot returned no data at byte {position} of {size}")
+        write(data)
+        position += len(data)
+
+
+def replay_snapshot(batches: Iterable[Batch], snapshot: SnapshotId, on_record: OnRecord | None = None) -> MetadataImage:
+    """Build the image from the batches of a snapshot. Raises ProtocolError, ReplayError."""
+    image, offset = MetadataImage(), snapshot.end_offset - 1
+    for batch in batches:
+        if batch.header.is_control:
+            continue
+        if on_record is None:
+            apply_values(image, batch.values, repeat(offset), snapshot.epoch)
+        else:
+            for value in batch.values:
+                message = decode_record(value).message
+                image.apply(message, offset, snapshot.epoch)
+                on_record(message, offset)
+    image.offset, image.epoch = offset, snapshot.epoch
+    return image
+
+
+class LogReader:
+    """Reads the committed metadata log from the quorum leader.
+
+    Each `read` continues at `next_offset`, where the previous one ended, even with another leader. A reader cannot be
+    used again after an error.
+    """
+
+    def __init__(self, on_record: OnRecord) -> None:
+        self._on_record = on_record
+        self._image = MetadataImage()
+        self.next_offset, self._epoch = 0, 0
+
+    async def read(self, node: Node, facts: QuorumFacts) -> MetadataImage:
+        """Return the image at the high watermark of `facts`; a later read may change it. Raises AskError."""
+        if facts.high_watermark < 0:  # The log would seem empty.
+            raise AskError(f"{node.address} was just elected and does not know what is committed yet: try again")
+        for _attempt in range(SNAPSHOT_RESTARTS_MAX):
+            try:
+                while self.next_offset < facts.high_watermark:
+                    await self._fetch(node, facts)
+                return self._image
+            except FetchError as error:
+                if error.error_code != ErrorCode.SNAPSHOT_NOT_FOUND:
+                    raise AskError(f"the metadata log of {node.address} cannot be read: {error}") from error
+            except (LogError, ProtocolError, ReplayError) as error:
+                raise AskError(f"the metadata log of {node.address} cannot be replayed: {error}") from error
+        raise AskError(f"{node.address} deletes its snapshots faster than they can be read: try again")
+
+    async def _fetch(self, node: Node, facts: QuorumFacts) -> None:
+        request = fetch_request(facts.leader_epoch, self.next_offset, self._epoch, max_wait_ms=FETCH_WAIT_MS)
+        partition = fetched_partition(await node.ask(request, FetchResponseData))
+        _check("Fetch", partition.error_code)
+        if partition.snapshot_id.epoch >= 0:
+            await self._load_snapshot(node, facts.leader_epoch, partition.snapshot_id)
+        elif partition.diverging_epoch.epoch >= 0:
+            raise AskError(f"the metadata log of {node.address} was truncated while it was read: try again")
+        else:
+            self._apply(partition.records or b"", facts.high_watermark)
+
+    def _apply(self, data: bytes, high_watermark: int) -> None:
+        for batch in iter_batches(whole_batches(data)):
+            header = batch.header
+            for offset, value in enumerate(batch.values, header.base_offset):
+                if offset >= high_watermark or offset < self.next_offset:
+                    continue
+                if header.is_control:
+                    self._image.offset, self._image.epoch = offset, header.leader_epoch
+                else:
+                    message = decode_record(value).message
+                    self._image.apply(message, offset, header.leader_epoch)
+                    self._on_record(message, offset)
+            # The rest of a partly committed batch is read the next time.
+            self.next_offset = min(header.next_offset, high_watermark)
+            self._epoch = header.leader_epoch
+
+    async def _load_snapshot(self, node: Node, leader_epoch: int, snapshot: SnapshotId) -> None:
+        async def fetch_chunk(position: int) -> PartitionSnapshot:
+            request = fetch_snapshot_request(leader_epoch, snapshot, position)
+            return snapshot_chunk(await node.ask(request, FetchSnapshotResponseData))
+
+        with tempfile.TemporaryDirectory(prefix="pykraft-") as directory:
+            path = Path(directory) / checkpoint_name(OffsetAndEpoch(snapshot.end_offset, snapshot.epoch))
+            with path.open("wb") as file:
+                await download_snapshot(fetch_chunk, file.write)
+            self._image = replay_snapshot(iter_checkpoint(path), snapshot, self._on_record)
+        self.next_offset, self._epoch = snapshot.end_offset, snapshot.epoch
+
+
+async def read_image(node: Node, facts: QuorumFacts, on_record: OnRecord) -> MetadataImage:
+    """Read the image at the high watermark of `facts` from the leader. Raises AskError."""
+    return await LogReader(on_record).read(node, facts)
