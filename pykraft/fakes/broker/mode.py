@@ -1,0 +1,15 @@
+"""The spellings of a broker's mode, for every argument, mark and flag that takes one."""
+
+from __future__ import annotations
+
+from typing import Final, Literal, TypeAlias, get_args
+
+BrokerMode: TypeAlias = Literal["kraft", "zk", "zookeeper"]
+BROKER_MODES: Final[tuple[BrokerMode, ...]] = get_args(BrokerMode)
+
+
+def is_zookeeper_mode(mode: str) -> bool:
+    """Return True for `zk` and `zookeeper`, and False for `kraft`. Raises ValueError for any other value."""
+    if mode not in BROKER_MODES:
+        raise ValueError(f"{mode!r} is not a broker mode: use 'kraft', or 'zk' or 'zookeeper' for ZooKeeper mode")
+    return mode != "kraft"
