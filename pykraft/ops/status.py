@@ -123,12 +123,13 @@ def is_written_to_zookeeper(record: Message) -> bool:
     return isinstance(record, _WRITTEN_TO_ZOOKEEPER)
 
 
-def stages(facts: StatusFacts) -> list[Stage]:
-    """Every stage, in order."""
+def stages(facts: StatusFacts, if_unknown: str = "") -> list[Stage]:
+    """Return every stage, in order. `if_unknown` is appended to the detail of a stage whose state is unknown."""
+    checks = (_quorum, _controllers, _brokers, _reassignments, _copy, _dual_write, _kraft_brokers, _finalized)
     return [
-        _quorum(facts), _controllers(facts), _brokers(facts), _reassignments(facts), _copy(facts), _dual_write(facts),
-        _kraft_brokers(facts), _finalized(facts),
-    ]  # fmt: skip
+        msgspec.structs.replace(stage, detail=stage.detail + if_unknown) if stage.state is StageState.UNKNOWN else stage
+        for stage in (check(facts) for check in checks)
+    ]
 
 
 def verdict(found: Sequence[Stage]) -> str:
@@ -166,7 +167,7 @@ def finalize_gates(image: MetadataImage) -> list[str]:
             f"ZkMigrationState is {image.zk_migration_state.name}, only a migration in MIGRATION can be finalized: see"
             " `pykraft migration status` for what it waits for"
         )
-    if zk_brokers := _ids(image, zk=True):
+    if zk_brokers := broker_ids(image, zk=True):
         found.append(
             f"{_named(zk_brokers)} still registered in ZooKeeper mode and would be cut off for good: restart each in"
             " KRaft mode; unregister one that is gone for good"
@@ -225,7 +226,7 @@ def _brokers(facts: StatusFacts) -> Stage:
     if image.zk_migration_state is not ZkMigrationState.PRE_MIGRATION:
         return Stage(name, StageState.DONE, f"{_named(image.brokers)} registered")
     if zookeeper is None:
-        kraft = _ids(image, zk=False)
+        kraft = broker_ids(image, zk=False)
         if facts.expected and not kraft:
             return Stage(name, StageState.DONE, f"{_named(image.brokers)} registered in migration mode")
         detail = f"{_named(kraft)} in KRaft mode already" if kraft else "only ZooKeeper knows which brokers there are"
@@ -355,7 +356,7 @@ def _dual_write(facts: StatusFacts) -> Stage:
 
 def _kraft_brokers(facts: StatusFacts) -> Stage:
     image, name = facts.image, StageName.KRAFT_BROKERS
-    zk, kraft = _ids(image, zk=True), _ids(image, zk=False)
+    zk, kraft = broker_ids(image, zk=True), broker_ids(image, zk=False)
     if image.zk_migration_state is ZkMigrationState.POST_MIGRATION:
         if not zk:
             return Stage(name, StageState.DONE, f"{_named(kraft)} in KRaft mode")
@@ -389,7 +390,8 @@ def _finalized(facts: StatusFacts) -> Stage:
     return Stage(StageName.FINALIZED, StageState.WAITING, detail, next_steps.finalize(facts.leader_id, facts.voters))
 
 
-def _ids(image: MetadataImage, *, zk: bool) -> list[int]:
+def broker_ids(image: MetadataImage, *, zk: bool) -> list[int]:
+    """Return the ids of the brokers that are registered in ZooKeeper mode, or in KRaft mode."""
     return sorted(id_ for id_, broker in image.brokers.items() if broker.is_migrating_zk_broker is zk)
 
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from pykraft.client.quorum import LogReader, QuorumFacts, connected_to_leader
+from pykraft.client.metadata_log import LogReader
+from pykraft.client.quorum import QuorumFacts, connected_to_leader
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ZkMigrationState
 from pykraft.ops.status import DUAL_WRITE_LAG_MAX, StatusFacts, is_written_to_zookeeper

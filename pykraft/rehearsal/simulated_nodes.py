@@ -1,6 +1,6 @@
-"""The nodes of a cluster that migrates by a plan, without Java: pykraft's controllers, and brokers without data.
+"""The nodes of a rehearsal without Java: pykraft's controllers and simulated brokers.
 
-Each starts in the mode that its server.properties asks for, as real ones do, and registers in ZooKeeper accordingly.
+Like a real node, each node starts in the mode of its server.properties and registers in ZooKeeper accordingly.
 """
 
 from __future__ import annotations
@@ -16,14 +16,12 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any, Final, Self
 
-import trio
-
 from pykraft.fakes.broker.broker import running
 from pykraft.fakes.broker.isr import expand_isrs
 from pykraft.fakes.zookeeper.fake import FakeZooKeeper
 from pykraft.lab.cluster import HOST, free_port
 from pykraft.ops.orchestrator.node_properties import Kind, Mode, mode_of, parse
-from pykraft.ops.orchestrator.plan import Controllers, Nodes, Plan
+from pykraft.rehearsal.commands import lab_plan
 from pykraft.testing import Controller, SimulatedBroker, controller
 from pykraft.zookeeper import paths, znodes
 from pykraft.zookeeper.acls import WORLD_ALL
@@ -34,14 +32,14 @@ RELEASE: Final = "3.9"
 ALTER_PARTITION_VERSION: Final = 3
 SHUTDOWN_TIMEOUT_S: Final = 120.0
 """A controller has much to write when a broker of a large cluster leaves."""
-PATIENT: Final[dict[str, Any]] = {
+LONG_TIMEOUTS: Final[dict[str, Any]] = {
     "controller_quorum_fetch_timeout_ms": 20_000,
     "controller_quorum_request_timeout_ms": 20_000,
 }
-"""All nodes share one interpreter. With 100 000 partitions one keeps the others waiting for seconds, and each election
-that follows gives them more to do."""
+"""All nodes share one interpreter. With 100 000 partitions one node blocks the others for seconds, and each
+resulting election adds to the load."""
 NOWHERE: Final = f"PLAINTEXT://{HOST}:1"
-"""The address in ZooKeeper: no broker answers there in ZooKeeper mode."""
+"""The endpoint that the brokers register in ZooKeeper. Nothing listens there."""
 BROKER: Final = f"""\
 broker.id={{id}}
 listeners={NOWHERE}
@@ -59,24 +57,23 @@ listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT
 
 
 def _ignore(*_: object) -> None:
-    """What a controller sends need not be decoded."""
+    """Discard a controller's request without decoding it."""
 
 
 class SimulatedNodes:
-    """The nodes of a cluster with these ids, whose metadata is in `zookeeper`; their files are in `folder`. The
-    commands of their `plan` are for `execute`.
+    """Brokers and controllers with these ids, with their metadata in `zookeeper` and their files in `directory`.
 
-    Runs brokers and controllers until the end of the block. `restarts` counts those of each node. `on_restart` is
-    called with the id of a node while that is down, `on_start` with each controller that has started.
+    The nodes run until the end of the block. `operate` executes the commands of `plan`. `restarts` counts the restarts
+    of each node. `on_restart` gets the id of a node while the node is down, `on_start` each started controller.
     """
 
     def __init__(
-        self, zookeeper: FakeZooKeeper, folder: Path, brokers: Iterable[int], controllers: Iterable[int]
+        self, zookeeper: FakeZooKeeper, directory: Path, brokers: Iterable[int], controllers: Iterable[int]
     ) -> None:
         self.restarts: Counter[int] = Counter()
         self.on_restart: Callable[[int], None] = lambda node_id: None
         self.on_start: Callable[[Controller], None] = lambda controller: None
-        self._zookeeper, self._folder = zookeeper, folder
+        self._zookeeper, self._directory = zookeeper, directory
         self._ports = {node_id: free_port() for node_id in controllers}
         self._voters = ",".join(f"{node_id}@{HOST}:{port}" for node_id, port in self._ports.items())
         self._brokers: dict[int, SimulatedBroker | None] = dict.fromkeys(brokers)
@@ -84,19 +81,7 @@ class SimulatedNodes:
         self._stopped: set[int] = set()
         self._election = threading.Lock()
         self._stack = ExitStack()
-        common = {"restart": "restart {id}", "check": "check {id}"}
-        self.plan = Plan(
-            zookeeper=ZOOKEEPER,
-            settle_s=0,
-            brokers=Nodes(properties="broker-{id}.properties", hosts=dict.fromkeys(self._brokers, HOST), **common),
-            controllers=Controllers(
-                properties="controller-{id}.properties",
-                hosts=dict.fromkeys(self._ports, HOST),
-                stop="stop {id}",
-                format="format {id}",
-                **common,
-            ),
-        )
+        self.plan = lab_plan(ZOOKEEPER, "{kind}-{id}.properties", self._brokers, self._ports, settle_s=0)
 
     def __enter__(self) -> Self:
         for node_id in self._brokers:
@@ -116,35 +101,25 @@ class SimulatedNodes:
         self._stack.close()
 
     def _path(self, node_id: int) -> Path:
-        return self._folder / self.plan.of(Kind.CONTROLLER if node_id in self._ports else Kind.BROKER).path(node_id)
+        return self._directory / self.plan.of(Kind.CONTROLLER if node_id in self._ports else Kind.BROKER).path(node_id)
 
     # -- the commands of the plan ----------------------------------------------------------------------------------
 
-    async def execute(self, command: str) -> int:
-        """Run a command of the plan, such as `restart 3`; its exit code."""
-        action, _, node_id = command.partition(" ")
-        return 0 if await trio.to_thread.run_sync(self.operate, action, int(node_id)) else 1
-
     def operate(self, action: str, node_id: int) -> bool:
-        """Restart, stop or check a node, or format a controller. False when `check` finds that it does not run."""
+        """Restart, stop or check a node, or format a controller. Return False if `check` finds the node stopped."""
         if action == "check":
             self._elect()
             return self.runs(node_id)
         if action == "format":
             shutil.rmtree(self._data(node_id), ignore_errors=True)
             return True
+        is_controller = node_id in self._ports
         if action == "restart":
             self.restarts[node_id] += 1
-        if node_id in self._ports:
-            self._stop_controller(node_id)
-            self.on_restart(node_id)
-            if action == "restart":
-                self._start_controller(node_id)
-        else:
-            self._stop_broker(node_id)
-            self.on_restart(node_id)
-            if action == "restart":
-                self._start_broker(node_id)
+        (self._stop_controller if is_controller else self._stop_broker)(node_id)
+        self.on_restart(node_id)
+        if action == "restart":
+            (self._start_controller if is_controller else self._start_broker)(node_id)
         return True
 
     def runs(self, node_id: int) -> bool:
@@ -152,7 +127,7 @@ class SimulatedNodes:
         return node_id in self._controllers or (node_id in self._brokers and node_id not in self._stopped)
 
     def _data(self, node_id: int) -> Path:
-        return self._folder / f"data-{node_id}"
+        return self._directory / f"data-{node_id}"
 
     def mode(self, node_id: int) -> Mode:
         """The mode that the server.properties of a node asks for."""
@@ -161,7 +136,7 @@ class SimulatedNodes:
     # -- controllers -----------------------------------------------------------------------------------------------
 
     def _start_controller(self, node_id: int) -> None:
-        """Begins to start it: it is ready when a majority runs."""
+        """Start a controller in a thread: its start completes only when a majority runs."""
         stack = ExitStack()
         migrates = self.mode(node_id) is Mode.MIGRATION
         settings = controller(
@@ -171,7 +146,7 @@ class SimulatedNodes:
             zookeeper=self._zookeeper if migrates else None,
             release=f"{RELEASE}-IV0",
             controller_quorum_voters=self._voters,
-            **PATIENT,
+            **LONG_TIMEOUTS,
         )
 
         def start() -> Controller:
@@ -184,7 +159,7 @@ class SimulatedNodes:
     def _stop_controller(self, node_id: int) -> None:
         if node_id in self._controllers:
             stack, started = self._controllers.pop(node_id)
-            if started.exception() is None:  # Until then it cannot be stopped.
+            if started.exception() is None:  # Waits for the start, which cannot be interrupted.
                 started.result().rules.clear()
             stack.close()
 
@@ -223,7 +198,7 @@ class SimulatedNodes:
         if leader is not None and leader.read(
             lambda image: node_id in image.brokers and not image.brokers[node_id].fenced
         ):
-            leader.fence(node_id)  # It was killed: a new one would have to wait for the end of its session.
+            leader.fence(node_id)  # The broker was killed: its successor would wait for the session timeout.
         if broker is None:
             assert leader is not None
             addresses = [(HOST, port) for port in self._ports.values()]
@@ -244,7 +219,7 @@ class SimulatedNodes:
         self._catch_up(node_id)
 
     def _catch_up(self, node_id: int) -> None:
-        """Have the leaders take a broker into the ISRs that it left with its restart."""
+        """Have the partition leaders add a restarted broker to their ISRs again."""
         for leader_id, broker in self._brokers.items():
             controller = self.leader
             if broker is None or controller is None or leader_id == node_id:
@@ -254,7 +229,7 @@ class SimulatedNodes:
             if request is not None:
                 broker.ask(request)
 
-    # -- what they write to ZooKeeper ------------------------------------------------------------------------------
+    # -- znodes of the brokers -------------------------------------------------------------------------------------
 
     def _register(self, node_id: int) -> None:
         registration = znodes.BrokerRegistration(
@@ -264,7 +239,7 @@ class SimulatedNodes:
         self._write([SetData(path, content, ANY_VERSION) if self._has(path) else Create(path, content, acls=WORLD_ALL)])
 
     def _elect(self) -> None:
-        """One of the brokers in ZooKeeper becomes its controller, unless there is one."""
+        """Make a ZooKeeper-mode broker the controller, unless /controller exists."""
         with self._election:
             self._elect_one()
 

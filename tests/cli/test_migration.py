@@ -16,7 +16,8 @@ import trio
 
 import pykraft.testing
 from pykraft.cli.main import main
-from pykraft.client.quorum import LogReader, connected_to_leader
+from pykraft.client.metadata_log import LogReader
+from pykraft.client.quorum import connected_to_leader
 from pykraft.fakes.zookeeper.fake import FakeZooKeeper, FakeZooKeeperPort
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ZkMigrationState
@@ -342,7 +343,7 @@ def test_finalize_can_be_forced_and_needs_the_directory_for_itself(run: Run, tmp
         assert "in use" in printed or "lock" in printed
     code, printed = run("migration", "finalize", "--data", str(data), "--force")
     assert code == 0
-    assert printed.startswith("forced past: broker 1")
+    assert printed.startswith("overridden by --force: broker 1")
     assert RecordedLog.at(data).image().zk_migration_state is ZkMigrationState.POST_MIGRATION
 
 

@@ -1,4 +1,4 @@
-"""`pykraft migration plan`, `run` and `back`: what they do with files and commands, and when they wait or end."""
+"""`pykraft migration plan`, `run` and `rollback`: what they do with files and commands, and when they wait or end."""
 
 from __future__ import annotations
 
@@ -11,8 +11,7 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import ExitStack, asynccontextmanager
 from pathlib import Path
 from ssl import SSLContext
-from types import SimpleNamespace
-from typing import Any, Final, cast
+from typing import Final
 
 import msgspec
 import pytest
@@ -20,16 +19,17 @@ import trio
 
 import pykraft.testing
 from pykraft.cli.main import main
-from pykraft.cli.migration.run import Run, cluster_of
+from pykraft.cli.migration.run import prompt
 from pykraft.fakes.zookeeper.fake import FakeZooKeeper, FakeZooKeeperPort
 from pykraft.fakes.zookeeper.small_cluster import small_zookeeper
 from pykraft.ops import zk_survey as survey
 from pykraft.ops.orchestrator import node_files
 from pykraft.ops.orchestrator.cluster import PlannedCluster, release
-from pykraft.ops.orchestrator.lock import ROOT, Seat, Shared
+from pykraft.ops.orchestrator.lock import MigrationLock
 from pykraft.ops.orchestrator.node_properties import Mode
 from pykraft.ops.orchestrator.plan import PlanError, first_plan, parse_plan
-from pykraft.ops.orchestrator.steps import BACK, FORWARD, Do, Facts, Leg, Step
+from pykraft.ops.orchestrator.runner import ApprovalRequest
+from pykraft.ops.orchestrator.znodes import LOCK, REPORTS, ROOT, SharedState
 from pykraft.testing import simulated_brokers
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.errors import ZooKeeperError
@@ -38,7 +38,6 @@ from pykraft.zookeeper.port import ANY_VERSION, SetData
 from pykraft.zookeeper.znodes import BrokerRegistration, encode_broker_registration
 from tests import operating
 from tests.migration.migrating_controller import make
-from tests.migration.test_conductor import TO_KRAFT, Cluster, ready_for_the_copy
 
 PLAN: Final = """
 zookeeper = "zk:2181"
@@ -97,30 +96,30 @@ def zookeeper(monkeypatch: pytest.MonkeyPatch) -> FakeZooKeeper:
 
 
 class Operator:
-    """The folder of a plan, whose commands write into `log` what they were to do."""
+    """The directory of a plan, whose commands write into `log` what they were to do."""
 
-    def __init__(self, folder: Path, capfd: pytest.CaptureFixture[str]) -> None:
-        self.folder, self._capfd = folder, capfd
+    def __init__(self, directory: Path, capfd: pytest.CaptureFixture[str]) -> None:
+        self.directory, self._capfd = directory, capfd
         self.files = {"PLAN.toml": PLAN, "controller-3000.properties": CONTROLLER}
         self.files |= {f"broker-{broker}.properties": BROKER.format(broker, broker) for broker in (0, 1)}
         for name, text in self.files.items():
-            (folder / name).write_text(text)
+            (directory / name).write_text(text)
 
     def __call__(self, action: str, *arguments: str) -> tuple[int, str]:
         """Exit code and what was printed. The cluster has no time: what is not ready ends the command."""
         self._capfd.readouterr()
-        code = main(["migration", action, str(self.folder / "PLAN.toml"), "--timeout", "0", *arguments])
+        code = main(["migration", action, str(self.directory / "PLAN.toml"), "--timeout", "0", *arguments])
         printed = self._capfd.readouterr()
         return code, printed.out + printed.err
 
     @property
     def log(self) -> list[str]:
-        path = self.folder / "log"
+        path = self.directory / "log"
         return path.read_text().splitlines() if path.exists() else []
 
     def now(self) -> dict[str, str]:
         """The files of the nodes, and what is kept beside them."""
-        kept = {path.name: path.read_text() for path in self.folder.iterdir() if ".properties" in path.name}
+        kept = {path.name: path.read_text() for path in self.directory.iterdir() if ".properties" in path.name}
         return kept | {"PLAN.toml": PLAN}
 
 
@@ -148,26 +147,26 @@ def test_a_dry_run_shows_every_change_and_makes_none(operator: Operator) -> None
 def test_forward_until_the_cluster_is_not_ready_and_back(operator: Operator) -> None:
     code, printed = operator("run", "--approve", "never")
     assert code == 1
-    assert "quorum waits:\n    no leader of the quorum was found" in printed
+    assert "quorum: waiting\n    no leader of the quorum was found" in printed
     assert operator.log == ["restart 3000"]
     assert operator.now()["controller-3000.properties.before-migration"] == CONTROLLER
     assert "zookeeper.metadata.migration.enable=true" in operator.now()["controller-3000.properties"]
 
-    code, printed = operator("back", "--approve", "never")
+    code, printed = operator("rollback", "--approve", "never")
     assert code == 0, printed
-    assert "ZooKeeper's controller is one of the brokers again" in printed
+    assert "a ZooKeeper-mode broker is the controller again" in printed
     assert operator.log == ["restart 3000", "stop 3000"]
     assert operator.now() == operator.files
 
 
 def test_a_restart_that_failed_is_made_again(operator: Operator) -> None:
-    (operator.folder / "broken").touch()
+    (operator.directory / "broken").touch()
     code, printed = operator("run", "--approve", "never")
     assert code == 2
-    assert "touch up-3000; test ! -e broken` ended with 1: repair it and run this again" in printed
+    assert "touch up-3000; test ! -e broken` exited with code 1: fix the cause, then run again" in printed
     assert "controller-3000.properties.restart-due" in operator.now()
-    (operator.folder / "broken").unlink()
-    (operator.folder / "controller-3000.properties").write_text("process.ro")  # as if it was killed while it wrote
+    (operator.directory / "broken").unlink()
+    (operator.directory / "controller-3000.properties").write_text("process.ro")  # as if it was killed while it wrote
     assert operator("run", "--approve", "never")[0] == 1
     assert operator.log == ["restart 3000"] * 2
     assert "controller-3000.properties.restart-due" not in operator.now()
@@ -206,27 +205,27 @@ def test_nothing_is_done_that_was_not_approved(
     monkeypatch.setattr("sys.stdin", io.StringIO(answer))
     found, printed = operator("run", "--approve", approve)
     assert (found, operator.log) == (code, done)
-    assert "Type yes to go on:" in printed
+    assert "Type yes to continue:" in printed
 
 
 def test_what_the_preflight_finds_stops_it_before_the_first_change(operator: Operator) -> None:
-    path = operator.folder / "broker-1.properties"
+    path = operator.directory / "broker-1.properties"
     path.write_text(path.read_text().replace("3.9", "3.3"))
     code, printed = operator("run", "--approve", "never")
     assert (code, operator.log) == (1, [])
     assert "inter.broker.protocol.version=3.3: brokers take part in a migration from 3.4-IV0 on" in printed
 
 
-def test_a_way_back_that_cannot_be_ended_is_not_begun(operator: Operator) -> None:
+def test_a_rollback_that_cannot_be_ended_is_not_begun(operator: Operator) -> None:
     """Somebody has migrated by hand: what the brokers had before is not known here."""
-    (operator.folder / "up-3000").touch()
-    for path in operator.folder.glob("*.properties"):
+    (operator.directory / "up-3000").touch()
+    for path in operator.directory.glob("*.properties"):
         path.write_text(path.read_text() + "zookeeper.metadata.migration.enable=true\n")
     code, printed = operator("back", "--approve", "never")
     assert (code, operator.log) == (1, [])
-    assert "its settings for ZooKeeper mode were not kept: write them into the file of this name with" in printed
+    assert "there is no backup of the broker's ZooKeeper-mode settings: save them under the same file name" in printed
     for broker in (0, 1):
-        (operator.folder / f"broker-{broker}.properties.before-migration").write_text(BROKER.format(broker, broker))
+        (operator.directory / f"broker-{broker}.properties.before-migration").write_text(BROKER.format(broker, broker))
     assert operator("back", "--approve", "never")[1].count("restart broker") == 2
     assert operator.log == ["stop 3000", "restart 1", "restart 0"]
 
@@ -234,7 +233,7 @@ def test_a_way_back_that_cannot_be_ended_is_not_begun(operator: Operator) -> Non
 @pytest.mark.parametrize("comment", ["# Küche\n".encode(), "# Küche\n".encode("iso-8859-1")])
 def test_a_file_keeps_its_bytes(operator: Operator, comment: bytes) -> None:
     """Java reads both."""
-    path = operator.folder / "controller-3000.properties"
+    path = operator.directory / "controller-3000.properties"
     path.write_bytes(comment + CONTROLLER.encode())
     assert operator("run", "--approve", "never")[0] == 1
     for each in (path, path.with_name(f"{path.name}.before-migration")):
@@ -248,40 +247,40 @@ def test_a_file_keeps_its_bytes(operator: Operator, comment: bytes) -> None:
     ("PLAN.toml", b"\xff", "PLAN.toml is not in UTF-8"),
 ])  # fmt: skip
 def test_a_file_that_cannot_be_read_is_named(operator: Operator, name: str, text: bytes, message: str) -> None:
-    (operator.folder / name).write_bytes(text)
+    (operator.directory / name).write_bytes(text)
     code, printed = operator("run", "--approve", "never")
     assert (code, operator.log) == (2, [])
     assert message in printed
 
 
 def test_the_file_of_another_node_is_refused(operator: Operator) -> None:
-    (operator.folder / "broker-1.properties").write_text(BROKER.format(0, 0))
+    (operator.directory / "broker-1.properties").write_text(BROKER.format(0, 0))
     code, printed = operator("run", "--approve", "never")
     assert (code, operator.log) == (2, [])
-    assert "broker-1.properties is that of node 0: copy the server.properties of broker 1 there" in printed
+    assert "broker-1.properties belongs to node 0: copy the server.properties of broker 1 there" in printed
 
 
 def test_a_dry_run_says_how_long_one_can_go_back(operator: Operator, zookeeper: FakeZooKeeper) -> None:
     """The time since the last change is in ZooKeeper."""
-    plan = operator.folder / "PLAN.toml"
+    plan = operator.directory / "PLAN.toml"
     plan.write_text(PLAN.replace("settle_s = 0", "settle_s = 0\nreversible_days = 3"))
 
-    async def look() -> str | None:
-        async with cluster_of(PlannedCluster, parse_plan(plan.read_text()), operator.folder).opened() as cluster:
-            return (await cluster.look(forward=True, conducts=False)).reversible_until
+    async def poll() -> str | None:
+        async with PlannedCluster(parse_plan(plan.read_text()), operator.directory).opened() as cluster:
+            return (await cluster.poll(forward=True, acquire_lock=False)).reversible_until
 
-    assert trio.run(look) is None
-    make(zookeeper, {ROOT: msgspec.json.encode(Shared(changed_s=time.time())).decode()})
-    assert "UTC" in (trio.run(look) or "")
+    assert trio.run(poll) is None
+    make(zookeeper, {ROOT: msgspec.json.encode(SharedState(changed_s=time.time())).decode()})
+    assert "UTC" in (trio.run(poll) or "")
 
 
-async def test_two_processes_do_not_conduct_one_migration(operator: Operator, zookeeper: FakeZooKeeper) -> None:
+async def test_two_processes_do_not_orchestrate_one_migration(operator: Operator, zookeeper: FakeZooKeeper) -> None:
     """Each has its own plan: they meet in ZooKeeper. The next one waits until the session of the first has ended."""
     port = zookeeper.connect()
-    assert await Seat().take(port) is None
+    assert await MigrationLock().acquire(port) is None
     code, printed = await trio.to_thread.run_sync(operator, "run", "--approve", "never")
     assert (code, operator.log) == (1, [])
-    assert f"this migration is conducted already: {socket.gethostname()}, process {os.getpid()}" in printed
+    assert f"another orchestrator is running: {socket.gethostname()}, process {os.getpid()}" in printed
     port.close()
     await trio.to_thread.run_sync(operator, "run", "--approve", "never")
     assert operator.log == ["restart 3000"]
@@ -289,13 +288,13 @@ async def test_two_processes_do_not_conduct_one_migration(operator: Operator, zo
 
 async def test_who_was_replaced_begins_nothing_more(zookeeper: FakeZooKeeper) -> None:
     """It does not know yet that its session has ended."""
-    first, second = Seat(), Seat()
+    first, second = MigrationLock(), MigrationLock()
     port = zookeeper.connect()
-    assert await first.take(port) is None
+    assert await first.acquire(port) is None
     zookeeper.expire(port)
-    assert await second.take(zookeeper.connect()) is None
-    with pytest.raises(ZooKeeperError, match="another process has begun to conduct"):
-        await first.begin(port, 0, Mode.KRAFT, {}, is_new=False)
+    assert await second.acquire(zookeeper.connect()) is None
+    with pytest.raises(ZooKeeperError, match="another orchestrator has taken over"):
+        await first.begin_change(port, 0, Mode.KRAFT, {}, is_new=False)
 
 
 def test_the_first_plan_has_the_brokers_of_the_cluster(
@@ -328,7 +327,7 @@ def test_the_first_plan_reaches_zookeeper_as_its_command_did(
 
 @pytest.mark.parametrize(("change", "message"), [
     (("settle_s", "settle_ms"), "unknown field `settle_ms`"),
-    (("broker-{id}", "broker"), "brokers have the same file broker.properties: write {id} or {host} into its path"),
+    (("broker-{id}", "broker"), "brokers share the file broker.properties: put {id} or {host} in the path"),
     (('3000 = "c"', '0 = "c"'), "0 is the id of a controller and of a broker"),
     (('0 = "b0", 1 = "b1"', ""), "the plan has no broker"),
     (("zookeeper =", "zookeeper"), "the plan cannot be read"),
@@ -337,6 +336,81 @@ def test_a_plan_that_cannot_be_followed_is_refused(change: tuple[str, str], mess
     with pytest.raises(PlanError) as error:
         parse_plan(PLAN.replace(*change))
     assert message in str(error.value)
+
+
+def test_a_plan_may_state_its_format() -> None:
+    assert parse_plan(f"format = 1\n{PLAN}") == parse_plan(PLAN)
+
+
+@pytest.mark.parametrize("action", ["run", "rollback", "rehearse"])
+def test_a_plan_of_a_newer_format_is_refused_for_its_format(operator: Operator, action: str) -> None:
+    (operator.directory / "PLAN.toml").write_text(f"format = 2\nnew_key = true\n{PLAN}")
+    code, printed = operator(action)
+    assert (code, operator.log) == (2, [])
+    assert "the plan has format version 2, and this pykraft reads up to version 1: upgrade pykraft" in printed
+
+
+@pytest.mark.parametrize(("path", "has_agents", "arguments"), [
+    (ROOT, False, ["run", "--approve", "never"]),
+    (ROOT, False, ["rollback", "--dry-run"]),
+    (ROOT, True, ["run", "--approve", "never"]),
+    (ROOT, True, ["agent", "--node-id", "0"]),
+    (LOCK, False, ["rollback", "--approve", "never"]),
+    (f"{REPORTS}/0", True, ["run"]),
+    (f"{REPORTS}/0", True, ["agent", "--node-id", "0"]),
+])  # fmt: skip
+def test_a_znode_of_a_newer_format_is_refused_before_any_change(
+    operator: Operator,
+    zookeeper: FakeZooKeeper,
+    capfd: pytest.CaptureFixture[str],
+    path: str,
+    has_agents: bool,
+    arguments: list[str],
+) -> None:
+    plan = operator.directory / "PLAN.toml"
+    plan.write_text(f"agents = {str(has_agents).lower()}\n{PLAN}")
+    make(zookeeper, {path: '{"format":2,"mode":"a new mode"}'})
+    before = {name: node.data for name, node in zookeeper.tree.nodes.items()}
+    assert main(["migration", arguments[0], str(plan), *arguments[1:]]) == 2
+    assert f"the znode {path} has format version 2" in capfd.readouterr().err
+    assert {name: node.data for name, node in zookeeper.tree.nodes.items()} == before
+    assert (operator.now(), operator.log) == (operator.files, [])
+
+
+def test_json_has_the_changes_of_a_dry_run_and_the_outcome_of_a_run(operator: Operator) -> None:
+    code, printed = operator("run", "--until", "quorum", "--dry-run", "--json")
+    settings = ["+ zookeeper.connect=zk:2181", "+ zookeeper.metadata.migration.enable=true"]
+    change = {"stage": "quorum", "node_id": 3000, "kind": "controller", "mode": "migration", "settings": settings}
+    assert (code, json.loads(printed)) == (0, {"changes": [change], "waiting_for": []})
+    code, printed = operator("run", "--approve", "never", "--json")
+    result = json.loads(printed.splitlines()[0])
+    assert (code, result["reached"], result["outcome"]) == (1, False, "timed-out")
+    assert [stage["restarts"] for stage in result["stages"]] == [1, 0, 0]
+
+
+@pytest.mark.integration
+def test_a_rehearsal_migrates_a_copy_and_only_reads_the_cluster(
+    operator: Operator, zookeeper: FakeZooKeeper, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("pykraft.ops.orchestrator.runner.POLL_INTERVAL_S", 0.01)
+    before = {name: node.data for name, node in zookeeper.tree.nodes.items()}
+    code, printed = operator("rehearse", "--until", "dual-write", "--timeout", "60")
+    assert code == 0, printed
+    assert [line.split()[:2] for line in printed.splitlines()[1:4]] == [
+        ["quorum", "1"], ["dual-write", "2"], ["dual-write", "is"],
+    ]  # fmt: skip
+    assert {name: node.data for name, node in zookeeper.tree.nodes.items()} == before
+    assert (operator.now(), operator.log) == (operator.files, [])
+
+
+@pytest.mark.parametrize(("answer", "is_irreversible", "approved"), [
+    ("finalize\n", True, True), ("yes\n", True, False), ("finalize\n", False, False),
+])  # fmt: skip
+async def test_finalizing_is_confirmed_with_its_own_word(
+    monkeypatch: pytest.MonkeyPatch, answer: str, is_irreversible: bool, approved: bool
+) -> None:
+    monkeypatch.setattr("sys.stdin", io.StringIO(answer))
+    assert await prompt(ApprovalRequest("a change", is_irreversible)) is approved
 
 
 def test_braces_of_the_shell_stay() -> None:
@@ -386,13 +460,13 @@ def test_to_dual_writes_and_back_with_simulated_brokers(operator: Operator, zook
             return True
 
         address = stack.enter_context(operating.operated(act))
-        (operator.folder / "PLAN.toml").write_text("\n".join([
+        (operator.directory / "PLAN.toml").write_text("\n".join([
             'zookeeper = "zk:2181"', "settle_s = 0",
             "[brokers]", operating.nodes(address, "broker-{id}.properties", operating.BROKER, 0, 1),
             "[controllers]", operating.nodes(address, "controller-{id}.properties", operating.CONTROLLER, 3000),
         ]))  # fmt: skip
         migrating = "zookeeper.metadata.migration.enable=true\nzookeeper.connect=zk:2181\n"
-        (operator.folder / "controller-3000.properties").write_text(
+        (operator.directory / "controller-3000.properties").write_text(
             CONTROLLER.replace("127.0.0.1:1", c.address) + migrating
         )
         code, printed = operator("run", "--until", "dual-write", "--approve", "never", "--timeout", "60")
@@ -402,7 +476,7 @@ def test_to_dual_writes_and_back_with_simulated_brokers(operator: Operator, zook
 
         code, printed = operator("back", "--approve", "never")
         assert code == 1
-        assert "ZooKeeper has no controller: one of the brokers becomes it" in printed
+        assert "/controller does not exist: no broker has been elected controller yet" in printed
         assert done[2:] == ["stop 3000"]
         make(zookeeper, {paths.CONTROLLER: '{"version":2,"brokerid":0,"timestamp":"1","kraftControllerEpoch":-1}'})
         code, printed = operator("back", "--approve", "never")
@@ -416,10 +490,10 @@ def test_controllers_of_another_version_are_found_before_a_broker_restarts(
     with pykraft.testing.controller(node_id=3000, zookeeper=zookeeper) as c:
         migrating = "zookeeper.metadata.migration.enable=true\nzookeeper.connect=zk:2181\n"
         text = CONTROLLER.replace("127.0.0.1:1", c.address) + migrating
-        (operator.folder / "controller-3000.properties").write_text(text)
-        (operator.folder / "up-3000").touch()
+        (operator.directory / "controller-3000.properties").write_text(text)
+        (operator.directory / "up-3000").touch()
         for broker in (0, 1):
-            (operator.folder / f"broker-{broker}.properties").write_text(
+            (operator.directory / f"broker-{broker}.properties").write_text(
                 BROKER.format(broker, broker).replace("3.9", "3.7")
             )
         code, printed = operator("run", "--approve", "never")
@@ -427,106 +501,10 @@ def test_controllers_of_another_version_are_found_before_a_broker_restarts(
     assert "metadata.version 3.9-IV0, and brokers with inter.broker.protocol.version=3.7 cannot register" in printed
 
 
-# -- the time it takes -------------------------------------------------------------------------------------------
-
-
-class TimedCluster:
-    """A cluster whose replicas are in sync again `sync_s` after each step; remembers when each step was done."""
-
-    def __init__(self, settle_s: float, sync_s: float) -> None:
-        self.plan, self._sync_s = SimpleNamespace(settle_s=settle_s), sync_s
-        self.cluster, self.times = Cluster(), [trio.current_time()]
-        self.messages: list[tuple[float, str]] = []
-
-    async def look(self, *, forward: bool) -> Facts:
-        is_in_sync = trio.current_time() >= self.times[-1] + self._sync_s
-        return self.cluster.facts(out_of_sync={} if is_in_sync else {"orders-0": [2]})
-
-    async def carry_out(self, step: Step) -> None:
-        self.cluster.carry_out(step)
-        self.times.append(trio.current_time())
-
-    def differences(self, node_id: int, mode: Any) -> list[str]:
-        return []
-
-    def changes(self, facts: Facts, legs: Sequence[Leg]) -> Sequence[Any]:
-        return ()
-
-    async def forget(self) -> None:
-        """Nothing was written anywhere."""
-
-    async def notify(self, message: str) -> None:
-        self.messages.append((trio.current_time() - self.times[-1], message))
-
-
-async def run(cluster: TimedCluster, legs: Sequence[Leg], timeout_s: float) -> int:
-    return await Run(cast("PlannedCluster", cluster), legs, "never", timeout_s).run()
-
-
-async def test_the_cluster_is_healthy_for_a_while_before_each_step(autojump_clock: trio.abc.Clock) -> None:
-    cluster = TimedCluster(settle_s=10, sync_s=30)
-    assert await run(cluster, FORWARD[:-1], timeout_s=40) == 0
-    assert cluster.cluster.done == TO_KRAFT[:-3]
-    pauses = [later - earlier for earlier, later in zip(cluster.times, cluster.times[1:], strict=False)]
-    assert all(40 <= pause < 45 for pause in pauses), pauses
-
-
-@pytest.mark.parametrize(("answer", "code"), [("finalize\n", 0), ("yes\n", 1)])
-async def test_finalizing_needs_a_persons_word_once(
-    autojump_clock: trio.abc.Clock, monkeypatch: pytest.MonkeyPatch, answer: str, code: int
-) -> None:
-    monkeypatch.setattr("sys.stdin", io.StringIO(answer))
-    cluster = TimedCluster(settle_s=1, sync_s=0)
-    assert await run(cluster, FORWARD, timeout_s=10) == code
-    assert cluster.cluster.done == (TO_KRAFT if code == 0 else TO_KRAFT[:-3])
-    if code == 0:
-        assert await run(cluster, BACK, timeout_s=10) == 1, "there is no way back"
-
-
-async def test_it_ends_when_the_cluster_does_not_get_ready(
-    autojump_clock: trio.abc.Clock, capsys: pytest.CaptureFixture[str]
-) -> None:
-    cluster = TimedCluster(settle_s=10, sync_s=100)
-    assert await run(cluster, BACK, timeout_s=60) == 1
-    assert trio.current_time() - cluster.times[0] == pytest.approx(60, abs=2)
-    printed = capsys.readouterr().err
-    assert printed.count("orders-0 without a leader") == 1
-    assert "not ready within 60 s" in printed
-
-
-class StalledCluster(TimedCluster):
-    """Its controllers never begin the copy."""
-
-    async def look(self, *, forward: bool) -> Facts:
-        return ready_for_the_copy()
-
-    async def carry_out(self, step: Step) -> None:
-        assert step.do is Do.ELECT
-        self.times.append(trio.current_time())
-
-
-async def test_elections_are_called_after_a_while_and_not_for_ever(autojump_clock: trio.abc.Clock) -> None:
-    cluster = StalledCluster(settle_s=10, sync_s=0)
-    assert await run(cluster, FORWARD, timeout_s=200) == 1
-    assert [each - cluster.times[0] for each in cluster.times[1:]] == pytest.approx([85, 170, 255], abs=2)
-
-
-async def test_who_is_to_be_notified_is_when_it_waits_for_long_or_for_an_answer(
-    autojump_clock: trio.abc.Clock, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("sys.stdin", io.StringIO("no\n"))
-    cluster = TimedCluster(settle_s=1, sync_s=400)
-    assert await run(cluster, FORWARD[:1], timeout_s=1000) == 0
-    assert [round(after_s, -1) for after_s, _ in cluster.messages] == [300] * 4
-    assert "orders-0 without a leader" in cluster.messages[0][1]
-    assert await Run(cast("PlannedCluster", cluster), FORWARD[:2], "stage", 1000).run() == 1
-    assert cluster.messages[-1][1].endswith("It waits for your answer.")
-
-
 def test_a_message_goes_to_a_command_of_the_plan(operator: Operator) -> None:
-    path = operator.folder / "PLAN.toml"
+    path = operator.directory / "PLAN.toml"
     path.write_text(PLAN.replace("settle_s = 0", """settle_s = 0\nnotify = "echo {message} > notice; false\""""))
     code, printed = operator("run", "--approve", "never")
     assert code == 1
-    assert (operator.folder / "notice").read_text().startswith("quorum waits:\n    no leader of the quorum")
-    assert "nobody was notified: `echo" in printed
+    assert (operator.directory / "notice").read_text().startswith("quorum: waiting\n    no leader of the quorum")
+    assert "the notification failed: `echo" in printed

@@ -1,116 +1,74 @@
-"""`pykraft migration rehearse`: the migration of a cluster, played through with its metadata in a lab."""
+"""`pykraft migration rehearse`: migrates a local copy of a cluster's metadata."""
 
 from __future__ import annotations
 
 import argparse
-import json
-from collections.abc import Mapping
-from contextlib import AbstractContextManager
-from dataclasses import asdict
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-from pykraft.cli.common import DONE, UsageError, json_option, say
-from pykraft.cli.migration.run import (
-    FINAL,
-    UNATTENDED,
-    Run,
-    Spent,
-    connector,
-    legs_of,
-    plan_argument,
-    read_plan,
-    timeout_option,
-    until_option,
-)
+import trio
 
-if TYPE_CHECKING:
-    from pykraft.ops.orchestrator.plan import Plan
-    from pykraft.rehearsal.metadata import Stage
-    from pykraft.zookeeper.dump import TreeDump
+from pykraft.cli.common import CHECK_SAYS_NO, DONE, UsageError, alias, say, table
+from pykraft.cli.migration.run import add_run_options, result_json
+from pykraft.ops.orchestrator.plan import read_plan
+from pykraft.ops.orchestrator.steps import FINALIZED
+from pykraft.rehearsal.rehearse import read_znodes, real_lab, rehearse, simulated_lab
+from pykraft.zookeeper.dump import tree_from_json
 
 TIMEOUT_S: Final = 120.0
 
 
-def add_rehearse(actions: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
-    parser = actions.add_parser(
-        "rehearse", help="play a migration through, with the metadata of the cluster in a lab",
-        description="Play a migration through. Copies the metadata of the plan's cluster into a lab on this machine,"
-        " with as many brokers and controllers as the plan has, and migrates that. The cluster itself is only read."
-        " Prints how long each stage takes, and what stops it.",
-        epilog="examples:\n"
+def add_rehearse(parser: argparse.ArgumentParser) -> None:
+    parser.description = (
+        "Rehearse a migration. Copies the metadata of the plan's cluster into a lab on this machine, with as many"
+        " brokers and controllers as the plan has, and migrates the lab. The real cluster is only read. Prints the"
+        " duration of each stage, and any reason why the migration stops."
+    )
+    parser.epilog = (
+        "examples:\n"
         "  pykraft migration rehearse PLAN.toml\n"
-        "  pykraft migration rehearse PLAN.toml --dump cluster.json --kafka 3.9.1\n"
-        "Exit code: 0 the stage is reached, 1 something stopped it, 2 error.",
-    )  # fmt: skip
-    plan_argument(parser)
-    parser.add_argument(
-        "--dump", type=Path, metavar="FILE", help="what `pykraft zk dump --raw` printed, instead of reading ZooKeeper"
+        "  pykraft migration rehearse PLAN.toml --dump cluster.json --release 3.9.1\n"
+        "Exit code: 0 the stage is reached, 1 the migration stopped before it, 2 error."
     )
     parser.add_argument(
-        "--kafka", metavar="VERSION",
-        help="real brokers and controllers of this version, 0.5 GB of memory each; otherwise all are simulated",
-    )  # fmt: skip
-    parser.add_argument("--pykraft", action="store_true", help="with --kafka: pykraft's controllers")
-    parser.add_argument(
-        "--faults", type=Path, metavar="FILE", help="without --kafka: rules for the controllers, see docs/faults.md"
+        "--dump", type=Path, metavar="FILE", help="read the output of `pykraft zk dump --raw` instead of ZooKeeper"
     )
-    until_option(parser, FINAL)
-    timeout_option(parser, TIMEOUT_S)
-    json_option(parser)
-    parser.set_defaults(func=run_rehearse)
+    parser.add_argument(
+        "--release", metavar="RELEASE",
+        help="run Apache Kafka brokers and controllers of this release, 0.5 GB of memory each (default: simulated"
+        " brokers and pykraft controllers)",
+    )  # fmt: skip
+    alias(parser, "--release", "--kafka")
+    parser.add_argument("--pykraft", action="store_true", help="with --release: use pykraft controllers")
+    parser.add_argument(
+        "--faults", type=Path, metavar="FILE",
+        help="without --release: a fault plan for the controllers, as for `pykraft controller --faults`",
+    )  # fmt: skip
+    add_run_options(parser, TIMEOUT_S, FINALIZED)
+    parser.set_defaults(func=_rehearse)
 
 
-def run_rehearse(options: argparse.Namespace) -> int:
-    """0 the stage is reached, 1 it is not."""
-    import trio
-
-    if options.faults is not None and options.kafka is not None:
-        raise UsageError("--faults is for simulated nodes: leave out --kafka, or --faults")
+def _rehearse(options: argparse.Namespace) -> int:
+    if options.faults is not None and options.release is not None:
+        raise UsageError("--faults works only with simulated nodes: leave out --release or --faults")
     plan = read_plan(options.plan)
-    tree = trio.run(_tree, options, plan)
+    if options.dump is None:
+        tree = trio.run(read_znodes, plan, options.plan.parent)
+    else:
+        tree = tree_from_json(options.dump.read_bytes(), str(options.dump))
     say(f"{len(tree)} znodes; starting {len(plan.brokers.hosts)} brokers and {len(plan.controllers.hosts)} controllers")
-    with _lab(options, plan, tree) as stage:
-        code, spent = trio.run(_rehearse, options, stage)
+    if options.release is None:
+        lab = simulated_lab(tree, plan, options.faults)
+    else:
+        lab = real_lab(tree, plan, options.release, pykraft=options.pykraft)
+    result = rehearse(lab, options.until, say, options.timeout)
     if options.json:
-        print(
-            json.dumps(
-                {"reached": code == DONE, "stages": [asdict(each) | {"stage": leg} for leg, each in spent.items()]}
-            )
-        )
-        return code
-    print(f"{'stage':<16} restarts   seconds   with pauses of {plan.settle_s:g} s")
-    for leg, each in spent.items():
-        print(f"{leg:<16} {each.restarts:8} {each.seconds:9.0f} {each.seconds + each.restarts * plan.settle_s:9.0f}")
-    print(
-        f"{options.until} is reached"
-        if code == DONE
-        else f"{options.until} is not reached: see above what it waits for"
-    )
-    return code
-
-
-async def _tree(options: argparse.Namespace, plan: Plan) -> TreeDump:
-    from pykraft.zookeeper.dump import dump_tree, tree_from_json
-
-    if options.dump is not None:
-        return tree_from_json(options.dump.read_bytes(), str(options.dump))
-    async with connector(plan, options.plan.parent)() as port:
-        return await dump_tree(port)
-
-
-def _lab(options: argparse.Namespace, plan: Plan, tree: TreeDump) -> AbstractContextManager[Stage]:
-    from pykraft.rehearsal import metadata as rehearsal
-
-    if options.kafka is None:
-        return rehearsal.simulated(tree, plan, options.faults)
-    return rehearsal.real(tree, plan, options.kafka, pykraft=options.pykraft)
-
-
-async def _rehearse(options: argparse.Namespace, stage: Stage) -> tuple[int, Mapping[str, Spent]]:
-    from pykraft.ops.orchestrator.cluster import PlannedCluster
-
-    nodes = stage.nodes
-    async with PlannedCluster(nodes.plan, stage.folder, stage.connect, execute=nodes.execute).opened() as cluster:
-        run = Run(cluster, legs_of(options.until), UNATTENDED, options.timeout)
-        return await run.run(), run.spent
+        print(result_json(result))
+    else:
+        rows = [
+            (name, each.restarts, round(each.seconds), round(each.seconds + each.restarts * plan.settle_s))
+            for name, each in result.phases.items()
+        ]
+        print(table([("stage", "restarts", "seconds", f"with pauses of {plan.settle_s:g} s"), *rows], right={1, 2, 3}))
+        print(f"{options.until} is {'reached' if result.reached else 'not reached: see the reason for waiting above'}")
+    return DONE if result.reached else CHECK_SAYS_NO

@@ -1,137 +1,172 @@
-"""A migration without a central machine: an agent beside each node, which all follow one goal in ZooKeeper.
+"""A migration without a central machine: one agent runs on each node's host, and all follow one goal in ZooKeeper.
 
-An agent reports what its node is like, and makes the change of its node that whoever conducts has written there. Any of
-them can conduct.
+An agent reports the state of its node and applies the changes that the orchestrator records for that node. The agent
+that holds the lock is the orchestrator.
 """
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping
 from contextlib import suppress
 from typing import Final
 
-import msgspec
 import trio
 
 from pykraft.client.quorum import AskError
+from pykraft.ops.orchestrator import znodes
 from pykraft.ops.orchestrator.cluster import PlannedCluster
-from pykraft.ops.orchestrator.lock import NODES, Shared, read_shared
+from pykraft.ops.orchestrator.lock import read_state, update_state
 from pykraft.ops.orchestrator.managed_node import CommandError, ManagedNode
-from pykraft.ops.orchestrator.node_properties import NodeSettings, SettingsError, parse
-from pykraft.ops.orchestrator.steps import Node, Step
+from pykraft.ops.orchestrator.node_properties import NodeProperties, SettingsError, parse
+from pykraft.ops.orchestrator.runner import Reporter, Runner, approve_all
+from pykraft.ops.orchestrator.steps import GOALS, NodeState, Step
+from pykraft.ops.orchestrator.znodes import REPORTS, AgentReport, SharedState, report_path
 from pykraft.ops.preflight_properties import SECRET
+from pykraft.ops.tasks import background_tasks
 from pykraft.zookeeper.errors import ZooKeeperError
 from pykraft.zookeeper.ops import ensure_paths, get_data, get_data_many, require_applied
 from pykraft.zookeeper.port import ANY_VERSION, Create, DataResult, Delete, Op, ZooKeeperPort
 
-PAUSE_S: Final = 1.0
-
-
-class Report(msgspec.Struct, frozen=True):
-    """What an agent says of its node, without secrets. `failure` is why the change of the time `tried_s` has failed."""
-
-    settings: NodeSettings
-    runs: bool
-    failure: str | None = None
-    tried_s: float = 0.0
-
-
-def _path(node_id: int) -> str:
-    return f"{NODES}/{node_id}"
+POLL_INTERVAL_S: Final = 1.0
+RETRY_S: Final = 60.0
+"""The pause after a failed command, in which an operator may fix the cause."""
 
 
 class Agent:
-    """The agent of one node."""
+    """Reports the state of one node and applies its changes."""
 
     def __init__(self, node: ManagedNode, zookeeper: str) -> None:
-        """`zookeeper` is its address for the settings of the node."""
+        """`zookeeper` is the zookeeper.connect for the node's settings."""
         self._node, self._zookeeper = node, zookeeper
         self._failure: str | None = None
         self._tried_s = 0.0
         self._has_reported = False
 
     async def serve(self, port: ZooKeeperPort) -> None:
-        """Report, and make the changes that are due, until cancelled. ZooKeeper may be away for a while."""
+        """Run until cancelled, through ZooKeeper outages. Raises FormatVersionError."""
         while True:
             with suppress(ZooKeeperError):
                 await self._serve_once(port)
-            await trio.sleep(PAUSE_S)
+            await trio.sleep(POLL_INTERVAL_S)
 
     async def _serve_once(self, port: ZooKeeperPort) -> None:
         settings, runs = self._node.settings(), await self._node.runs()
-        shared = await read_shared(port)
-        is_asked = shared.node_id == self._node.node_id and shared.changed_s != self._tried_s
-        if is_asked and (settings.is_due or settings.mode(runs=runs) is not shared.mode):
-            self._tried_s = shared.changed_s
-            self._failure = await self._change(settings, shared)
-            settings, runs = self._node.settings(), await self._node.runs()
-        await self._report(port, Report(settings.without_secrets(), runs, self._failure, self._tried_s))
-
-    async def _report(self, port: ZooKeeperPort, report: Report) -> None:
-        """The znode is made anew: one that is there may be that of a killed agent, and end with its session."""
-        path, content = _path(self._node.node_id), msgspec.json.encode(report)
-        found = await get_data(port, path)
+        path = report_path(self._node.node_id)
+        state, found = await read_state(port), await get_data(port, path)
+        if found is not None:
+            znodes.decode(path, found.data, AgentReport)  # Rejects a newer format before anything is changed.
+        is_requested = state.node_id == self._node.node_id and state.changed_s != self._tried_s
+        if is_requested and (settings.is_due or settings.mode(runs=runs) is not state.mode):
+            self._tried_s = state.changed_s
+            self._failure = await self._change(settings, state)
+            settings, runs, found = self._node.settings(), await self._node.runs(), await get_data(port, path)
+        content = znodes.encode(AgentReport(settings.without_secrets(), runs, self._failure, self._tried_s))
         if self._has_reported and found is not None and found.data == content:
             return
-        await ensure_paths(port, [NODES])
+        # Recreated, not updated: the existing znode may belong to the session of a killed agent and expire with it.
+        await ensure_paths(port, [REPORTS])
         ops: list[Op] = [] if found is None else [Delete(path, ANY_VERSION)]
         ops.append(Create(path, content, ephemeral=True))
         require_applied("reporting", ops, await port.multi(ops))
         self._has_reported = True
 
-    async def _change(self, settings: NodeSettings, shared: Shared) -> str | None:
+    async def _change(self, settings: NodeProperties, state: SharedState) -> str | None:
         try:
-            text = settings.text_for(shared.mode, shared.controller, self._zookeeper)
-            await self._node.change(text, shared.mode, is_new=shared.is_new and not settings.is_due)
-        except (CommandError, SettingsError, OSError) as error:  # Whoever conducts would wait for an agent that ends.
+            text = settings.text_for(state.mode, state.controller, self._zookeeper)
+            await self._node.change(text, state.mode, is_new=state.is_new and not settings.is_due)
+        except (CommandError, SettingsError, OSError) as error:  # If the agent exited, the orchestrator would wait.
             return str(error)
         return None
 
 
 class AgentsCluster(PlannedCluster):
-    """A cluster whose nodes have agents. `own` is the node of this one."""
+    """A cluster whose nodes have agents. `own` is the node of this process, if this process is an agent."""
 
     own: ManagedNode | None = None
 
-    async def _look_at_nodes(self) -> list[Node]:
+    async def _poll_nodes(self) -> list[NodeState]:
         reports = await self._reports()
         self._settings = {node_id: report.settings for node_id, report in reports.items()}
         return [
-            Node(node_id, each.settings.kind, each.settings.mode(runs=each.runs), each.settings.is_due, each.runs)
+            NodeState(node_id, each.settings.kind, each.settings.mode(runs=each.runs), each.settings.is_due, each.runs)
             for node_id, each in reports.items()
         ]
 
-    async def _reports(self) -> dict[int, Report]:
+    async def _reports(self) -> dict[int, AgentReport]:
         node_ids = [*self.plan.brokers.hosts, *self.plan.controllers.hosts]
-        found = await get_data_many(await self.connected(), [_path(node_id) for node_id in node_ids])
+        found = await get_data_many(await self.connected(), [report_path(node_id) for node_id in node_ids])
         reports = {
-            node_id: msgspec.json.decode(result.data or b"", type=Report)
+            node_id: znodes.decode(report_path(node_id), result.data, AgentReport)
             for node_id, result in zip(node_ids, found, strict=True)
             if isinstance(result, DataResult)
         }
         if missing := [node_id for node_id in node_ids if node_id not in reports]:
-            raise AskError(f"node {missing[0]} has no agent: start `pykraft migration agent` beside it")
+            raise AskError(f"node {missing[0]} has no agent: start `pykraft migration agent` on its host")
         return reports
 
     @property
     def _controller(self) -> Mapping[str, str]:
-        """Reports have no secrets, and all nodes have the same one for what ZooKeeper holds encrypted."""
+        """Reports have no secrets, so password.encoder.secret, which all nodes share, comes from the local node."""
         secret = "" if self.own is None else parse(self.own.settings().text).get(SECRET, "")
         return {**super()._controller, SECRET: secret}
 
-    async def _change(self, step: Step, node: Node) -> None:
-        """The agent of the node reads what to do. Raises CommandError when it fails there."""
+    async def _change(self, step: Step, node: NodeState) -> None:
+        """Wait until the node's agent has applied the change. Raises CommandError if the agent reports a failure."""
+        while True:
+            with suppress(AskError):  # A restarted agent resumes the change.
+                report = (await self._reports())[node.node_id]
+                if report.failure is not None and report.tried_s == self.lock.state.changed_s:
+                    raise CommandError(f"{node}: {report.failure}")
+                if not report.settings.is_due and report.settings.mode(runs=report.runs) is step.mode:
+                    return
+            await trio.sleep(POLL_INTERVAL_S)
+
+    async def clean_up(self) -> None:
+        """Keep the znodes: the agents still read their goal there."""
+
+
+async def run_agent(cluster: AgentsCluster, own: ManagedNode, reporter: Reporter) -> None:
+    """Serve as the agent of the node `own` until cancelled, and orchestrate whenever the lock is free.
+
+    Opens the `cluster`. Raises FormatVersionError, PlanError, and ZooKeeperError if the first connection fails.
+    """
+    own.settings()  # A missing file is reported before ZooKeeper is contacted.
+    cluster.own = own
+    async with cluster.opened(), background_tasks() as nursery:
+        port = await cluster.connected()
+        nursery.start_soon(Agent(own, cluster.plan.zookeeper).serve, port)
         while True:
             try:
-                report = (await self._reports())[node.node_id]
-            except AskError:  # An agent that is started again goes on.
-                await trio.sleep(PAUSE_S)
-                continue
-            if report.failure is not None and report.tried_s == self.seat.shared.changed_s:
-                raise CommandError(f"{node}: {report.failure}")
-            if not report.settings.is_due and report.settings.mode(runs=report.runs) is step.mode:
-                return
-            await trio.sleep(PAUSE_S)
+                await _follow_goal(cluster, port, reporter)
+            except ZooKeeperError as error:
+                reporter(str(error))
+            await trio.sleep(POLL_INTERVAL_S)
 
-    async def forget(self) -> None:
-        """The goal stays in ZooKeeper, for the agents."""
+
+async def _follow_goal(cluster: AgentsCluster, port: ZooKeeperPort, reporter: Reporter) -> None:
+    """Orchestrate until the goal is reached or replaced."""
+    state = await read_state(port)
+    if state.goal in ("", state.reached):
+        return
+    result = None
+    async with background_tasks() as nursery:
+        nursery.start_soon(_cancel_when_changed, port, state.goal, nursery.cancel_scope)
+        # The operator approved the changes when setting the goal.
+        runner = Runner(cluster, GOALS[state.goal], reporter=reporter, approver=approve_all, timeout_s=math.inf)
+        try:
+            result = await runner.run()
+        except (CommandError, SettingsError) as error:
+            reporter(f"{error}; retrying in {RETRY_S:g} s")
+            await trio.sleep(RETRY_S)
+    if result is not None:  # A refused rollback ends the goal too.
+        await update_state(port, reached=state.goal)
+
+
+async def _cancel_when_changed(port: ZooKeeperPort, goal: str, scope: trio.CancelScope) -> None:
+    while not scope.cancel_called:
+        await trio.sleep(POLL_INTERVAL_S)
+        with suppress(ZooKeeperError):
+            state = await read_state(port)
+            if state.goal != goal or state.reached == goal:
+                scope.cancel()

@@ -1,12 +1,13 @@
-"""A cluster that migrates by a plan: gathers what the next step is decided from, and carries it out."""
+"""The cluster that a plan describes: polls its state and executes the steps of a migration."""
 
 from __future__ import annotations
 
 import time
-from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from functools import partial
 from pathlib import Path
-from typing import Final, Self, TypeAlias
+from typing import Final, NamedTuple, Self, TypeAlias
 
 import msgspec
 import trio
@@ -20,127 +21,136 @@ from pykraft.migration.passwords import password_encoder
 from pykraft.migration.preconditions import has_metadata
 from pykraft.migration.zk_contents import PlainPasswords
 from pykraft.ops import zk_survey as survey
-from pykraft.ops.orchestrator.lock import Seat, while_connected
+from pykraft.ops.orchestrator.lock import MigrationLock, read_state, while_connected
 from pykraft.ops.orchestrator.managed_node import CommandError, Execute, ManagedNode, in_shell
+from pykraft.ops.orchestrator.node_files import ENCODING
 from pykraft.ops.orchestrator.node_properties import (
     Kind,
     Mode,
-    NodeSettings,
+    NodeProperties,
     SettingsError,
     controller_addresses,
     differences,
     for_brokers,
     parse,
 )
-from pykraft.ops.orchestrator.plan import Plan
-from pykraft.ops.orchestrator.steps import Do, Facts, Leg, Node, Step, changes_ahead
+from pykraft.ops.orchestrator.plan import Plan, PlanError
+from pykraft.ops.orchestrator.steps import Action, ClusterState, NodeState, Phase, Step, changes_ahead
 from pykraft.ops.preflight import Severity, check_zookeeper
 from pykraft.ops.preflight_properties import IBP, SECRET, check_properties, other_version
 from pykraft.ops.status_facts import BROKER_TIMEOUT_S, CONTROLLER_TIMEOUT_S, LeadersLog, status_facts
+from pykraft.ops.tasks import background_tasks
 from pykraft.security.client import ClientSecurity
-from pykraft.security.zookeeper import IN_PLAINTEXT, ZooKeeperSecurity
+from pykraft.security.zookeeper import ZooKeeperSecurity
 from pykraft.zookeeper import paths, znodes
 from pykraft.zookeeper.errors import ZooKeeperError
 from pykraft.zookeeper.ops import get_data, require_applied
 from pykraft.zookeeper.port import Delete, Op, SetData, ZooKeeperPort
 
-CHECKS_AT_ONCE: Final = 10
+CONCURRENT_CHECKS_MAX: Final = 10
 DAY_S: Final = 86_400
 MISSING_SETTLE_S: Final = 10.0
-"""How long ZooKeeper and the log are compared again while they differ: a controller may be writing."""
+"""How long ZooKeeper and the log are compared again while they differ: a write may be in flight."""
 
 Connect: TypeAlias = Callable[[], AbstractAsyncContextManager[ZooKeeperPort]]
 """Opens a connection to ZooKeeper."""
 
 
+class NodeChange(NamedTuple):
+    """A change of one node to `mode`. `settings` has the removed (`- key=value`) and added (`+ key=value`) settings."""
+
+    phase: str
+    node: NodeState
+    mode: Mode
+    settings: Sequence[str]
+
+    def __str__(self) -> str:
+        is_stop = self.node.kind is Kind.CONTROLLER and self.mode is Mode.ZOOKEEPER
+        action = f"stop {self.node}" if is_stop else f"restart {self.node} in {self.mode.label} mode"
+        return "\n    ".join([f"{self.phase}: {action}", *self.settings])
+
+
 class PlannedCluster:
-    """One cluster and its plan; the paths in it are relative to `folder`. Raises PlanError, SettingsError."""
+    """A cluster and its plan, whose paths are relative to `directory`. Use it inside `opened()`."""
 
     _nursery: trio.Nursery
 
     def __init__(
-        self,
-        plan: Plan,
-        folder: Path,
-        connect: Connect,
-        *,
-        security: ClientSecurity | None = None,
-        at_zookeeper: ZooKeeperSecurity = IN_PLAINTEXT,
-        execute: Execute | None = None,
+        self, plan: Plan, directory: Path, connect: Connect | None = None, *, execute: Execute | None = None
     ) -> None:
-        """`execute` runs the commands of the plan, a shell unless it says otherwise. `at_zookeeper` is how `connect`
-        logs in."""
-        self.plan, self._folder, self._connect = plan, folder, connect
-        self._nodes = {
-            node_id: ManagedNode(plan, folder, kind, node_id, execute)
+        """`connect` replaces the connection to the plan's ZooKeeper, and `execute` the shell that runs its commands.
+
+        Raises PlanError, SecurityError.
+        """
+        self.plan, self._directory = plan, directory
+        self.nodes = {
+            node_id: ManagedNode(plan, directory, kind, node_id, execute)
             for kind in Kind
             for node_id in plan.of(kind).hosts
         }
-        self._settings: dict[int, NodeSettings] = {}
-        self._security, self._at_zookeeper = security, at_zookeeper
+        self._settings: dict[int, NodeProperties] = {}
+        self._security: ClientSecurity | None = None
+        if plan.command_config is not None:
+            self._security = ClientSecurity.of_client(_read_settings(directory / plan.command_config))
+        self._zookeeper_security = zookeeper_security(plan, directory)
+        self._connect = connect or partial(survey.zookeeper, plan.zookeeper, self._zookeeper_security)
         self._log: LeadersLog | None = None
         self._port: ZooKeeperPort | None = None
-        self.seat = Seat()
+        self.lock = MigrationLock()
 
     def check_files(self) -> None:
-        """Whether all files are there, and name the controllers."""
-        self._settings = {node_id: node.settings() for node_id, node in self._nodes.items()}
+        """Raise PlanError or SettingsError unless every server.properties is readable and the quorum is configured."""
+        self._settings = {node_id: node.settings() for node_id, node in self.nodes.items()}
         controller_addresses(self._controller)
 
     @asynccontextmanager
     async def opened(self) -> AsyncIterator[Self]:
-        """Stays connected to ZooKeeper until the end of the block: others see there that this process conducts."""
-        failure: Exception | None = None
-        async with trio.open_nursery() as nursery:
-            self._nursery = nursery
-            try:
-                yield self
-            except Exception as error:
-                failure = error  # raised outside of the nursery, which would wrap it in a group
-            nursery.cancel_scope.cancel()
-        if failure is not None:
-            raise failure
+        """Keep the ZooKeeper session, and with it the lock, from the first use until the end of the block."""
+        async with background_tasks() as self._nursery:
+            yield self
 
     async def _stay_connected(self, task_status: trio.TaskStatus[ZooKeeperPort] = trio.TASK_STATUS_IGNORED) -> None:
         async with self._connect() as port:
             task_status.started(port)
             await trio.sleep_forever()
 
-    # -- what the next step is decided from ------------------------------------------------------------------------
+    # -- polling ---------------------------------------------------------------------------------------------------
 
-    async def look(self, *, forward: bool, conducts: bool = True) -> Facts:
-        """The state of the cluster; on the way `forward` with what has to be right there only: the findings of the
-        preflight, as long as no broker has changed its mode, and whether ZooKeeper has all that the log has.
+    async def poll(self, *, forward: bool, acquire_lock: bool = True) -> ClusterState:
+        """Return the state of the cluster. Raises AskError, FormatVersionError, ZnodeError, ZooKeeperError.
 
-        Unless this process `conducts`, another one may. Raises ZooKeeperError, ZnodeError, AskError.
+        `forward` adds two checks that a rollback does not need: the preflight, until the first broker changes its mode,
+        and the comparison of ZooKeeper with the metadata log.
         """
-        nodes = await self._look_at_nodes()
+        nodes = await self._poll_nodes()
         if all(node.mode is Mode.KRAFT and not node.is_due for node in nodes):  # ZooKeeper may be gone already.
-            return await self._look(nodes, None, forward=forward)
+            return await self._poll_cluster(nodes, None, forward=forward)
         port = await self.connected()
-        if conducts:
-            other = await self.seat.take(port)
+        if acquire_lock:
+            other = await self.lock.acquire(port)
             if other is not None:
-                return Facts(nodes=nodes, conductor=other)
+                return ClusterState(nodes=nodes, lock_owner=other)
         else:
-            await self.seat.read(port)
+            self.lock.state = await read_state(port)
         nodes = [self._with_change(node) for node in nodes]
-        return await self._look(nodes, port, forward=forward)
+        return await self._poll_cluster(nodes, port, forward=forward)
 
     async def connected(self) -> ZooKeeperPort:
-        """The connection to ZooKeeper. Raises ZooKeeperError when there was never one."""
+        """Return the connection to ZooKeeper. Raises ZooKeeperError if the first connection fails."""
         if self._port is None:
             self._port = await self._nursery.start(self._stay_connected)
         return self._port
 
-    def _with_change(self, node: Node) -> Node:
-        """A change that another process has begun and not ended is due, unless the node's file says that it is done."""
-        change = self.seat.shared
+    def _with_change(self, node: NodeState) -> NodeState:
+        """Mark the node as due if ZooKeeper records an unfinished change that the node's file does not show."""
+        change = self.lock.state
         if change.node_id != node.node_id or node.is_due or node.mode is change.mode:
             return node
         return msgspec.structs.replace(node, mode=change.mode, is_due=True)
 
-    async def _look(self, nodes: Sequence[Node], port: ZooKeeperPort | None, *, forward: bool) -> Facts:
+    async def _poll_cluster(
+        self, nodes: Sequence[NodeState], port: ZooKeeperPort | None, *, forward: bool
+    ) -> ClusterState:
         status, no_leader, zookeeper = None, "", None
         self._log = self._log or LeadersLog(controller_addresses(self._controller), self._security)
         try:
@@ -153,45 +163,45 @@ class PlannedCluster:
                 zookeeper = await survey.zookeeper_facts(port, before_copy=True, ask_timeout_s=BROKER_TIMEOUT_S)
         state = None if status is None else status.image.zk_migration_state
         if status is not None and state is not ZkMigrationState.PRE_MIGRATION:
-            out_of_sync = _out_of_sync(status.image)
+            under_replicated = _under_replicated(status.image)
         else:
-            out_of_sync = {} if port is None else await _out_of_sync_in_zookeeper(port)
+            under_replicated = {} if port is None else await _under_replicated_in_zookeeper(port)
         missing, blockers = 0, list[str]()
-        # Both read all of ZooKeeper: not while the brokers are on their way from one mode to the next.
+        # Both read all of ZooKeeper: skip them during a rolling restart of the brokers.
         modes = {node.mode for node in nodes if node.kind is Kind.BROKER}
         if forward and port is not None and modes == {Mode.ZOOKEEPER}:
             blockers = await self._blockers(port, None if status is None else status.image)
         elif forward and port is not None and len(modes) == 1 and state is ZkMigrationState.MIGRATION:
             missing = await self._missing(port, self._log)
-        return Facts(
+        return ClusterState(
             nodes=nodes,
             status=status,
             no_leader=no_leader,
             zookeeper=zookeeper,
-            out_of_sync=out_of_sync,
+            under_replicated=under_replicated,
             missing=missing,
             blockers=blockers,
             reversible_until=self._reversible_until(),
         )
 
     def _reversible_until(self) -> str | None:
-        end_s = self.seat.shared.changed_s + self.plan.reversible_days * DAY_S
+        end_s = self.lock.state.changed_s + self.plan.reversible_days * DAY_S
         return time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(end_s)) if end_s > time.time() else None
 
-    async def _look_at_nodes(self) -> list[Node]:
-        self._settings = {node_id: node.settings() for node_id, node in self._nodes.items()}
+    async def _poll_nodes(self) -> list[NodeState]:
+        self._settings = {node_id: node.settings() for node_id, node in self.nodes.items()}
         runs: dict[int, bool] = {}
-        limiter = trio.CapacityLimiter(CHECKS_AT_ONCE)
+        limiter = trio.CapacityLimiter(CONCURRENT_CHECKS_MAX)
 
         async def check(node: ManagedNode) -> None:
             async with limiter:
                 runs[node.node_id] = await node.runs()
 
         async with trio.open_nursery() as nursery:
-            for node in self._nodes.values():
+            for node in self.nodes.values():
                 nursery.start_soon(check, node)
         return [
-            Node(node_id, settings.kind, settings.mode(runs=runs[node_id]), settings.is_due, runs[node_id])
+            NodeState(node_id, settings.kind, settings.mode(runs=runs[node_id]), settings.is_due, runs[node_id])
             for node_id, settings in self._settings.items()
         ]
 
@@ -208,10 +218,10 @@ class PlannedCluster:
         return len(await survey.missing_operations(port, read, passwords, MISSING_SETTLE_S))
 
     async def _blockers(self, port: ZooKeeperPort, image: MetadataImage | None) -> list[str]:
-        """The findings of the preflight, for the settings that the nodes will have in migration mode, and whether the
-        controllers were formatted for these brokers: `image` is theirs, None until one leads."""
-        findings, facts = check_zookeeper(await survey.survey(port, self._at_zookeeper))
-        texts = {str(node.file.path): self._text_for(node_id, Mode.MIGRATION) for node_id, node in self._nodes.items()}
+        """Return the preflight blockers for the settings that the nodes will have in migration mode, and any mismatch
+        between the brokers and the metadata.version of the controllers. `image` is None until there is a leader."""
+        findings, facts = check_zookeeper(await survey.survey(port, self._zookeeper_security))
+        texts = {str(node.file.path): self._text_for(node_id, Mode.MIGRATION) for node_id, node in self.nodes.items()}
         findings += check_properties({path: parse(text) for path, text in texts.items()}, facts, self.plan.zookeeper)
         reasons = [
             f"{found.subject} {found.problem}: {found.remedy}" for found in findings
@@ -223,74 +233,86 @@ class PlannedCluster:
             if other := other_version(brokers, version):
                 reasons.append(
                     f"the controllers have metadata.version {version.text}, and brokers with {IBP}={other} cannot"
-                    " register with them: run `pykraft migration back`, then format the controllers for the version of"
-                    " the brokers"
+                    " register with them: run `pykraft migration rollback`, then format the controllers with the"
+                    " brokers' version"
                 )
         return reasons
 
-    # -- what a step does ------------------------------------------------------------------------------------------
+    # -- executing steps -------------------------------------------------------------------------------------------
 
-    def changes(self, facts: Facts, legs: Sequence[Leg]) -> Iterator[tuple[Leg, Node, list[str]]]:
-        """Every change until the end of `legs`, each with the lines that it removes from the node's settings and adds.
-
-        Raises SettingsError.
-        """
+    def changes(self, state: ClusterState, phases: Sequence[Phase]) -> list[NodeChange]:
+        """Return every node change up to the end of `phases`. Raises SettingsError."""
         texts = {node_id: settings.text for node_id, settings in self._settings.items()}
-        for leg, node in changes_ahead(facts.nodes, legs, facts.leaders):
-            text = self._text_for(node.node_id, leg.mode)
-            yield leg, node, differences(texts[node.node_id], text)
+        changes = []
+        for phase, node in changes_ahead(state.nodes, phases, state.leaders):
+            text = self._text_for(node.node_id, phase.mode)
+            changes.append(NodeChange(phase.name, node, phase.mode, differences(texts[node.node_id], text)))
             texts[node.node_id] = text
+        return changes
 
     def differences(self, node_id: int, mode: Mode) -> list[str]:
-        """What a node's settings lose and get in another mode, a line for each. Raises SettingsError."""
+        """Return the settings that a node loses and gains in another mode, one per line. Raises SettingsError."""
         return differences(self._settings[node_id].text, self._text_for(node_id, mode))
 
     def _text_for(self, node_id: int, mode: Mode) -> str:
         try:
             return self._settings[node_id].text_for(mode, self._controller, self.plan.zookeeper)
         except SettingsError as error:
-            raise SettingsError(f"{self._nodes[node_id].file.path}: {error}") from error
+            raise SettingsError(f"{self.nodes[node_id].file.path}: {error}") from error
 
-    async def carry_out(self, step: Step) -> None:
-        """Do a CHANGE, a RELEASE or an ELECT. Raises AskError, CommandError, SettingsError, ZooKeeperError."""
+    async def execute(self, step: Step) -> None:
+        """Execute a CHANGE, RELEASE or ELECT step. Raises AskError, CommandError, SettingsError, ZooKeeperError."""
         port = await self.connected()
-        if step.do is Do.ELECT:
+        if step.action is Action.ELECT:
             addresses, cluster_id = controller_addresses(self._controller), await survey.read_cluster_id(port)
             await call_election(addresses, cluster_id, CONTROLLER_TIMEOUT_S, self._security)
             return
-        if step.do is Do.RELEASE:
+        if step.action is Action.RELEASE:
             await release(port)
             return
         assert step.node is not None
         controller = for_brokers(self._controller)
-        await self.seat.begin(port, step.node.node_id, step.mode, controller, is_new=step.is_new)
+        await self.lock.begin_change(port, step.node.node_id, step.mode, controller, is_new=step.is_new)
         async with while_connected(port):
             await self._change(step, step.node)
-        await self.seat.end(port)
+        await self.lock.end_change(port)
 
-    async def _change(self, step: Step, node: Node) -> None:
+    async def _change(self, step: Step, node: NodeState) -> None:
         is_new = step.is_new and not self._settings[node.node_id].is_due
-        await self._nodes[node.node_id].change(self._text_for(node.node_id, step.mode), step.mode, is_new=is_new)
+        await self.nodes[node.node_id].change(self._text_for(node.node_id, step.mode), step.mode, is_new=is_new)
 
     async def notify(self, message: str) -> None:
-        """Pass a message on, if the plan says how. Raises CommandError."""
+        """Run the plan's `notify` command, if it has one. Raises CommandError."""
         command = self.plan.notice(message)
-        if command is not None and (code := await in_shell(self._folder, command)):
-            raise CommandError(f"`{command}` ended with {code}")
+        if command is not None and (code := await in_shell(self._directory, command)):
+            raise CommandError(f"`{command}` exited with code {code}")
 
-    async def forget(self) -> None:
-        """Leave nothing of a migration that was rolled back in ZooKeeper."""
+    async def clean_up(self) -> None:
+        """Delete the orchestrator's znodes after a rollback."""
         if self._port is not None:
-            with suppress(ZooKeeperError):  # What stays is in nobody's way.
-                await self.seat.clear(self._port)
+            with suppress(ZooKeeperError):  # Leftover znodes do no harm.
+                await self.lock.delete(self._port)
+
+
+def zookeeper_security(plan: Plan, directory: Path) -> ZooKeeperSecurity:
+    """Return the TLS and SASL settings for the plan's ZooKeeper. Raises PlanError, SecurityError."""
+    path = plan.zk_tls_config_file
+    return ZooKeeperSecurity.of({} if path is None else _read_settings(directory / path))
+
+
+def _read_settings(path: Path) -> dict[str, str]:
+    try:
+        return parse(path.read_text(ENCODING))
+    except (OSError, ValueError) as error:
+        raise PlanError(f"{path} cannot be read: {error}") from error
 
 
 async def release(port: ZooKeeperPort) -> None:
-    """Take ZooKeeper back from KRaft controllers that have been stopped, so that a broker becomes its controller.
+    """Delete the claim of stopped KRaft controllers, so that a ZooKeeper-mode broker becomes the controller.
 
-    ZooKeeper's controllers elect no leader of a partition whose state names a later epoch than their own, and KRaft
-    controllers write their own epochs there (KAFKA-20488): the next controller counts on from the higher one.
-    `/migration` goes too, as the next migration would skip the copy because of it (KAFKA-17146). Raises ZooKeeperError,
+    A ZooKeeper-mode controller elects no leader for a partition whose state has a later controller epoch than its own,
+    and KRaft controllers write their own epochs there (KAFKA-20488), so /controller_epoch gets the higher of the two.
+    /migration is deleted too, or the next migration would skip the copy (KAFKA-17146). Raises ZooKeeperError,
     ZnodeError.
     """
     ops: list[Op] = []
@@ -306,7 +328,7 @@ async def release(port: ZooKeeperPort) -> None:
     require_applied("releasing", ops, await port.multi(ops))
 
 
-def _out_of_sync(image: MetadataImage) -> dict[str, set[int]]:
+def _under_replicated(image: MetadataImage) -> dict[str, set[int]]:
     return {
         f"{topic.name}-{number}": missing
         for topic in image.topics_by_name.values()
@@ -315,7 +337,7 @@ def _out_of_sync(image: MetadataImage) -> dict[str, set[int]]:
     }
 
 
-async def _out_of_sync_in_zookeeper(port: ZooKeeperPort) -> dict[str, set[int]]:
+async def _under_replicated_in_zookeeper(port: ZooKeeperPort) -> dict[str, set[int]]:
     names, deleted = await topic_names(port)
     found = {}
     async for topics in read_topics(port, sorted(set(names) - set(deleted)), PlainPasswords(), strict=False):
@@ -329,6 +351,6 @@ async def _out_of_sync_in_zookeeper(port: ZooKeeperPort) -> dict[str, set[int]]:
 
 
 def _missing_replicas(leader: int, replicas: Sequence[int], isr: Sequence[int]) -> set[int]:
-    """The brokers that are not in sync; NO_LEADER is among them when there is no leader."""
+    """Return the replicas outside the ISR, plus NO_LEADER if the partition is offline."""
     missing = set(replicas).difference(isr)
     return {*missing, NO_LEADER} if leader < 0 else missing

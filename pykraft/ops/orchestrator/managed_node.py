@@ -12,7 +12,7 @@ import trio
 
 from pykraft.errors import PykraftError
 from pykraft.ops.orchestrator.node_files import NodeFile
-from pykraft.ops.orchestrator.node_properties import Kind, Mode, NodeSettings, parse
+from pykraft.ops.orchestrator.node_properties import Kind, Mode, NodeProperties, parse
 from pykraft.ops.orchestrator.plan import Plan, PlanError
 from pykraft.ops.preflight_properties import node_id_of
 
@@ -20,34 +20,34 @@ CHECK_TIMEOUT_S: Final = 30.0
 COMMAND_TIMEOUT_S: Final = 900.0
 
 Execute: TypeAlias = Callable[[str], Awaitable[int]]
-"""Runs the text of a command; its exit code."""
+"""Runs a command line and returns its exit code."""
 
 
 class CommandError(PykraftError):
     """A command of the plan failed; the message names it and the node."""
 
 
-async def in_shell(folder: Path, command: str, *, quiet: bool = False) -> int:
-    """Run a command in `folder`; with `quiet` its output is not shown."""
-    # Otherwise it goes where ours goes: a pipe would stay open in a node that is started in the background.
+async def in_shell(directory: Path, command: str, *, quiet: bool = False) -> int:
+    """Run a command in `directory`; `quiet` discards its output. Return its exit code."""
+    # The output is inherited, not piped: a node that is started in the background would keep a pipe open.
     output = subprocess.DEVNULL if quiet else None
-    done = await trio.run_process(["/bin/sh", "-c", command], cwd=folder, stdout=output, stderr=output, check=False)
+    done = await trio.run_process(["/bin/sh", "-c", command], cwd=directory, stdout=output, stderr=output, check=False)
     return done.returncode
 
 
 class ManagedNode:
-    """A node of `plan`; the paths in that are relative to `folder`. Methods raise OSError, PlanError."""
+    """A node of a `plan`, whose paths are relative to `directory`. Methods raise OSError, PlanError."""
 
-    def __init__(self, plan: Plan, folder: Path, kind: Kind, node_id: int, execute: Execute | None) -> None:
-        """`execute` runs the commands, a shell unless it says otherwise."""
+    def __init__(self, plan: Plan, directory: Path, kind: Kind, node_id: int, execute: Execute | None) -> None:
+        """`execute` replaces the shell that runs the plan's commands."""
         self.node_id, self.kind = node_id, kind
         self._plan, self._nodes = plan, plan.of(kind)
-        self.file = NodeFile(folder / self._nodes.path(node_id), kind)
-        self._execute = execute or partial(in_shell, folder)
-        self._check = execute or partial(in_shell, folder, quiet=True)
+        self.file = NodeFile(directory / self._nodes.path(node_id), kind)
+        self._execute = execute or partial(in_shell, directory)
+        self._check = execute or partial(in_shell, directory, quiet=True)
 
-    def settings(self) -> NodeSettings:
-        """What its server.properties says."""
+    def settings(self) -> NodeProperties:
+        """Read the node's server.properties."""
         settings = self.file.read()
         try:
             named = node_id_of(parse(settings.text))
@@ -55,18 +55,18 @@ class ManagedNode:
             raise PlanError(f"{self.file.path} cannot be read: {error}") from error
         if named not in (None, self.node_id):
             node = f"{self.kind} {self.node_id}"
-            raise PlanError(f"{self.file.path} is that of node {named}: copy the server.properties of {node} there")
+            raise PlanError(f"{self.file.path} belongs to node {named}: copy the server.properties of {node} there")
         return settings
 
     async def runs(self) -> bool:
-        """Whether `check` says so in time."""
+        """Whether the plan's `check` command succeeds within CHECK_TIMEOUT_S."""
         with trio.move_on_after(CHECK_TIMEOUT_S):
             return await self._check(self._nodes.command(self._nodes.check, self.node_id)) == 0
         return False
 
     async def change(self, text: str, mode: Mode, *, is_new: bool) -> None:
-        """Give it the server.properties of a mode, and restart it; a controller does not run in ZooKeeper mode. One
-        that `is_new` is formatted first. Raises CommandError."""
+        """Write `text` as the server.properties and restart the node, or stop a controller for ZooKeeper mode. A
+        controller that `is_new` is formatted first. Raises CommandError."""
         if self.kind is Kind.CONTROLLER:
             controllers = self._plan.controllers
             if mode is Mode.ZOOKEEPER:
@@ -85,5 +85,5 @@ class ManagedNode:
             code = await self._execute(filled)
             if code == 0:
                 return
-            raise CommandError(f"`{filled}` ended with {code}: repair it and run this again, it goes on from there")
-        raise CommandError(f"`{filled}` did not end within {COMMAND_TIMEOUT_S:.0f} s: see whether the node runs")
+            raise CommandError(f"`{filled}` exited with code {code}: fix the cause, then run again to resume")
+        raise CommandError(f"`{filled}` timed out after {COMMAND_TIMEOUT_S:.0f} s: check whether the node is running")

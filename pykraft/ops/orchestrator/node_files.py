@@ -1,7 +1,8 @@
-"""The server.properties of the nodes that a migration changes, with what is kept beside each.
+"""Reads and writes a node's server.properties and the two files that a migration keeps next to it.
 
-`….before-migration` is the file as it was in ZooKeeper mode. `….restart-due` is the next text of a node that is being
-restarted: when it is still there at the next start, that restart is made again.
+`….before-migration` is the file as it was in ZooKeeper mode. `….restart-due` is the new file of a node that is being
+restarted: if a run finds that file, it repeats the restart. Both are plain Java properties that become the node's
+server.properties, so they carry no format version. Any other content needs a new suffix.
 """
 
 from __future__ import annotations
@@ -10,12 +11,12 @@ from pathlib import Path
 from typing import Final
 
 from pykraft.log.files import replace_file
-from pykraft.ops.orchestrator.node_properties import BEFORE_MIGRATION, Kind, Mode, NodeSettings
+from pykraft.ops.orchestrator.node_properties import BEFORE_MIGRATION, Kind, Mode, NodeProperties
 from pykraft.ops.orchestrator.plan import PlanError
 
 DUE: Final = ".restart-due"
 ENCODING: Final = "iso-8859-1"
-"""That of Java's properties. It has a character for each byte, so that a file in UTF-8 stays what it is, too."""
+"""The encoding of Java properties. Every byte maps to a character, so a UTF-8 file is preserved too."""
 
 
 class NodeFile:
@@ -25,34 +26,33 @@ class NodeFile:
         self.path, self.kind = path, kind
         self._before, self._due = path.with_name(path.name + BEFORE_MIGRATION), path.with_name(path.name + DUE)
 
-    def read(self) -> NodeSettings:
-        """What the files say. Raises PlanError when there is none."""
+    def read(self) -> NodeProperties:
+        """Read the three files. Raises PlanError if the server.properties is missing."""
         if not self.path.is_file():
             raise PlanError(f"{self.path} is missing: copy the server.properties of the {self.kind} there")
         before, due = (path.read_text(ENCODING) if path.exists() else None for path in (self._before, self._due))
         text = self.path.read_text(ENCODING) if due is None else due
-        # The file has the text from before the migration until a copy is kept.
+        # Until the backup exists, the file itself still has the text from before the migration.
         if before is None and due is not None:
             before = self.path.read_text(ENCODING)
-        return NodeSettings(self.kind, text, before, due is not None)
+        return NodeProperties(self.kind, text, before, due is not None)
 
     def begin(self, text: str) -> None:
-        """Give the node a new text and keep the old one."""
+        """Write the new server.properties, after backing up the original."""
         before = self._before if self._before.exists() else self.path
         original = before.read_text(ENCODING)
-        replace_file(self._due, text, ENCODING)  # Whatever is interrupted after this, the text that is due counts.
+        replace_file(self._due, text, ENCODING)  # From here on, an interrupted run resumes with this text.
         replace_file(self._before, original, ENCODING)
-        # Not replaced, so that owner and mode stay.
+        # Written in place, to keep the file's owner and permissions.
         self.path.write_text(text, ENCODING)
 
     def end(self, mode: Mode) -> None:
-        """The node was restarted in this mode. Nothing is kept of a migration that was rolled back."""
+        """Record that the node has restarted in `mode`. A rollback also deletes the backup."""
         if mode is Mode.ZOOKEEPER:
             self._before.unlink(missing_ok=True)
         self._due.unlink(missing_ok=True)
 
     def restore(self, text: str) -> None:
-        """Give a controller that was stopped the text that it had before the migration."""
-        self._before.unlink(missing_ok=True)
-        self._due.unlink(missing_ok=True)
+        """Restore the original server.properties of a stopped controller."""
+        self.end(Mode.ZOOKEEPER)
         self.path.write_text(text, ENCODING)

@@ -1,4 +1,4 @@
-"""What a node's server.properties says in each mode of a migration, made from what it says now. Pure.
+"""Rewrites a node's server.properties for each mode of a migration. Pure.
 
 Comments, order and settings that do not concern the migration stay. Source: docs/ops.html (kraft_zk_migration),
 KafkaConfig.scala (3.9).
@@ -35,7 +35,7 @@ CHANGED: Final = frozenset({
 """The settings that differ between the modes, beside `zookeeper.*`."""
 HIDDEN: Final = "[hidden]"
 BEFORE_MIGRATION: Final = ".before-migration"
-"""The end of the name of the file that has a node's settings from before the migration."""
+"""The suffix of the backup of a node's server.properties from before the migration."""
 
 
 class Kind(StrEnum):
@@ -44,20 +44,25 @@ class Kind(StrEnum):
 
 
 class Mode(IntEnum):
-    """The modes in the order in which a migration gets there. A controller in ZOOKEEPER mode does not run."""
+    """The modes of a node in migration order. The values are stored. A controller in ZOOKEEPER mode is stopped."""
 
     ZOOKEEPER = 0
     MIGRATION = 1
     KRAFT = 2
 
+    @property
+    def label(self) -> str:
+        """The name of the mode in messages."""
+        return ("ZooKeeper", "migration", "KRaft")[self]
+
 
 class SettingsError(PykraftError):
-    """A server.properties from which another mode cannot be made."""
+    """A server.properties lacks a setting that is needed to rewrite it for another mode."""
 
 
-class NodeSettings(msgspec.Struct, frozen=True):
-    """What is known of a node's server.properties. `text` is what the node has, or gets at the restart that `is_due`;
-    `before` is what it had before the migration, None until it takes part in one."""
+class NodeProperties(msgspec.Struct, frozen=True):
+    """A node's server.properties. `text` is the current file, or the new file if a restart `is_due`. `before` is the
+    file from before the migration, None until the node is first changed. Agents store these fields in ZooKeeper."""
 
     kind: Kind
     text: str
@@ -65,24 +70,24 @@ class NodeSettings(msgspec.Struct, frozen=True):
     is_due: bool = False
 
     def mode(self, *, runs: bool) -> Mode:
-        """The mode of the node. A controller that was never started by a migration, and does not run, has none yet."""
+        """Return the mode of the node. A stopped controller that the migration never started is in ZOOKEEPER mode."""
         if self.kind is Kind.CONTROLLER and self.before is None and not runs and not self.is_due:
             return Mode.ZOOKEEPER
         return mode_of(parse(self.text))
 
     def text_for(self, mode: Mode, controller: Mapping[str, str], zookeeper: str) -> str:
-        """The text for another mode; `controller` are the settings of a controller. Raises SettingsError."""
+        """Return the file for another mode, as `in_mode` does. Raises SettingsError."""
         before = self.text if self.before is None else self.before
         return in_mode(mode, self.kind, self.text, before, controller, zookeeper)
 
-    def without_secrets(self) -> NodeSettings:
-        """The same, to be shown to others."""
+    def without_secrets(self) -> NodeProperties:
+        """Return a copy in which secret values are masked."""
         before = None if self.before is None else _without_secrets(self.before)
-        return NodeSettings(self.kind, _without_secrets(self.text), before, self.is_due)
+        return NodeProperties(self.kind, _without_secrets(self.text), before, self.is_due)
 
 
 def parse(text: str) -> dict[str, str]:
-    """The settings of a server.properties."""
+    """Parse the text of a properties file. Raises ValueError for an invalid Unicode escape."""
     return dict(PropertiesFile.loads(text).items())
 
 
@@ -94,7 +99,7 @@ def mode_of(settings: Mapping[str, str]) -> Mode:
 
 
 def controller_addresses(controller: Mapping[str, str]) -> list[str]:
-    """Where the quorum of a controller with these settings is reached, each HOST:PORT. Raises SettingsError."""
+    """Return the HOST:PORT of each voter that a controller's settings name. Raises SettingsError."""
     named = controller.get(VOTERS) or controller.get(BOOTSTRAP_SERVERS) or ""
     found = [entry.rpartition("@")[2].strip() for entry in named.split(",") if entry.strip()]
     if not found:
@@ -103,16 +108,16 @@ def controller_addresses(controller: Mapping[str, str]) -> list[str]:
 
 
 def in_mode(mode: Mode, kind: Kind, now: str, before: str, controller: Mapping[str, str], zookeeper: str) -> str:
-    """A node's server.properties for a mode.
+    """Return a node's server.properties for a mode.
 
-    `now` is its text, `before` the one that it had in ZooKeeper mode; what else was changed since is kept. `controller`
-    are the settings of a controller, from which brokers learn how to reach the quorum. Raises SettingsError.
+    `now` is the current text and `before` the text in ZooKeeper mode; unrelated edits since then are kept. `controller`
+    has the settings of a controller, which tell brokers how to reach the quorum. Raises SettingsError.
     """
-    earlier = _back(now, before)
+    earlier = _reverted(now, before)
     if kind is Kind.BROKER and mode_of(parse(earlier)) > mode:
         raise SettingsError(
-            "its settings for ZooKeeper mode were not kept: write them into the file of this name with"
-            f" {BEFORE_MIGRATION} at its end"
+            "there is no backup of the broker's ZooKeeper-mode settings: save them under the same file name plus"
+            f" {BEFORE_MIGRATION}"
         )
     if mode is Mode.ZOOKEEPER:
         return earlier
@@ -133,7 +138,7 @@ def in_mode(mode: Mode, kind: Kind, now: str, before: str, controller: Mapping[s
 
 
 def differences(now: str, then: str) -> list[str]:
-    """What a change of a server.properties removes and adds, a line for each setting, without secrets."""
+    """Return the settings that a change removes (`-`) and adds (`+`), one per line, with secrets masked."""
     old, new = parse(now), parse(then)
     lines = []
     for key in sorted(old.keys() | new.keys()):
@@ -153,7 +158,7 @@ def _without_secrets(text: str) -> str:
 
 
 def for_brokers(controller: Mapping[str, str]) -> dict[str, str]:
-    """Those settings of a controller that brokers need to reach it."""
+    """Return the controller settings that brokers need to reach the quorum."""
     return {
         key: controller[key]
         for key in (VOTERS, BOOTSTRAP_SERVERS, CONTROLLER_LISTENERS, PROTOCOL_MAP)
@@ -169,8 +174,8 @@ def _is_changed(key: str) -> bool:
     return key in CHANGED or key.startswith("zookeeper.")
 
 
-def _back(now: str, before: str) -> str:
-    """`now` with those settings that a migration changes as they were before."""
+def _reverted(now: str, before: str) -> str:
+    """Return `now` with the settings that a migration changes reverted to their values in `before`."""
     old, file = parse(before), PropertiesFile.loads(now)
     for key in list(file):
         if _is_changed(key) and key not in old:
@@ -178,7 +183,7 @@ def _back(now: str, before: str) -> str:
     for key, value in old.items():
         if _is_changed(key) and file.get(key) != value:
             file[key] = value
-    # Nothing else was changed: then the lines stand where they stood.
+    # Without unrelated edits, the original file is restored exactly.
     return before if dict(file.items()) == old else str(file.dumps())
 
 
@@ -197,7 +202,7 @@ def _name_controllers(file: PropertiesFile, controller: Mapping[str, str]) -> No
 def _become_kraft_broker(file: PropertiesFile) -> None:
     node_id = file.get("broker.id") or file.get("node.id")
     if node_id is None:
-        raise SettingsError("there is no broker.id: set it to the id in the broker's meta.properties")
+        raise SettingsError("broker.id is not set: set it to the id in the broker's meta.properties")
     _leave_zookeeper(file)
     for key in ("broker.id", "control.plane.listener.name", IBP):
         file.pop(key, None)

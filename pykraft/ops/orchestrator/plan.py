@@ -1,20 +1,23 @@
-"""The plan of a migration: a TOML file with the nodes, and the commands that restart, stop and check one. Pure."""
+"""The plan of a migration: a TOML file with the nodes, and the commands that restart, stop and check them."""
 
 from __future__ import annotations
 
 import json
 import shlex
 from collections.abc import Mapping
+from pathlib import Path
 from typing import Final
 
 import msgspec
 
 from pykraft.errors import PykraftError
+from pykraft.formats import check_format_version
 from pykraft.ops.orchestrator.node_properties import Kind
 
+FORMAT_VERSION: Final = 1
+"""The newest top-level `format` of a plan. `first_plan` omits the key while this is 1: pykraft 0.1.0 rejects it."""
 SETTLE_S: Final = 10.0
 REVERSIBLE_DAYS: Final = 3
-FIELDS: Final = ("id", "host", "properties")
 
 
 class PlanError(PykraftError):
@@ -24,8 +27,8 @@ class PlanError(PykraftError):
 class Nodes(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     """All nodes of one kind. `hosts` maps each id to its host.
 
-    `properties` is the path of a node's server.properties on this machine, and `restart` the command that has the node
-    start with it; `check` succeeds while the node runs. {id}, {host} and {properties} stand for those of the node.
+    `properties` is the path of a node's server.properties on this machine, and `restart` the command that restarts the
+    node with that file. `check` succeeds while the node runs. {id}, {host} and {properties} are replaced for each node.
     """
 
     hosts: dict[int, str]
@@ -34,11 +37,11 @@ class Nodes(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tru
     check: str
 
     def path(self, node_id: int) -> str:
-        """Where the server.properties of a node is."""
+        """Return the path of a node's server.properties."""
         return self._filled(self.properties, {"id": str(node_id), "host": self.hosts[node_id]})
 
     def command(self, text: str, node_id: int) -> str:
-        """One of the commands, for a shell."""
+        """Return a command with its placeholders replaced by the node's values, quoted for a shell."""
         values = {"id": str(node_id), "host": self.hosts[node_id], "properties": self.path(node_id)}
         return self._filled(text, {name: shlex.quote(value) for name, value in values.items()})
 
@@ -51,18 +54,18 @@ class Nodes(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tru
 
 
 class Controllers(Nodes, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """The controllers; `stop` ends one until it is restarted. `format`, if there is one, gives it an empty data
-    directory before its first start, and before the first one after a roll-back."""
+    """The controllers. The command `stop` stops a controller. The optional command `format` gives it an empty data
+    directory before its first start, and before its first start after a rollback."""
 
     stop: str
     format: str | None = None
 
 
 class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """`settle_s` is how long the cluster must have been healthy before the next node is restarted, `reversible_days`
-    how long its brokers are in KRaft mode before the migration may be finalized. `notify` is a command that passes on a
-    {message}. With `agents` the files and commands of each node are on its own machine. `command_config` and
-    `zk_tls_config_file` are files as the options of that name take them."""
+    """A migration plan. `settle_s` is how long the cluster must be healthy before the next restart, `reversible_days`
+    how long the brokers run in KRaft mode before the migration may be finalized. `notify` is a command that sends a
+    {message}. With `agents`, each node's files and commands are on its own machine. `command_config` and
+    `zk_tls_config_file` are the files that the flags of the same names take."""
 
     zookeeper: str
     settle_s: float = SETTLE_S
@@ -75,7 +78,7 @@ class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True
     brokers: Nodes
 
     def notice(self, message: str) -> str | None:
-        """The command that passes on a message, for a shell."""
+        """Return the `notify` command for a message, quoted for a shell."""
         return None if self.notify is None else self.notify.replace("{message}", shlex.quote(message))
 
     def of(self, kind: Kind) -> Nodes:
@@ -83,20 +86,30 @@ class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True
         return self.brokers if kind is Kind.BROKER else self.controllers
 
 
-def parse_plan(text: str) -> Plan:
-    """The plan in a TOML text. Raises PlanError."""
+def read_plan(path: Path) -> Plan:
+    """Read a plan file. Raises FormatVersionError, OSError, PlanError."""
     try:
-        plan = msgspec.toml.decode(text, type=Plan)
+        return parse_plan(path.read_text("utf-8"))
+    except UnicodeDecodeError as error:
+        raise PlanError(f"{path} is not in UTF-8: {error}") from error
+
+
+def parse_plan(text: str) -> Plan:
+    """Parse the TOML text of a plan. Raises FormatVersionError, PlanError."""
+    try:
+        fields = msgspec.toml.decode(text)
+        check_format_version(fields.pop("format", None), FORMAT_VERSION, "the plan")
+        plan = msgspec.convert(fields, Plan, str_keys=True)
     except msgspec.DecodeError as error:
         raise PlanError(f"the plan cannot be read: {error}") from error
     for kind in Kind:
         nodes = plan.of(kind)
         if not nodes.hosts:
-            raise PlanError(f'the plan has no {kind}: name them in [{kind}s.hosts], such as 1 = "host"')
+            raise PlanError(f'the plan has no {kind}: list them in [{kind}s.hosts], such as 1 = "host"')
         if len({nodes.path(node_id) for node_id in nodes.hosts}) < len(nodes.hosts):
-            raise PlanError(f"{kind}s have the same file {nodes.properties}: write {{id}} or {{host}} into its path")
+            raise PlanError(f"{kind}s share the file {nodes.properties}: put {{id}} or {{host}} in the path")
     if both := sorted(plan.controllers.hosts.keys() & plan.brokers.hosts.keys()):
-        raise PlanError(f"{both[0]} is the id of a controller and of a broker: give the controller another one")
+        raise PlanError(f"{both[0]} is the id of a controller and of a broker: give the controller another id")
     return plan
 
 
@@ -108,21 +121,21 @@ def first_plan(
     *,
     zk_tls_config_file: str | None = None,
 ) -> str:
-    """The text of a plan for these hosts by id, with commands for ssh and systemd that are to be adapted."""
+    """Return a plan for these hosts by node id, with example commands for ssh and systemd."""
     security = "" if zk_tls_config_file is None else f"zk_tls_config_file = {json.dumps(zk_tls_config_file)}\n"
     return f"""\
-# The migration of one cluster from ZooKeeper to KRaft, for `pykraft migration run` and `pykraft migration back`.
+# ZooKeeper to KRaft migration plan, for `pykraft migration run` and `pykraft migration rollback`.
 #
-# Each node has its server.properties on this machine, as the node has it now. The commands run in a shell here:
-# `restart` copies the file to the node and restarts it, `check` succeeds while the node runs.
-# {{id}}, {{host}} and {{properties}} stand for those of the node.
+# Copy each node's current server.properties to the `properties` path on this machine. The commands run in a shell on
+# this machine: `restart` copies the file to the node and restarts the node, `check` succeeds while the node runs.
+# {{id}}, {{host}} and {{properties}} are replaced for each node.
 
 zookeeper = {json.dumps(zookeeper)}
-{security}settle_s = {SETTLE_S:g}  # the cluster must have been healthy for so long before the next node is restarted
-reversible_days = {REVERSIBLE_DAYS}  # so long you can still go back, before the migration is finalized
-# notify = "curl -fsS -d {{message}} https://hooks.example.com/migration"  # when it waits for long, or for you
+{security}settle_s = {SETTLE_S:g}  # seconds for which the cluster must be healthy before the next restart
+reversible_days = {REVERSIBLE_DAYS}  # rollback window: days between the last broker restart and finalizing
+# notify = "curl -fsS -d {{message}} https://hooks.example.com/migration"  # runs on long waits and prompts
 
-[controllers]  # `format` gives one an empty data directory before its first start
+[controllers]  # `format` gives a controller an empty data directory before its first start
 properties = "nodes/controller-{{id}}.properties"
 format = "{_format(cluster_id)}"
 restart = "{_restart("kafka-controller")}"
@@ -143,10 +156,10 @@ check = "ssh {{host}} systemctl is-active --quiet kafka"
 
 
 def _format(cluster_id: str) -> str:
-    folder = "/etc/kafka-controller"
-    options = f"--cluster-id={cluster_id} --release-version 3.9 --config {folder}/server.properties"
+    directory = "/etc/kafka-controller"
+    options = f"--cluster-id={cluster_id} --release-version 3.9 --config {directory}/server.properties"
     return (
-        f"scp {{properties}} {{host}}:{folder}/server.properties &&"
+        f"scp {{properties}} {{host}}:{directory}/server.properties &&"
         f" ssh {{host}} 'sudo rm -rf /var/lib/kafka-controller/* && sudo -u kafka kafka-storage.sh format {options}'"
     )
 

@@ -1,7 +1,7 @@
-"""What comes next in a migration that is conducted: a table of legs, each with its gates. Pure.
+"""Decides the next step of an orchestrated migration, from a table of phases and their preconditions. Pure.
 
-A leg brings all nodes of one kind into one mode, one node at a time. What is next depends on the facts alone, so a run
-that was ended in whatever way goes on from where the cluster is. Source: docs/ops.html (kraft_zk_migration).
+A phase is a rolling restart that brings all nodes of one kind into one mode. The next step depends only on the state of
+the cluster, so an interrupted run resumes where the cluster is. Source: docs/ops.html (kraft_zk_migration).
 """
 
 from __future__ import annotations
@@ -18,9 +18,9 @@ from pykraft.ops.orchestrator.node_properties import Kind, Mode
 from pykraft.ops.status import StageName, StageState, StatusFacts, ZooKeeperFacts, may_miss_a_voter, stages
 
 
-class Node(msgspec.Struct, frozen=True):
-    """A node of the plan. `mode` is that of its server.properties; `is_due` says that it was not restarted with it yet,
-    `runs` what the command `check` says."""
+class NodeState(msgspec.Struct, frozen=True):
+    """A node of the plan. `mode` is the mode of its server.properties, `is_due` says that the restart with that file is
+    pending, and `runs` is the result of the plan's `check` command."""
 
     node_id: int
     kind: Kind
@@ -32,21 +32,21 @@ class Node(msgspec.Struct, frozen=True):
         return f"{self.kind} {self.node_id}"
 
 
-class Facts(msgspec.Struct, frozen=True, kw_only=True):
-    """What is decided from. `conductor` is another process that conducts this migration: then nothing else is known.
+class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
+    """The input of `next_step`. If another process holds the lock, only `nodes` and `lock_owner` are set.
 
-    `status` is None while no controller leads the quorum, for the reason `no_leader`; `zookeeper` is None once the
-    migration is final. `out_of_sync` maps partitions to their brokers that are not in sync, with NO_LEADER when they
-    have no leader. `missing` counts the writes that ZooKeeper lacks of the metadata log during dual writes. `blockers`
-    are those of the preflight, on the way forward and until a broker is in migration mode. Before
-    `reversible_until`, a text that names a time, the migration is not finalized."""
+    `status` is None while the quorum has no leader, for the reason in `no_leader`. `zookeeper` is None once the
+    migration is finalized. `under_replicated` maps partitions to their replicas outside the ISR, plus NO_LEADER for an
+    offline partition. `missing` counts the writes that ZooKeeper lacks in dual-write mode. `blockers` are the preflight
+    blockers, until the first broker is in migration mode. `reversible_until` is the time before which the migration is
+    not finalized, as text."""
 
-    nodes: Sequence[Node]
-    conductor: str | None = None
+    nodes: Sequence[NodeState]
+    lock_owner: str | None = None
     status: StatusFacts | None = None
     no_leader: str = ""
     zookeeper: ZooKeeperFacts | None = None
-    out_of_sync: Mapping[str, Collection[int]] = {}
+    under_replicated: Mapping[str, Collection[int]] = {}
     missing: int = 0
     blockers: Sequence[str] = ()
     reversible_until: str | None = None
@@ -57,7 +57,7 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def has_no_controller(self) -> bool:
-        """Whether a KRaft controller holds ZooKeeper and too few run to lead: nobody elects leaders of partitions."""
+        """Whether a KRaft controller holds /controller without a majority, so that no partition leader is elected."""
         holder = None if self.zookeeper is None else self.zookeeper.controller
         runs = [node.runs for node in self.nodes if node.kind is Kind.CONTROLLER]
         return holder is not None and holder.is_kraft and sum(runs) <= len(runs) // 2
@@ -70,8 +70,8 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
         return frozenset(node_id for node_id in found if node_id is not None)
 
 
-class Leg(NamedTuple):
-    """All nodes of a `kind` get into a `mode`. The stages `done` of the status must be done before the next leg."""
+class Phase(NamedTuple):
+    """A rolling restart of all nodes of a `kind` into a `mode`. The next phase waits for the stages in `done`."""
 
     name: str
     kind: Kind
@@ -80,164 +80,175 @@ class Leg(NamedTuple):
 
 
 FORWARD: Final = (
-    Leg("quorum", Kind.CONTROLLER, Mode.MIGRATION, (StageName.QUORUM, StageName.CONTROLLERS)),
-    Leg(
+    Phase("quorum", Kind.CONTROLLER, Mode.MIGRATION, (StageName.QUORUM, StageName.CONTROLLERS)),
+    Phase(
         "dual-write", Kind.BROKER, Mode.MIGRATION,
         (StageName.BROKERS, StageName.REASSIGNMENTS, StageName.COPY, StageName.DUAL_WRITE),
     ),
-    Leg("kraft-brokers", Kind.BROKER, Mode.KRAFT, (StageName.KRAFT_BROKERS,)),
-    Leg("finalized", Kind.CONTROLLER, Mode.KRAFT, (StageName.FINALIZED,)),
+    Phase("kraft-brokers", Kind.BROKER, Mode.KRAFT, (StageName.KRAFT_BROKERS,)),
+    Phase("finalized", Kind.CONTROLLER, Mode.KRAFT, (StageName.FINALIZED,)),
 )  # fmt: skip
-BACK: Final = (
-    Leg("controllers in migration mode", Kind.CONTROLLER, Mode.MIGRATION),
-    Leg("brokers in migration mode", Kind.BROKER, Mode.MIGRATION),
-    Leg("controllers stopped", Kind.CONTROLLER, Mode.ZOOKEEPER),
-    Leg("brokers in ZooKeeper mode", Kind.BROKER, Mode.ZOOKEEPER),
+ROLLBACK: Final = (
+    Phase("controllers in migration mode", Kind.CONTROLLER, Mode.MIGRATION),
+    Phase("brokers in migration mode", Kind.BROKER, Mode.MIGRATION),
+    Phase("controllers stopped", Kind.CONTROLLER, Mode.ZOOKEEPER),
+    Phase("brokers in ZooKeeper mode", Kind.BROKER, Mode.ZOOKEEPER),
 )
+
+STAGES: Final = tuple(phase.name for phase in FORWARD)
+LAST_REVERSIBLE, FINALIZED = STAGES[-2:]
+ROLLBACK_GOAL: Final = "back"
+GOALS: Final = {ROLLBACK_GOAL: ROLLBACK} | {name: FORWARD[: at + 1] for at, name in enumerate(STAGES)}
+"""The phases that lead to each goal. Agents store the keys in ZooKeeper."""
 
 STALLED_S: Final = 75.0
-"""Kafka's leader looks at least once a minute whether the copy can begin (KRaftMigrationDriver.java)."""
+"""Kafka's active controller checks at least once a minute whether the copy can begin (KRaftMigrationDriver.java)."""
 
-LOST_THREAD: Final = (
-    "if it stays so, look in the logs of the brokers for 'alter-partition-channel-manager]: Error due to', and restart"
-    " those that have it: they report no replica as in sync any more"
+STUCK_ISR_ADVICE: Final = (
+    "if this persists, search the broker logs for 'alter-partition-channel-manager]: Error due to' and restart the"
+    " brokers that logged it: they can no longer expand an ISR"
 )
-"""Seen with Kafka 3.9.1. As its source reads, two threads share sensors and may change their controller at once."""
+"""Seen with Kafka 3.9.1. By its source, two threads share sensors and can change their controller at the same time."""
 
 
-class Do(StrEnum):
-    """What a step is."""
+class Action(StrEnum):
+    """The kind of a step."""
 
     CHANGE = "change"
     """Give `node` the settings of `mode` and restart it, or stop it: a controller does not run in ZooKeeper mode."""
     RELEASE = "release"
-    """Let a broker become ZooKeeper's controller again."""
+    """Delete /controller and /migration, so that a ZooKeeper-mode broker becomes the controller again."""
     ELECT = "elect"
-    """Have the controllers elect a leader anew."""
+    """Trigger a leader election in the controller quorum."""
     WAIT = "wait"
     REFUSE = "refuse"
     DONE = "done"
 
 
 class Step(msgspec.Struct, frozen=True):
-    """The next step, in the leg of this name. `reasons` are those of WAIT and REFUSE. With `is_urgent` the cluster is
-    worse off until it is done: it has no controller, or a node may be down. A controller that `is_new` has no part in
-    this migration yet. A WAIT that lasts STALLED_S is ended by its `remedy`, if it has one."""
+    """The next step, in the named phase. `reasons` explain WAIT and REFUSE. `is_urgent` means that a delay harms the
+    cluster, which has no controller or may have a node down. `is_new` marks a controller that has not joined this
+    migration yet. After a WAIT of STALLED_S, the runner executes the `remedy`, if there is one."""
 
-    do: Do
-    leg: str
-    node: Node | None = None
+    action: Action
+    phase: str
+    node: NodeState | None = None
     mode: Mode = Mode.ZOOKEEPER
     reasons: tuple[str, ...] = ()
     is_urgent: bool = False
     is_new: bool = False
-    remedy: Do | None = None
+    remedy: Action | None = None
 
 
 def changes_ahead(
-    nodes: Sequence[Node], legs: Sequence[Leg], leaders: Collection[int] = ()
-) -> Iterator[tuple[Leg, Node]]:
-    """Every change until the end of `legs`, in order, with the node as it is before it. Of each leg, those that are
-    down come first, and `leaders` last."""
+    nodes: Sequence[NodeState], phases: Sequence[Phase], leaders: Collection[int] = ()
+) -> Iterator[tuple[Phase, NodeState]]:
+    """Yield every node change up to the end of `phases`, in order, with the state of the node before the change. In
+    each phase, nodes that are down come first and `leaders` last."""
     order = sorted(nodes, key=lambda node: (node.runs, node.node_id in leaders, node.node_id))
     now = {node.node_id: node for node in order}
-    for leg in legs:
+    for phase in phases:
         for node in list(now.values()):
-            if node.kind is leg.kind and (node.mode > leg.mode if legs is BACK else node.mode < leg.mode):
-                yield leg, node
-                now[node.node_id] = msgspec.structs.replace(node, mode=leg.mode)
+            if node.kind is phase.kind and (node.mode > phase.mode if phases is ROLLBACK else node.mode < phase.mode):
+                yield phase, node
+                now[node.node_id] = msgspec.structs.replace(node, mode=phase.mode)
 
 
-def next_step(facts: Facts, legs: Sequence[Leg]) -> Step:
-    """What is to be done now on the way through `legs`: the first ones of FORWARD, or BACK."""
-    if facts.conductor is not None:
-        return Step(Do.WAIT, legs[0].name, reasons=(f"this migration is conducted already: {facts.conductor}",))
-    if legs is BACK and facts.is_final:
-        return Step(Do.REFUSE, legs[0].name, reasons=("the migration is finalized: there is no way back",))
-    for node in facts.nodes:
+def next_step(state: ClusterState, phases: Sequence[Phase]) -> Step:
+    """Return the next step. `phases` is a prefix of FORWARD, or ROLLBACK."""
+    if state.lock_owner is not None:
+        return Step(Action.WAIT, phases[0].name, reasons=(f"another orchestrator is running: {state.lock_owner}",))
+    if phases is ROLLBACK and state.is_final:
+        return Step(Action.REFUSE, phases[0].name, reasons=("the migration is finalized and cannot be rolled back",))
+    for node in state.nodes:
         if node.is_due:
-            return _begun_before(facts, node, _mode_back(facts, node) if legs is BACK else node.mode)
-    ahead = next(changes_ahead(facts.nodes, legs, facts.leaders), None)
-    for leg in legs:
-        if leg is BACK[-1] and _is_claimed(facts.zookeeper):
-            if facts.status is None:
-                return Step(Do.RELEASE, leg.name, is_urgent=True)
-            return Step(Do.WAIT, leg.name, reasons=("a controller leads although `check` says that none runs",))
-        if ahead is not None and ahead[0] is leg:
-            is_urgent = leg.mode is Mode.ZOOKEEPER and facts.has_no_controller
-            is_free = is_urgent or (legs is BACK and _is_unused(facts, ahead[1]))
-            reasons = () if is_free else (*_illness(facts), *facts.blockers, *_window(facts, leg))
-            if reasons and leg is BACK[-1] and facts.out_of_sync:
-                reasons = (*reasons, LOST_THREAD)
+            return _resume(state, node, _rollback_mode(state, node) if phases is ROLLBACK else node.mode)
+    ahead = next(changes_ahead(state.nodes, phases, state.leaders), None)
+    for phase in phases:
+        if phase is ROLLBACK[-1] and _is_claimed(state.zookeeper):
+            if state.status is None:
+                return Step(Action.RELEASE, phase.name, is_urgent=True)
+            return Step(Action.WAIT, phase.name, reasons=("the quorum has a leader, but `check` finds no controller",))
+        if ahead is not None and ahead[0] is phase:
+            is_urgent = phase.mode is Mode.ZOOKEEPER and state.has_no_controller
+            is_free = is_urgent or (phases is ROLLBACK and _is_unused(state, ahead[1]))
+            reasons = () if is_free else (*_health_problems(state), *state.blockers, *_rollback_window(state, phase))
+            if reasons and phase is ROLLBACK[-1] and state.under_replicated:
+                reasons = (*reasons, STUCK_ISR_ADVICE)
             if not reasons:
                 return Step(
-                    Do.CHANGE, leg.name, ahead[1], leg.mode, is_urgent=is_urgent, is_new=_is_new(facts, ahead[1])
+                    Action.CHANGE,
+                    phase.name,
+                    ahead[1],
+                    phase.mode,
+                    is_urgent=is_urgent,
+                    is_new=_is_new(state, ahead[1]),
                 )
         else:
-            reasons = _undone(facts, leg)
+            reasons = _unfinished_stages(state, phase)
         if reasons:
-            return Step(Do.WAIT, leg.name, reasons=reasons, remedy=_remedy(facts, leg))
-    reasons = _illness(facts)
-    return Step(Do.WAIT if reasons else Do.DONE, legs[-1].name, reasons=reasons)
+            return Step(Action.WAIT, phase.name, reasons=reasons, remedy=_remedy(state, phase))
+    reasons = _health_problems(state)
+    return Step(Action.WAIT if reasons else Action.DONE, phases[-1].name, reasons=reasons)
 
 
-def _remedy(facts: Facts, leg: Leg) -> Do | None:
-    """An election, when all is ready for a copy that does not begin. No broker depends on the controllers yet."""
-    status = facts.status
-    if StageName.COPY not in leg.done or status is None or not may_miss_a_voter(status):
+def _remedy(state: ClusterState, phase: Phase) -> Action | None:
+    """Return ELECT if the metadata copy could begin and does not. No broker depends on the KRaft controllers yet."""
+    status = state.status
+    if StageName.COPY not in phase.done or status is None or not may_miss_a_voter(status):
         return None
     first = next(stage for stage in stages(status) if stage.state is not StageState.DONE)
-    holder = None if facts.zookeeper is None else facts.zookeeper.controller
-    is_ready = (first.stage, first.state) == (StageName.COPY, StageState.WAITING) and not _illness(facts)
-    return Do.ELECT if is_ready and holder is not None and not holder.is_kraft else None
+    holder = None if state.zookeeper is None else state.zookeeper.controller
+    is_ready = (first.stage, first.state) == (StageName.COPY, StageState.WAITING) and not _health_problems(state)
+    return Action.ELECT if is_ready and holder is not None and not holder.is_kraft else None
 
 
-def _is_unused(facts: Facts, node: Node) -> bool:
-    """Whether the cluster loses nothing when a node restarts or stops on the way back.
+def _is_unused(state: ClusterState, node: NodeState) -> bool:
+    """Whether the cluster loses nothing when a node restarts or stops during a rollback.
 
-    A node that does not start with its new settings may be why somebody goes back: it is not waited for.
+    A node that fails to start with its new settings may be the reason for the rollback, so nothing waits for that node.
     """
     if node.kind is Kind.CONTROLLER:
-        return not node.runs or _is_before_copy(facts)
-    return not node.runs and node.node_id not in _registered(facts)  # `check` may fail for another reason
+        return not node.runs or _is_before_copy(state)
+    return not node.runs and node.node_id not in _registered(state)  # `check` may fail for another reason
 
 
-def _mode_back(facts: Facts, node: Node) -> Mode:
-    """The mode on the way back of a node whose change was begun.
+def _rollback_mode(state: ClusterState, node: NodeState) -> Mode:
+    """Return the rollback mode of a node whose change was interrupted.
 
-    Its restart may fail in migration mode again and again: before the copy one that is down returns at once.
+    The node may never start in migration mode, so before the copy a stopped node goes straight to ZooKeeper mode.
     """
-    if not node.runs and _is_before_copy(facts):
+    if not node.runs and _is_before_copy(state):
         return Mode.ZOOKEEPER
     return min(node.mode, Mode.MIGRATION)
 
 
-def _is_before_copy(facts: Facts) -> bool:
-    """Whether ZooKeeper belongs to its own controller, so that KRaft controllers are not needed."""
-    return facts.zookeeper is not None and not _is_claimed(facts.zookeeper)
+def _is_before_copy(state: ClusterState) -> bool:
+    """Whether no KRaft controller has claimed ZooKeeper, so that the cluster does not need the KRaft controllers."""
+    return state.zookeeper is not None and not _is_claimed(state.zookeeper)
 
 
-def _window(facts: Facts, leg: Leg) -> tuple[str, ...]:
-    """Why it is too early to finalize."""
-    is_begun = any(node.kind is Kind.CONTROLLER and node.mode is Mode.KRAFT for node in facts.nodes)
-    if leg is not FORWARD[-1] or is_begun or facts.reversible_until is None:
+def _rollback_window(state: ClusterState, phase: Phase) -> tuple[str, ...]:
+    """Return the reason why it is too early to finalize, if any."""
+    is_begun = any(node.kind is Kind.CONTROLLER and node.mode is Mode.KRAFT for node in state.nodes)
+    if phase is not FORWARD[-1] or is_begun or state.reversible_until is None:
         return ()
-    return (f"you can go back until {facts.reversible_until}, as `reversible_days` of the plan says",)
+    return (f"the rollback window is open until {state.reversible_until} (`reversible_days` in the plan)",)
 
 
-def _begun_before(facts: Facts, node: Node, mode: Mode) -> Step:
-    """The change of a node that is due. It may be down: then the cluster is not asked. One that runs has time."""
-    name = "begun before"
-    others = [partition for partition, missing in facts.out_of_sync.items() if set(missing) - {node.node_id}]
-    if node.runs and others and not facts.has_no_controller:
-        return Step(Do.WAIT, name, reasons=(_not_in_sync(others),))
-    return Step(Do.CHANGE, name, node, mode, is_urgent=True, is_new=_is_new(facts, node))
+def _resume(state: ClusterState, node: NodeState, mode: Mode) -> Step:
+    """Resume an interrupted change: at once if the node is down, otherwise when all other replicas are in sync."""
+    name = "interrupted change"
+    others = [partition for partition, missing in state.under_replicated.items() if set(missing) - {node.node_id}]
+    if node.runs and others and not state.has_no_controller:
+        return Step(Action.WAIT, name, reasons=(_under_replicated(others),))
+    return Step(Action.CHANGE, name, node, mode, is_urgent=True, is_new=_is_new(state, node))
 
 
-def _is_new(facts: Facts, node: Node) -> bool:
-    """Whether a controller has no part in this migration yet. One that was stopped on a way back that did not end has
-    one, and data that counts."""
-    zookeeper = facts.zookeeper
+def _is_new(state: ClusterState, node: NodeState) -> bool:
+    """Whether a controller has not joined this migration yet. A controller that an unfinished rollback stopped has
+    joined, and its data must be kept."""
+    zookeeper = state.zookeeper
     if node.kind is Kind.BROKER or node.runs or zookeeper is None:
         return False
     is_copied = zookeeper.migration is not None and zookeeper.migration.initial_migration_complete
@@ -245,92 +256,92 @@ def _is_new(facts: Facts, node: Node) -> bool:
 
 
 def _is_claimed(zookeeper: ZooKeeperFacts | None) -> bool:
-    """Whether a KRaft controller has left something that hinders ZooKeeper's controllers, or another migration."""
+    """Whether a KRaft controller's znodes would block a ZooKeeper-mode controller or a new migration."""
     if zookeeper is None:
         return False
     return zookeeper.migration is not None or (zookeeper.controller is not None and zookeeper.controller.is_kraft)
 
 
-def _undone(facts: Facts, leg: Leg) -> tuple[str, ...]:
-    """Why the leg after this one cannot begin."""
-    if not leg.done:
+def _unfinished_stages(state: ClusterState, phase: Phase) -> tuple[str, ...]:
+    """Return the reasons why the next phase cannot begin."""
+    if not phase.done:
         return ()
-    if facts.status is None:
-        return (facts.no_leader,)
+    if state.status is None:
+        return (state.no_leader,)
     reasons = [
         f"{stage.stage} {stage.state}: {stage.detail}"
-        for stage in stages(facts.status)
-        if stage.stage in leg.done and stage.state is not StageState.DONE
+        for stage in stages(state.status)
+        if stage.stage in phase.done and stage.state is not StageState.DONE
     ]
-    if StageName.DUAL_WRITE in leg.done and facts.missing:
-        reasons.append(f"ZooKeeper lacks {facts.missing} writes of the metadata log: `pykraft zk diff` names them")
+    if StageName.DUAL_WRITE in phase.done and state.missing:
+        reasons.append(f"ZooKeeper lacks {state.missing} changes from the metadata log: `pykraft zk diff` lists them")
     return tuple(reasons)
 
 
-def _illness(facts: Facts) -> tuple[str, ...]:
-    """Why the cluster could not bear that a node restarts."""
+def _health_problems(state: ClusterState) -> tuple[str, ...]:
+    """Return the reasons why restarting a node is not safe now."""
     reasons = []
-    for node in facts.nodes:
+    for node in state.nodes:
         if node.kind is Kind.CONTROLLER and node.mode is Mode.ZOOKEEPER:
             continue
         if not node.runs:
-            reasons.append(f"{node} does not run: its `check` fails")
-        elif reason := _not_registered(facts, node):
+            reasons.append(f"{node} is not running: its `check` command fails")
+        elif reason := _not_registered(state, node):
             reasons.append(reason)
-    if strangers := sorted(_registered(facts) - {node.node_id for node in facts.nodes}):
-        reasons.append(f"broker {some(list(map(str, strangers)))} is registered and not in the plan: add or stop it")
-    if facts.zookeeper is not None and facts.zookeeper.controller is None:
-        reasons.append("ZooKeeper has no controller: one of the brokers becomes it")
-    if facts.out_of_sync:
-        reasons.append(_not_in_sync(list(facts.out_of_sync)))
+    if unplanned := sorted(_registered(state) - {node.node_id for node in state.nodes}):
+        reasons.append(f"broker {some(list(map(str, unplanned)))} is registered but not in the plan: add or stop it")
+    if state.zookeeper is not None and state.zookeeper.controller is None:
+        reasons.append("/controller does not exist: no broker has been elected controller yet")
+    if state.under_replicated:
+        reasons.append(_under_replicated(list(state.under_replicated)))
     return tuple(reasons)
 
 
-def _not_in_sync(partitions: Sequence[str]) -> str:
-    return f"{some(partitions)} without a leader, or with a replica that is not in sync"
+def _under_replicated(partitions: Sequence[str]) -> str:
+    return f"under-replicated or offline partitions: {some(partitions)}"
 
 
-def _registered(facts: Facts) -> set[int]:
-    in_log = {} if facts.status is None else facts.status.image.brokers
-    in_zookeeper = {} if facts.zookeeper is None else facts.zookeeper.brokers
+def _registered(state: ClusterState) -> set[int]:
+    in_log = {} if state.status is None else state.status.image.brokers
+    in_zookeeper = {} if state.zookeeper is None else state.zookeeper.brokers
     return {*in_zookeeper, *(node_id for node_id, broker in in_log.items() if not broker.fenced)}
 
 
-def _not_registered(facts: Facts, node: Node) -> str | None:
-    """Why a node does not work in the mode of its server.properties yet."""
+def _not_registered(state: ClusterState, node: NodeState) -> str | None:
+    """Return the evidence that a node does not yet run in the mode of its server.properties, if any."""
     if node.kind is Kind.CONTROLLER:
-        return _old_registration(facts, node)
-    zookeeper, id_ = facts.zookeeper, node.node_id
+        return _old_registration(state, node)
+    zookeeper, id_ = state.zookeeper, node.node_id
     if node.mode is not Mode.KRAFT and (zookeeper is None or id_ not in zookeeper.brokers):
-        return f"{node} is not registered in ZooKeeper: look in its log"
+        return f"{node} is not registered in ZooKeeper: check its log"
     if node.mode is Mode.ZOOKEEPER:
-        return _still_migrating(facts, node)
-    if facts.status is None:
-        return facts.no_leader if node.mode is Mode.KRAFT else None
-    found = facts.status.image.brokers.get(id_)
+        return _still_migrating(state, node)
+    if state.status is None:
+        return state.no_leader if node.mode is Mode.KRAFT else None
+    found = state.status.image.brokers.get(id_)
     if found is None or found.fenced or found.is_migrating_zk_broker is (node.mode is Mode.KRAFT):
         mode = "KRaft" if node.mode is Mode.KRAFT else "migration"
-        return f"{node} is not registered with the controllers in {mode} mode: look in its log"
+        return f"{node} is not registered with the controllers in {mode} mode: check its log"
     return None
 
 
-def _old_registration(facts: Facts, node: Node) -> str | None:
+def _old_registration(state: ClusterState, node: NodeState) -> str | None:
     """Controllers register at each start, from metadata.version 3.7 on."""
-    found = None if facts.status is None else facts.status.image.controllers.get(node.node_id)
+    found = None if state.status is None else state.status.image.controllers.get(node.node_id)
     if found is None or found.zk_migration_ready is (node.mode is Mode.MIGRATION):
         return None
-    return f"{node} has not registered since its restart: look in its log"
+    return f"{node} has not registered since its restart: check its log"
 
 
-def _still_migrating(facts: Facts, node: Node) -> str | None:
-    zookeeper, status = facts.zookeeper, facts.status
+def _still_migrating(state: ClusterState, node: NodeState) -> str | None:
+    zookeeper, status = state.zookeeper, state.status
     if zookeeper is None:
         return None
     if status and status.image.zk_migration_state is not ZkMigrationState.PRE_MIGRATION:
         found = status.image.brokers.get(node.node_id)
         if found is None or found.fenced:
             return None
-        return f"{node} has left ZooKeeper mode, and its server.properties here has not: copy that of the node here"
+        return f"{node} has left ZooKeeper mode, but the local copy of its server.properties has not: update the copy"
     if node.node_id in zookeeper.not_ready or node.node_id in zookeeper.silent:
         return None
     return f"{node} still runs in migration mode: restart it"

@@ -1,4 +1,4 @@
-"""`pykraft migration run` and `back` on real brokers and real controllers, whose clients count every message."""
+"""`pykraft migration run` and `rollback` on real brokers and real controllers, whose clients count every message."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from pykraft.lab.facts import read_tree
 from pykraft.ops.orchestrator.plan import parse_plan
 from tests.docs.test_migrating import commands
 
-from .conducted_cluster import TOPIC, conducted
+from .orchestrated_cluster import TOPIC, orchestrated
 from .own_process import NIGHTLY
 
 STAGES = ("quorum", "dual-write", "kraft-brokers")
@@ -25,9 +25,9 @@ def answer(monkeypatch: pytest.MonkeyPatch, *words: str) -> None:
 
 
 def test_from_zookeeper_to_kraft_as_documented(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """With the commands of docs/migrating.md and a controller of Apache Kafka's."""
+    """With the commands of docs/migration-automated.md and a controller of Apache Kafka's."""
     path = tmp_path / "written.toml"
-    with conducted(tmp_path / "lab", path) as cluster:
+    with orchestrated(tmp_path / "lab", path) as cluster:
         workload = cluster.start_clients()
         monkeypatch.chdir(tmp_path)
         check, plan, dry, rehearse, dual_write, kraft, finalize, *_ = commands()
@@ -48,10 +48,10 @@ def test_from_zookeeper_to_kraft_as_documented(tmp_path: Path, monkeypatch: pyte
         require_whole(workload.finish())
 
 
-def test_back_from_a_broker_in_kraft_mode(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_rollback_from_a_broker_in_kraft_mode(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """With a controller of pykraft's. The topic that was created in the migration is still there after it."""
     plan = tmp_path / "PLAN.toml"
-    with conducted(tmp_path / "lab", plan, pykraft=True) as cluster:
+    with orchestrated(tmp_path / "lab", plan, pykraft=True) as cluster:
         files = [node.folder / "server.properties" for node in cluster.brokers]
         before = [path.read_text() for path in files]
         answer(monkeypatch, *["yes"] * 4, "no")
@@ -59,7 +59,7 @@ def test_back_from_a_broker_in_kraft_mode(tmp_path: Path, monkeypatch: pytest.Mo
         assert sorted("process.roles=broker" in path.read_text() for path in files) == [False, True]
         cluster.create("new")
 
-        assert main(["migration", "back", str(plan), "--approve", "never"]) == 0
+        assert main(["migration", "rollback", str(plan), "--approve", "never"]) == 0
         assert [path.read_text() for path in files] == before
         tree = read_tree(cluster.zookeeper.address)
         assert tree["/controller"].json()["brokerid"] in (0, 1)
@@ -68,7 +68,9 @@ def test_back_from_a_broker_in_kraft_mode(tmp_path: Path, monkeypatch: pytest.Mo
         cluster.create("newer")
 
 
-@pytest.mark.skipif(not NIGHTLY, reason="fifty restarts for each make of controllers: PYKRAFT_PROFILE=nightly")
+@pytest.mark.skipif(
+    not NIGHTLY, reason="fifty restarts for each implementation of controllers: PYKRAFT_PROFILE=nightly"
+)
 @pytest.mark.timeout(7200)
 @pytest.mark.parametrize(("version", "pykraft"), [
     pytest.param("3.9.1", False, id="3.9.1-kafka"),
@@ -79,7 +81,7 @@ def test_five_brokers_go_back_from_every_stage_and_through_again(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, version: str, pykraft: bool
 ) -> None:
     plan = tmp_path / "PLAN.toml"
-    with conducted(
+    with orchestrated(
         tmp_path / "lab", plan, version, brokers=5, replication=3, controllers=3, pykraft=pykraft
     ) as cluster:
         workload = cluster.start_clients()
@@ -87,7 +89,7 @@ def test_five_brokers_go_back_from_every_stage_and_through_again(
             for stage in STAGES:
                 assert main(["migration", "run", str(plan), "--until", stage, "--approve", "never"]) == 0
                 workload.wait_flowing()
-                assert main(["migration", "back", str(plan), "--approve", "never"]) == 0
+                assert main(["migration", "rollback", str(plan), "--approve", "never"]) == 0
                 workload.wait_flowing()
             answer(monkeypatch, "finalize")
             assert main(["migration", "run", str(plan), "--until", "finalized", "--approve", "never"]) == 0

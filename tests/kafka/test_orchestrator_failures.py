@@ -1,7 +1,7 @@
 """`pykraft migration run` and `agent` as processes, on real brokers and controllers, while something fails.
 
 One whole migration for each kind of failure. No message is lost, and no partition falls below min.insync.replicas.
-With simulated nodes the same runs in every build: tests/scenarios/test_conducted_nodes.py.
+With simulated nodes the same runs in every build: tests/rehearsal/test_simulated_nodes.py.
 """
 
 from __future__ import annotations
@@ -18,16 +18,17 @@ from typing import Final
 import pytest
 
 from pykraft.cli.main import main
-from pykraft.cli.migration.run import FINAL, STAGES, WORD
+from pykraft.cli.migration.run import FINALIZE_CONFIRMATION
 from pykraft.lab import releases
 from pykraft.lab.clients import require_whole
 from pykraft.lab.cluster import Node
 from pykraft.lab.facts import read_tree
 from pykraft.lab.process import Process
-from pykraft.ops.orchestrator.lock import CONDUCTOR, ROOT
+from pykraft.ops.orchestrator.steps import FINALIZED, STAGES
+from pykraft.ops.orchestrator.znodes import LOCK, ROOT
 
-from .conducted_cluster import DEADLINE_S, FIRST_CONTROLLER, Cluster, conducted, until
 from .network import relayed
+from .orchestrated_cluster import DEADLINE_S, FIRST_CONTROLLER, Cluster, orchestrated, until
 from .own_process import NIGHTLY
 
 pytestmark = [
@@ -54,7 +55,7 @@ def pykraft() -> bool:
 
 @pytest.fixture
 def cluster(tmp_path: Path, plan: Path, pykraft: bool) -> Iterator[Cluster]:
-    with conducted(tmp_path / "lab", plan, brokers=3, replication=3, pykraft=pykraft) as cluster:
+    with orchestrated(tmp_path / "lab", plan, brokers=3, replication=3, pykraft=pykraft) as cluster:
         workload = cluster.start_clients()
         with cluster.watched():
             yield cluster
@@ -66,12 +67,12 @@ def cluster(tmp_path: Path, plan: Path, pykraft: bool) -> Iterator[Cluster]:
 def command(cluster: Cluster, name: str, *arguments: object) -> Process:
     """`pykraft migration …`, not started yet, with a person who agrees to finalize."""
     words = [sys.executable, "-m", "pykraft", "migration", *map(str, arguments)]
-    process = Process(name, ["bash", "-c", f'exec "$@" <<< {WORD}', name, *words], cluster.lab.folder)
+    process = Process(name, ["bash", "-c", f'exec "$@" <<< {FINALIZE_CONFIRMATION}', name, *words], cluster.lab.folder)
     cluster.lab.own(process)
     return process
 
 
-def conductor(cluster: Cluster, plan: Path, stage: str = FINAL, name: str = "conductor") -> Process:
+def orchestrator(cluster: Cluster, plan: Path, stage: str = FINALIZED, name: str = "orchestrator") -> Process:
     return command(cluster, name, "run", plan, "--until", stage, "--approve", "never")
 
 
@@ -79,9 +80,9 @@ def require_success(process: Process) -> None:
     assert process.wait_exit(RUN_TIMEOUT_S) == 0, process.log.read_text()
 
 
-def who_conducts(cluster: Cluster) -> int | None:
+def lock_owner(cluster: Cluster) -> int | None:
     """The id of its process."""
-    found = read_tree(cluster.zookeeper.address, ROOT).get(CONDUCTOR)
+    found = read_tree(cluster.zookeeper.address, ROOT).get(LOCK)
     return None if found is None else int(found.json()["who"].rpartition(" ")[2])
 
 
@@ -90,9 +91,9 @@ def settings(cluster: Cluster, node_id: int) -> str:
     return (node.folder / "server.properties").read_text()
 
 
-def test_the_conductor_is_killed_at_each_step(cluster: Cluster, plan: Path) -> None:
-    """At the worst moment: the node was restarted, and nobody knows. The next conductor restarts it once more."""
-    process, steps = conductor(cluster, plan), set[str]()
+def test_the_orchestrator_is_killed_at_each_step(cluster: Cluster, plan: Path) -> None:
+    """At the worst moment: the node was restarted, and nobody knows. The next orchestrator restarts it once more."""
+    process, steps = orchestrator(cluster, plan), set[str]()
 
     def kill(node_id: int) -> None:
         if (step := settings(cluster, node_id)) not in steps:
@@ -114,7 +115,7 @@ def test_the_leading_agent_is_killed_at_each_step(cluster: Cluster, plan: Path) 
 
     def kill(node_id: int) -> None:
         if (step := settings(cluster, node_id)) not in steps:
-            pid = who_conducts(cluster)
+            pid = lock_owner(cluster)
             [leader] = [agent for agent in agents if agent.pid == pid]
             leader.kill()
             leader.start()
@@ -123,7 +124,7 @@ def test_the_leading_agent_is_killed_at_each_step(cluster: Cluster, plan: Path) 
     cluster.on_restart = kill
     reports = {f"{ROOT}/nodes/{each}" for each in NODES}
     until(lambda: reports <= read_tree(cluster.zookeeper.address).keys(), "all agents have reported")
-    require_success(conductor(cluster, plan).start())
+    require_success(orchestrator(cluster, plan).start())
     assert len(steps) == ONCE.total()
     assert ONCE <= cluster.nodes.restarts <= ONCE + ONCE
     assert cluster.formats == [FIRST_CONTROLLER]
@@ -131,9 +132,9 @@ def test_the_leading_agent_is_killed_at_each_step(cluster: Cluster, plan: Path) 
 
 @pytest.mark.parametrize("pykraft", [True])
 def test_the_network_to_zookeeper_is_cut_in_each_stage(cluster: Cluster, plan: Path) -> None:
-    """For conductor and controller, during the first restart of the stage, until the conductor's session has ended.
+    """For orchestrator and controller, during the first restart of the stage, until the lock has expired.
 
-    Kafka's controller may not go on after that: see "When it was interrupted" in docs/migrating.md.
+    Kafka's controller may not go on after that: see "Resume after an interruption" in docs/migration-automated.md.
     """
     is_cut = threading.Event()
 
@@ -147,9 +148,9 @@ def test_the_network_to_zookeeper_is_cut_in_each_stage(cluster: Cluster, plan: P
         plan.write_text(plan.read_text().replace(cluster.zookeeper.address, address))
         for stage in STAGES:
             cluster.on_restart, before = cut, cluster.nodes.restarts.total()
-            process = conductor(cluster, plan, stage).start()
+            process = orchestrator(cluster, plan, stage).start()
             process.wait_for(is_cut.is_set, "restarted a node", RUN_TIMEOUT_S)
-            until(lambda: who_conducts(cluster) is None, "the session of the conductor has ended")
+            until(lambda: lock_owner(cluster) is None, "the session of the orchestrator has ended")
             assert cluster.nodes.restarts.total() == before + 1
             is_cut.clear()
             require_success(process)
@@ -164,8 +165,8 @@ def test_a_broker_is_replaced_in_each_stage(cluster: Cluster, plan: Path, monkey
             assert main(["migration", "run", str(plan), "--until", stage]) == 1
         victim, before = cluster.nodes.brokers[node_id], cluster.nodes.restarts.total()
         victim.kill()
-        process = conductor(cluster, plan, stage).start()
-        process.wait_log(f"broker {node_id} is fenced" if stage == FINAL else "that is not in sync", DEADLINE_S)
+        process = orchestrator(cluster, plan, stage).start()
+        process.wait_log(f"broker {node_id} is fenced" if stage == FINALIZED else "under-replicated", DEADLINE_S)
         assert cluster.nodes.restarts.total() == before
         replace(cluster, victim, is_kraft="process.roles=broker" in settings(cluster, node_id))
         require_success(process)
@@ -179,9 +180,9 @@ def replace(cluster: Cluster, broker: Node, *, is_kraft: bool) -> None:
     broker.start()
 
 
-def test_two_conductors_are_started(cluster: Cluster, plan: Path) -> None:
-    both = [conductor(cluster, plan, name=name).start() for name in ("first", "second")]
+def test_two_orchestrators_are_started(cluster: Cluster, plan: Path) -> None:
+    both = [orchestrator(cluster, plan, name=name).start() for name in ("first", "second")]
     for process in both:
         require_success(process)
-    assert sorted(process.has_logged("is conducted already") for process in both) == [False, True]
+    assert sorted(process.has_logged("another orchestrator is running") for process in both) == [False, True]
     assert cluster.nodes.restarts == ONCE

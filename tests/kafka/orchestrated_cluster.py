@@ -125,15 +125,15 @@ def in_sync(topics: dict[str, Any]) -> dict[str, int]:
 
 
 @contextmanager
-def conducted(folder: Path, plan: Path, version: str = jars.DEFAULT_VERSION, **options: Any) -> Iterator[Cluster]:
-    """A cluster in `folder` and its `plan`; the options are those of `Cluster`."""
+def orchestrated(directory: Path, plan: Path, version: str = jars.DEFAULT_VERSION, **options: Any) -> Iterator[Cluster]:
+    """A cluster in `directory` and its `plan`; the options are those of `Cluster`."""
     made: list[Cluster] = []
 
     def act(action: str, node_id: int) -> bool:
         return made[0].operate(action, node_id)
 
     jars.ensure(version)
-    with Lab(folder, version) as lab, operating.operated(act) as operator:
+    with Lab(directory, version) as lab, operating.operated(act) as operator:
         made.append(Cluster(lab, **options))
         made[0].write_plan(plan, operator)
         yield made[0]

@@ -91,7 +91,7 @@ def test_every_way_to_a_mode_gives_the_same_text(mode: Mode) -> None:
     assert mode_of(parse(broker(mode))) is mode
 
 
-def test_what_was_changed_during_the_migration_stays_on_the_way_back() -> None:
+def test_what_was_changed_during_the_migration_stays_on_the_rollback() -> None:
     changed = broker(Mode.KRAFT).replace("1000000", "2000000") + "num.io.threads=16\n"
     back = broker(Mode.ZOOKEEPER, changed)
     assert differences(BROKER_TEXT, back) == [
@@ -107,7 +107,9 @@ def test_a_protocol_map_that_a_broker_does_not_have_gets_kafkas_default() -> Non
 
 
 def test_what_cannot_be_made_is_an_error() -> None:
-    with pytest.raises(SettingsError, match=r"no broker\.id: set it to the id in the broker's meta\.properties"):
+    with pytest.raises(
+        SettingsError, match=r"broker\.id is not set: set it to the id in the broker's meta\.properties"
+    ):
         broker(Mode.KRAFT, "log.dirs=/a\n", "log.dirs=/a\n")
     by_hand = broker(Mode.MIGRATION)
     with pytest.raises(SettingsError, match="settings for ZooKeeper mode were not kept"):

@@ -1,0 +1,60 @@
+"""`pykraft migration finalize`: finalizes a migration, or checks whether that is possible."""
+
+from __future__ import annotations
+
+import argparse
+import json
+
+from pykraft.cli.cluster_common import image_options, read_image, zookeeper, zookeeper_option
+from pykraft.cli.common import CHECK_SAYS_NO, DONE, UsageError, in_trio, json_option
+from pykraft.ops.finalize import delete_controller_znode, finalize
+
+
+def add_finalize(parser: argparse.ArgumentParser) -> None:
+    parser.description = (
+        "Finalize a migration. This cannot be rolled back, so the command first checks that the metadata copy is"
+        " complete, that no broker is registered in ZooKeeper mode and that no partition is being reassigned.\n"
+        "With --data, the data directory of a stopped pykraft controller, the command then finalizes: it runs the"
+        " controller on a private port, without zookeeper.metadata.migration.enable, until POST_MIGRATION is in the"
+        " log.\n"
+        "With --bootstrap-controller it only checks. To finalize, restart the controllers without that setting.\n"
+        "/controller stays in ZooKeeper, as with Apache Kafka: the znode prevents a broker that is started in ZooKeeper"
+        " mode by mistake from becoming a controller."
+    )
+    parser.epilog = (
+        "example: pykraft migration finalize --data ./pykraft-data\n"
+        "Exit code: 0 finalized or ready to finalize, 1 not ready, 2 error."
+    )
+    image_options(parser)
+    parser.add_argument("--force", action="store_true", help="finalize even if brokers are in ZooKeeper mode")
+    parser.add_argument("--delete-controller", action="store_true", help="then delete /controller from --zookeeper")
+    zookeeper_option(parser, required=False)
+    json_option(parser)
+    parser.set_defaults(func=in_trio(_finalize))
+
+
+async def _finalize(options: argparse.Namespace) -> int:
+    if options.delete_controller and options.zookeeper is None:
+        raise UsageError("--delete-controller needs --zookeeper")
+    result, deleted = await finalize(await read_image(options), options.data, force=options.force), None
+    if result.is_finalized and options.delete_controller:
+        async with zookeeper(options) as port:
+            deleted = await delete_controller_znode(port)
+    if options.json:
+        print(json.dumps({
+            "finalized": result.is_finalized, "zk_migration_state": result.state.name, "gates": result.gates,
+            "forced": bool(result.gates) and options.force, "controller": deleted,
+        }, indent=1))  # fmt: skip
+    else:
+        for gate in result.gates:
+            print(f"{'overridden by --force' if options.force else 'refused'}: {gate}")
+        if result.is_finalized:
+            print("finalized: start the controllers without zookeeper.metadata.migration.enable and zookeeper.connect")
+        elif not result.gates or options.force:
+            print(
+                "ready: restart each controller without zookeeper.metadata.migration.enable and zookeeper.connect; the"
+                " first of them to become active finalizes the migration"
+            )
+        if deleted is not None:
+            print(deleted)
+    return DONE if result.is_allowed else CHECK_SAYS_NO

@@ -1,0 +1,112 @@
+"""`pykraft migration status` and `wait`: show the stages of a migration, and wait for one."""
+
+from __future__ import annotations
+
+import argparse
+import json
+from contextlib import nullcontext
+from functools import partial
+from typing import Final
+
+import msgspec
+
+from pykraft.cli.cluster_common import image_options, node_ids, zookeeper, zookeeper_option
+from pykraft.cli.common import CANNOT_RUN, CHECK_SAYS_NO, DONE, alias, client_security, in_trio, json_option, say
+from pykraft.ops.status import DUAL_WRITE_LAG_MAX, StageName, StatusFacts, broker_ids, metrics, stages, verdict
+from pykraft.ops.status_facts import LeadersLog, status_facts
+from pykraft.ops.waiting import wait_for_stage
+
+WAIT_TIMEOUT_S: Final = 600.0
+STAGES: Final = tuple(map(str, StageName))
+IF_UNKNOWN: Final = ": give --zookeeper"
+
+
+def _add_shared(parser: argparse.ArgumentParser) -> None:
+    image_options(parser, data=False)
+    zookeeper_option(parser, required=False)
+    parser.add_argument(
+        "--broker-list", type=node_ids, default=frozenset(), metavar="ID,…", help="brokers that must be registered"
+    )
+    alias(parser, "--broker-list", "--brokers")
+    parser.add_argument(
+        "--max-lag", type=int, default=DUAL_WRITE_LAG_MAX, metavar="RECORDS",
+        help="report dual-write as blocked if ZooKeeper lags the metadata log by more records (default: %(default)s)",
+    )  # fmt: skip
+    json_option(parser)
+
+
+def add_status(parser: argparse.ArgumentParser) -> None:
+    parser.description = (
+        f"Show the state of every stage of a migration, with the reason. The stages are {', '.join(STAGES)}.\n"
+        "A stage is done, waiting (for an earlier stage or for you), blocked (something must be fixed) or unknown."
+    )
+    parser.epilog = (
+        "example: pykraft migration status --bootstrap-controller localhost:9093 --zookeeper localhost:2181 --json\n"
+        "Exit code: 0 on track or complete, 1 a stage is blocked, 2 a stage is unknown, or an error."
+    )
+    _add_shared(parser)
+    parser.set_defaults(func=in_trio(_status))
+
+
+def add_wait(parser: argparse.ArgumentParser) -> None:
+    parser.description = "Wait until a stage is done. Prints the reason for waiting to stderr whenever it changes."
+    parser.epilog = (
+        "example: pykraft migration wait --until dual-write --bootstrap-controller localhost:9093 --zookeeper"
+        " localhost:2181\n"
+        "Exit code: 0 done, 1 timed out, 2 error."
+    )
+    parser.add_argument("--until", required=True, choices=STAGES, metavar="STAGE", help=" | ".join(STAGES))
+    alias(parser, "--until", "--stage")
+    parser.add_argument(
+        "--timeout", type=float, default=WAIT_TIMEOUT_S, metavar="SECONDS",
+        help="wait at most this long (default: %(default)g)",
+    )  # fmt: skip
+    _add_shared(parser)
+    parser.set_defaults(func=in_trio(_wait))
+
+
+async def _status(options: argparse.Namespace) -> int:
+    facts = await _read(options)
+    found = stages(facts, IF_UNKNOWN)
+    if options.json:
+        print(_json(facts))
+    else:
+        for stage in found:
+            print(f"{stage.stage:<14} {stage.state.upper():<8} {stage.detail}")
+            for step in stage.steps:
+                print(f"{'':<24}{step}")
+        print(verdict(found))
+    return {"blocked": CHECK_SAYS_NO, "unknown": CANNOT_RUN}.get(verdict(found), DONE)
+
+
+async def _wait(options: argparse.Namespace) -> int:
+    facts, detail = await wait_for_stage(partial(_read, options), options.until, options.timeout, say, IF_UNKNOWN)
+    if facts is None:
+        say(f"{options.until} was not done within {options.timeout:g} s: {detail}")
+        return CHECK_SAYS_NO
+    print(_json(facts) if options.json else f"{options.until}: {detail}")
+    return DONE
+
+
+async def _read(options: argparse.Namespace) -> StatusFacts:
+    log = LeadersLog(options.bootstrap_controller, client_security(options))
+    async with nullcontext() if options.zookeeper is None else zookeeper(options) as port:
+        return await status_facts(log, port, expected=options.broker_list, lag_max=options.max_lag)
+
+
+def _json(facts: StatusFacts) -> str:
+    found = stages(facts, IF_UNKNOWN)
+    image, stored = facts.image, None if facts.zookeeper is None else facts.zookeeper.migration
+    return json.dumps({
+        "verdict": verdict(found),
+        "zk_migration_state": image.zk_migration_state.name,
+        "metadata_version": image.metadata_version.text,
+        "leader_id": facts.leader_id,
+        "log_offset": image.offset,
+        "voter_lags": {str(voter): lag for voter, lag in facts.voters.items()},
+        "brokers": {"zk": broker_ids(image, zk=True), "kraft": broker_ids(image, zk=False)},
+        "zookeeper_offset": None if stored is None else stored.kraft_metadata_offset,
+        "dual_write_lag": None if stored is None else facts.unwritten,
+        "metrics": metrics(facts),
+        "stages": msgspec.to_builtins(found),
+    }, indent=1)  # fmt: skip

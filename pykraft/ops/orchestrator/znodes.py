@@ -1,0 +1,79 @@
+"""The znodes through which orchestrators and agents coordinate a migration: their paths and their JSON format. Pure.
+
+A migration takes days, so processes of different releases read each other's znodes. Field names and stored values never
+change. A reader ignores fields that it does not know; a change that older readers must not ignore raises `format`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final, TypeVar
+
+import msgspec
+
+from pykraft.formats import check_format_version
+from pykraft.ops.orchestrator.node_properties import Mode, NodeProperties
+from pykraft.zookeeper.znodes import ZnodeError
+
+FORMAT_VERSION: Final = 1
+ROOT: Final = "/pykraft-migration"
+LOCK: Final = f"{ROOT}/conductor"
+REPORTS: Final = f"{ROOT}/nodes"
+
+Content = TypeVar("Content", bound=msgspec.Struct)
+
+
+class SharedState(msgspec.Struct, frozen=True):
+    """The content of ROOT: the change in progress, and the goal of the agents.
+
+    While a node is being changed, `node_id` is its id, `mode` its new mode, `is_new` says that it is formatted first,
+    and `controller` has the controller settings that brokers need. `changed_s` is the Unix time at which the last
+    change began or ended. `goal` is the stage that the agents work towards, `reached` the last goal that they reached.
+    """
+
+    node_id: int | None = None
+    mode: Mode = Mode.ZOOKEEPER
+    is_new: bool = False
+    controller: Mapping[str, str] = {}
+    changed_s: float = 0.0
+    goal: str = ""
+    reached: str = ""
+
+
+class LockOwner(msgspec.Struct, frozen=True):
+    """The content of LOCK: the host and process id of the orchestrator, and a random token that identifies it."""
+
+    who: str
+    token: str
+
+
+class AgentReport(msgspec.Struct, frozen=True):
+    """The content of REPORTS/N: the state of node N, without secrets. `failure` is the error of the last change that
+    the agent tried, and `tried_s` the `changed_s` of that change."""
+
+    settings: NodeProperties
+    runs: bool
+    failure: str | None = None
+    tried_s: float = 0.0
+
+
+def report_path(node_id: int) -> str:
+    """Return the path of the report of a node's agent."""
+    return f"{REPORTS}/{node_id}"
+
+
+def encode(content: SharedState | LockOwner | AgentReport) -> bytes:
+    """Return the data of a znode, with the format version."""
+    return msgspec.json.encode({"format": FORMAT_VERSION, **msgspec.to_builtins(content)})
+
+
+def decode(path: str, data: bytes | None, kind: type[Content]) -> Content:
+    """Decode the data of the znode at `path`. An empty znode has no fields. Raises FormatVersionError, ZnodeError."""
+    try:
+        fields = msgspec.json.decode(data or b"{}", type=dict[str, object])
+        check_format_version(fields.get("format"), FORMAT_VERSION, f"the znode {path}")
+        return msgspec.convert(fields, kind)
+    except msgspec.DecodeError as error:
+        raise ZnodeError(
+            path, f"cannot be read ({error})", "stop all orchestrators and agents, and delete it"
+        ) from error

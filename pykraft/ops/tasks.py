@@ -1,0 +1,25 @@
+"""Runs tasks in the background of a block."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
+import trio
+
+from pykraft.errors import root_causes
+
+
+@asynccontextmanager
+async def background_tasks() -> AsyncIterator[trio.Nursery]:
+    """Open a nursery whose tasks are cancelled at the end of the block. A single error is raised without a group."""
+    try:
+        async with trio.open_nursery() as nursery:
+            yield nursery
+            nursery.cancel_scope.cancel()
+        return
+    except ExceptionGroup as group:  # Not except*: before Python 3.11.4 it wraps a raised error in a new group.
+        error, *others = root_causes(group)
+        if others:
+            raise
+    raise error  # Outside the handler, so that the error keeps its own context.
