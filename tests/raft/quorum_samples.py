@@ -75,20 +75,16 @@ class FactLog:
         del self.epochs[end_offset - self.start_offset :]
 
 
-class _Follows(QuorumNode):
-    """Knows no other voter, and yet follows whoever leads."""
-
-    has_others = True
-
-
 def node(
     log: FactLog | None = None, stored: QuorumStateData | None = None, *, follows_others: bool = True, **changes: Any
 ) -> QuorumNode:
-    """A node that has not started; one of several with other `voters`."""
+    """Return a node that has not started. With `follows_others`, it accepts later epochs even as the only voter, like a
+    node whose log has named other voters before."""
     fields = {name: getattr(CONFIG, name) for name in CONFIG.__struct_fields__} | changes
-    config = QuorumConfig(**fields)
-    make = Voter if len(config.voters) != 1 else _Follows if follows_others else QuorumNode
-    return make(config, FactLog() if log is None else log, stored, random.Random(5))
+    made = Voter(QuorumConfig(**fields), FactLog() if log is None else log, stored, random.Random(5))
+    if follows_others:
+        made._history.names_others = lambda node_id: True
+    return made
 
 
 def stored(

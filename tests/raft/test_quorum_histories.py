@@ -50,6 +50,7 @@ class Histories(RuleBasedStateMachine):
         self.open.clear()
         self.unflushed = 0
         self.told_epoch = self.told_high_watermark = -1
+        self.committed: int | None = None
         self.step(Started())
 
     def step(self, event: Event) -> None:
@@ -73,6 +74,7 @@ class Histories(RuleBasedStateMachine):
                 self.led.add(epoch)
             case HighWatermarkAdvanced(high_watermark):
                 assert high_watermark <= self.log.end_offset
+                self.committed = high_watermark
             case LeaderChanged(_, epoch):
                 assert epoch == self.quorum.epoch
             case Reply(token, response) | ReplyFetch(token, response):
@@ -168,7 +170,7 @@ class Histories(RuleBasedStateMachine):
             assert due <= self.now_ms + 500
         if self.quorum.role is not Role.LEADER:
             assert due is not None
-            assert self.quorum.high_watermark is None
+            assert self.quorum.high_watermark == self.committed
 
     @invariant()
     def what_is_stored_is_what_is_so(self) -> None:
