@@ -1,1 +1,1 @@
-"""The quorum node as a pure state machine: roles, epochs, high watermark, divergence."""
+"""Kafka's Raft protocol as a pure state machine. `pykraft.raft.node` starts with an overview."""

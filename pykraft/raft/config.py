@@ -1,4 +1,4 @@
-"""`QuorumConfig`: who a voter is, and how long it waits."""
+"""`QuorumConfig`: the identity and the timeouts of a Raft node."""
 
 from __future__ import annotations
 
@@ -10,15 +10,15 @@ from pykraft.raft.voter_set import Endpoint, RecordedVoters, ReplicaKey, VoterNo
 
 
 class QuorumConfig(msgspec.Struct, frozen=True):
-    """Who this node is and how long it waits; Kafka's `controller.quorum.*` with Kafka's defaults.
+    """The identity and the timeouts of this node: Kafka's `controller.quorum.*` with Kafka's defaults.
 
     `endpoints` maps each controller listener to its host and port, `other_endpoints` those of other voters as far as
-    they are configured; `bootstrap` are further addresses to ask for the leader. `recorded` are the voters in the log
+    they are configured; `bootstrap` are further addresses for finding the leader. `recorded` are the voters in the log
     at kraft.version 1, where they are identified by their directory ids too; they replace the configured ones.
 
     With `refuses_non_voters`, Vote, BeginQuorumEpoch and EndQuorumEpoch from non-voters get INCONSISTENT_VOTER_SET, as
-    in Kafka 3.4 to 3.8; 3.9 accepts them. With `pre_votes`, as in Kafka since 4.0, a node asks whether it would be
-    elected before it begins an epoch (KIP-996).
+    in Kafka 3.4 to 3.8; 3.9 accepts them. With `pre_votes`, as in Kafka since 4.0, a node holds a pre-vote before
+    it starts an epoch (KIP-996).
     """
 
     node_id: int
@@ -42,6 +42,11 @@ class QuorumConfig(msgspec.Struct, frozen=True):
         """The voters at kraft.version 0."""
         endpoints = {**self.other_endpoints, self.node_id: self.endpoints}
         return VoterSet(VoterNode(ReplicaKey(voter), endpoints.get(voter, {})) for voter in self.voters)
+
+    @property
+    def check_quorum_timeout_ms(self) -> int:
+        """How long a leader stays without fetches from a majority."""
+        return self.fetch_timeout_ms * 3 // 2
 
     def successor_backoff_ms(self, successors: list[int]) -> int:
         """How long to wait for the successors that the resigning leader prefers to this node."""

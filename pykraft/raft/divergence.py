@@ -1,4 +1,4 @@
-"""Compares a replica's log with the leader's, to answer the offset and epoch of a Fetch.
+"""Compares a replica's log with the leader's, from the offset and epoch of a Fetch.
 
 Source: raft/src/main/java/org/apache/kafka/raft/ReplicatedLog.java (`validateOffsetAndEpoch`),
 `KafkaRaftClient.tryCompleteFetchRequest`.
@@ -10,7 +10,7 @@ from typing import NamedTuple, Protocol, TypeAlias
 
 
 class LogFacts(Protocol):
-    """What the quorum node reads from the log, without IO; pairs are (offset, epoch)."""
+    """The view of the log that the Raft node reads without IO; pairs are (offset, epoch)."""
 
     @property
     def start_offset(self) -> int:

@@ -1,4 +1,4 @@
-"""The events that a quorum node takes and the effects that it returns.
+"""The events that a Raft node takes and the effects that it returns.
 
 The caller carries out the effects in order, one after the other, so state is on disk before anything that
 depends on it happens. Times are ms since 1970 from a clock that never goes back.
@@ -26,7 +26,7 @@ from pykraft.protocol.messages.vote_response import VoteResponseData
 from pykraft.raft.voter_set import Endpoint, RecordedVoters
 
 Token: TypeAlias = int
-"""Identifies a request for the caller; the node returns it with the answer."""
+"""Identifies a request for the caller; the node returns it with the response."""
 
 RaftRequest: TypeAlias = (
     FetchRequestData
@@ -49,18 +49,18 @@ class Started(msgspec.Struct, frozen=True):
 
 
 class Tick(msgspec.Struct, frozen=True):
-    """Time has passed; due at `QuorumNode.deadline_ms` at the latest."""
+    """Time has passed; due at `RaftNode.deadline_ms` at the latest."""
 
 
 class LogFlushed(msgspec.Struct, frozen=True):
-    """Everything before `end_offset` is on disk; `voters` are those that the new records name."""
+    """Everything before `end_offset` is on disk; `voters` are the voter sets in the new records."""
 
     end_offset: int
     voters: tuple[RecordedVoters, ...] = ()
 
 
 class RequestReceived(msgspec.Struct, frozen=True):
-    """A request came in on `listener`; the answer gives the leader's endpoint for that listener."""
+    """A request came in on `listener`; the response gives the leader's endpoint for that listener."""
 
     token: Token
     request: RaftRequest
@@ -69,21 +69,21 @@ class RequestReceived(msgspec.Struct, frozen=True):
 
 
 class RequestDropped(msgspec.Struct, frozen=True):
-    """The client no longer waits for the answer."""
+    """The client no longer waits for the response."""
 
     token: Token
 
 
 class ResponseReceived(msgspec.Struct, frozen=True):
-    """The answer to a request that this node sent with `SendRequest`."""
+    """The response to a request that this node sent with `SendRequest`."""
 
     request_id: int
     response: RaftResponse | FetchSnapshotResponseData
 
 
 class RequestFailed(msgspec.Struct, frozen=True):
-    """There is no answer to a request of `SendRequest`: the connection was lost or, with `is_unknown`, the release of
-    the other side does not know the request."""
+    """A request of `SendRequest` got no response: the connection was lost or, with `is_unknown`, the release of
+    the other node does not support the request."""
 
     request_id: int
     is_unknown: bool = False
@@ -96,7 +96,7 @@ class ResignRequested(msgspec.Struct, frozen=True):
 
 
 class ShutdownBegun(msgspec.Struct, frozen=True):
-    """The node is about to stop: waiting fetches are refused, and after `ResignRequested` it never leads again."""
+    """The node is about to stop: waiting fetches are rejected, and after `ResignRequested` it never leads again."""
 
 
 Event: TypeAlias = (
@@ -142,14 +142,14 @@ class HighWatermarkAdvanced(msgspec.Struct, frozen=True):
 
 
 class Reply(msgspec.Struct, frozen=True):
-    """Answer a request."""
+    """Respond to a request."""
 
     token: Token
     response: RaftResponse
 
 
 class ReplyFetch(msgspec.Struct, frozen=True):
-    """Answer a Fetch with whole batches from `offset`, at most `max_bytes` beyond the first.
+    """Respond to a Fetch with whole batches from `offset`, at most `max_bytes` beyond the first.
 
     They go into the only partition of `response`.
     """
@@ -161,7 +161,7 @@ class ReplyFetch(msgspec.Struct, frozen=True):
 
 
 class SendRequest(msgspec.Struct, frozen=True):
-    """Ask another node at `endpoint`, then report `ResponseReceived` or `RequestFailed`."""
+    """Send a request to another node at `endpoint`, then report `ResponseReceived` or `RequestFailed`."""
 
     voter_id: int
     request_id: int
@@ -178,9 +178,9 @@ class AppendFetched(msgspec.Struct, frozen=True):
 
 
 class StoreSnapshot(msgspec.Struct, frozen=True):
-    """Keep a piece of the leader's snapshot of everything before `end_offset`, whose last record is of `epoch`.
+    """Store a chunk of the leader's snapshot of everything before `end_offset`, whose last record is of `epoch`.
 
-    After the last piece, the log begins anew behind the snapshot. Each is reported with `LogFlushed`.
+    After the last chunk, the log restarts at the end of the snapshot. Each chunk is reported with `LogFlushed`.
     """
 
     end_offset: int

@@ -30,8 +30,7 @@ FETCH_BYTES_MAX: Final = 8 * 1024 * 1024
 def vote(
     cluster_id: str, voter: ReplicaKey, candidate: ReplicaKey, epoch: int, log: LogFacts, *, pre_vote: bool
 ) -> vote_request.VoteRequestData:
-    """Asks a voter for its vote in `epoch`, for a candidate with this log; or, with `pre_vote`, whether it would get it
-    after that epoch."""
+    """Build a Vote request for a candidate with this log; a pre-vote names the current epoch, a vote the new one."""
     m = vote_request
     partition = m.PartitionData(
         partition_index=METADATA_PARTITION,
@@ -50,7 +49,7 @@ def vote(
 def begin_quorum_epoch(
     cluster_id: str, voter: ReplicaKey, leader_id: int, epoch: int, endpoints: dict[str, Endpoint]
 ) -> begin_quorum_epoch_request.BeginQuorumEpochRequestData:
-    """Tells a voter who leads, and where that node is reached."""
+    """Build the request that tells a voter the leader and its endpoints."""
     m = begin_quorum_epoch_request
     partition = m.PartitionData(
         partition_index=METADATA_PARTITION,
@@ -71,7 +70,7 @@ def begin_quorum_epoch(
 def end_quorum_epoch(
     cluster_id: str, leader_id: int, epoch: int, successors: Sequence[ReplicaKey], endpoints: dict[str, Endpoint]
 ) -> end_quorum_epoch_request.EndQuorumEpochRequestData:
-    """Tells a voter that the leader has resigned, and who should stand for election first."""
+    """Build the request that tells a voter of the resignation and the preferred successors."""
     m = end_quorum_epoch_request
     partition = m.PartitionData(
         partition_index=METADATA_PARTITION,
@@ -92,7 +91,7 @@ def end_quorum_epoch(
 
 
 def fetch(cluster_id: str, replica: ReplicaKey, epoch: int, log: LogFacts) -> FetchRequestData:
-    """Asks for what comes after this log; its end says that all before is on disk."""
+    """Build a Fetch from the log end offset, which acknowledges that everything before it is flushed."""
     partition = FetchPartition(
         partition=METADATA_PARTITION,
         current_leader_epoch=epoch,
@@ -110,7 +109,7 @@ def fetch(cluster_id: str, replica: ReplicaKey, epoch: int, log: LogFacts) -> Fe
 
 
 def add_raft_voter(cluster_id: str, node: VoterNode) -> add_raft_voter_request.AddRaftVoterRequestData:
-    """Asks the leader to make a node a voter."""
+    """Build the request that adds a node to the voter set."""
     m = add_raft_voter_request
     return m.AddRaftVoterRequestData(
         cluster_id=cluster_id,
@@ -124,7 +123,7 @@ def add_raft_voter(cluster_id: str, node: VoterNode) -> add_raft_voter_request.A
 def update_raft_voter(
     cluster_id: str, node: VoterNode, epoch: int
 ) -> update_raft_voter_request.UpdateRaftVoterRequestData:
-    """Tells the leader of `epoch` where a voter is reached, and which kraft.version it supports."""
+    """Build the request that tells the leader of `epoch` a voter's endpoints and kraft.version range."""
     m = update_raft_voter_request
     return m.UpdateRaftVoterRequestData(
         cluster_id=cluster_id,
@@ -139,7 +138,7 @@ def update_raft_voter(
 def fetch_snapshot(
     cluster_id: str, replica: ReplicaKey, epoch: int, snapshot: tuple[int, int], position: int
 ) -> fetch_snapshot_request.FetchSnapshotRequestData:
-    """Asks for a piece of the snapshot (end offset, epoch), from a byte position on."""
+    """Build the request for the chunk of a snapshot (end offset, epoch) at a byte position."""
     m = fetch_snapshot_request
     end_offset, snapshot_epoch = snapshot
     partition = m.PartitionSnapshot(

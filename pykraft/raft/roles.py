@@ -1,4 +1,4 @@
-"""The roles of a quorum node and which may follow which.
+"""The roles of a Raft node and the table of the legal transitions.
 
 Source: raft/src/main/java/org/apache/kafka/raft/QuorumState.java (Kafka 3.4 to 4.4; since 3.9 Voted is an
 Unattached node with a vote, and Prospective is there since 4.0).
@@ -11,7 +11,7 @@ from typing import Final
 
 
 class Role(Enum):
-    """Part a node plays in its epoch. One that is no voter is only ever Unattached or Follower."""
+    """The role of a node in its epoch. An observer is only ever Unattached or Follower."""
 
     UNATTACHED = "Unattached"
     VOTED = "Voted"
@@ -33,7 +33,7 @@ TRANSITIONS: Final[dict[Role, frozenset[Role]]] = {
     _R.FOLLOWER: frozenset({_R.UNATTACHED, _R.PROSPECTIVE, _R.CANDIDATE, _R.FOLLOWER}),
     _R.RESIGNED: frozenset({_R.UNATTACHED, _R.CANDIDATE, _R.FOLLOWER}),
 }
-"""Which role may follow which; a role that follows itself does so in another epoch."""
+"""The legal transitions. A role follows itself only in a later epoch."""
 
 CAUSES: Final[dict[Role, str]] = {
     _R.UNATTACHED: "hears of a later epoch",
@@ -44,14 +44,14 @@ CAUSES: Final[dict[Role, str]] = {
     _R.FOLLOWER: "hears of a leader",
     _R.RESIGNED: "has a controller that cannot go on",
 }
-"""What a node does or meets when it takes a role, whichever it had before."""
+"""The cause of a transition to each role, for the state diagram."""
 
 
 class IllegalTransitionError(Exception):
-    """A change of role that the table does not have; the node stays what it was."""
+    """A transition that the table does not allow; the node keeps its state."""
 
     def __init__(self, current: Role, wanted: Role, epoch: int) -> None:
-        super().__init__(f"a quorum node cannot become {wanted.value} from {current.value} in epoch {epoch}")
+        super().__init__(f"a Raft node cannot become {wanted.value} from {current.value} in epoch {epoch}")
         self.current = current
         self.wanted = wanted
         self.epoch = epoch

@@ -1,4 +1,4 @@
-"""Whether the voters can change now, and who they are then: one at a time is added, removed or updated (KIP-853).
+"""Validates changes of the voter set: one voter at a time is added, removed or updated (KIP-853).
 
 Source: raft/src/main/java/org/apache/kafka/raft/internals/AddVoterHandler.java, `RemoveVoterHandler.java`,
 `UpdateVoterHandler.java`.
@@ -11,16 +11,16 @@ from typing import Final
 from pykraft.errors import PykraftError
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.uuids import ZERO_UUID
-from pykraft.raft.quorum import QuorumNode
+from pykraft.raft.node import RaftNode
 from pykraft.raft.roles import Role
 from pykraft.raft.voter_set import RECORDED, ReplicaKey, VoterNode, VoterSet
 
-SILENCE_MS_MAX: Final = 3_600_000
-"""For how long a replica that caught up once may not have fetched."""
+LAST_FETCH_AGE_MS_MAX: Final = 3_600_000
+"""How long ago a replica that has caught up may have fetched last, to be added as a voter."""
 
 
 class VoterChangeError(PykraftError):
-    """The voters cannot change so, or not now."""
+    """A change of the voter set is invalid, or not possible yet."""
 
     def __init__(self, code: ErrorCode, message: str) -> None:
         super().__init__(message)
@@ -28,13 +28,13 @@ class VoterChangeError(PykraftError):
         self.message = message
 
 
-def check_leads(quorum: QuorumNode) -> None:
+def check_leads(quorum: RaftNode) -> None:
     """Raises VoterChangeError unless this node leads."""
     if quorum.role is not Role.LEADER:
         raise VoterChangeError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"The leader is {quorum.leader_id}.")
 
 
-def check_can_change(quorum: QuorumNode) -> None:
+def check_can_change(quorum: RaftNode) -> None:
     """Raises VoterChangeError unless this node leads and its last change is committed."""
     check_leads(quorum)
     if quorum.high_watermark is None:
@@ -51,7 +51,7 @@ def check_can_change(quorum: QuorumNode) -> None:
     if recorded.offset >= quorum.high_watermark:
         raise VoterChangeError(
             ErrorCode.REQUEST_TIMED_OUT,
-            f"The change of the voters at offset {recorded.offset} is not committed yet: try again.",
+            f"The voter set change at offset {recorded.offset} is not committed yet: try again.",
         )
 
 
@@ -73,38 +73,38 @@ def check_node(node: VoterNode, listener: str) -> None:
         )
 
 
-def check_is_new(quorum: QuorumNode, key: ReplicaKey) -> None:
+def check_is_new(quorum: RaftNode, key: ReplicaKey) -> None:
     """Raises VoterChangeError if a voter has this node id already, whatever its directory."""
     if quorum.voters.get(key.id) is not None:
         raise VoterChangeError(ErrorCode.DUPLICATE_VOTER, f"Node {key.id} is a voter already: {quorum.voters}.")
 
 
-def added(quorum: QuorumNode, node: VoterNode, now_ms: int) -> VoterSet:
-    """The voters with a new one, which has to have the log already. Raises VoterChangeError."""
+def added(quorum: RaftNode, node: VoterNode, now_ms: int) -> VoterSet:
+    """Return the voter set with a new voter, which must have caught up. Raises VoterChangeError."""
     check_can_change(quorum)
     check_is_new(quorum, node.key)
     progress = quorum.progress_of(node.key)
-    if progress is None or progress.last_caught_up_ms < 0 or now_ms - progress.last_fetch_ms > SILENCE_MS_MAX:
+    if progress is None or progress.last_caught_up_ms < 0 or now_ms - progress.last_fetch_ms > LAST_FETCH_AGE_MS_MAX:
         raise VoterChangeError(
             ErrorCode.REQUEST_TIMED_OUT, f"Controller {node.key} has not caught up with the log yet: try again."
         )
     return quorum.voters.plus(node)
 
 
-def removed(quorum: QuorumNode, key: ReplicaKey) -> VoterSet:
-    """The voters without one, which can be the leader but not the last one. Raises VoterChangeError."""
+def removed(quorum: RaftNode, key: ReplicaKey) -> VoterSet:
+    """Return the voter set without a voter, which may be the leader but not the last voter. Raises VoterChangeError."""
     check_can_change(quorum)
     if not quorum.voters.has(key) or len(quorum.voters) == 1:
         raise VoterChangeError(
             ErrorCode.VOTER_NOT_FOUND,
-            f"Cannot remove voter {key}: the voters are {quorum.voters}, and one has to stay.",
+            f"Cannot remove voter {key}: the voters are {quorum.voters}, and the last voter cannot be removed.",
         )
     return quorum.voters.minus(key.id)
 
 
-def announcement(quorum: QuorumNode, own: VoterNode, *, joins: bool) -> VoterNode | ReplicaKey | None:
-    """What the leader is to record: this node, as a new voter or one that has changed; or the key that it had with
-    another disk, which is to go. None if the log has it all."""
+def announcement(quorum: RaftNode, own: VoterNode, *, joins: bool) -> VoterNode | ReplicaKey | None:
+    """Return the change that the leader has to make for this node: the node to add or update, or the key of its
+    previous directory to remove. None if the voter set is up to date."""
     known = quorum.voters.get(own.key.id)
     if quorum.is_voter:
         return None if known == own else own
@@ -113,14 +113,14 @@ def announcement(quorum: QuorumNode, own: VoterNode, *, joins: bool) -> VoterNod
     return own if known is None else known.key
 
 
-def check_is_voter(quorum: QuorumNode, key: ReplicaKey) -> None:
-    """Raises VoterChangeError for a replica that is none."""
+def check_is_voter(quorum: RaftNode, key: ReplicaKey) -> None:
+    """Raises VoterChangeError for a replica that is not a voter."""
     if not quorum.voters.has(key):
         raise VoterChangeError(ErrorCode.VOTER_NOT_FOUND, f"{key} is not among the voters {quorum.voters}.")
 
 
-def updated(quorum: QuorumNode, node: VoterNode) -> VoterSet:
-    """The voters with other facts about one of them. Raises VoterChangeError."""
+def updated(quorum: RaftNode, node: VoterNode) -> VoterSet:
+    """Return the voter set with new endpoints and versions for a voter. Raises VoterChangeError."""
     check_can_change(quorum)
     check_is_voter(quorum, node.key)
     return quorum.voters.plus(node)

@@ -1,4 +1,4 @@
-"""Who votes in the quorum, and where each voter is reached; as recorded in the log from kraft.version 1 on (KIP-853).
+"""The voter set with the endpoints of its voters, and its history in the log from kraft.version 1 on (KIP-853).
 
 Source: raft/src/main/java/org/apache/kafka/raft/VoterSet.java, `internals/VoterSetHistory.java`.
 """
@@ -45,7 +45,7 @@ class VoterNode(msgspec.Struct, frozen=True):
 
 
 class VoterSet:
-    """Voters by node id. Never changes: `plus` and `minus` give another one."""
+    """Voters by node id. Immutable: `plus` and `minus` return a new set."""
 
     def __init__(self, nodes: Iterable[VoterNode]) -> None:
         self._nodes = {node.key.id: node for node in nodes}
@@ -77,7 +77,7 @@ class VoterSet:
         return voter is not None and voter.key.directory_id in (ZERO_UUID, key.directory_id)
 
     def plus(self, node: VoterNode) -> VoterSet:
-        """With a voter, in the place of the one that has its node id."""
+        """Return the set with a voter added, replacing any voter with the same node id."""
         return VoterSet([*(each for each in self if each.key.id != node.key.id), node])
 
     def minus(self, node_id: int) -> VoterSet:
@@ -85,7 +85,7 @@ class VoterSet:
 
     @classmethod
     def decode(cls, value: bytes) -> VoterSet:
-        """From the value of a KRaftVoters record. Raises DecodeError."""
+        """Decode the value of a KRaftVoters record. Raises DecodeError."""
         return cls(
             VoterNode(
                 ReplicaKey(voter.voter_id, voter.voter_directory_id),
@@ -96,7 +96,7 @@ class VoterSet:
         )
 
     def control_records(self) -> tuple[tuple[int, bytes], ...]:
-        """The records (type, value) that say who votes: kraft.version, then the voters."""
+        """Return the control records (type, value) of this set: KRaftVersion, then KRaftVoters."""
         m = voters_record
         record = VotersRecord(
             version=_RECORD_VERSION,
@@ -132,7 +132,7 @@ class VoterHistory:
         return self._entries[-1] if self._entries else None
 
     def missing_records(self, leader: VoterNode) -> tuple[tuple[int, bytes], ...]:
-        """The control records that the log lacks when this node begins to lead: who votes, or where it is now."""
+        """Return the control records that a new leader adds: the first voter set, or one with its own new endpoints."""
         if self.latest is None:
             return ()
         offset, voters = self.latest
@@ -142,7 +142,7 @@ class VoterHistory:
         return () if is_known else voters.plus(leader).control_records()[1:]
 
     def names_others(self, node_id: int) -> bool:
-        """Whether any of the sets has another voter than this."""
+        """Whether any of the sets has a voter other than this node."""
         return any(each.voters.ids != (node_id,) for each in self._entries)
 
     def before(self, offset: int) -> VoterSet | None:
@@ -150,7 +150,7 @@ class VoterHistory:
         return next((each.voters for each in reversed(self._entries) if each.offset < offset), None)
 
     def written(self, end_offset: int, added: Sequence[RecordedVoters]) -> bool:
-        """The log ends at `end_offset` now; these are new in it. Whether the latest voters are others."""
+        """Record the new log end offset and the appended voter sets; return whether the latest set may have changed."""
         if not added and (not self._entries or self._entries[-1].offset < end_offset):
             return False
         self._entries = [each for each in self._entries if each.offset < end_offset]

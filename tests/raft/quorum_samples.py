@@ -20,8 +20,7 @@ from pykraft.protocol.messages.quorum_state_data import Voter as StoredVoter
 from pykraft.protocol.uuids import METADATA_TOPIC_ID
 from pykraft.raft.config import QuorumConfig
 from pykraft.raft.events import AppendControlRecords, Effect, LogFlushed, Reply, RequestReceived, Started
-from pykraft.raft.quorum import QuorumNode
-from pykraft.raft.voter import Voter
+from pykraft.raft.node import RaftNode
 
 T = TypeVar("T")
 
@@ -77,11 +76,11 @@ class FactLog:
 
 def node(
     log: FactLog | None = None, stored: QuorumStateData | None = None, *, follows_others: bool = True, **changes: Any
-) -> QuorumNode:
+) -> RaftNode:
     """Return a node that has not started. With `follows_others`, it accepts later epochs even as the only voter, like a
     node whose log has named other voters before."""
     fields = {name: getattr(CONFIG, name) for name in CONFIG.__struct_fields__} | changes
-    made = Voter(QuorumConfig(**fields), FactLog() if log is None else log, stored, random.Random(5))
+    made = RaftNode(QuorumConfig(**fields), FactLog() if log is None else log, stored, random.Random(5))
     if follows_others:
         made._history.names_others = lambda node_id: True
     return made
@@ -98,7 +97,7 @@ def stored(
     )
 
 
-def carry_out(quorum: QuorumNode, log: FactLog, effects: list[Effect], now_ms: int) -> list[Effect]:
+def carry_out(quorum: RaftNode, log: FactLog, effects: list[Effect], now_ms: int) -> list[Effect]:
     """Does the appends among the effects, and gives all effects, with those of the flush."""
     done = list(effects)
     for effect in effects:
@@ -108,14 +107,14 @@ def carry_out(quorum: QuorumNode, log: FactLog, effects: list[Effect], now_ms: i
     return done
 
 
-def leader(log: FactLog, now_ms: int = 0, **changes: Any) -> QuorumNode:
+def leader(log: FactLog, now_ms: int = 0, **changes: Any) -> RaftNode:
     """A node that leads, its first record committed."""
     quorum = node(log, **changes)
     carry_out(quorum, log, quorum.step(Started(), now_ms), now_ms)
     return quorum
 
 
-def led(**changes: Any) -> QuorumNode:
+def led(**changes: Any) -> RaftNode:
     """A leader of epoch 5 with offsets 0-2 of epoch 1, 3-5 of epoch 4, 6-9 of its own."""
     log = FactLog([1] * 3 + [4] * 3)
     quorum = leader(log, **changes)
@@ -125,7 +124,7 @@ def led(**changes: Any) -> QuorumNode:
     return quorum
 
 
-def caught_up(log: FactLog, now_ms: int = 0) -> QuorumNode:
+def caught_up(log: FactLog, now_ms: int = 0) -> RaftNode:
     """A leader whose observer 1 has everything and knows it."""
     quorum = leader(log, now_ms)
     assert of(Reply, quorum.step(received(fetch(1, 1, epoch=1)), now_ms))
@@ -206,7 +205,7 @@ def of(kind: type[T], effects: list[Effect]) -> list[T]:
     return [effect for effect in effects if isinstance(effect, kind)]
 
 
-def ask(quorum: QuorumNode, request: Any, now_ms: int = 0, version: int | None = None) -> Any:
+def ask(quorum: RaftNode, request: Any, now_ms: int = 0, version: int | None = None) -> Any:
     """The response to a request that is answered at once."""
     (reply,) = of(Reply, quorum.step(received(request, version=version), now_ms))
     return reply.response

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from pykraft.protocol.errors import ErrorCode
-from pykraft.raft import quorum as quorum_module
+from pykraft.raft import node as node_module
 from pykraft.raft.events import ReplyFetch
 from tests.raft.quorum_samples import (
     CLUSTER,
@@ -111,7 +111,7 @@ def test_a_diverging_fetch_is_told_where_to_cut(offset: int, epoch: int, divergi
 
 
 def test_no_more_fetches_wait_than_the_limit(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(quorum_module, "PARKED_FETCHES_MAX", 2)
+    monkeypatch.setattr(node_module, "PARKED_FETCHES_MAX", 2)
     quorum = caught_up(FactLog())
     answered = [bool(quorum.step(received(fetch(1, 1, epoch=1, replica_id=-1), token=token), 0)) for token in range(4)]
     assert answered == [False, False, True, True]

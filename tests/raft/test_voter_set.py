@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pykraft.raft.leadership import Leadership
+from pykraft.raft.states import LeaderState
 from pykraft.raft.voter_set import KRAFT_VOTERS, RecordedVoters, ReplicaKey, VoterHistory, VoterNode, VoterSet
 
 ONE, TWO, THREE = (VoterNode(ReplicaKey(each, bytes([each]) * 16), {"C": ("host", each)}) for each in range(1, 4))
@@ -44,8 +44,8 @@ def test_a_leader_records_itself_only_if_the_log_says_something_else() -> None:
     assert written.missing_records(TWO) == (), "it leads only until its removal is committed"
 
 
-def leads(*voters: VoterNode) -> Leadership:
-    leadership = Leadership(1, [each.key for each in voters], 5, 10)
+def leads(*voters: VoterNode) -> LeaderState:
+    leadership = LeaderState(1, [each.key for each in voters], 5, 10)
     leadership.flushed(20)
     return leadership
 

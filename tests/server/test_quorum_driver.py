@@ -17,7 +17,7 @@ from pykraft.log.metadata_log import MetadataLog
 from pykraft.protocol.uuids import ZERO_UUID
 from pykraft.raft import requests
 from pykraft.raft.config import QuorumConfig
-from pykraft.raft.voter import Voter
+from pykraft.raft.node import RaftNode
 from pykraft.raft.voter_set import ReplicaKey, VoterNode
 from pykraft.server.quorum.driver import QuorumDriver
 from pykraft.server.quorum.voter_connections import VoterUnreachableError
@@ -45,7 +45,7 @@ async def test_a_vote_that_cannot_be_stored_ends_the_node(tmp_path: Path) -> Non
 
     with MetadataLog.open(tmp_path) as log:
         driver = QuorumDriver(
-            Voter(QuorumConfig(1, "c", (1, 2, 3), election_timeout_ms=60_000), log, None, Random(1)),
+            RaftNode(QuorumConfig(1, "c", (1, 2, 3), election_timeout_ms=60_000), log, None, Random(1)),
             log,
             now_ms=lambda: int(time.time() * 1000),
             on_leader_change=lambda _: None,

@@ -6,15 +6,15 @@ from collections.abc import Callable, Iterable
 from typing import Any, Final, NamedTuple
 
 import pytest
+from msgspec.structs import replace
 
-from pykraft.raft import quorum, voter, voter_changes
+from pykraft.raft import node, voter_changes
 from pykraft.raft.divergence import Valid
 from pykraft.raft.events import LeaderChanged, LogFlushed, PersistQuorumState, StoreSnapshot
-from pykraft.raft.leadership import Leadership
-from pykraft.raft.peers import Peers
-from pykraft.raft.quorum import QuorumNode
+from pykraft.raft.node import RaftNode
+from pykraft.raft.request_manager import RequestManager
 from pykraft.raft.roles import Role
-from pykraft.raft.voter import Voter
+from pykraft.raft.states import CandidateState, LeaderState, UnattachedState
 from pykraft.simulator.disk import Disk, Record
 from pykraft.simulator.process import Process
 
@@ -71,18 +71,18 @@ def _lose_unflushed(self: Any, _: Any) -> None:
 
 @mutant(72)
 def a_vote_is_not_stored(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(Voter, "_become_voted", _without(PersistQuorumState, Voter._become_voted))
+    patch.setattr(RaftNode, "_become_voted", _without(PersistQuorumState, RaftNode._become_voted))
 
 
 @mutant(3)
 def a_candidacy_is_not_stored(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(Voter, "_become_candidate", _without(PersistQuorumState, Voter._become_candidate))
+    patch.setattr(RaftNode, "_become_candidate", _without(PersistQuorumState, RaftNode._become_candidate))
 
 
 @mutant(27)
 def a_vote_is_sent_before_it_is_stored(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(
-        quorum, "_persist_once", lambda effects: sorted(effects, key=lambda each: isinstance(each, PersistQuorumState))
+        node, "_persist_once", lambda effects: sorted(effects, key=lambda each: isinstance(each, PersistQuorumState))
     )
 
 
@@ -91,7 +91,7 @@ def a_log_that_is_behind_gets_votes(patch: pytest.MonkeyPatch) -> None:
     class Nothing:
         end_offset = last_epoch = 0
 
-    usual = Voter._on_vote
+    usual = RaftNode._on_vote
 
     def on_vote(self: Any, event: Any, request: Any) -> Any:
         log, self._log = self._log, Nothing()
@@ -100,12 +100,12 @@ def a_log_that_is_behind_gets_votes(patch: pytest.MonkeyPatch) -> None:
         finally:
             self._log = log
 
-    patch.setattr(Voter, "_on_vote", on_vote)
+    patch.setattr(RaftNode, "_on_vote", on_vote)
 
 
 @mutant(71)
 def only_the_length_of_a_log_counts(patch: pytest.MonkeyPatch) -> None:
-    usual = Voter._on_vote
+    usual = RaftNode._on_vote
 
     def on_vote(self: Any, event: Any, request: Any) -> Any:
         asked = request.topics[0].partitions[0]
@@ -113,47 +113,53 @@ def only_the_length_of_a_log_counts(patch: pytest.MonkeyPatch) -> None:
             asked.last_offset_epoch = max(asked.last_offset_epoch, min(self._log.last_epoch, asked.candidate_epoch - 1))
         return usual(self, event, request)
 
-    patch.setattr(Voter, "_on_vote", on_vote)
+    patch.setattr(RaftNode, "_on_vote", on_vote)
 
 
 @mutant(21)
 def half_of_the_votes_are_enough(patch: pytest.MonkeyPatch) -> None:
-    def count_votes(self: Any) -> None:
-        granting = [each for each, yes in self._answers.items() if yes]
+    def count_votes(self: Any, state: Any) -> None:
+        granting = [each for each, yes in state.votes.items() if yes]
         if len(granting) >= len(self.voters) / 2:
             self._become_candidate() if self.role is Role.PROSPECTIVE else self._become_leader(granting)
 
-    patch.setattr(Voter, "_count_votes", count_votes)
+    patch.setattr(RaftNode, "_count_votes", count_votes)
 
 
 @mutant(1)
 def refusals_count_as_votes(patch: pytest.MonkeyPatch) -> None:
-    usual = Voter._on_vote_response
-    patch.setattr(Voter, "_on_vote_response", lambda self, voter_id, granted: usual(self, voter_id, granted=True))
+    usual = RaftNode._count_votes
+
+    def count_votes(self: Any, state: Any) -> None:
+        state.votes = dict.fromkeys(state.votes, True)
+        usual(self, state)
+
+    patch.setattr(RaftNode, "_count_votes", count_votes)
 
 
 @mutant(1)
 def an_election_is_held_in_the_same_epoch(patch: pytest.MonkeyPatch) -> None:
     def become_candidate(self: Any) -> None:
-        self._enter(Role.CANDIDATE, max(1, self.epoch), None, self._me)
-        self._campaign()
+        self._transition(CandidateState(max(1, self.epoch), self._election_deadline(), self._own_vote(), self._me))
+        self._count_votes(self._state)
 
-    patch.setattr(Voter, "_become_candidate", become_candidate)
+    patch.setattr(RaftNode, "_become_candidate", become_candidate)
 
 
 @mutant(1)
 def a_leader_leads_on_after_a_restart(patch: pytest.MonkeyPatch) -> None:
     """It sends records before they are on its disk, which is allowed as long as it never leads the same epoch again."""
-    usual = Voter._take_up
+    usual = RaftNode._on_started
 
-    def take_up(self: Any) -> None:
-        if self.role is Role.RESIGNED:
-            self.role = Role.CANDIDATE
+    def on_started(self: Any) -> None:
+        stored = self._stored
+        if stored is not None and stored.leader_id == self._me.id and stored.leader_epoch >= self._log.last_epoch:
+            self._state = CandidateState(stored.leader_epoch, 0, {}, self._me)
             self._become_leader([self._me.id])
         else:
             usual(self)
 
-    patch.setattr(Voter, "_take_up", take_up)
+    patch.setattr(RaftNode, "_on_started", on_started)
     patch.setattr(Process, "_append", _append_at_once)
     patch.setattr(Disk, "crash", _lose_unflushed)
 
@@ -168,7 +174,7 @@ def one_follower_is_enough_for_a_commit(patch: pytest.MonkeyPatch) -> None:
         self.high_watermark = replicated
         return True
 
-    patch.setattr(Leadership, "_advance", advance)
+    patch.setattr(LeaderState, "_advance", advance)
 
 
 @mutant(335)
@@ -181,7 +187,7 @@ def records_of_earlier_epochs_are_committed_by_themselves(patch: pytest.MonkeyPa
         self.high_watermark = replicated
         return True
 
-    patch.setattr(Leadership, "_advance", advance)
+    patch.setattr(LeaderState, "_advance", advance)
 
 
 @mutant(31)
@@ -194,7 +200,7 @@ def the_high_watermark_falls(patch: pytest.MonkeyPatch) -> None:
         self.high_watermark = replicated
         return True
 
-    patch.setattr(Leadership, "_advance", advance)
+    patch.setattr(LeaderState, "_advance", advance)
 
 
 @mutant(9)
@@ -220,18 +226,18 @@ def a_client_gets_its_answer_before_the_commit(patch: pytest.MonkeyPatch) -> Non
 
 @mutant(1)
 def a_follower_commits_all_that_it_has(patch: pytest.MonkeyPatch) -> None:
-    usual = Voter._commit
+    usual = RaftNode._commit
 
-    def commit(self: Any) -> None:
-        self._leader_high_watermark = self._log.end_offset
-        usual(self)
+    def commit(self: Any, follower: Any) -> None:
+        follower.leader_high_watermark = self._log.end_offset
+        usual(self, follower)
 
-    patch.setattr(Voter, "_commit", commit)
+    patch.setattr(RaftNode, "_commit", commit)
 
 
 @mutant(1)
 def the_leader_compares_no_logs(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(quorum, "fetch_verdict", lambda *_: Valid())
+    patch.setattr(node, "fetch_verdict", lambda *_: Valid())
 
 
 @mutant(37)
@@ -246,7 +252,7 @@ def a_log_is_cut_where_the_leader_says_whatever_the_epoch(patch: pytest.MonkeyPa
         def end_offset_for_epoch(self, epoch: int) -> tuple[int, int]:
             return self._log.end_offset, epoch
 
-    usual = Voter._truncate
+    usual = RaftNode._truncate
 
     def truncate(self: Any, end_offset: int, epoch: int) -> None:
         log, self._log = self._log, AsTheLeader(self._log)
@@ -255,22 +261,22 @@ def a_log_is_cut_where_the_leader_says_whatever_the_epoch(patch: pytest.MonkeyPa
         finally:
             self._log = log
 
-    patch.setattr(Voter, "_truncate", truncate)
+    patch.setattr(RaftNode, "_truncate", truncate)
 
 
 @mutant(10)
 def a_later_epoch_is_not_heard(patch: pytest.MonkeyPatch) -> None:
-    usual = Voter._learn
+    usual = RaftNode._on_common_response
 
     def learn(self: Any, voter_id: int, error: int, leader_id: int, epoch: int, endpoints: Any) -> bool:
         return usual(self, voter_id, error, leader_id, min(epoch, self.epoch), endpoints)
 
-    patch.setattr(Voter, "_learn", learn)
+    patch.setattr(RaftNode, "_on_common_response", learn)
 
 
 @mutant(1)
 def votes_of_earlier_elections_count(patch: pytest.MonkeyPatch) -> None:
-    sent, asked = Peers.sent, dict[tuple[int, int], int]()
+    sent, asked = RequestManager.on_sent, dict[tuple[int, int], int]()
 
     def remember(self: Any, voter_id: int, now_ms: int) -> int:
         request_id = sent(self, voter_id, now_ms)
@@ -280,164 +286,167 @@ def votes_of_earlier_elections_count(patch: pytest.MonkeyPatch) -> None:
     def learn(self: Any, voter_id: int, error: int, leader_id: int, epoch: int, endpoints: Any) -> bool:
         return usual(self, voter_id, error, leader_id, max(epoch, self.epoch), endpoints)
 
-    usual = Voter._learn
-    patch.setattr(Peers, "sent", remember)
-    patch.setattr(Peers, "answered", lambda self, request_id: asked.get((id(self), request_id)))
-    patch.setattr(Voter, "_learn", learn)
+    usual = RaftNode._on_common_response
+    patch.setattr(RequestManager, "on_sent", remember)
+    patch.setattr(RequestManager, "on_completed", lambda self, request_id: asked.get((id(self), request_id)))
+    patch.setattr(RaftNode, "_on_common_response", learn)
 
 
 @mutant(3)
 def a_leader_that_steps_down_serves_on(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(Voter, "_become_unattached", _without(LeaderChanged, Voter._become_unattached))
-    patch.setattr(Voter, "_become_follower", _without(LeaderChanged, Voter._become_follower))
+    patch.setattr(RaftNode, "_become_unattached", _without(LeaderChanged, RaftNode._become_unattached))
+    patch.setattr(RaftNode, "_become_follower", _without(LeaderChanged, RaftNode._become_follower))
 
 
 @mutant(1)
 def a_leader_writes_no_first_record(patch: pytest.MonkeyPatch) -> None:
-    usual = Voter._become_leader
+    usual = RaftNode._become_leader
 
     def become_leader(self: Any, granting: Iterable[int]) -> None:
         usual(self, granting)
         self._effects.pop()
 
-    patch.setattr(Voter, "_become_leader", become_leader)
+    patch.setattr(RaftNode, "_become_leader", become_leader)
 
 
 @mutant(1)
 def a_start_forgets_the_epoch_of_the_log(patch: pytest.MonkeyPatch) -> None:
-    usual = QuorumNode._on_started
+    usual = RaftNode._on_started
 
     def on_started(self: Any) -> None:
         self._stored = None
         usual(self)
 
-    patch.setattr(Voter, "_on_started", on_started)
+    patch.setattr(RaftNode, "_on_started", on_started)
 
 
 @mutant(11)
 def candidates_never_wait_for_each_other(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(Voter, "_back_off", lambda self: self._become_candidate())
-    patch.setattr(Voter, "_election_deadline", lambda self: self._now_ms + self._config.election_timeout_ms)
+    patch.setattr(RaftNode, "_back_off", lambda self, _: self._become_candidate())
+    patch.setattr(RaftNode, "_election_deadline", lambda self: self._now_ms + self._config.election_timeout_ms)
 
 
 @mutant(1)
 def a_follower_never_leaves_its_leader(patch: pytest.MonkeyPatch) -> None:
-    usual = Voter._on_role_deadline
-    patch.setattr(Voter, "_on_role_deadline", lambda self: None if self.role is Role.FOLLOWER else usual(self))
+    usual = RaftNode._on_timeout
+    patch.setattr(RaftNode, "_on_timeout", lambda self: None if self.role is Role.FOLLOWER else usual(self))
 
 
 @mutant(1)
 def a_log_that_differs_counts_as_committed(patch: pytest.MonkeyPatch) -> None:
-    usual = Voter._truncate
+    usual = RaftNode._truncate
 
     def truncate(self: Any, end_offset: int, epoch: int) -> None:
         usual(self, end_offset, epoch)
-        self._leader_high_watermark = self._log.end_offset
+        self._state.leader_high_watermark = self._log.end_offset
 
-    patch.setattr(Voter, "_truncate", truncate)
+    patch.setattr(RaftNode, "_truncate", truncate)
 
 
 @mutant(13)
 def candidates_wait_for_equally_long(patch: pytest.MonkeyPatch) -> None:
     """As in Kafka after some lost elections."""
 
-    def back_off(self: Any) -> None:
-        self._is_backing_off = True
-        self._role_deadline_ms = self._now_ms + self._config.election_backoff_max_ms
+    def back_off(self: Any, candidate: Any) -> None:
+        candidate.is_backing_off = True
+        candidate.deadline_ms = self._now_ms + self._config.election_backoff_max_ms
 
-    patch.setattr(Voter, "_back_off", back_off)
+    patch.setattr(RaftNode, "_back_off", back_off)
 
 
 @mutant(106)
 def a_snapshot_counts_before_it_is_whole(patch: pytest.MonkeyPatch) -> None:
-    def whole(end_offset: int, epoch: int, position: int, data: bytes, _: bool) -> StoreSnapshot:
-        return StoreSnapshot(end_offset, epoch, position, data, is_last=True)
+    usual = RaftNode._write
 
-    patch.setattr(voter, "StoreSnapshot", whole)
+    def write(self: Any, effect: Any) -> None:
+        usual(self, replace(effect, is_last=True) if isinstance(effect, StoreSnapshot) else effect)
+
+    patch.setattr(RaftNode, "_write", write)
 
 
 @mutant(1)
 def a_voter_has_a_vote_for_each_request(patch: pytest.MonkeyPatch) -> None:
-    usual = Voter._on_vote
+    usual = RaftNode._on_vote
 
     def on_vote(self: Any, event: Any, request: Any) -> Any:
         if self.role is Role.VOTED:
-            self.role, self._voted = Role.UNATTACHED, None
+            self._state = UnattachedState(self.epoch, self._state.deadline_ms)
         return usual(self, event, request)
 
-    patch.setattr(Voter, "_on_vote", on_vote)
+    patch.setattr(RaftNode, "_on_vote", on_vote)
 
 
 @mutant(7)
 def a_leader_counts_itself_twice(patch: pytest.MonkeyPatch) -> None:
-    usual = Leadership._advance
+    usual = LeaderState._advance
 
     def advance(self: Any) -> bool:
-        own = self._voters[self._local_id]
+        own = self._voters[self.leader_id]
         self._voters[-1] = own
         try:
             return usual(self)
         finally:
             del self._voters[-1]
 
-    patch.setattr(Leadership, "_advance", advance)
+    patch.setattr(LeaderState, "_advance", advance)
 
 
 @mutant(1)
 def a_candidate_votes_for_others_too(patch: pytest.MonkeyPatch) -> None:
-    usual = Voter._on_vote
+    usual = RaftNode._on_vote
 
     def on_vote(self: Any, event: Any, request: Any) -> Any:
         if self.role is Role.CANDIDATE:
-            self.role, self._voted = Role.UNATTACHED, None
+            self._state = UnattachedState(self.epoch, self._state.deadline_ms)
         return usual(self, event, request)
 
-    patch.setattr(Voter, "_on_vote", on_vote)
+    patch.setattr(RaftNode, "_on_vote", on_vote)
 
 
 @mutant(15)
 def a_follower_wants_an_election_whoever_leads(patch: pytest.MonkeyPatch) -> None:
-    usual = Voter._on_vote
+    usual = RaftNode._on_vote
 
     def on_vote(self: Any, event: Any, request: Any) -> Any:
-        self._hears_leader = False
+        if self.role is Role.FOLLOWER:
+            self._state.has_fetched_from_leader = False
         return usual(self, event, request)
 
-    patch.setattr(Voter, "_on_vote", on_vote)
+    patch.setattr(RaftNode, "_on_vote", on_vote)
 
 
 @mutant(2)
 def an_election_begins_without_pre_votes(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(Voter, "_become_prospective", Voter._become_candidate)
+    patch.setattr(RaftNode, "_become_prospective", RaftNode._become_candidate)
 
 
 @mutant(2)
 def a_pre_vote_is_a_vote(patch: pytest.MonkeyPatch) -> None:
     """It is counted as one, in the epoch that has a leader already."""
-    usual = Voter._count_votes
+    usual = RaftNode._count_votes
 
-    def count_votes(self: Any) -> None:
+    def count_votes(self: Any, state: Any) -> None:
         if self.role is Role.PROSPECTIVE:
-            self.role = Role.CANDIDATE
-        usual(self)
+            state = self._state = CandidateState(state.epoch, state.deadline_ms, state.votes, self._me)
+        usual(self, state)
 
-    patch.setattr(Voter, "_count_votes", count_votes)
+    patch.setattr(RaftNode, "_count_votes", count_votes)
 
 
 @mutant(2)
 def pre_votes_are_never_given_up(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(Voter, "_give_up", lambda self: None)
+    patch.setattr(RaftNode, "_abandon_pre_vote", lambda self, _: None)
 
 
 @mutant(1)
 def a_leader_commits_alone(patch: pytest.MonkeyPatch) -> None:
     def advance(self: Any) -> bool:
-        own_end_offset = self._voters[self._local_id].end_offset
+        own_end_offset = self._voters[self.leader_id].end_offset
         is_more = bool(own_end_offset > max(self.epoch_start_offset, self.high_watermark or 0))
         self.high_watermark = own_end_offset if is_more else self.high_watermark
         return is_more
 
-    patch.setattr(Leadership, "_advance", advance)
+    patch.setattr(LeaderState, "_advance", advance)
 
 
 @mutant(101)
@@ -447,35 +456,45 @@ def voters_change_before_the_last_change_is_committed(patch: pytest.MonkeyPatch)
 
 @mutant(28)
 def a_removed_leader_stays(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(Voter, "_is_removed", False)
+    patch.setattr(RaftNode, "_is_removed", False)
 
 
 @mutant(120)
 def who_is_no_voter_stands_for_election(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(Voter, "_may_stand", True)
+    patch.setattr(RaftNode, "_can_be_candidate", True)
 
 
 @mutant(70)
 def only_a_voter_by_its_own_log_stands_for_election(patch: pytest.MonkeyPatch) -> None:
     """As in Kafka: nobody may be left who can win."""
-    patch.setattr(Voter, "_may_stand", property(lambda self: self.is_voter))
+    patch.setattr(RaftNode, "_can_be_candidate", property(lambda self: self.is_voter))
 
 
 @mutant(23)
 def a_leader_keeps_counting_the_voters_that_elected_it(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(Leadership, "set_voters", lambda *_: None)
+    patch.setattr(LeaderState, "set_voters", lambda *_: None)
 
 
 @mutant(1339)
 def who_once_heard_a_leader_wants_no_election(patch: pytest.MonkeyPatch) -> None:
-    def keeping(usual: Callable[..., None]) -> Callable[..., None]:
-        def changed(self: Any, *arguments: Any) -> None:
-            hears_leader = self._hears_leader
-            usual(self, *arguments)
-            if self.role is not Role.PROSPECTIVE:
-                self._hears_leader = hears_leader
+    """Only a pre-vote of its own makes the node forget that a leader has responded."""
+    transition, on_timeout, grant_vote = RaftNode._transition, RaftNode._on_timeout, RaftNode._grant_vote
 
-        return changed
+    def remember(self: Any) -> None:
+        self.has_heard = getattr(self, "has_heard", False) or getattr(self._state, "has_fetched_from_leader", False)
 
-    patch.setattr(Voter, "_enter", keeping(Voter._enter))
-    patch.setattr(Voter, "_on_role_deadline", keeping(Voter._on_role_deadline))
+    def changed_transition(self: Any, state: Any, **options: Any) -> None:
+        remember(self)
+        self.has_heard &= state.role is not Role.PROSPECTIVE
+        transition(self, state, **options)
+
+    def changed_on_timeout(self: Any) -> None:
+        remember(self)
+        on_timeout(self)
+
+    def changed_grant_vote(self: Any, candidate: Any, **facts: Any) -> bool:
+        return not (facts["is_pre_vote"] and getattr(self, "has_heard", False)) and grant_vote(self, candidate, **facts)
+
+    patch.setattr(RaftNode, "_transition", changed_transition)
+    patch.setattr(RaftNode, "_on_timeout", changed_on_timeout)
+    patch.setattr(RaftNode, "_grant_vote", changed_grant_vote)

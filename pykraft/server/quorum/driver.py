@@ -50,7 +50,7 @@ from pykraft.raft.events import (
     Tick,
     TruncateLog,
 )
-from pykraft.raft.quorum import QuorumNode
+from pykraft.raft.node import RaftNode
 from pykraft.raft.roles import Role
 from pykraft.raft.voter_set import Endpoint, VoterNode
 from pykraft.server.quorum.recorded_quorum import voters_in, voters_in_snapshot
@@ -92,7 +92,7 @@ class OtherNodes(Protocol):
 
 
 class QuorumDriver:
-    """The only caller of `QuorumNode.step`.
+    """The only caller of `RaftNode.step`.
 
     `on_leader_change` is called with each new leader, in order; `now_ms` is wall-clock time in ms that never goes back;
     `own` is this node as a voter, and `connect` gives what reaches the others, called when there is one. The
@@ -101,7 +101,7 @@ class QuorumDriver:
 
     def __init__(
         self,
-        quorum: QuorumNode,
+        quorum: RaftNode,
         opened: MetadataLog,
         *,
         now_ms: Callable[[], int],
@@ -236,8 +236,8 @@ class QuorumDriver:
                 self._has_progress()
 
     @property
-    def _says_goodbye(self) -> bool:
-        return self._nursery is not None and self._quorum.says_goodbye
+    def _is_resigning(self) -> bool:
+        return self._nursery is not None and self._quorum.is_resigning
 
     async def _hand_out(self) -> None:
         """Let requests go on, some at a time."""
@@ -344,7 +344,7 @@ class QuorumDriver:
         if self.has_others:
             await self._step(ResignRequested(self.epoch))
         await self._step(ShutdownBegun())
-        while self._says_goodbye:
+        while self._is_resigning:
             await self._progress.wait()
 
     def stop(self) -> None:

@@ -22,7 +22,7 @@ from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestDat
 from pykraft.protocol.messages.remove_raft_voter_request import RemoveRaftVoterRequestData
 from pykraft.protocol.messages.update_raft_voter_request import UpdateRaftVoterRequestData
 from pykraft.raft import requests, voter_changes
-from pykraft.raft.quorum import QuorumNode
+from pykraft.raft.node import RaftNode
 from pykraft.raft.voter_changes import VoterChangeError
 from pykraft.raft.voter_set import Endpoint, ReplicaKey, VoterNode, VoterSet
 from pykraft.server.services import MetadataWriter
@@ -52,7 +52,7 @@ class VoterChanges:
 
     def __init__(
         self,
-        quorum: QuorumNode,
+        quorum: RaftNode,
         own: VoterNode,
         others: Callable[[], AsksNodes],
         now_ms: Callable[[], int],

@@ -19,8 +19,7 @@ from typing import Any
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.begin_quorum_epoch_request import BeginQuorumEpochRequestData
 from pykraft.protocol.messages.vote_request import VoteRequestData
-from pykraft.raft import answers
-from pykraft.raft.answers import Leader
+from pykraft.raft import responses
 from pykraft.raft.divergence import Diverging
 from pykraft.raft.events import (
     AppendFetched,
@@ -33,6 +32,7 @@ from pykraft.raft.events import (
     Started,
     TruncateLog,
 )
+from pykraft.raft.responses import Leader
 from tests.raft import quorum_samples as samples
 from tests.raft.quorum_harness import QuorumHarness
 from tests.raft.quorum_samples import NODE, FactLog
@@ -72,10 +72,10 @@ class VoterHarness(QuorumHarness):
         named, code = Leader(leader, self._node.epoch if epoch is None else epoch), ErrorCode(error)
         match self._sent[number]:
             case VoteRequestData():
-                return self._step(ResponseReceived(number, answers.vote(named, code, granted=yes)))
+                return self._step(ResponseReceived(number, responses.vote(named, code, granted=yes)))
             case BeginQuorumEpochRequestData():
-                return self._step(ResponseReceived(number, answers.begin_quorum_epoch(named, code)))
-        return self._step(ResponseReceived(number, answers.end_quorum_epoch(named, code)))
+                return self._step(ResponseReceived(number, responses.begin_quorum_epoch(named, code)))
+        return self._step(ResponseReceived(number, responses.end_quorum_epoch(named, code)))
 
     def fetched(
         self,
@@ -86,7 +86,9 @@ class VoterHarness(QuorumHarness):
     ) -> list[Effect]:
         leader = Leader(-1 if self._node.leader_id is None else self._node.leader_id, self._node.epoch)
         verdict = None if diverges is None else Diverging(*diverges)
-        response = answers.fetch(leader, ErrorCode.NONE, log_start_offset=0, high_watermark=committed, verdict=verdict)
+        response = responses.fetch(
+            leader, ErrorCode.NONE, log_start_offset=0, high_watermark=committed, verdict=verdict
+        )
         response.responses[0].partitions[0].records = bytes(records)
         return self._step(ResponseReceived(number, response))
 

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from pykraft.raft import leadership
-from pykraft.raft.leadership import OBSERVER_SESSION_TIMEOUT_MS, Leadership
+from pykraft.raft import states
+from pykraft.raft.states import OBSERVER_SESSION_TIMEOUT_MS, LeaderState
 from pykraft.raft.voter_set import ReplicaKey
 
 
-def leads(*voters: int, start: int = 10) -> Leadership:
-    return Leadership(1, [ReplicaKey(voter) for voter in voters], 5, start)
+def leads(*voters: int, start: int = 10) -> LeaderState:
+    return LeaderState(1, [ReplicaKey(voter) for voter in voters], 5, start)
 
 
 def test_the_high_watermark_of_one_voter_is_its_flushed_end_once_the_epoch_has_a_record() -> None:
@@ -59,7 +59,7 @@ def test_observers_are_told_apart_by_id_and_directory_and_voters_by_id() -> None
     assert [observer.key for observer in voters.observers(0)] == [ReplicaKey(7, b"a" * 16), ReplicaKey(7, b"b" * 16)]
     assert [voter.key.id for voter in voters.voters] == [1, 2]
     # A voter with a directory id is somebody else with another one.
-    known = Leadership(1, [ReplicaKey(1), ReplicaKey(2, b"a" * 16)], 5, 0)
+    known = LeaderState(1, [ReplicaKey(1), ReplicaKey(2, b"a" * 16)], 5, 0)
     known.fetched(ReplicaKey(2, b"b" * 16), 3, 3, 0)
     known.fetched(ReplicaKey(2, b"a" * 16), 3, 3, 0)
     assert [observer.key.directory_id for observer in known.observers(0)] == [b"b" * 16]
@@ -81,7 +81,7 @@ def test_an_observer_is_forgotten_after_its_session() -> None:
 
 
 def test_too_many_observers_push_out_the_one_unseen_for_longest(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(leadership, "OBSERVERS_MAX", 3)
+    monkeypatch.setattr(states, "OBSERVERS_MAX", 3)
     alone = leads(1)
     for now, replica_id in enumerate([1001, 1002, 1001, 1003, 1004]):
         alone.fetched(ReplicaKey(replica_id), 0, 0, now)
