@@ -206,11 +206,12 @@ class RaftNode:
         """Handle one event and return its effects, with only the last `PersistQuorumState`."""
         self._now_ms = now_ms
         self._effects = []
-        if isinstance(event, events.Tick):
+        if is_tick := isinstance(event, events.Tick):
             self._expire_parked()
-        # Before every event: a process that was paused must not respond as the leader that it was.
-        deadline_ms = self._state.deadline_ms
-        if deadline_ms is not None and deadline_ms <= now_ms and not self._is_shutting_down:
+        # The timer is checked before every event: a process that was paused must not respond as the leader that it was.
+        # The only voter waits for the tick, since it leads at once and has to write that before it handles anything.
+        deadline_ms = None if self._is_shutting_down else self._state.deadline_ms
+        if deadline_ms is not None and deadline_ms <= now_ms and (is_tick or self.has_others):
             self._on_timeout()
         self._handle(event)
         self._send_requests()
@@ -852,10 +853,8 @@ class RaftNode:
         if not self._is_me(request.voter_id, partition.voter_directory_id):
             return responses.vote(self._leader(event, 1), ErrorCode.INVALID_VOTER_KEY)
         candidate = ReplicaKey(partition.candidate_id, partition.candidate_directory_id)
-        theirs, ours = (
-            (partition.last_offset_epoch, partition.last_offset),
-            (self._log.last_epoch, self._log.end_offset),
-        )
+        theirs = partition.last_offset_epoch, partition.last_offset
+        ours = self._log.last_epoch, self._log.end_offset
         granted = self._grant_vote(candidate, is_up_to_date=theirs >= ours, is_pre_vote=partition.pre_vote)
         return responses.vote(self._leader(event, 1), ErrorCode.NONE, granted=granted)
 
@@ -863,10 +862,8 @@ class RaftNode:
         """Decide on a vote in the current epoch, and record it if it is a new one."""
         state = self._state
         if is_pre_vote:
-            has_leader = (
-                state.has_fetched_from_leader if isinstance(state, FollowerState) else state.role is Role.LEADER
-            )
-            return is_up_to_date and not has_leader
+            has_fetched = isinstance(state, FollowerState) and state.has_fetched_from_leader
+            return is_up_to_date and not has_fetched and state.role is not Role.LEADER
         if state.leader_id is not None or state.role is Role.CANDIDATE:
             return False
         if (voted := state.voted_key) is not None:

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from pykraft.protocol.errors import ErrorCode
-from pykraft.raft.events import Reply
+from pykraft.raft.events import AppendControlRecords, Reply
 from pykraft.raft.roles import Role
 from pykraft.raft.voter_set import RecordedVoters, ReplicaKey, VoterNode, VoterSet
 from tests.raft.quorum_samples import (
@@ -17,6 +17,7 @@ from tests.raft.quorum_samples import (
     begin,
     end,
     led,
+    of,
     partition,
     received,
     vote,
@@ -148,3 +149,12 @@ def test_requests_of_another_cluster_or_topic_are_refused_as_a_whole(request_of:
     request.topics[0].topic_name = "__cluster_metadata"
     request.topics[0].partitions[0].partition_index = 1
     assert ask(led(), request).error_code == ErrorCode.INVALID_REQUEST
+
+
+def test_the_only_voter_starts_no_epoch_in_the_step_that_handles_a_request() -> None:
+    """The request could end that epoch before its LeaderChange record is appended."""
+    quorum = led()
+    ask(quorum, end(6, 7, [NODE]))
+    effects = quorum.step(received(vote(8)), 1)
+    assert not of(AppendControlRecords, effects)
+    assert (quorum.role, quorum.epoch) == (Role.UNATTACHED, 8)
