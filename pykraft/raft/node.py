@@ -542,7 +542,7 @@ class RaftNode:
         sources, snapshot, position = self._fetch_sources(), self._snapshot, self._snapshot_position
         if snapshot is not None:
             return sources, lambda _: requests.fetch_snapshot(cluster_id, me, epoch, snapshot, position)
-        return sources, lambda _: requests.fetch(cluster_id, me, epoch, self._log)
+        return sources, lambda _: requests.fetch(cluster_id, me, epoch, self._log, self._committed)
 
     def _fetch_sources(self) -> Collection[int]:
         """Return the node to fetch from, if any: the leader or, while that is unknown, any node that may know it."""

@@ -90,14 +90,22 @@ def end_quorum_epoch(
     )
 
 
-def fetch(cluster_id: str, replica: ReplicaKey, epoch: int, log: LogFacts) -> FetchRequestData:
-    """Build a Fetch from the log end offset, which acknowledges that everything before it is flushed."""
+def fetch(
+    cluster_id: str, replica: ReplicaKey, epoch: int, log: LogFacts, high_watermark: int | None
+) -> FetchRequestData:
+    """Build a Fetch from the log end offset, which acknowledges that everything before it is flushed.
+
+    A leader of 4.1 or later responds at once if `high_watermark` is behind its own (KIP-1166). Without that response,
+    the fetch timeout of this node would expire just before those of Kafka's followers. They would still reject its
+    pre-vote, and then win with its help.
+    """
     partition = FetchPartition(
         partition=METADATA_PARTITION,
         current_leader_epoch=epoch,
         fetch_offset=log.end_offset,
         last_fetched_epoch=log.last_epoch,
         replica_directory_id=replica.directory_id,
+        high_watermark=-1 if high_watermark is None else high_watermark,
     )
     return FetchRequestData(
         cluster_id=cluster_id,

@@ -87,7 +87,7 @@ class Cluster:
     def elect(self, make: str) -> None:
         """Have a controller of that make lead, in a quorum of three.
 
-        Killing the leader is not enough: beside 4.4.0 pykraft hardly ever wins. So its rivals fall behind first.
+        Killing the leader is not enough, since either follower can win. So the rivals fall behind first.
         """
         quorum = self.quorum
         while quorum.makes[leader := quorum.wait_leader()] != make:
