@@ -8,8 +8,9 @@ import sys
 from pathlib import Path
 from typing import Final
 
-from codegen.modules import module_name, module_text
+from codegen.modules import module_name, module_text, qualified_names
 from codegen.registry import api_text, releases_module_text
+from codegen.released import ReleasedClasses
 from codegen.releases import load_releases
 from codegen.schema import Message, SchemaError, load
 
@@ -37,10 +38,12 @@ def load_all(root: Path) -> list[Message]:
 def generate(root: Path) -> dict[Path, str]:
     """Every generated file, by its path from the root of the checkout."""
     messages = load_all(root)
+    released = ReleasedClasses(root)
+    released.require({name for message in messages for name in qualified_names(message).values()})
     files = {PROTOCOL / folder / "__init__.py": text for folder, text in _PACKAGE_TEXTS.items()}
     for message in messages:
         folder = "records" if message.is_record else "messages"
-        files[PROTOCOL / folder / f"{module_name(message)}.py"] = module_text(message)
+        files[PROTOCOL / folder / f"{module_name(message)}.py"] = module_text(message, released)
     files[PROTOCOL / "api_tables.py"] = api_text(messages)
     releases = load_releases(root / "schemas" / "releases.json")
     files[PROTOCOL / "release_tables.py"] = releases_module_text(releases)

@@ -155,6 +155,17 @@ def _field(first: Field | None, second: Field | None, span: _Span, name: str) ->
     )
 
 
+def with_structs_of(message: Message, previous: Message) -> Message:
+    """Return the message with the structs that only its previous schema has, so that their classes stay."""
+    present = {struct.name for struct in message.structs()}
+    kept = [
+        dataclasses.replace(struct, fields=tuple(dataclasses.replace(field, fields=()) for field in struct.fields))
+        for struct in previous.structs()
+        if struct.name not in present
+    ]
+    return dataclasses.replace(message, common=(*message.common, *kept))
+
+
 def renamed(message: Message, names: dict[str, str]) -> Message:
     """The message with fields and structs of other names."""
 

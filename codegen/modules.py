@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from codegen.names import attribute, json_name, snake
+from codegen.released import ReleasedClasses
 from codegen.schema import Field, Message
 
 BANNER: Final = (
@@ -29,7 +30,13 @@ def module_name(message: Message) -> str:
     return snake(message.name)
 
 
-def module_text(message: Message) -> str:
+def qualified_names(message: Message) -> dict[str, str]:
+    """Return the name of each class of the module as the listings of the released surface have it."""
+    module = f"{'records' if message.is_record else 'messages'}.{module_name(message)}"
+    return {name: f"{module}.{name}" for name in (*(struct.name for struct in message.structs()), message.class_name)}
+
+
+def module_text(message: Message, released: ReleasedClasses) -> str:
     """The module with the message's class and those of its structs."""
     structs = list(message.structs())
     for struct in structs:
@@ -38,8 +45,8 @@ def module_text(message: Message) -> str:
     folder = "records" if message.is_record else "messages"
     frozen = _frozen(message)
     bases = {struct.name: "FrozenStruct" if struct.name in frozen else "Struct" for struct in structs}
-    body = [_class_text(struct.name, bases[struct.name], struct.fields, message) for struct in structs]
-    body.append(_class_text(message.class_name, "Message", message.fields, message))
+    body = [_class_text(struct.name, bases[struct.name], struct.fields, message, released) for struct in structs]
+    body.append(_class_text(message.class_name, "Message", message.fields, message, released))
     code = "\n\n\n".join(body)
     return "\n".join(
         (
@@ -82,6 +89,8 @@ def _imports(message: Message, code: str, bases: set[str]) -> Iterator[str]:
     names = sorted({"Message", *bases})
     if "UnknownTaggedFields" in code:
         names.append("UnknownTaggedFields")
+    if "AcceptsFormerOrder" in code:
+        yield "from pykraft.protocol.former_order import AcceptsFormerOrder"
     yield f"from pykraft.protocol.message import {', '.join(names)}"
     uuid = [name for name, used in (("ZERO_UUID", "= ZERO_UUID" in code), ("Uuid", _uses_uuid(message))) if used]
     if uuid:
@@ -92,13 +101,19 @@ def _uses_uuid(message: Message) -> bool:
     return any(field.element == "uuid" for field in _every_field(message))
 
 
-def _class_text(name: str, base: str, fields: tuple[Field, ...], message: Message) -> str:
-    return "\n".join(_class_lines(name, base, fields, message))
+def _class_text(name: str, base: str, fields: tuple[Field, ...], message: Message, released: ReleasedClasses) -> str:
+    qualified = qualified_names(message)[name]
+    order = released.order(qualified, [attribute(field.name) for field in fields])
+    return "\n".join(_class_lines(name, base, fields, message, order, released.former_order(qualified)))
 
 
-def _class_lines(name: str, base: str, fields: tuple[Field, ...], message: Message) -> Iterator[str]:
+def _class_lines(
+    name: str, base: str, fields: tuple[Field, ...], message: Message, order: list[str], former: list[str] | None
+) -> Iterator[str]:
+    """Yield a class whose attributes are in `order`, and whose `WIRE` text is in the order of the schema."""
     frozen = _frozen(message)
-    yield f"class {name}({base}{', frozen=True' * (base == 'FrozenStruct')}):"
+    keywords = ", frozen=True" * (base == "FrozenStruct") + ", metaclass=AcceptsFormerOrder" * bool(former)
+    yield f"class {name}({base}{keywords}):"
     if base == "Message":
         if message.api_key is not None:
             yield f"    API_KEY = {message.api_key}"
@@ -108,15 +123,19 @@ def _class_lines(name: str, base: str, fields: tuple[Field, ...], message: Messa
         if message.flexible:
             yield f"    FLEXIBLE_FROM = {message.flexible.lowest}"
         yield ""
-    for field in fields:
+    for field in sorted(fields, key=lambda field: order.index(attribute(field.name))):
         yield f"    {attribute(field.name)}: {_annotation(field)} = {_default(field, frozen)}"
     if message.flexible:
         yield "    unknown_tagged_fields: UnknownTaggedFields = ()"
+    if former:
+        yield ""
+        yield f"    FORMER_ORDER = {(*former, 'unknown_tagged_fields')!r}".replace("'", '"')
     if fields:
         yield ""
         yield '    WIRE = """'
-        for field in fields:
-            yield "        " + _wire_line(field)
+        for line, field in enumerate(fields):
+            position = order.index(attribute(field.name))
+            yield "        " + _wire_line(field) + f" position={position}" * (position != line)
         yield '    """'
     elif not message.flexible:
         yield "    pass"

@@ -11,10 +11,10 @@ UnknownTaggedFields: TypeAlias = tuple[tuple[int, bytes], ...]
 
 
 class AnyStruct:
-    """What all structs of messages have in common. `WIRE` holds their fields in wire order, one a line, in the order
-    of the attributes: Kafka's JSON name, type, versions, then what applies of `null=VERSIONS` (may be null),
-    `tag=TAG:VERSIONS` (is a tagged field), `ignorable` (left out without complaint of versions that lack it),
-    `flexible=VERSIONS` (its own flexible versions). The format is that of the schema files of Kafka's generator.
+    """What all structs of messages have in common. `WIRE` holds their fields in wire order, one a line: Kafka's JSON
+    name, type, versions, then any of `null=VERSIONS` (may be null), `tag=TAG:VERSIONS` (is a tagged field), `ignorable`
+    (silently left out of versions that lack it), `flexible=VERSIONS` (its own flexible versions), `position=N` (its
+    index among the attributes, if not that of its line). The values are written as in Kafka's schema files.
     """
 
     __slots__ = ()

@@ -37,7 +37,6 @@ TO_RESTORE = {
     "pykraft lab up --controller",
     "serve_controller().finalized_features",
     "serve_controller().leader_id",
-    "messages.streams_group_describe_response.TopicPartitions",
 }
 
 current = cache(list_part)

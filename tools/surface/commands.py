@@ -50,9 +50,11 @@ def _command(words: list[str]) -> Listing:
             found |= {f"{command} {name}": f"takes {_arity(action)}{choices}" for name in names}
             if action.required and action.nargs not in ("*", argparse.REMAINDER):
                 required.append("|".join(names))
-    for group in parser._mutually_exclusive_groups:
-        if group.required:
-            required.append("|".join(name for action in group._group_actions for name in _spellings(parser, action)))
+    required += [
+        "|".join(name for action in group._group_actions for name in _spellings(parser, action))
+        for group in parser._mutually_exclusive_groups
+        if group.required
+    ]
     return found | {command: " ".join(["requires", *sorted(required)])}
 
 

@@ -13,7 +13,7 @@ from contextlib import contextmanager
 from typing import Final, TypeAlias
 
 from pykraft.protocol.codec.source import Function, Module, default_source
-from pykraft.protocol.layout import FIXED, Field, field_is_flexible, layout, tagged, untagged
+from pykraft.protocol.layout import FIXED, Field, field_is_flexible, positional, tagged, untagged
 from pykraft.protocol.structs import AnyStruct, TopStruct
 
 # A format character and the variable for the value.
@@ -75,7 +75,7 @@ class Reader(Function):
     def fixed_message(self, cls: type[TopStruct]) -> None:
         """Read a message of nothing but values of fixed width in one call, if it has no tagged fields."""
         fields = untagged(cls, self.version)
-        if fields != [*layout(cls)[: len(fields)]] or any(
+        if fields != positional(cls)[: len(fields)] or any(
             field.is_array or field.kind not in FIXED for field in fields
         ):
             return
@@ -119,7 +119,7 @@ class Reader(Function):
         self.flush()
         arguments = [
             _variable(field.attr, depth) if field in present or field in known else default_source(field)
-            for field in layout(cls)
+            for field in positional(cls)
         ]
         if self.flexible:
             arguments.append(_variable("tags", depth))

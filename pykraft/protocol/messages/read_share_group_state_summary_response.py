@@ -3,11 +3,12 @@
 
 from __future__ import annotations
 
+from pykraft.protocol.former_order import AcceptsFormerOrder
 from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
 from pykraft.protocol.uuids import ZERO_UUID, Uuid
 
 
-class PartitionResult(Struct):
+class PartitionResult(Struct, metaclass=AcceptsFormerOrder):
     partition: int = 0
     error_code: int = 0
     error_message: str | None = None
@@ -16,6 +17,8 @@ class PartitionResult(Struct):
     start_offset: int = 0
     delivery_complete_count: int = -1
     unknown_tagged_fields: UnknownTaggedFields = ()
+
+    FORMER_ORDER = ("partition", "error_code", "error_message", "state_epoch", "start_offset", "unknown_tagged_fields")
 
     WIRE = """
         partition int32 0+

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+from pykraft.protocol.former_order import AcceptsFormerOrder
 from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
 from pykraft.protocol.uuids import ZERO_UUID, Uuid
 
@@ -42,7 +43,7 @@ class AcknowledgeTopic(Struct):
     """
 
 
-class ShareAcknowledgeRequestData(Message):
+class ShareAcknowledgeRequestData(Message, metaclass=AcceptsFormerOrder):
     API_KEY = 79
     MAX_VERSION = 2
     FLEXIBLE_FROM = 0
@@ -53,6 +54,8 @@ class ShareAcknowledgeRequestData(Message):
     is_renew_ack: bool = False
     topics: list[AcknowledgeTopic] = []
     unknown_tagged_fields: UnknownTaggedFields = ()
+
+    FORMER_ORDER = ("group_id", "member_id", "share_session_epoch", "topics", "unknown_tagged_fields")
 
     WIRE = """
         groupId string 0+ null=0+

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import msgspec
 
+from pykraft.protocol.former_order import AcceptsFormerOrder
 from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
 from pykraft.protocol.uuids import ZERO_UUID, Uuid
 
@@ -61,7 +62,7 @@ class NodeEndpoint(Struct):
     """
 
 
-class ShareAcknowledgeResponseData(Message):
+class ShareAcknowledgeResponseData(Message, metaclass=AcceptsFormerOrder):
     API_KEY = 79
     MAX_VERSION = 2
     FLEXIBLE_FROM = 0
@@ -73,6 +74,8 @@ class ShareAcknowledgeResponseData(Message):
     responses: list[ShareAcknowledgeTopicResponse] = []
     node_endpoints: list[NodeEndpoint] = []
     unknown_tagged_fields: UnknownTaggedFields = ()
+
+    FORMER_ORDER = ("throttle_time_ms", "error_code", "error_message", "responses", "node_endpoints", "unknown_tagged_fields")
 
     WIRE = """
         throttleTimeMs int32 0+ ignorable

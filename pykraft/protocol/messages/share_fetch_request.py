@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+from pykraft.protocol.former_order import AcceptsFormerOrder
 from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
 from pykraft.protocol.uuids import ZERO_UUID, Uuid
 
@@ -55,7 +56,7 @@ class ForgottenTopic(Struct):
     """
 
 
-class ShareFetchRequestData(Message):
+class ShareFetchRequestData(Message, metaclass=AcceptsFormerOrder):
     API_KEY = 78
     MAX_VERSION = 2
     FLEXIBLE_FROM = 0
@@ -73,6 +74,8 @@ class ShareFetchRequestData(Message):
     topics: list[FetchTopic] = []
     forgotten_topics_data: list[ForgottenTopic] = []
     unknown_tagged_fields: UnknownTaggedFields = ()
+
+    FORMER_ORDER = ("group_id", "member_id", "share_session_epoch", "max_wait_ms", "min_bytes", "max_bytes", "max_records", "batch_size", "topics", "forgotten_topics_data", "unknown_tagged_fields")
 
     WIRE = """
         groupId string 0+ null=0+

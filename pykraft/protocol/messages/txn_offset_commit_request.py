@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+from pykraft.protocol.former_order import AcceptsFormerOrder
 from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
 from pykraft.protocol.uuids import ZERO_UUID, Uuid
 
@@ -22,11 +23,13 @@ class TxnOffsetCommitRequestPartition(Struct):
     """
 
 
-class TxnOffsetCommitRequestTopic(Struct):
+class TxnOffsetCommitRequestTopic(Struct, metaclass=AcceptsFormerOrder):
     name: str = ""
     topic_id: Uuid = ZERO_UUID
     partitions: list[TxnOffsetCommitRequestPartition] = []
     unknown_tagged_fields: UnknownTaggedFields = ()
+
+    FORMER_ORDER = ("name", "partitions", "unknown_tagged_fields")
 
     WIRE = """
         name string 0-5

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+from pykraft.protocol.former_order import AcceptsFormerOrder
 from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
 from pykraft.protocol.uuids import ZERO_UUID, Uuid
 
@@ -22,7 +23,7 @@ class StateBatch(Struct):
     """
 
 
-class PartitionData(Struct):
+class PartitionData(Struct, metaclass=AcceptsFormerOrder):
     partition: int = 0
     state_epoch: int = 0
     leader_epoch: int = 0
@@ -30,6 +31,8 @@ class PartitionData(Struct):
     delivery_complete_count: int = -1
     state_batches: list[StateBatch] = []
     unknown_tagged_fields: UnknownTaggedFields = ()
+
+    FORMER_ORDER = ("partition", "state_epoch", "leader_epoch", "start_offset", "state_batches", "unknown_tagged_fields")
 
     WIRE = """
         partition int32 0+

@@ -1,0 +1,60 @@
+"""Keeps the released classes, and their fields at the released positions (docs/stability.md).
+
+Kafka inserts a new field anywhere in a schema. Programs pass fields by position, so the generator takes the order of a
+class's attributes from the listings of the released surface, and puts every other field behind them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from pathlib import Path
+from typing import Final
+
+from codegen.schema import SchemaError
+
+LISTINGS: Final = Path("tests/compatibility/released")
+
+_RENAMED: Final = {
+    "messages.streams_group_heartbeat_response.StreamsGroupHeartbeatResponseData": {
+        "acceptable_recovery_lag": "acceptable_recovery_lag_legacy"
+    },
+}
+"""Fields of a former order whose name Kafka has given to another field."""
+
+
+class ReleasedClasses:
+    """The field orders that releases had, by `messages.MODULE.Class` or `records.MODULE.Class`."""
+
+    def __init__(self, root: Path) -> None:
+        self._orders: dict[str, list[list[str]]] = {}
+        for path in sorted((root / LISTINGS).glob("*/messages.txt")):
+            for line in path.read_text("utf-8").splitlines():
+                name, _, *fields = line.split()
+                self._orders.setdefault(name, []).append(fields)
+
+    def order(self, name: str, attributes: Sequence[str]) -> list[str]:
+        """Return the attributes with the released ones first. Raises SchemaError if a released one is missing."""
+        released = self._latest(name)
+        if missing := [each for each in released if each not in attributes]:
+            raise SchemaError(
+                f"{name}: the schema lacks the released field {missing[0]}. If Kafka has renamed the field, add the"
+                " new name to RENAMED in codegen/import_schemas.py"
+            )
+        return [*released, *(each for each in attributes if each not in released)]
+
+    def former_order(self, name: str) -> list[str] | None:
+        """Return the order of an earlier release if a later release inserted fields into it."""
+        latest = self._latest(name)
+        for order in self._orders.get(name, ()):
+            if order != latest[: len(order)]:
+                return [_RENAMED.get(name, {}).get(each, each) for each in order]
+        return None
+
+    def require(self, generated: Collection[str]) -> None:
+        """Raise SchemaError unless every released class is among the generated ones."""
+        if missing := sorted(self._orders.keys() - generated):
+            raise SchemaError(f"{missing[0]} is released, but in no schema: keep it in its schema's commonStructs")
+
+    def _latest(self, name: str) -> list[str]:
+        """No release removes a field, so the longest order is the latest."""
+        return max(self._orders.get(name, []), key=len, default=[])

@@ -1,0 +1,37 @@
+"""Accepts positional arguments in the field order of release f04b79b, for the classes whose order has changed since."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+import msgspec
+
+from pykraft.protocol.layout import Field, layout
+
+_TYPES: Final[dict[str, type]] = {"string": str, "uuid": bytes}
+
+
+class AcceptsFormerOrder(msgspec.StructMeta):
+    """Takes the arguments in the class's `FORMER_ORDER` when their types fit that order and not the current one."""
+
+    FORMER_ORDER: tuple[str, ...]
+
+    def __call__(cls: Any, *values: Any, **named: Any) -> Any:  # noqa: N805 - a metaclass
+        if 0 < len(values) <= len(cls.FORMER_ORDER):  # The decoders pass every field, which is more.
+            fields = {field.attr: field for field in layout(cls)}
+
+            def fit(order: tuple[str, ...]) -> bool:
+                return all(_fits(value, fields.get(name)) for name, value in zip(order, values, strict=False))
+
+            if not fit(cls.__struct_fields__) and fit(cls.FORMER_ORDER):
+                return super().__call__(**dict(zip(cls.FORMER_ORDER, values, strict=False)), **named)
+        return super().__call__(*values, **named)
+
+
+def _fits(value: object, field: Field | None) -> bool:
+    """Return whether the value has the type of the field. None stands for `unknown_tagged_fields`."""
+    if field is None:
+        return isinstance(value, tuple)
+    if value is None:
+        return bool(field.nullable)
+    return isinstance(value, list | tuple if field.is_array else _TYPES.get(field.kind, int))
