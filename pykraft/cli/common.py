@@ -1,4 +1,7 @@
-"""Shared by the commands: how they run and end, their help, and reading a server.properties."""
+"""Shared by all commands: the parser, exit codes, error reporting, output and common flags.
+
+Every command pays for the imports of this module, so those that only some commands need are inside the functions.
+"""
 
 from __future__ import annotations
 
@@ -9,9 +12,9 @@ import os
 import sys
 from collections.abc import Awaitable, Callable, Container, Iterable, Mapping, Sequence
 from importlib import import_module
-from itertools import zip_longest
+from itertools import takewhile, zip_longest
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 from pykraft.address import AddressError, HostPort
 from pykraft.errors import PykraftError, is_expected, root_causes
@@ -24,15 +27,15 @@ CHECK_SAYS_NO: Final = 1
 CANNOT_RUN: Final = 2
 
 LEVELS: Final = ("DEBUG", "INFO", "WARNING", "ERROR")
-"""What PYKRAFT_LOG can be."""
+"""The log levels that PYKRAFT_LOG accepts."""
 
 
 class UsageError(PykraftError):
-    """Arguments that do not work; the message names some that do."""
+    """Invalid arguments. The message says which arguments would work."""
 
 
 def run(name: str, command: Callable[[], int]) -> int:
-    """Run a command; its exit code. An expected error is printed in one line; a closed pipe ends it silently."""
+    """Run a command and return its exit code. An expected error is printed as one line; a closed pipe is no error."""
     _open_closed_streams()
     if isinstance(sys.stdout, io.TextIOWrapper):
         # Kafka's names are UTF-8 in every locale, and a file name can be any bytes.
@@ -80,7 +83,7 @@ def set_up_logging() -> None:
 
 
 class HelpFormatter(argparse.HelpFormatter):
-    """Wraps each line of a text by itself, but no example and no indented line, so that they can be copied."""
+    """Wraps help line by line, and leaves examples and indented lines intact so that they can be copied."""
 
     def _fill_text(self, text: str, width: int, indent: str) -> str:
         fill = super()._fill_text
@@ -89,17 +92,52 @@ class HelpFormatter(argparse.HelpFormatter):
 
 
 class Parser(argparse.ArgumentParser):
-    """The parser of every command. Formats help with `HelpFormatter` and resolves abbreviations as `alias` promises."""
+    """The parser of every command: lists subcommands when none is given, and suggests fixes for misspellings."""
 
     def __init__(self, **settings: Any) -> None:
         super().__init__(**settings)
         self.formatter_class = HelpFormatter
+        self._words: Sequence[str] = ()
+
+    def parse_known_args(self, args: Any = None, namespace: Any = None) -> Any:
+        self._words = sys.argv[1:] if args is None else args
+        if self._subparsers is not None and not self._words:
+            self.exit(CANNOT_RUN, self.format_help())
+        options, unknown = super().parse_known_args(args, namespace)
+        if unknown:  # Reported here, with the usage and the flags of the subcommand instead of those of `pykraft`.
+            self.error(f"unrecognized arguments: {' '.join(unknown)}")
+        return options, unknown
+
+    def error(self, message: str) -> NoReturn:
+        """Exit with the usage and `message`. A misspelt flag is named whichever error it caused."""
+        flags = self._option_string_actions
+        is_leaf = self._subparsers is None
+        for word in takewhile(lambda word: word != "--" and (is_leaf or word.startswith("-")), self._words):
+            flag = word.partition("=")[0]
+            if flag.startswith("--") and not self._get_option_tuples(flag) and (meant := nearest(flag, flags)):
+                super().error(f"unrecognized arguments: {flag}; did you mean {flags[meant].option_strings[-1]}?")
+        super().error(message)
+
+    def _check_value(self, action: argparse.Action, value: Any) -> None:
+        if action.choices is not None and value not in action.choices:
+            choices = list(map(str, action.choices))
+            meant = nearest(str(value), choices)
+            hint = f"did you mean {meant!r}?" if meant else f"choose from {', '.join(choices)}"
+            raise argparse.ArgumentError(action, f"invalid choice: {value!r}; {hint}")
 
     def _get_option_tuples(self, option_string: str) -> Any:
         matches = super()._get_option_tuples(option_string)
         renamed = {action for flag, action in self._option_string_actions.items() if flag not in action.option_strings}
         older = [match for match in matches if match[0] not in renamed or match[1] not in match[0].option_strings]
         return list({match[0]: match for match in older or matches}.values())
+
+
+def nearest(word: str, known: Iterable[str]) -> str | None:
+    """Return the known word that `word` is probably a misspelling of. Case and leading dashes are ignored."""
+    from difflib import get_close_matches
+
+    names = {name.lstrip("-").lower(): name for name in known}
+    return next((names[name] for name in get_close_matches(word.lstrip("-").lower(), names, n=1)), None)
 
 
 def alias(parser: argparse.ArgumentParser, flag: str, *old_spellings: str) -> None:
@@ -113,10 +151,10 @@ def alias(parser: argparse.ArgumentParser, flag: str, *old_spellings: str) -> No
 
 
 class LateParser(Parser):
-    """The parser of a subcommand, which gets its arguments from its module when it is first asked to parse."""
+    """The parser of a subcommand, which imports the subcommand's module only when the subcommand is run."""
 
     source: tuple[str, str] | None = None
-    """The module and the name of its function that adds the arguments, until they are added."""
+    """The module and the function in it that adds the arguments; None once they are added."""
 
     def load(self) -> None:
         """Import the module and add the arguments, unless that was done."""
@@ -130,9 +168,9 @@ class LateParser(Parser):
 
 
 def add_subcommands(parser: argparse.ArgumentParser, subcommands: Mapping[str, tuple[str, str]]) -> None:
-    """Subcommands by name, each with its module in pykraft.cli, which has `add_NAME(parser)`, and what it does."""
+    """Add subcommands, given as name -> (module in pykraft.cli that has `add_NAME(parser)`, summary)."""
     actions = parser.add_subparsers(
-        dest="action", required=True, metavar="|".join(subcommands), parser_class=LateParser
+        title="commands", dest="action", required=True, metavar="COMMAND", parser_class=LateParser
     )
     for name, (module, summary) in subcommands.items():
         subparser = actions.add_parser(name, help=summary, description=f"{summary[0].upper()}{summary[1:]}.")
@@ -140,7 +178,7 @@ def add_subcommands(parser: argparse.ArgumentParser, subcommands: Mapping[str, t
 
 
 def in_trio(command: Callable[[argparse.Namespace], Awaitable[int]]) -> Callable[[argparse.Namespace], int]:
-    """The `func` of an asynchronous command."""
+    """Wrap an asynchronous command for use as `func`."""
 
     def run_it(options: argparse.Namespace) -> int:
         import trio
@@ -166,20 +204,20 @@ def table(rows: Iterable[Sequence[object]], *, right: Container[int] = ()) -> st
 
 
 def json_option(parser: argparse.ArgumentParser, help_: str = "print one JSON object") -> None:
-    """--json."""
+    """Add --json."""
     parser.add_argument("--json", action="store_true", help=help_)
 
 
 def command_config_option(parser: argparse.ArgumentParser) -> None:
-    """--command-config."""
+    """Add --command-config."""
     parser.add_argument(
         "--command-config", type=Path, metavar="FILE",
-        help="Kafka's settings for clients, for listeners with TLS or SASL: security.protocol, ssl.…, sasl.…",
+        help="Kafka client properties for a TLS or SASL listener: security.protocol, ssl.*, sasl.*",
     )  # fmt: skip
 
 
 def client_security(options: argparse.Namespace) -> ClientSecurity | None:
-    """What --command-config says; None for PLAINTEXT. Raises UsageError, SecurityError."""
+    """Return the security settings of --command-config; None for PLAINTEXT. Raises UsageError, SecurityError."""
     if options.command_config is None:
         return None
     from pykraft.security.client import ClientSecurity
@@ -188,7 +226,7 @@ def client_security(options: argparse.Namespace) -> ClientSecurity | None:
 
 
 def host_port(text: str) -> HostPort:
-    """An argument HOST:PORT; an IPv6 address may be in brackets."""
+    """Parse an argument HOST:PORT. An IPv6 address may be in brackets."""
     try:
         return HostPort.parse(text)
     except AddressError as error:
@@ -196,7 +234,7 @@ def host_port(text: str) -> HostPort:
 
 
 def load_properties(path: Path) -> dict[str, str]:
-    """A server.properties; UsageError."""
+    """Read a Java properties file, such as server.properties. Raises UsageError."""
     from javaproperties import InvalidUEscapeError, load
 
     try:

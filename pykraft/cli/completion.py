@@ -12,7 +12,7 @@ from pykraft.errors import require_extra
 
 
 def completion_script(parser: argparse.ArgumentParser, shell: str) -> str:
-    """The script for one of shtab's shells, from a parser with all commands; MissingExtraError without shtab."""
+    """Return the script for a shell, given a parser with all commands. Raises MissingExtraError without shtab."""
     require_extra("shtab", "completion", "--print-completion")
     import shtab
 
@@ -27,14 +27,14 @@ def completion_script(parser: argparse.ArgumentParser, shell: str) -> str:
 
 
 def load_all(parser: argparse.ArgumentParser) -> None:
-    """Give every command its arguments, which otherwise only the one that is run gets."""
+    """Load the arguments of every subcommand; normally only the subcommand that is run is loaded."""
     for each in subparsers(parser):
         if isinstance(each, LateParser):
             each.load()
 
 
 def subparsers(parser: argparse.ArgumentParser) -> Iterator[argparse.ArgumentParser]:
-    """Every command below a parser, and theirs, each before its own."""
+    """Yield all commands below a parser, each before its subcommands."""
     for action in parser._actions:
         if isinstance(action, argparse._SubParsersAction):
             for each in action.choices.values():

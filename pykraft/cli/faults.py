@@ -1,9 +1,8 @@
-"""`pykraft faults`: changes the rules of a running controller, and shows what it was asked."""
+"""`pykraft faults`: a client of a running controller's control interface."""
 
 from __future__ import annotations
 
 import argparse
-import http.client
 import json
 from collections.abc import Mapping
 from pathlib import Path
@@ -13,13 +12,12 @@ from urllib.parse import urlencode
 
 from pykraft.cli.common import DONE, UsageError, host_port, json_option
 from pykraft.cli.controller import read_token
+from pykraft.client.control import ControlRequestError, send
 from pykraft.faults.kinds import KINDS, kind_named, options_from_text
-
-CONNECT_TIMEOUT_S: Final = 10.0
 
 
 class Command(NamedTuple):
-    """What a subcommand asks for and does, the end of its example, and its arguments."""
+    """A subcommand: its HTTP request, summary, the arguments of its example, and its argparse arguments."""
 
     request: str
     summary: str
@@ -27,59 +25,58 @@ class Command(NamedTuple):
     arguments: Mapping[str, dict[str, Any]] = MappingProxyType({})
 
 
-BROKER: Final = {"broker": {"type": int, "metavar": "BROKER", "help": "its id"}}
-RULE: Final = {"rule": {"type": int, "metavar": "N", "help": "its number in the list"}}
-HOLD: Final = {"--hold": {"action": "store_true", "help": "keep it out until it is unfenced"}}
+BROKER: Final = {"broker": {"type": int, "metavar": "ID", "help": "broker id"}}
+RULE: Final = {"rule": {"type": int, "metavar": "RULE", "help": "rule number, as printed by `pykraft faults list`"}}
+HOLD: Final = {"--hold": {"action": "store_true", "help": "keep the broker fenced until `pykraft faults unfence`"}}
 MIGRATION: Final[dict[str, dict[str, Any]]] = {
-    "step": {"choices": ("hold", "step", "go"), "help": "stop before a state, do its work and stop again, go on"},
-    "before": {"nargs": "?", "metavar": "STATE", "help": "for hold: such as SYNC_KRAFT_TO_ZK"},
+    "step": {"choices": ("hold", "step", "go"), "help": "hold: pause before STATE; step: run one state; go: resume"},
+    "before": {"nargs": "?", "metavar": "STATE", "help": "for hold: a migration state, such as SYNC_KRAFT_TO_ZK"},
 }
-WHICH: Final = {
-    "words": {"nargs": "*", "metavar": "WORD=VALUE", "help": "which; with wait_s=SECONDS wait until there is one"}
+FILTERS: Final = {
+    "words": {"nargs": "*", "metavar": "FIELD=VALUE", "help": "filter by a field; wait_s=SECONDS waits for a match"}
 }
 KIND: Final = {
-    "kind": {"metavar": "KIND", "help": f"what it is about: {', '.join(KINDS)}"},
+    "kind": {"metavar": "KIND", "help": f"{', '.join(KINDS)}; `on` is for Kafka requests"},
     "words": {
         "nargs": "+",
-        "metavar": "WORD=VALUE",
-        "help": "the words of the rule, with values as in TOML; the first one can be a value alone",
+        "metavar": "OPTION=VALUE",
+        "help": "options of the rule, with TOML values; the name of the first option can be omitted. "
+        + ". ".join(f"{name}: {', '.join(kind_named(name).words)}" for name in KINDS),
     },
 }
 BODY: Final = ("broker", "hold", "before")
-"""Arguments that a request has under the same names."""
+"""Arguments that go into the request body under the same names."""
 COMMANDS: Final = {
-    "add": Command("POST /{kind}", "add a rule", "on Fetch broker=2 delay_s=1.5 times=inf", KIND),
-    "list": Command("GET /rules", "print the rules and how often they applied"),
+    "add": Command("POST /{kind}", "add a fault injection rule", "on Fetch broker=2 delay_s=1.5 times=inf", KIND),
+    "list": Command("GET /rules", "print the rules and how often each has fired"),
     "remove": Command("DELETE /rules/{rule}", "remove a rule", "3", RULE),
-    "release": Command("POST /rules/{rule}/release", "release what a rule holds", "3", RULE),
+    "release": Command("POST /rules/{rule}/release", "release the requests that a rule is holding", "3", RULE),
     "clear": Command("DELETE /rules", "remove all rules"),
-    "requests": Command("GET /requests", "print requests with their answers", "api=Fetch broker=2 wait_s=10", WHICH),
-    "events": Command("GET /events", "print the events so far", "event=broker_fenced broker_id=2", WHICH),
-    "brokers": Command("GET /brokers", "print the registered brokers", "id=2 fenced=false wait_s=10", WHICH),
-    "topics": Command("GET /topics", "print the topics with their partitions", "name=orders", WHICH),
-    "fence": Command(
-        "POST /fence", "end a broker's session; its next heartbeat brings it back", "2 --hold", {**BROKER, **HOLD}
-    ),
-    "unfence": Command("POST /unfence", "let a broker come back that is held", "2", BROKER),
+    "requests": Command("GET /requests", "print requests and their responses", "api=Fetch broker=2 wait_s=10", FILTERS),
+    "events": Command("GET /events", "print the controller's events", "event=broker_fenced broker_id=2", FILTERS),
+    "brokers": Command("GET /brokers", "print the registered brokers", "id=2 fenced=false wait_s=10", FILTERS),
+    "topics": Command("GET /topics", "print the topics with their partitions", "name=orders", FILTERS),
+    "fence": Command("POST /fence", "fence a broker until its next heartbeat", "2 --hold", {**BROKER, **HOLD}),
+    "unfence": Command("POST /unfence", "undo `fence --hold`: the next heartbeat unfences the broker", "2", BROKER),
     "migration": Command(
-        "POST /migration/{step}", "hold the migration before a state, and let it go on", "hold DUAL_WRITE", MIGRATION
+        "POST /migration/{step}", "pause, single-step or resume a ZooKeeper migration", "hold DUAL_WRITE", MIGRATION
     ),
-    "restart": Command("POST /restart", "stop the controller and start it on the same port and data"),
+    "restart": Command("POST /restart", "restart the controller on the same port and data directory"),
 }
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """Arguments of `faults`; its subcommands set `func`."""
     parser.description = (
-        "Change the fault rules of a running controller, see what it was asked, and fence brokers. The controller needs"
-        " --control."
+        "Inject faults into a running controller, inspect its requests and state, and fence brokers. Start the"
+        " controller with --control."
     )
     parser.epilog = (
         "examples:\n"
         "  pykraft faults add on BrokerHeartbeat broker=2 error=NOT_CONTROLLER --control 127.0.0.1:8080\n"
         "  pykraft faults list --control 127.0.0.1:8080"
     )
-    commands = parser.add_subparsers(dest="faults_command", required=True, metavar="|".join(COMMANDS))
+    commands = parser.add_subparsers(title="commands", required=True, metavar="COMMAND")
     for name, (request, summary, example, arguments) in COMMANDS.items():
         words = " ".join(filter(None, (name, example)))
         command = commands.add_parser(
@@ -91,15 +88,17 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         for argument, settings in arguments.items():
             command.add_argument(argument, **settings)
         command.add_argument(
-            "--control", type=host_port, required=True, metavar="HOST:PORT", help="the controller's --control"
+            "--control", type=host_port, required=True, metavar="HOST:PORT", help="address of the control interface"
         )
-        command.add_argument("--control-token", type=Path, metavar="FILE", help="its token, if it wants one")
-        json_option(command, "print JSON, one object a line")
+        command.add_argument(
+            "--control-token", type=Path, metavar="FILE", help="file with the access token, if any"
+        )
+        json_option(command, "print one JSON object per line")
         command.set_defaults(func=run, request=request)
 
 
 def run(options: argparse.Namespace) -> int:
-    """Ask the controller and print what it answers."""
+    """Send the request and print the response."""
     given = vars(options)
     method, path = options.request.format_map(given).split()
     body: dict[str, object] = {name: given[name] for name in BODY if given.get(name) is not None}
@@ -108,8 +107,8 @@ def run(options: argparse.Namespace) -> int:
     elif "words" in given:
         words = kind_named(options.kind).words
         body = options_from_text(words, _words(options.words, first=next(iter(words))))
-    answer = ask(options.control, method, path, body, read_token(options.control_token))
-    for each in answer if isinstance(answer, list) else [answer]:
+    response = send(options.control, method, path, body, read_token(options.control_token))
+    for each in response if isinstance(response, list) else [response]:
         if "rule" in each and not options.json:
             print("{rule:<4} {description}: applied to {applied} of {matched}, holds {held}".format(**each))
         elif each:
@@ -118,36 +117,21 @@ def run(options: argparse.Namespace) -> int:
 
 
 def _words(words: list[str], first: str | None = None) -> dict[str, str]:
-    """WORD=VALUE by word; the first one can be a value alone. Raises UsageError."""
+    """Parse NAME=VALUE pairs. A first value without a name gets the name `first`. Raises UsageError."""
     found = {}
     for number, each in enumerate(words):
         name, equals, value = each.partition("=")
         if not equals:
             if number or first is None:
-                raise UsageError(f"{each!r} is not WORD=VALUE")
+                raise UsageError(f"{each!r} is not NAME=VALUE")
             name, value = first, each
         found[name] = value
     return found
 
 
 def ask(address: tuple[str, int], method: str, path: str, body: object = None, token: str | None = None) -> Any:
-    """The answer of a control interface. Raises UsageError when it refuses, or when there is none."""
-    host, port = address
-    headers = {} if token is None else {"Authorization": f"Bearer {token}"}
-    connection = http.client.HTTPConnection(host or "localhost", port, timeout=CONNECT_TIMEOUT_S)
+    """Call `send`. Raises UsageError."""
     try:
-        connection.connect()
-        connection.sock.settimeout(None)  # It may be asked to wait.
-        connection.request(method, path, json.dumps(body) if body else None, headers)
-        response = connection.getresponse()
-        answer = json.loads(response.read())
-    except (OSError, http.client.HTTPException, ValueError) as error:
-        raise UsageError(
-            f"no control interface at {host}:{port}: {error}; a controller with --control reports its address"
-        ) from error
-    finally:
-        connection.close()
-    if response.status != http.client.OK:
-        instead = f"; there is {json.dumps(answer['instead'])}" if "instead" in answer else ""
-        raise UsageError(f"{answer['error']}{instead}")
-    return answer
+        return send(address, method, path, body, token)
+    except ControlRequestError as error:
+        raise UsageError(str(error)) from error

@@ -1,6 +1,6 @@
 """The command `pykraft`: finds the subcommand and imports its module only.
 
-Exit code: 0 success, 1 the check failed, 2 wrong arguments or an error.
+Exit code: 0 success, 1 a check failed, 2 invalid arguments or an error.
 """
 
 from __future__ import annotations
@@ -16,19 +16,19 @@ from pykraft.cli.common import Parser, run
 from pykraft.errors import MissingExtraError
 
 COMMANDS: Final = {
-    "conformance": "judge a controller or a broker of any make",
+    "conformance": "test any controller or broker implementation against the KRaft protocol",
     "controller": "run a KRaft controller",
-    "faults": "change the fault rules of a running controller, and see what it was asked",
-    "lab": "run real Kafka clusters on this machine, and a whole migration",
-    "journal": "print, count and compare what was said to and by a controller",
-    "log": "print, check, compare, edit, export and serve a recorded metadata log",
-    "migration": "conduct a migration from ZooKeeper and the way back, or check it at every stage",
-    "outgrow": "hand a running cluster over to Apache Kafka's controllers",
-    "protocol": "decode and encode Kafka's messages, records and frames",
-    "record": "write a journal of what brokers and any controller say, as a proxy between them",
-    "scenario": "play what goes wrong when clusters migrate, and how it ends well",
-    "simulate": "play quorums of controllers under faults, on a virtual clock",
-    "zk": "print the contents of ZooKeeper, or how they differ from the metadata log",
+    "faults": "inject faults into a running controller and inspect its requests",
+    "journal": "print, count, compare and replay recorded controller requests and responses",
+    "lab": "run local Apache Kafka clusters, and a ZooKeeper migration end to end",
+    "log": "dump, verify, compare, edit, export and serve a metadata log",
+    "migration": "check, run or roll back a migration from ZooKeeper to KRaft",
+    "outgrow": "hand a running cluster over from pykraft to Apache Kafka controllers",
+    "protocol": "decode and encode Kafka messages, records and frames",
+    "record": "proxy any controller and record its requests and responses in a journal",
+    "scenario": "reproduce known migration failures and their fixes",
+    "simulate": "simulate controller quorums with fault injection on a virtual clock",
+    "zk": "dump ZooKeeper, or compare it with the metadata log",
 }
 """Each is a module of pykraft.cli with `add_arguments(parser)`, which sets `func`: from options to an exit code."""
 
@@ -50,17 +50,18 @@ class _PrintCompletion(argparse.Action):
 
 
 def make_parser(commands: Collection[str]) -> argparse.ArgumentParser:
-    """The parser of `pykraft` with these commands; without any it lists all, but none has arguments."""
+    """Build the parser of `pykraft` for these commands. Without any, it lists all commands but imports none."""
     parser = Parser(
         prog="pykraft",
         description="A KRaft controller you can start in a test, and tools for metadata logs and migrations.",
         epilog="example: pykraft controller --listen 127.0.0.1:9093 --data ./pykraft-data\n"
-        "Exit code: 0 success, 1 the check failed, 2 wrong arguments or an error.",
+        "`pykraft COMMAND --help` describes a command.\n"
+        "Exit code: 0 success, 1 a check failed, 2 invalid arguments or an error.",
     )
     parser.add_argument("--version", action="version", version=f"pykraft {__version__}")
     parser.add_argument(
         "--print-completion", action=_PrintCompletion, choices=SHELLS, metavar="SHELL",
-        help=f"print the completion script for {', '.join(SHELLS)}; bash loads it from"
+        help=f"print the completion script for {', '.join(SHELLS)}; for bash, save it as"
         " ~/.local/share/bash-completion/completions/pykraft",
     )  # fmt: skip
     subparsers = parser.add_subparsers(title="commands", metavar="COMMAND", required=True)
@@ -72,7 +73,7 @@ def make_parser(commands: Collection[str]) -> argparse.ArgumentParser:
 
 
 def parse(given: Sequence[str]) -> argparse.Namespace:
-    """The options of a command line, with `func`. Ends the process when they are wrong."""
+    """Parse a command line into options with `func`. Exits the process if the command line is invalid."""
     words = list(given)
     if CLUSTER_ID in words[:-1]:
         at = words.index(CLUSTER_ID)
@@ -81,7 +82,7 @@ def parse(given: Sequence[str]) -> argparse.Namespace:
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """Run one command; its exit code."""
+    """Run one command and return its exit code."""
     given = list(sys.argv[1:] if arguments is None else arguments)
     chosen = next((word for word in given if not word.startswith("-")), "")
 

@@ -13,7 +13,7 @@ BAR_WIDTH: Final = 40
 
 
 class Bar:
-    """A bar on stderr, on a terminal only, once the work has taken `BAR_AFTER_S`; call it with (done, in all)."""
+    """A progress bar on a terminal's stderr, shown after `BAR_AFTER_S`. Call it with (done, total)."""
 
     def __init__(self, label: str) -> None:
         self._label = label

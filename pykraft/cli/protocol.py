@@ -29,30 +29,33 @@ _EXAMPLES: Final = {
 
 
 class LineError(PykraftError, ValueError):
-    """A line that the action cannot answer."""
+    """An input line is invalid."""
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """Arguments of `protocol`."""
     parser.description = (
-        "Read JSON objects from stdin, one per line, and print one JSON object for each. Classes have Kafka's names"
-        " (FetchRequestData, PartitionRecord), messages the JSON of Kafka's own converters. A line with a mistake"
-        ' gets {"error": …}, then the next one is read.'
+        "Read JSON objects from stdin, one per line, and print one JSON object for each. `name` is Kafka's class name"
+        " (FetchRequestData, PartitionRecord), and messages are in the format of Kafka's JSON converters. An invalid"
+        ' line prints {"error": …} and does not stop the command.'
     )
     parser.epilog = _example("decode")
-    actions = parser.add_subparsers(dest="action", required=True, metavar="|".join(_ANSWERS))
-    answer = '{"api", "header", "body"}; the bytes may begin with the length of the frame'
-    request = '{"direction": "request", "hex"}'
-    response = '{"direction": "response", "api_key", "api_version", "hex"}'
-    for name, summary, description in (
-        ("decode", "bytes to JSON", '{"name", "version", "hex"} to {"json", "rest"}; `rest` counts bytes left over'),
-        ("encode", "JSON to bytes", '{"name", "version", "json"} to {"hex"}'),
-        ("frame", "a request or response with its header to JSON", f"{request} or {response} to {answer}"),
+    actions = parser.add_subparsers(title="commands", dest="action", required=True, metavar="COMMAND")
+    decode = '{"name", "version", "hex"}. Output: {"json", "rest"}; `rest` is the number of bytes left over'
+    frame = (
+        '{"direction": "request", "hex"} or {"direction": "response", "api_key", "api_version", "hex"}; the bytes may'
+        ' start with the size prefix. Output: {"api", "header", "body"}'
+    )
+    for name, summary, formats in (
+        ("decode", "decode a message or a metadata record to JSON", decode),
+        ("encode", "encode a message or a metadata record from JSON", '{"name", "version", "json"}. Output: {"hex"}'),
+        ("frame", "decode a request or response with its header to JSON", frame),
     ):
+        description = f"{summary[0].upper()}{summary[1:]}.\nInput, one object per line on stdin: {formats}."
         action = actions.add_parser(name, help=summary, description=description, epilog=_example(name))
         if name != "encode":
             action.add_argument(
-                "--records", action="store_true", help="print record batches in base64; Kafka prints them empty"
+                "--records", action="store_true", help="print record batches in base64 (Kafka omits them)"
             )
     parser.set_defaults(func=run)
 
@@ -62,7 +65,7 @@ def _example(action: str) -> str:
 
 
 def run(args: argparse.Namespace) -> int:
-    """Answer every line of stdin; 0, as a bad line is answered too."""
+    """Print a result or an error for every line of stdin."""
     answer = _ANSWERS[args.action]
     records = getattr(args, "records", False)
     for line in lines(sys.stdin.buffer):
@@ -73,7 +76,7 @@ def run(args: argparse.Namespace) -> int:
 
 
 def lines(stream: BinaryIO) -> Iterator[bytes | None]:
-    """The lines that are not blank; None for one above LINE_BYTES_MAX, which is skipped without being kept."""
+    """Yield the non-blank lines, and None for a line above LINE_BYTES_MAX, which is skipped without buffering."""
     while line := stream.readline(LINE_BYTES_MAX + 1):
         if len(line) > LINE_BYTES_MAX:
             while not line.endswith(b"\n") and (line := stream.readline(LINE_BYTES_MAX)):
@@ -84,7 +87,7 @@ def lines(stream: BinaryIO) -> Iterator[bytes | None]:
 
 
 def answered(answer: Callable[[Object, bool], Object], line: bytes | None, records: bool) -> Object:
-    """The answer to one line, an error where it has none."""
+    """Return the result for one line, or its error."""
     try:
         if line is None:
             raise LineError(f"the line has more than {LINE_BYTES_MAX} bytes")
@@ -113,53 +116,53 @@ def _no_constant(name: str) -> NoReturn:
     raise ValueError(f"{name} is not JSON; as a value of a field it is the text {name!r}")
 
 
-def _text(question: Object, key: str) -> str:
-    value = question.get(key)
+def _text(given: Object, key: str) -> str:
+    value = given.get(key)
     if not isinstance(value, str):
         raise LineError(f"needs {key!r}, a text")
     return value
 
 
-def _number(question: Object, key: str) -> int:
-    value = question.get(key)
+def _number(given: Object, key: str) -> int:
+    value = given.get(key)
     if type(value) is not int:
         raise LineError(f"needs {key!r}, an integer")
     return value
 
 
-def _bytes(question: Object) -> bytes:
+def _bytes(given: Object) -> bytes:
     try:
-        return bytes.fromhex(_text(question, "hex"))
+        return bytes.fromhex(_text(given, "hex"))
     except LineError:
         raise
     except ValueError:
         raise LineError("'hex' is not pairs of hexadecimal digits") from None
 
 
-def _decode(question: Object, records: bool) -> Object:
-    cls = api.message_class(_text(question, "name"))
-    version = _number(question, "version")
-    raw = _bytes(question)
+def _decode(given: Object, records: bool) -> Object:
+    cls = api.message_class(_text(given, "name"))
+    version = _number(given, "version")
+    raw = _bytes(given)
     message, position = cls.decode_prefix(raw, version)
     return {"json": jsonconv.to_json(message, version, records=records), "rest": len(raw) - position}
 
 
-def _encode(question: Object, _: bool) -> Object:
-    cls = api.message_class(_text(question, "name"))
-    version = _number(question, "version")
-    if "json" not in question:
+def _encode(given: Object, _: bool) -> Object:
+    cls = api.message_class(_text(given, "name"))
+    version = _number(given, "version")
+    if "json" not in given:
         raise LineError("needs 'json', an object")
-    return {"hex": jsonconv.from_json(cls, question["json"], version).encode(version).hex()}
+    return {"hex": jsonconv.from_json(cls, given["json"], version).encode(version).hex()}
 
 
-def _frame(question: Object, records: bool) -> Object:
-    direction = _text(question, "direction")
+def _frame(given: Object, records: bool) -> Object:
+    direction = _text(given, "direction")
     if direction == "request":
-        request, header_version, body = decode_frame(_bytes(question))
+        request, header_version, body = decode_frame(_bytes(given))
         header = jsonconv.to_json(request, header_version)
     elif direction == "response":
-        request = RequestHeaderData(_number(question, "api_key"), _number(question, "api_version"))
-        response, header_version, body = decode_frame(_bytes(question), response_to=request)
+        request = RequestHeaderData(_number(given, "api_key"), _number(given, "api_version"))
+        response, header_version, body = decode_frame(_bytes(given), response_to=request)
         header = jsonconv.to_json(response, header_version)
     else:
         raise LineError("'direction' is neither request nor response")

@@ -1,4 +1,4 @@
-"""`pykraft scenario`: plays what goes wrong when clusters migrate."""
+"""`pykraft scenario`: reproduces known migration failures."""
 
 from __future__ import annotations
 
@@ -8,20 +8,22 @@ import logging
 from contextlib import nullcontext
 from typing import Final
 
-from pykraft.cli.common import CHECK_SAYS_NO, DONE, UsageError, add_subcommands, json_option
+from pykraft.cli.common import CHECK_SAYS_NO, DONE, UsageError, add_subcommands, alias, json_option, table
+from pykraft.scenarios.cluster import real_cluster
+from pykraft.scenarios.scenario import ScenarioError, Stage, Step, scenarios
 
 SUBCOMMANDS: Final = {
-    "list": ("scenario", "print the names, with the trouble that each shows"),
-    "run": ("scenario", "play one"),
+    "list": ("scenario", "list the scenarios"),
+    "run": ("scenario", "run a scenario and print its steps"),
 }
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """Arguments of `scenario`."""
+    """Add the subcommands of `scenario`."""
     parser.description = (
-        "Play what goes wrong when clusters migrate from ZooKeeper: what Apache Kafka's controller does, what can be"
-        " seen, and how it ends well. Brokers and ZooKeeper are simulated, so that each takes seconds and needs nothing"
-        " else, or real ones."
+        "Reproduce known failures of ZooKeeper to KRaft migrations: how Apache Kafka's controller behaves, the"
+        " symptoms, and the fix. By default brokers and ZooKeeper are simulated, so a scenario takes seconds and needs"
+        " no Java."
     )
     parser.epilog = "example: pykraft scenario run wait-for-broker"
     add_subcommands(parser, SUBCOMMANDS)
@@ -30,55 +32,52 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def add_list(parser: argparse.ArgumentParser) -> None:
     """Arguments of `list`."""
     parser.epilog = "example: pykraft scenario list"
-    json_option(parser, "print a JSON object for each")
+    json_option(parser, "print a JSON object for each scenario")
     parser.set_defaults(func=show_list)
 
 
 def add_run(parser: argparse.ArgumentParser) -> None:
     """Arguments of `run`."""
-    parser.description = "Play one scenario. Exit code: 0 when it went as it should, 1 when it did not."
     parser.epilog = (
         "examples:\n"
         "  pykraft scenario run remigrate-with-stale-znode\n"
-        "  pykraft scenario run wait-for-broker --kafka 3.9.1"
+        "  pykraft scenario run wait-for-broker --release 3.9.1\n"
+        "Exit code: 0 the scenario ran as expected, 1 an expectation failed, 2 error."
     )
-    parser.add_argument("name", metavar="NAME", help="see `pykraft scenario list`")
+    parser.add_argument("name", metavar="NAME", help="a name from `pykraft scenario list`")
     parser.add_argument(
-        "--kafka", metavar="VERSION",
-        help="play it with real brokers and a real ZooKeeper of this release, 3.4 to 3.9; needs Java and takes a minute"
-        " (default: simulated ones)",
+        "--release", metavar="RELEASE",
+        help="use real brokers and ZooKeeper of this Kafka release, 3.4 to 3.9; needs Java and takes about a minute"
+        " (default: simulate them)",
     )  # fmt: skip
+    alias(parser, "--release", "--kafka")
     json_option(parser, "print a JSON object for each step")
-    parser.set_defaults(func=play)
+    parser.set_defaults(func=run)
 
 
 def show_list(options: argparse.Namespace) -> int:
     """Print the names and titles."""
-    from pykraft.scenarios.scenario import scenarios
-
     found = scenarios()
     if options.json:
         for name, scenario in found.items():
             print(json.dumps({"name": name, "title": scenario.title, "only_simulated": scenario.only_simulated}))
     else:
-        width = max(map(len, found))
-        for name, scenario in found.items():
-            simulated = f" Simulated brokers only: {scenario.only_simulated}." if scenario.only_simulated else ""
-            print(f"{name:<{width}}  {scenario.title}{simulated}")
+        print(table((name, _summary(scenario.title, scenario.only_simulated)) for name, scenario in found.items()))
     return DONE
 
 
-def play(options: argparse.Namespace) -> int:
-    """Play a scenario and print its steps as they come."""
-    from pykraft.scenarios.cluster import real_cluster
-    from pykraft.scenarios.scenario import ScenarioError, Stage, Step, scenarios
+def _summary(title: str, only_simulated: str | None) -> str:
+    return f"{title} Simulated brokers only: {only_simulated}." if only_simulated else title
 
+
+def run(options: argparse.Namespace) -> int:
+    """Run a scenario and print its steps as they come."""
     found = scenarios()
     scenario = found.get(options.name)
     if scenario is None:
         raise UsageError(f"there is no scenario {options.name}; there are {', '.join(found)}")
 
-    if options.kafka and scenario.only_simulated:
+    if options.release and scenario.only_simulated:
         raise UsageError(f"{options.name} has simulated brokers only: {scenario.only_simulated}")
 
     def show(step: Step) -> None:
@@ -93,7 +92,7 @@ def play(options: argparse.Namespace) -> int:
     if not options.json:
         print(f"{scenario.title}\n\nApache Kafka: {scenario.kafka}\n")
     try:
-        with real_cluster(options.kafka) if options.kafka else nullcontext() as cluster:
+        with real_cluster(options.release) if options.release else nullcontext() as cluster:
             scenario.play(Stage(show, cluster))
     except ScenarioError as error:
         print(error)

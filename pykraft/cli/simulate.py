@@ -8,6 +8,7 @@ import sys
 from typing import Final
 
 from pykraft.cli.common import CHECK_SAYS_NO, DONE, json_option, say
+from pykraft.simulator.seeds import play_all
 
 SEEDS: Final = range(1, 1001)
 PROGRESS_EVERY: Final = 100
@@ -16,18 +17,20 @@ PROGRESS_EVERY: Final = 100
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """Arguments of `simulate`."""
     parser.description = (
-        "Play quorums of one to five controllers that elect leaders and write a log, while nodes crash, stand still,"
-        " have slow disks and cannot reach each other. Each seed is another story, always the same. After each step it"
-        " is checked that nothing committed is lost. With --scenario migration they migrate a cluster from ZooKeeper,"
-        " which fails too, and in the end ZooKeeper and the brokers have to know what the log says. Exit code: 0 when"
-        " all seeds are well, 1 when one is not."
+        "Simulate quorums of one to five controllers on a virtual clock, with crashes, pauses, slow disks and network"
+        " partitions, and check after every step that no committed record is lost. A seed always reproduces the same"
+        " run. With --scenario migration the controllers also migrate a cluster from a failing ZooKeeper, and"
+        " ZooKeeper and the brokers must end up consistent with the metadata log."
     )
-    parser.epilog = "example: pykraft simulate --scenario migration --seeds 1..100"
-    parser.add_argument(
-        "--scenario", choices=("quorum", "migration"), default="quorum", help="what to play (default: %(default)s)"
+    parser.epilog = (
+        "example: pykraft simulate --scenario migration --seeds 1..100\n"
+        "Exit code: 0 all seeds passed, 1 a seed failed, 2 error."
     )
     parser.add_argument(
-        "--seeds", type=_seeds, default=SEEDS, metavar="FIRST[..LAST]", help="which stories to play (1..1000)"
+        "--scenario", choices=("quorum", "migration"), default="quorum", help="scenario to run (default: %(default)s)"
+    )
+    parser.add_argument(
+        "--seeds", type=_seeds, default=SEEDS, metavar="FIRST[..LAST]", help="seeds to run (default: 1..1000)"
     )
     json_option(parser, "print a JSON object for each seed that fails")
     parser.set_defaults(func=simulate)
@@ -36,14 +39,12 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def _seeds(text: str) -> range:
     first, dots, last = text.partition("..")
     if not first.isdecimal() or (dots and not last.isdecimal()) or int(last or first) < int(first):
-        raise argparse.ArgumentTypeError(f"{text!r} is not a seed such as 17, nor seeds such as 1..1000")
+        raise argparse.ArgumentTypeError(f"{text!r} is neither a seed such as 17 nor a range such as 1..1000")
     return range(int(first), int(last or first) + 1)
 
 
 def simulate(options: argparse.Namespace) -> int:
-    """Play the seeds, and print those that fail with what happened."""
-    from pykraft.simulator.seeds import play_all
-
+    """Run the seeds and print the trace of each seed that fails."""
     failed, again = 0, f"pykraft simulate --scenario {options.scenario} --seeds"
     for number, outcome in enumerate(play_all(options.scenario, options.seeds), 1):
         if outcome.failure is not None:

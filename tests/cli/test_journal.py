@@ -120,7 +120,7 @@ def test_diff(journal: Path, capsys: pytest.CaptureFixture[str]) -> None:
 def test_replay(journal: Path, capsys: pytest.CaptureFixture[str]) -> None:
     with pykraft.testing.controller() as controller:
         *_, last = lines(capsys, "journal", "replay", "--to", controller.address, str(journal))
-        assert last.endswith(" requests sent, 0 answered differently")
+        assert last.endswith(" requests sent, 0 responses differ")
     with pykraft.testing.controller(release="3.7", node_id=3) as controller:
         printed = lines(capsys, "journal", "replay", "--json", "--to", controller.address, str(journal), code=1)
         *found, summary = map(json.loads, printed)
@@ -134,6 +134,7 @@ def test_replay(journal: Path, capsys: pytest.CaptureFixture[str]) -> None:
         ("journal show --api BrokerHartbeat x", "there is no API BrokerHartbeat: did you mean BrokerHeartbeat?"),
         ("journal show --error NOT_CONTROLER x", "there is no error NOT_CONTROLER: did you mean NOT_CONTROLLER?"),
         ("journal show --from noon x", "'noon' is not a time such as 2024-05-01T12:00:00Z"),
+        ("journal show --until 1200 x", "a journal has no offsets of its own"),
         ("record --listen 127.0.0.1:0 --to nowhere", "'nowhere' is not HOST:PORT, such as 127.0.0.1:9093"),
         ("record --listen :0 --listen :0 --to a:1", "2 --listen for 1 --to: give one for each controller"),
         ("journal show /dev/null", "/dev/null is empty: a journal has at least one line"),

@@ -13,6 +13,7 @@ import pytest
 from pykraft.cli.log import SUBCOMMANDS
 from pykraft.cli.main import main
 from pykraft.cli.progress import Bar
+from pykraft.replay.recorded import RecordedLog
 from pykraft.replay.verify import UNFINISHED
 from tests.replay.samples import (
     CONTROLLER_DATA,
@@ -25,6 +26,7 @@ from tests.replay.samples import (
 )
 
 TIMEOUT_S = 60
+MIDWAY = "2026-11-21T09:57:55"
 
 
 @pytest.mark.parametrize("name", SUBCOMMANDS)
@@ -39,7 +41,7 @@ def test_help(name: str, capsys: pytest.CaptureFixture[str]) -> None:
 def test_dump(release: str, capfdbinary: pytest.CaptureFixture[bytes], monkeypatch: pytest.MonkeyPatch) -> None:
     paths = recorded(release)
     monkeypatch.chdir(paths[0].parent)
-    assert main(["log", "dump", "--kafka", release[:3], *(path.name for path in paths)]) == 0
+    assert main(["log", "dump", "--release", release[:3], *(path.name for path in paths)]) == 0
     assert capfdbinary.readouterr().out.decode() == recorded_text(release)
 
 
@@ -59,7 +61,7 @@ def test_dump_of_what_is_none(tmp_path: Path, capfd: pytest.CaptureFixture[str])
     (tmp_path / "x.log").write_bytes(b"")
     assert main(["log", "dump", str(tmp_path / "x.log")]) == 2
     assert main(["log", "dump", str(tmp_path / "absent.log")]) == 2
-    assert main(["log", "dump", "--kafka", "1.0", str(CONTROLLER_LOG)]) == 2
+    assert main(["log", "dump", "--release", "1.0", str(CONTROLLER_LOG)]) == 2
     assert "use one of 3.4" in capfd.readouterr().err
 
 
@@ -100,6 +102,7 @@ def test_stdin_and_pipes(path: str) -> None:
         ["image", path],
         ["diff", f"{path}", str(CONTROLLER_LOG)],
         ["explain", "5", path],
+        ["explain", path, "5"],
     ):
         command = [sys.executable, "-m", "pykraft", "log", *arguments]
         done = subprocess.run(
@@ -137,7 +140,7 @@ def test_verify(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
 
 
 def test_explain(capsys: pytest.CaptureFixture[str]) -> None:
-    assert main(["log", "explain", "6", str(CONTROLLER_DATA)]) == 0
+    assert main(["log", "explain", str(CONTROLLER_DATA), "6"]) == 0
     lines = capsys.readouterr().out.splitlines()
     assert lines[0] == f"{CONTROLLER_LOG}, batch at byte 400, 72 bytes"
     assert lines[1].split() == ["400", "0000000000000006", "base_offset", "6"]
@@ -146,8 +149,27 @@ def test_explain(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["log", "explain", "999", str(CONTROLLER_LOG)]) == 2
 
 
+def test_explain_takes_both_orders(tmp_path: Path, capsys, monkeypatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    Path("9").symlink_to(CONTROLLER_DATA)
+    for words in ("9 6", "6 9", "6 ./9"):
+        assert main(["log", "explain", *words.split()]) == 0
+        assert "batch at byte 400" in capsys.readouterr().out
+    assert main(["log", "explain", str(CONTROLLER_DATA), "six"]) == 2
+    assert "'six' is not an offset" in capsys.readouterr().err
+
+
+def test_bisect_takes_times(capsys) -> None:
+    offset = RecordedLog.at(CONTROLLER_DATA).image(MIDWAY).offset
+    assert 0 < offset < 154
+    assert main(["log", "bisect", str(CONTROLLER_DATA), "--until", MIDWAY, "--", "true"]) == 1
+    assert f"the last offset, {offset}:" in capsys.readouterr().err
+    assert main(["log", "bisect", str(CONTROLLER_DATA), "--from", MIDWAY, "--", "false"]) == 0
+    assert capsys.readouterr().out == f"{offset}\n"
+
+
 def test_image_and_diff(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    for point in ("67", "2026-11-21T09:57:55"):
+    for point in ("67", MIDWAY):
         assert main(["log", "image", "--until", point, str(CONTROLLER_DATA)]) == 0
         (tmp_path / f"{point}.json").write_text(capsys.readouterr().out)
     assert main(["log", "diff", str(tmp_path / "67.json"), f"{CONTROLLER_DATA}@67"]) == 0
@@ -167,9 +189,9 @@ def test_bisect(capsys: pytest.CaptureFixture[str]) -> None:
     assert found["offset"] == 131
     assert "during-dual-write" in found["records"][0]
     assert main(["log", "bisect", str(CONTROLLER_DATA), "--", "true"]) == 1
-    assert "succeeds at offset 154, the last one: with --to name an offset" in capsys.readouterr().err
+    assert "succeeds at the last offset, 154: set --until" in capsys.readouterr().err
     assert main(["log", "bisect", str(CONTROLLER_DATA), "--from", "100", "--", "false"]) == 0
-    assert "fails at offset 113 already, the first one: with --from name" in capsys.readouterr().err
+    assert "fails at the first offset, 113: set --from" in capsys.readouterr().err
     assert main(["log", "bisect", str(CONTROLLER_DATA), "--", "/no/such/program"]) == 2
     with pytest.raises(SystemExit, match="2"):
         main(["log", "bisect", str(CONTROLLER_DATA)])
@@ -187,7 +209,7 @@ def test_edit(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
 
 def test_bar(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
     now = [0.0]
-    monkeypatch.setattr("pykraft.cli.log.common.time.monotonic", lambda: now[0])
+    monkeypatch.setattr("pykraft.cli.progress.time.monotonic", lambda: now[0])
     with Bar("read") as bar:
         now[0] = 9.0
         bar(1, 2)
@@ -212,11 +234,13 @@ def test_serve_needs_what_the_log_does_not_say(tmp_path: Path, capsys: pytest.Ca
     assert main(["log", "serve", str(CONTROLLER_DATA), "--pace", "0"]) == 2
 
 
-def test_serve(tmp_path: Path) -> None:
-    command = [sys.executable, "-m", "pykraft", "log", "serve", str(CONTROLLER_DATA), "--map-id", "0=5"]
+@pytest.mark.parametrize("until", [[], ["--until", MIDWAY]])
+def test_serve(until: list[str]) -> None:
+    end_offset = RecordedLog.at(CONTROLLER_DATA).image(MIDWAY).offset + 1 if until else 155
+    command = [sys.executable, "-m", "pykraft", "log", "serve", str(CONTROLLER_DATA), "--map-id", "0=5", *until]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, env=dict(os.environ)) as process:
         assert process.stdout is not None
         ready = json.loads(process.stdout.readline())
-        assert (ready["event"], ready["node_id"], ready["end_offset"]) == ("ready", 3000, 155)
+        assert (ready["event"], ready["node_id"], ready["end_offset"]) == ("ready", 3000, end_offset)
         process.terminate()
         assert process.wait(TIMEOUT_S) == 0

@@ -1,7 +1,4 @@
-"""`pykraft journal`: reads what `--journal` and `pykraft record` have written.
-
-One module for each group of subcommands, `journal_*.py`, imported when one of its own is run.
-"""
+"""`pykraft journal`: reads the files that `controller --journal` and `record` write."""
 
 from __future__ import annotations
 
@@ -12,20 +9,19 @@ from pykraft.cli.common import add_subcommands
 
 SUBCOMMANDS: Final = {
     "show": ("journal.show", "print the requests, one line each, or as JSON"),
-    "follow": ("journal.show", "print the requests, then new ones as they are answered, until interrupted"),
-    "view": ("journal.view", "show the requests in a browser, with the fields and bytes of each"),
-    "stats": ("journal.show", "count requests, errors and times by broker and API"),
-    "diff": ("journal.diff", "compare two runs by what was asked and answered"),
-    "replay": ("journal.replay", "ask another controller the same, and print where its answers differ"),
+    "follow": ("journal.show", "print the requests and keep printing new ones, like tail -f"),
+    "view": ("journal.view", "browse the requests and responses, with their fields and bytes, in a web browser"),
+    "stats": ("journal.show", "print request counts, errors and latencies by broker and API"),
+    "diff": ("journal.diff", "compare the requests and responses of two journals"),
+    "replay": ("journal.replay", "send the requests to another controller and print where its responses differ"),
 }
-"""Each with its module, which has `add_NAME(parser)`."""
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """Arguments of `journal`; the subcommands set `func`."""
+    """Add the subcommands of `journal`."""
     parser.description = (
-        "Read a journal: every request to and from a controller, with its answer. `pykraft controller --journal FILE`"
-        " and `pykraft record` write them."
+        "Read a journal: a file with every request that a controller received or sent, and its response."
+        " `pykraft controller --journal FILE` and `pykraft record` write journals."
     )
     parser.epilog = "example: pykraft journal show --api CreateTopics controller.journal"
     add_subcommands(parser, SUBCOMMANDS)

@@ -3,28 +3,30 @@
 from __future__ import annotations
 
 import argparse
-from collections.abc import Iterator
-from typing import Any, Final
 
 import msgspec
 
 from pykraft.cli.common import CHECK_SAYS_NO, DONE, json_option
-from pykraft.cli.journal.common import filter_options, ignore_option, journal_argument, requests, shortened
+from pykraft.cli.journal.common import (
+    filter_options,
+    ignore_option,
+    journal_argument,
+    print_fields,
+    requests,
+    shortened,
+)
 from pykraft.journal.compare import Difference, compare, differences, summarize
-
-SHOWN_MAX: Final = 10
-"""Fields of one answer."""
 
 
 def add_diff(parser: argparse.ArgumentParser) -> None:
     """Arguments of `diff`."""
     parser.description = (
-        "Compare two runs by what each broker asked and how it was answered. How often and in which order does not"
-        " count, nor what differs in each run: ids that are drawn, epochs, offsets, times, addresses, records."
+        "Compare each broker's requests and responses in two journals. Order and repetitions are ignored, and so are"
+        " values that differ in every run: random ids, epochs, offsets, times, addresses and records."
     )
     parser.epilog = (
         "example: pykraft journal diff --api BrokerRegistration kafka.journal pykraft.journal\n"
-        "Exit code: 0 no difference, 1 there are some, 2 error."
+        "Exit code: 0 equal, 1 different, 2 error."
     )
     journal_argument(parser, "first")
     journal_argument(parser, "second")
@@ -35,7 +37,7 @@ def add_diff(parser: argparse.ArgumentParser) -> None:
 
 
 def run_diff(options: argparse.Namespace) -> int:
-    """0 when nothing differs."""
+    """Print the differences between two journals."""
     names = [str(options.first), str(options.second)]
     runs = [summarize(requests(path, options), options.ignore) for path in (options.first, options.second)]
     code = DONE
@@ -46,22 +48,18 @@ def run_diff(options: argparse.Namespace) -> int:
             found["only_in"] = None if difference.only_in is None else names[difference.only_in]
             print(msgspec.json.encode(found).decode())
         else:
-            print("\n".join(_lines(difference, names)))
+            _print(difference, names)
     return code
 
 
-def _lines(difference: Difference, names: list[str]) -> Iterator[str]:
-    sender, is_incoming, api, version, request, only_in, answers = difference
-    asked = f"{sender} {'→' if is_incoming else '←'} {api} v{version} {shortened(request)}"
+def _print(difference: Difference, names: list[str]) -> None:
+    sender, is_incoming, api, version, request, only_in, responses = difference
+    print(f"{sender} {'→' if is_incoming else '←'} {api} v{version} {shortened(request)}")
     if only_in is not None:
-        yield f"{asked}\n  only in {names[only_in]}"
-        return
-    yield asked
-    if len(answers[0]) == len(answers[1]) == 1:
-        found: list[Any] = list(differences(answers[0][0], answers[1][0]))
-        yield from (f"  {each}" for each in found[:SHOWN_MAX])
-        if len(found) > SHOWN_MAX:
-            yield f"  and {len(found) - SHOWN_MAX} more"
-        return
-    for name, only in zip(names, answers, strict=True):
-        yield from (f"  only in {name}: {shortened(each)}" for each in only)
+        print(f"  only in {names[only_in]}")
+    elif len(responses[0]) == len(responses[1]) == 1:
+        print_fields(list(differences(responses[0][0], responses[1][0])))
+    else:
+        for name, only in zip(names, responses, strict=True):
+            for each in only:
+                print(f"  only in {name}: {shortened(each)}")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import argparse
-from typing import Final
 
 import msgspec
 
@@ -16,41 +15,37 @@ from pykraft.cli.common import (
     in_trio,
     json_option,
 )
-from pykraft.cli.journal.common import filter_options, ignore_option, journal_argument, requests
+from pykraft.cli.journal.common import filter_options, ignore_option, journal_argument, print_fields, requests
+from pykraft.journal.replay import Replay
 from pykraft.journal.text import one_line, sender, utc
-
-SHOWN_MAX: Final = 10
-"""Fields of one answer."""
 
 
 def add_replay(parser: argparse.ArgumentParser) -> None:
     """Arguments of `replay`."""
     parser.description = (
-        "Send what brokers and clients asked, each connection's requests in order, to another controller, and print"
-        " where its answers differ. It should be a new one: the requests change its metadata. Broker epochs, ids of"
-        " topics and the cluster id are replaced by its own. Logins, elections and snapshots are left out, and blanked"
-        " passwords stay blank."
+        "Send the recorded requests of brokers and clients to another controller, in order per connection, and print"
+        " where its responses differ. Use a new, disposable controller: the requests change its metadata. Broker"
+        " epochs, topic ids and the cluster id are translated to those of that controller. Authentication, election"
+        " and snapshot requests are skipped, and redacted passwords stay redacted."
     )
     parser.epilog = (
         "example: pykraft journal replay --to 127.0.0.1:9093 kafka.journal\n"
-        "Each difference is printed once for a broker and API.\n"
-        "Exit code: 0 all answers agree, 1 some differ, 2 error."
+        "Each difference is printed once per broker and API.\n"
+        "Exit code: 0 all responses match, 1 some differ, 2 error."
     )
     journal_argument(parser)
     parser.add_argument(
-        "--to", required=True, type=host_port, metavar="CONTROLLER", help="HOST:PORT of the controller to ask"
+        "--to", required=True, type=host_port, metavar="HOST:PORT", help="the controller to send the requests to"
     )
     command_config_option(parser)
     filter_options(parser)
     ignore_option(parser)
-    json_option(parser, "print one JSON object for each difference, and one at the end")
+    json_option(parser, "print one JSON object for each difference, and a summary")
     parser.set_defaults(func=in_trio(run_replay))
 
 
 async def run_replay(options: argparse.Namespace) -> int:
-    """0 when all answers agree."""
-    from pykraft.journal.replay import Replay
-
+    """Replay the journal and print the responses that differ."""
     sent = different = 0
     seen: set[tuple[str, ...]] = set()
     host, port = options.to
@@ -71,12 +66,9 @@ async def run_replay(options: argparse.Namespace) -> int:
                 print(msgspec.json.encode(row | {"differences": found}).decode(), flush=True)
                 continue
             print(one_line(request))
-            for each in found[:SHOWN_MAX]:
-                print(f"  {each}")
-            if len(found) > SHOWN_MAX:
-                print(f"  and {len(found) - SHOWN_MAX} more")
+            print_fields(found)
     if options.json:
         print(msgspec.json.encode({"sent": sent, "different": different}).decode())
     else:
-        print(f"{sent} requests sent, {different} answered differently")
+        print(f"{sent} requests sent, {different} responses differ")
     return CHECK_SAYS_NO if different else DONE

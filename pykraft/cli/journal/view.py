@@ -7,6 +7,9 @@ import argparse
 from pykraft.cli.common import in_trio
 from pykraft.cli.journal.common import filter_options, journal_argument, requests
 from pykraft.cli.view import export_page, show_page, view_options
+from pykraft.journal.anonymise import anonymised
+from pykraft.ui.conversation_page import ConversationPage
+from pykraft.ui.page import Reading
 
 
 def add_view(parser: argparse.ArgumentParser) -> None:
@@ -23,11 +26,7 @@ def add_view(parser: argparse.ArgumentParser) -> None:
 
 
 async def run_view(options: argparse.Namespace) -> int:
-    """0 after SIGTERM or SIGINT, or when the file is written."""
-    from pykraft.journal.anonymise import anonymised
-    from pykraft.ui.conversation_page import ConversationPage
-    from pykraft.ui.page import Reading
-
+    """Serve the page until SIGTERM or SIGINT, or export it."""
     found, name = requests(options.file, options), str(options.file)
     if options.anonymise:
         found, name = anonymised(found), "anonymised journal"

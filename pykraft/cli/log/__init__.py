@@ -1,7 +1,4 @@
-"""`pykraft log`: reads recorded metadata logs.
-
-One module for each group of subcommands, imported when one of its own is run.
-"""
+"""`pykraft log`: reads recorded metadata logs."""
 
 from __future__ import annotations
 
@@ -11,22 +8,21 @@ from typing import Final
 from pykraft.cli.common import add_subcommands
 
 SUBCOMMANDS: Final = {
-    "dump": ("log.dump", "print the records as kafka-dump-log does, or as JSON"),
-    "verify": ("log.check", "check every CRC, offset, epoch and record"),
-    "explain": ("log.check", "show the bytes of a batch and what they mean"),
-    "image": ("log.image", "print the cluster at an offset or a time, as JSON"),
-    "diff": ("log.image", "compare two logs, or two points of one"),
-    "bisect": ("log.bisect", "find the offset from which on a check fails"),
-    "edit": ("log.edit", "write a copy without some records, with other ids and hosts, or anonymised"),
+    "dump": ("log.dump", "print the records like kafka-dump-log, or as JSON"),
+    "verify": ("log.verify", "check every CRC, offset, epoch and record"),
+    "explain": ("log.explain", "print a record batch field by field, with its bytes"),
+    "image": ("log.image", "print the cluster metadata at an offset or a time, as JSON"),
+    "diff": ("log.image", "compare the cluster metadata of two logs, or of one log at two points"),
+    "bisect": ("log.bisect", "find the first offset at which a command of yours fails"),
+    "edit": ("log.edit", "copy a log and drop records, change node ids or hosts, or anonymise it"),
     "export": ("log.export", "write a Parquet table for each record type"),
-    "view": ("log.view", "show the cluster in a browser, at any moment of the log"),
-    "serve": ("log.serve", "serve the log to live brokers"),
+    "view": ("log.view", "browse the cluster's history in a web browser"),
+    "serve": ("log.serve", "serve a recorded log to live brokers, as a read-only controller"),
 }
-"""Each with its module, which has `add_NAME(parser)`."""
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """Arguments of `log`; the subcommands set `func`."""
-    parser.description = "Read a recorded __cluster_metadata log of any Kafka release since 3.4. Never changes it."
+    """Add the subcommands of `log`."""
+    parser.description = "Read a __cluster_metadata log of Kafka 3.4 or later. No command modifies the log."
     parser.epilog = "example: pykraft log dump /var/kafka/__cluster_metadata-0/00000000000000000000.log"
     add_subcommands(parser, SUBCOMMANDS)

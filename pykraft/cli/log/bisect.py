@@ -10,12 +10,13 @@ import sys
 import tempfile
 from pathlib import Path
 
-from pykraft.cli.common import CHECK_SAYS_NO, DONE, UsageError, say
-from pykraft.cli.log.common import log_argument
+from pykraft.cli.common import CHECK_SAYS_NO, DONE, UsageError, alias, json_option, say
+from pykraft.cli.log.common import log_argument, until_option
 from pykraft.cli.progress import Bar
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.replay.bisection import bisect, candidates
 from pykraft.replay.image_json import image_to_json
+from pykraft.replay.lookup import offset_at
 from pykraft.replay.recorded import RecordedLog
 
 IMAGE_VARIABLE = "PYKRAFT_IMAGE"
@@ -23,28 +24,31 @@ IMAGE_VARIABLE = "PYKRAFT_IMAGE"
 
 def add_bisect(parser: argparse.ArgumentParser) -> None:
     """Arguments of `bisect`."""
-    parser.usage = "%(prog)s [--from OFFSET] [--to OFFSET] [--verbose] [--json] LOG -- COMMAND"
+    parser.usage = "%(prog)s [--from OFFSET|TIME] [--until OFFSET|TIME] [-v] [--json] LOG -- COMMAND"
     parser.epilog = (
-        "example: pykraft log bisect /var/kafka/metadata -- jq -e '.topics.orders' {}\n"
-        f"COMMAND is run for several offsets. It gets the image at that offset as JSON on stdin, and its path in"
-        f" ${IMAGE_VARIABLE} and for each {{}}. Prints the first offset at which COMMAND fails; it must succeed before"
-        " that and fail after it.\n"
+        "example: pykraft log bisect /var/kafka/metadata --from 1200 -- jq -e '.topics.orders' {}\n"
+        "Like `git bisect run`: COMMAND must succeed up to some offset and fail from there on. COMMAND gets the"
+        " cluster metadata at each tested offset, as printed by `pykraft log image`, on stdin and in a file whose path"
+        f" is in ${IMAGE_VARIABLE} and replaces each {{}}. Only the last offset of each batch is tested.\n"
         "Exit code: 0 found, 1 COMMAND succeeds at the last offset, 2 error."
     )
     log_argument(parser)
-    parser.add_argument("--from", dest="first", type=int, default=None, metavar="OFFSET", help="first offset to check")
-    parser.add_argument("--to", dest="last", type=int, default=None, metavar="OFFSET", help="last offset to check")
-    parser.add_argument("--verbose", action="store_true", help="show the output of COMMAND")
-    parser.add_argument("--json", action="store_true", help='print {"offset", "records"}')
-    parser.add_argument("command", nargs="+", metavar="COMMAND", help="the check to run")
+    parser.add_argument(
+        "--from", dest="first", metavar="OFFSET|TIME", help="start at this offset or time (default: the log's start)"
+    )
+    until_option(parser)
+    alias(parser, "--until", "--to")
+    parser.add_argument("-v", "--verbose", action="store_true", help="show the output of COMMAND")
+    json_option(parser, 'print {"offset", "records"}')
+    parser.add_argument("command", nargs="+", metavar="COMMAND", help="the command to run, with its arguments")
     parser.set_defaults(func=run_bisect)
 
 
 def run_bisect(options: argparse.Namespace) -> int:
-    """0 when there is such an offset, 1 when there is none."""
+    """Print the first offset at which the command fails, and the records of that batch."""
     log = RecordedLog.at(options.log)
-    with tempfile.TemporaryDirectory(prefix="pykraft-bisect-") as folder:
-        path = Path(folder) / "image.json"
+    with tempfile.TemporaryDirectory(prefix="pykraft-bisect-") as directory:
+        path = Path(directory) / "image.json"
 
         def fails(image: MetadataImage) -> bool:
             path.write_text(json.dumps(image_to_json(image)))
@@ -53,13 +57,13 @@ def run_bisect(options: argparse.Namespace) -> int:
             return failed
 
         with Bar("read") as bar:
-            points = candidates(log, options.first, options.last, bar)
+            points = candidates(log, offset_at(log, options.first), offset_at(log, options.until), bar)
         found = bisect(log, points, fails)
     if found is None:
-        say(f"the command succeeds at offset {points[-1]}, the last one: with --to name an offset at which it fails")
+        say(f"the command succeeds at the last offset, {points[-1]}: set --until to an offset where it fails")
         return CHECK_SAYS_NO
     if found.offset == points[0]:
-        say(f"it fails at offset {points[0]} already, the first one: with --from name an offset at which it succeeds")
+        say(f"the command fails at the first offset, {points[0]}: set --from to an offset where it succeeds")
     if options.json:
         print(json.dumps({"offset": found.offset, "records": found.records}))
     else:

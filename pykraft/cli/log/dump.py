@@ -4,23 +4,21 @@ from __future__ import annotations
 
 import argparse
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
-from pykraft.cli.common import CHECK_SAYS_NO, DONE, say
+from pykraft.cli.common import CHECK_SAYS_NO, DONE, alias, json_option, say
 from pykraft.cli.log.common import log_path
 from pykraft.cli.progress import Bar
-from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from pykraft.replay.batch_walk import UnreadableError
 from pykraft.replay.dump import Dump
 from pykraft.replay.json_dump import JsonDump
 from pykraft.replay.kafka_dump import KafkaDump
+from pykraft.replay.lookup import files_at, is_log_file
 from pykraft.replay.record_text import release_named
-from pykraft.replay.recorded import NotALogError, base_offset
 
 DEFAULT_RELEASE: Final = "3.9"
-SUFFIXES: Final = (".log", ".checkpoint")
 CHUNK_CHARACTERS: Final = 1 << 15
 """Larger pieces are slower: each would get fresh pages of memory from the system."""
 
@@ -28,37 +26,38 @@ CHUNK_CHARACTERS: Final = 1 << 15
 def add_dump(parser: argparse.ArgumentParser) -> None:
     """Arguments of `dump`."""
     parser.epilog = (
-        "example: pykraft log dump --kafka 4.1 __cluster_metadata-0/00000000000000000000.log\n"
-        "The text is byte for byte that of `kafka-dump-log --cluster-metadata-decoder`. Quotas above 2^53 have the"
-        " digits of Java 19 and later.\n"
-        "Exit code: 0 success, 1 the file is damaged where Kafka's tool stops with an exception, 2 error."
+        "example: pykraft log dump --release 4.1 __cluster_metadata-0/00000000000000000000.log\n"
+        "The output is identical to that of `kafka-dump-log --cluster-metadata-decoder`. Quotas above 2^53 are printed"
+        " as by Java 19 and later.\n"
+        "Exit code: 0 success, 1 a file is corrupt (Kafka's tool stops with an exception), 2 error."
     )
     parser.add_argument(
         "files", nargs="+", type=log_path, metavar="FILE",
-        help="a segment, a checkpoint, a data directory or its __cluster_metadata-0; - reads a segment from stdin",
+        help="a segment, a snapshot, a metadata log directory or its __cluster_metadata-0; - for a segment on stdin",
     )  # fmt: skip
-    parser.add_argument("--json", action="store_true", help="print one JSON object per record")
+    json_option(parser, "print one JSON object per record")
     parser.add_argument(
-        "--skip-record-metadata", action="store_true", help="print only the records' contents, like Kafka's option"
+        "--skip-record-metadata", action="store_true", help="omit the offset, timestamp and sizes of each record"
     )
-    parser.add_argument("--kafka", default=DEFAULT_RELEASE, metavar="RELEASE",
-                        help="print like the tool of this release (default: %(default)s)")  # fmt: skip
+    parser.add_argument("--release", default=DEFAULT_RELEASE, metavar="RELEASE",
+                        help="match kafka-dump-log of this Kafka release (default: %(default)s)")  # fmt: skip
+    alias(parser, "--release", "--kafka")
     parser.set_defaults(func=run_dump)
 
 
 def run_dump(options: argparse.Namespace) -> int:
-    """0 when everything could be printed."""
-    release = release_named(options.kafka)
+    """Print the files, and stop at the first corrupt file."""
+    release = release_named(options.release)
     gaps: dict[Path, list[str]] = {}
     code = DONE
     with Bar("dump") as bar:
-        for path in _files(options.files):
+        for path in (file for given in options.files for file in files_at(given)):
             dump: Dump
             if options.json:
                 dump = JsonDump(path, release, progress=bar)
             else:
                 print(f"Dumping {path}")
-                if path.suffix not in SUFFIXES and not _is_segment(path):
+                if not is_log_file(path):
                     say(f"Ignoring unknown file {path}")
                     continue
                 dump = KafkaDump(path, release, skip_record_metadata=options.skip_record_metadata, progress=bar)
@@ -76,29 +75,8 @@ def run_dump(options: argparse.Namespace) -> int:
     return code
 
 
-def _files(paths: list[Path]) -> Iterator[Path]:
-    for path in paths:
-        if path.is_dir():
-            folders = (path, path / METADATA_DIRECTORY)
-            found = [file for folder in folders for file in sorted(folder.glob("*")) if file.suffix in SUFFIXES]
-            if not found:
-                raise NotALogError(f"{path} has no segments or checkpoints: name the data directory of a controller")
-            yield from found
-        else:
-            yield path
-
-
-def _is_segment(path: Path) -> bool:
-    """Whether a file begins with a batch; only Kafka's other files beside a log do not."""
-    try:
-        base_offset(path)
-    except NotALogError:
-        return False
-    return True
-
-
 def _write(pieces: Iterable[str]) -> None:
-    """Write to stdout, a chunk at a time, all that there was also when the pieces end with an error."""
+    """Write to stdout in chunks. If `pieces` raises, everything before the error is still written."""
     sys.stdout.flush()
     out = sys.stdout.buffer
     chunk: list[str] = []

@@ -5,10 +5,12 @@ from __future__ import annotations
 import argparse
 import json
 from dataclasses import asdict
+from functools import partial
 from pathlib import Path
 from typing import Final
 
-from pykraft.cli.common import DONE, UsageError, say
+from pykraft.address import PORT_MAX
+from pykraft.cli.common import DONE, UsageError, json_option, say
 from pykraft.cli.log.common import log_argument
 from pykraft.cli.progress import Bar
 from pykraft.replay.edit import Edits, edit
@@ -16,7 +18,6 @@ from pykraft.replay.recorded import RecordedLog
 
 DIGITS_MAX: Final = 10
 NODE_ID_MAX: Final = 2**31 - 1
-PORT_MAX: Final = 65_535
 
 
 def add_edit(parser: argparse.ArgumentParser) -> None:
@@ -26,34 +27,23 @@ def add_edit(parser: argparse.ArgumentParser) -> None:
         "  pykraft log edit /var/kafka/metadata copy --anonymise\n"
         "  pykraft log edit /var/kafka/metadata copy --map-id 3000=1 --map-host 10.0.0.7:9092=127.0.0.1:19092\n"
         "  pykraft log edit /var/kafka/metadata copy --drop NO_OP_RECORD --renumber\n"
-        "Checkpoints are changed in the same way."
+        "Snapshots are edited in the same way."
     )
     log_argument(parser)
-    parser.add_argument(
-        "target",
-        type=Path,
-        metavar="TARGET",
-        help="the copy, which must not exist: a file if LOG is a file, otherwise a directory",
-    )
-    parser.add_argument("--drop", action="append", default=[], metavar="TYPE|OFFSET|FIRST-LAST",
-                        help="replace these records by NoOpRecords; can be repeated")  # fmt: skip
-    parser.add_argument(
-        "--map-id", action="append", default=[], metavar="OLD=NEW", help="change a node id; can be repeated"
-    )
-    parser.add_argument("--map-host", action="append", default=[], metavar="HOST[:PORT]=HOST[:PORT]",
-                        help="change the address of listeners; can be repeated")  # fmt: skip
-    parser.add_argument("--anonymise", action="store_true", help="replace names and hosts, remove secrets")
-    parser.add_argument(
-        "--renumber",
-        action="store_true",
-        help="remove dropped records entirely, and renumber offsets and broker epochs",
-    )
-    parser.add_argument("--json", action="store_true", help="print one JSON object with what was done")
+    option = parser.add_argument
+    option("target", type=Path, metavar="TARGET",
+           help="path of the copy, which must not exist: a file if LOG is a file, otherwise a directory")  # fmt: skip
+    option("--drop", action="append", default=[], metavar="TYPE|OFFSET|FIRST-LAST",
+           help="replace these records with NoOpRecords; can be repeated")  # fmt: skip
+    mapping_options(parser)
+    option("--anonymise", action="store_true", help="replace names and hosts with pseudonyms, and remove secrets")
+    option("--renumber", action="store_true", help="remove the dropped records, and renumber offsets and broker epochs")
+    json_option(parser, "print the counts of records as one JSON object")
     parser.set_defaults(func=run_edit)
 
 
 def run_edit(options: argparse.Namespace) -> int:
-    """0 when the copy is written."""
+    """Write the edited copy."""
     ids, hosts = mappings(options)
     edits = Edits(tuple(options.drop), ids, hosts, options.anonymise, options.renumber)
     try:
@@ -66,13 +56,20 @@ def run_edit(options: argparse.Namespace) -> int:
         print(json.dumps(asdict(report)))
     else:
         for left_out in report.left_out:
-            say(f"left out, as the edited log does not lead to one: {left_out}")
+            say(f"snapshot omitted, because it cannot be rebuilt from the edited log: {left_out}")
         say(f"{report.records} records, {report.dropped} dropped, {report.changed} changed: {options.target}")
     return DONE
 
 
+def mapping_options(parser: argparse.ArgumentParser) -> None:
+    """Add --map-id and --map-host."""
+    option = partial(parser.add_argument, action="append", default=[])
+    option("--map-id", metavar="OLD=NEW", help="change a node id; can be repeated")
+    option("--map-host", metavar="HOST[:PORT]=HOST[:PORT]", help="change a listener address; can be repeated")
+
+
 def mappings(options: argparse.Namespace) -> tuple[dict[int, int], dict[str, str]]:
-    """(node ids, hosts) of --map-id and --map-host; UsageError."""
+    """Return the node ids of --map-id and the hosts of --map-host. Raises UsageError."""
     ids = {_number(old): _number(new) for old, new in map(_pair, options.map_id)}
     return ids, dict(map(_pair, options.map_host))
 

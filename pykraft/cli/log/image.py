@@ -8,15 +8,15 @@ import sys
 from pathlib import Path
 from typing import Any, Final
 
-from pykraft.cli.common import CHECK_SAYS_NO, DONE, UsageError
-from pykraft.cli.log.common import log_argument, log_path, until_options
+from pykraft.cli.common import CHECK_SAYS_NO, DONE, UsageError, json_option
+from pykraft.cli.log.common import log_argument, log_path, until_option
 from pykraft.cli.progress import Bar
 from pykraft.replay.difference import ABSENT, Difference, differences
 from pykraft.replay.image_json import image_to_json
 from pykraft.replay.json_text import json_text
 from pykraft.replay.recorded import RecordedLog
 
-# Every record changes them: no difference between two clusters.
+# Every record changes these, so they do not count as a difference.
 _MOVES_ALWAYS: Final = ("offset", "epoch")
 
 
@@ -24,17 +24,17 @@ def add_image(parser: argparse.ArgumentParser) -> None:
     """Arguments of `image`."""
     parser.epilog = "example: pykraft log image --until 2024-05-01T12:00:00Z /var/kafka/metadata | jq .topics.orders"
     log_argument(parser)
-    until_options(parser)
+    until_option(parser)
     parser.add_argument(
-        "--salvage", action="store_true", help="print the last state before damage in the log, instead of an error"
+        "--salvage", action="store_true", help="if the log is corrupt, print the last valid state instead of failing"
     )
-    parser.add_argument("--compact", action="store_true", help="print it on one line")
+    parser.add_argument("--compact", action="store_true", help="print the JSON on one line")
     parser.add_argument("--json", action="store_true", help=argparse.SUPPRESS)
     parser.set_defaults(func=run_image)
 
 
 def run_image(options: argparse.Namespace) -> int:
-    """0, the image on stdout."""
+    """Print the metadata image."""
     with Bar("replay") as bar:
         image = RecordedLog.at(options.log).image(options.until, salvage=options.salvage, progress=bar)
     indent, separators = (None, (",", ":")) if options.compact else (1, (",", ": "))
@@ -51,15 +51,15 @@ def add_diff(parser: argparse.ArgumentParser) -> None:
         "  pykraft log diff before.json after.json\n"
         "Exit code: 0 equal, 1 different, 2 error."
     )
-    where = "a log, LOG@OFFSET or LOG@TIME for an earlier point of it, or a .json file of `pykraft log image`"
+    where = "LOG, LOG@OFFSET, LOG@TIME, or a .json file written by `pykraft log image`"
     parser.add_argument("left", type=Path, metavar="LEFT", help=where)
-    parser.add_argument("right", type=Path, metavar="RIGHT", help="like LEFT")
-    parser.add_argument("--json", action="store_true", help='print {"path", "left", "right"} for each difference')
+    parser.add_argument("right", type=Path, metavar="RIGHT", help="same forms as LEFT")
+    json_option(parser, 'print {"path", "left", "right"} for each difference')
     parser.set_defaults(func=run_diff)
 
 
 def run_diff(options: argparse.Namespace) -> int:
-    """0 same, 1 different."""
+    """Print the differences between two metadata images."""
     try:
         return CHECK_SAYS_NO if _print_differences(options) else DONE
     except RecursionError:
@@ -67,7 +67,7 @@ def run_diff(options: argparse.Namespace) -> int:
 
 
 def _print_differences(options: argparse.Namespace) -> bool:
-    """Whether there are any."""
+    """Print the differences and return whether there are any."""
     left, right = (_image(str(side)) for side in (options.left, options.right))
     for key in _MOVES_ALWAYS:
         left.pop(key, None)

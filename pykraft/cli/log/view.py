@@ -11,7 +11,10 @@ from pykraft.cli.common import in_trio
 from pykraft.cli.log.common import log_argument
 from pykraft.cli.progress import Bar
 from pykraft.cli.view import export_page, show_page, view_options
+from pykraft.replay.edit import Edits, edit
 from pykraft.replay.recorded import RecordedLog
+from pykraft.ui.cluster_page import ClusterPage
+from pykraft.ui.page import Reading
 
 
 def add_view(parser: argparse.ArgumentParser) -> None:
@@ -27,15 +30,11 @@ def add_view(parser: argparse.ArgumentParser) -> None:
 
 
 async def run_view(options: argparse.Namespace) -> int:
-    """0 after SIGTERM or SIGINT, or when the file is written."""
-    from pykraft.replay.edit import Edits, edit
-    from pykraft.ui.cluster_page import ClusterPage
-    from pykraft.ui.page import Reading
-
+    """Serve the page until SIGTERM or SIGINT, or export it."""
     log, name = RecordedLog.at(options.log), str(options.log)
-    with tempfile.TemporaryDirectory(prefix="pykraft-view-") as folder:
+    with tempfile.TemporaryDirectory(prefix="pykraft-view-") as directory:
         if options.anonymise:
-            target = Path(folder) / log.root.name
+            target = Path(directory) / log.root.name
             edit(log, target, Edits(anonymise=True))
             log, name = RecordedLog.at(target), "anonymised log"
         page = ClusterPage(Reading(name))

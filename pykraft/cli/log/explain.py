@@ -1,0 +1,59 @@
+"""`pykraft log explain`."""
+
+from __future__ import annotations
+
+import argparse
+import re
+from pathlib import Path
+from typing import Final
+
+from pykraft.cli.common import CHECK_SAYS_NO, DONE, UsageError, json_option
+from pykraft.cli.log.common import log_argument, log_path
+from pykraft.replay.explain import batch_bytes, explain
+from pykraft.replay.json_text import json_text
+from pykraft.replay.recorded import RecordedLog
+
+_OFFSET: Final = re.compile(r"[-+]?[0-9]{1,30}")
+
+
+def add_explain(parser: argparse.ArgumentParser) -> None:
+    """Arguments of `explain`."""
+    parser.epilog = (
+        "example: pykraft log explain /var/kafka/metadata 42\n"
+        "Prints every field of the batch that contains the offset: position in the file, bytes, name, value.\n"
+        "Exit code: 0 success, 1 the batch is corrupt, 2 error."
+    )
+    log_argument(parser)
+    parser.add_argument("offset", metavar="OFFSET", help="offset of any record in the batch")
+    json_option(parser, 'print {"position", "bytes", "field", "value"} for each field')
+    parser.set_defaults(func=run_explain)
+
+
+def run_explain(options: argparse.Namespace) -> int:
+    """Print the fields of the batch, as far as they can be decoded."""
+    root, offset = _log_and_offset(options.log, options.offset)
+    log = RecordedLog.at(root)
+    files = list(log.segments) if root.is_dir() else [root]
+    path, position, data = batch_bytes(files, offset)
+    if not options.json:
+        print(f"{path}, batch at byte {position}, {len(data)} bytes")
+    code = DONE
+    for part in explain(data):
+        at = position + part.position
+        if part.error:
+            code = CHECK_SAYS_NO
+        if options.json:
+            print(json_text({"position": at, "bytes": part.data.hex(), "field": part.name, "value": part.value}))
+        else:
+            shown = part.data.hex() if len(part.data) <= 16 else part.data[:14].hex() + "…"
+            print(f"{at:>9}  {shown:<33}{'  ' * part.depth}{part.name}{' ' if part.value else ''}{part.value}")
+    return code
+
+
+def _log_and_offset(first: Path, second: str) -> tuple[Path, int]:
+    """Accept LOG OFFSET, and the order of release 0.1.0, OFFSET LOG. Raises UsageError."""
+    if _OFFSET.fullmatch(str(first)) and (not _OFFSET.fullmatch(second) or Path(second).exists()):
+        return log_path(second), int(str(first))
+    if not _OFFSET.fullmatch(second):
+        raise UsageError(f"{second!r} is not an offset: give the log, then a number such as 42")
+    return first, int(second)

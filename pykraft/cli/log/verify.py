@@ -1,0 +1,49 @@
+"""`pykraft log verify`."""
+
+from __future__ import annotations
+
+import argparse
+
+from pykraft.cli.common import CHECK_SAYS_NO, DONE, json_option, say
+from pykraft.cli.log.common import log_argument
+from pykraft.cli.progress import Bar
+from pykraft.replay.json_text import json_text
+from pykraft.replay.recorded import RecordedLog
+from pykraft.replay.verify import Finding, Verifier
+
+
+def add_verify(parser: argparse.ArgumentParser) -> None:
+    """Arguments of `verify`."""
+    parser.epilog = (
+        "example: pykraft log verify /var/kafka/metadata\n"
+        "Prints a line for each error: file, offset, byte position, reason.\n"
+        "Exit code: 0 no errors, 1 errors found, 2 the log cannot be read."
+    )
+    log_argument(parser)
+    json_option(parser, 'print {"file", "offset", "position", "finding"} for each error')
+    parser.set_defaults(func=run_verify)
+
+
+def run_verify(options: argparse.Namespace) -> int:
+    """Print each error in the log, and a summary on stderr."""
+    log = RecordedLog.at(options.log)
+    found = 0
+    with Bar("verify") as bar:
+        verifier = Verifier(log, bar)
+        for finding in verifier.findings():
+            found += 1
+            print(_as_json(finding) if options.json else _as_text(finding))
+    files = len(log.segments) + len(log.checkpoints)
+    say(f"{files} files, {verifier.batches} batches, {verifier.records} records: {found or 'no'} findings")
+    return CHECK_SAYS_NO if found else DONE
+
+
+def _as_text(finding: Finding) -> str:
+    offset = "unknown" if finding.offset is None else finding.offset
+    return f"{finding.path}: offset {offset}, byte {finding.position}: {finding.text}"
+
+
+def _as_json(finding: Finding) -> str:
+    return json_text(
+        {"file": str(finding.path), "offset": finding.offset, "position": finding.position, "finding": finding.text}
+    )

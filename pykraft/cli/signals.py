@@ -1,0 +1,19 @@
+"""Runs the tasks of a command that serves until it is stopped."""
+
+from __future__ import annotations
+
+import signal
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
+import trio
+
+
+@asynccontextmanager
+async def until_signal() -> AsyncIterator[trio.Nursery]:
+    """Open a nursery whose tasks run on after the block, until SIGTERM or SIGINT cancels them."""
+    with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals:
+        async with trio.open_nursery() as nursery:
+            yield nursery
+            await anext(signals)
+            nursery.cancel_scope.cancel()
