@@ -13,13 +13,14 @@ from typing import Any, NamedTuple, Self
 
 from pykraft.lab import jars, tools
 from pykraft.lab.errors import LabError
-from pykraft.lab.process import JsonProcess, jvm_command
+from pykraft.lab.jvm import jvm_command
+from pykraft.lab.process import JsonProcess
 
 CALL_TIMEOUT_S = 90.0
 
 
 class AdminError(LabError):
-    """The cluster refused an operation; `error` is Kafka's name of it, such as TOPIC_ALREADY_EXISTS."""
+    """The cluster rejected an operation. `error` is Kafka's error name, such as TOPIC_ALREADY_EXISTS."""
 
     def __init__(self, operation: str, error: str, message: str) -> None:
         self.operation, self.error = operation, error
@@ -27,7 +28,7 @@ class AdminError(LabError):
 
 
 class ToolResult(NamedTuple):
-    """What a tool ended with and what it wrote."""
+    """The exit code and the output of a tool."""
 
     code: int
     stdout: str
@@ -35,7 +36,7 @@ class ToolResult(NamedTuple):
 
 
 class AdminShell:
-    """A running shell, for one cluster; `call` for each operation."""
+    """A JVM with an AdminClient for one cluster. `call` runs an admin operation, and `tool` runs a Kafka tool."""
 
     def __init__(
         self,
@@ -46,7 +47,7 @@ class AdminShell:
         config: Mapping[str, str] | None = None,
         name: str = "admin",
     ) -> None:
-        """Clients of the brokers at `bootstrap` (HOST:PORT,…); `config` are further client settings."""
+        """`bootstrap` is bootstrap.servers, and `config` has further client settings."""
         settings = {
             "bootstrap.servers": bootstrap,
             "default.api.timeout.ms": "50000",
@@ -76,7 +77,7 @@ class AdminShell:
         return self
 
     def close(self) -> None:
-        """End the JVM, and its pipes, also when a tool has ended it."""
+        """Kill the JVM and close its pipes, even if a tool has already made it exit."""
         self.process.kill()
 
     def __enter__(self) -> Self:
@@ -88,15 +89,15 @@ class AdminShell:
         self.close()
 
     def call(self, operation: str, /, **arguments: Any) -> Any:
-        """Do one operation and return its result.
+        """Run an operation and return its result.
 
-        Raises AdminError with Kafka's error when the cluster refuses, LabError when there is no answer.
+        Raises AdminError if the cluster rejects the operation, and LabError if there is no response.
         """
         self._calls += 1
         number, since = self._calls, len(self.process.events)
         self.process.send({"id": number, "op": operation, **arguments})
         reply = self.process.wait_event(
-            lambda event: event.get("id") == number, f"answered {operation}", CALL_TIMEOUT_S, since=since
+            lambda event: event.get("id") == number, f"responded to {operation}", CALL_TIMEOUT_S, since=since
         )
         if "error" in reply:
             raise AdminError(operation, reply["error"], reply["message"])
@@ -106,10 +107,10 @@ class AdminShell:
         """Run the main method of a tool in this JVM and return its stdout. Raises LabError if it fails."""
         done = self.run_tool(main, *arguments)
         if done.code:
-            raise LabError(f"{main} {' '.join(arguments)} ended with {done.code}:\n{done.stdout}{done.stderr}")
+            raise LabError(f"{main} {' '.join(arguments)} exited with code {done.code}:\n{done.stdout}{done.stderr}")
         return done.stdout
 
     def run_tool(self, main: str, *arguments: str) -> ToolResult:
-        """Run the main method of a tool in this JVM, whatever it ends with."""
+        """Run the main method of a tool in this JVM. A non-zero exit code is returned, not raised."""
         result = self.call("tool", main=tools.main_class(main, self._version), args=list(arguments))
         return ToolResult(result["exit"], result["stdout"], result["stderr"])

@@ -7,10 +7,10 @@ from typing import Any
 
 
 def claim_problems(tree: dict[str, Any], controller_id: int, epoch_before: int, log_end_offset: int) -> list[str]:
-    """What is wrong with the three znodes, a sentence each; `epoch_before` is the controller epoch of ZooKeeper mode.
+    """Return a sentence for each defect of the three znodes. `epoch_before` is the last epoch in ZooKeeper mode.
 
     Expected: `/controller` persistent, version 2, with a positive kraftControllerEpoch; `/controller_epoch` a decimal
-    above the old one; `/migration` of the same controller and epoch, its offset within the log.
+    above the old epoch; `/migration` of the same controller and epoch, its offset within the log.
     """
     for path in ("/controller", "/controller_epoch", "/migration"):
         if path not in tree:

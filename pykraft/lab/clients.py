@@ -12,7 +12,8 @@ from typing import Any, Self
 
 from pykraft.lab import jars
 from pykraft.lab.errors import LabError
-from pykraft.lab.process import Json, JsonProcess, jvm_command
+from pykraft.lab.jvm import jvm_command
+from pykraft.lab.process import Json, JsonProcess
 
 DRAIN_TIMEOUT_S = 400.0
 
@@ -43,7 +44,7 @@ class Accounts:
 
     @classmethod
     def from_report(cls, report: Mapping[str, Any]) -> Self:
-        """From the JSON of the workload's `report` line."""
+        """Build the counts from the workload's `report` line."""
         fields = {key: value for key, value in report.items() if key not in {"event", "errors"}}
         return cls(**fields, errors=tuple(report["errors"]))
 
@@ -57,14 +58,14 @@ class Accounts:
 
 
 def has_librdkafka() -> bool:
-    """Whether confluent-kafka is installed, so that clients of librdkafka can run too."""
+    """Return whether confluent-kafka is installed, which the librdkafka workload needs."""
     return find_spec("confluent_kafka") is not None
 
 
 class Workload:
-    """An idempotent acks=all producer and a consumer group of one, real Kafka clients in one process.
+    """An idempotent acks=all producer and a single-member consumer group, in one process.
 
-    They are Java's, or librdkafka's, for which the package confluent-kafka has to be installed.
+    The clients are Kafka's Java clients, or with `librdkafka` those of the package confluent-kafka.
     """
 
     def __init__(
@@ -80,7 +81,7 @@ class Workload:
         config: Mapping[str, str] | None = None,
         librdkafka: bool = False,
     ) -> None:
-        """`rate` is in messages a second over all partitions of `topic`, which must be there."""
+        """`rate` is in messages per second over all partitions of `topic`, which must exist."""
         settings = {
             "bootstrap": bootstrap,
             "topic": topic,
@@ -114,7 +115,7 @@ class Workload:
 
     @property
     def progress(self) -> Json:
-        """The latest line of accounts; empty before the first."""
+        """The latest message counts; empty until the first are reported."""
         return self.process.events[-1] if self.process.events else {}
 
     def wait_flowing(self, timeout_s: float = 60.0) -> None:
@@ -128,19 +129,19 @@ class Workload:
         )
 
     def finish(self) -> Accounts:
-        """Stop sending, wait for every acknowledgement, read everything, and give the accounts. Raises LabError."""
+        """Stop producing, wait for all acknowledgements, consume the rest, and return the counts. Raises LabError."""
         self.process.send({"op": "stop"})
         report = self.process.wait_event(lambda event: event["event"] == "report", "read everything", DRAIN_TIMEOUT_S)
         self.process.stop()
         return Accounts.from_report(report)
 
     def close(self) -> None:
-        """End it without accounts."""
+        """Kill the clients without a final count."""
         if self.process.running:
             self.process.kill()
 
 
 def require_whole(accounts: Accounts) -> None:
-    """Raises LabError when a message was lost, duplicated, reordered or not acknowledged."""
+    """Raise LabError if a message was lost, duplicated, reordered or not acknowledged."""
     if not accounts.is_whole:
         raise LabError(f"messages were lost, duplicated, reordered or not acknowledged: {accounts}")

@@ -1,7 +1,4 @@
-"""The live view of a run on a terminal: who leads the cluster, every stage on a time line, the clients below it.
-
-Drawn with rich, which is in the extra `lab`.
-"""
+"""The live terminal view of a run: the cluster, a timeline of the stages, and the message rate. Needs rich."""
 
 from __future__ import annotations
 
@@ -25,7 +22,7 @@ from rich.table import Table
 from rich.terminal_theme import TerminalTheme
 from rich.text import Text
 
-from pykraft.lab.cluster import Mode
+from pykraft.lab.nodes import Mode
 from pykraft.lab.report import Check, Report
 from pykraft.lab.watch import Status
 
@@ -75,7 +72,7 @@ class _Stage:
 
 
 class Dashboard:
-    """A `View` that is drawn again as the run goes on, and stays on the screen when it has ended."""
+    """A `View` that is redrawn as the run proceeds, and stays on the screen afterwards."""
 
     def __init__(self, stream: TextIO, *, svg: Path | None = None, clock: Callable[[], float] = time.monotonic) -> None:
         """Draws on `stream`. With `svg` the last state is saved there as a picture."""
@@ -98,7 +95,7 @@ class Dashboard:
 
     def start(self, report: Report) -> None:
         """Start drawing."""
-        self._report = report
+        self._report, self._begun = report, self._clock()
         self._live = Live(
             get_renderable=lambda: self._draw(self._console.width), console=self._console, refresh_per_second=4
         )
@@ -127,7 +124,7 @@ class Dashboard:
         self._received.append((self._elapsed_s, counts["received"]))
 
     def update(self, status: Status) -> None:
-        """Show where the migration stands."""
+        """Show the current migration status."""
         self._status = status
 
     def finish(self) -> None:
@@ -146,7 +143,7 @@ class Dashboard:
             self._live.stop()
 
     def to_svg(self) -> str:
-        """The dashboard as it is now, as a picture that refers to nothing outside itself."""
+        """Return the current dashboard as a self-contained SVG picture."""
         console = Console(
             file=io.StringIO(), record=True, width=WIDTH_MAX, force_terminal=True, color_system="truecolor"
         )
@@ -176,7 +173,7 @@ class Dashboard:
         return Padding(Group(*parts), (0, MARGIN))
 
     def _draw_cluster(self, width: int) -> RenderableType:
-        """Who has the metadata and who receives it, from left to right."""
+        """Draw ZooKeeper, the controller and the brokers, with arrows for the flow of metadata."""
         has_zookeeper = self._modes.get("zookeeper") is not Mode.STOPPED
         leads = self._status.state == DUAL_WRITE
         if not has_zookeeper:

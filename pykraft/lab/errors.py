@@ -1,4 +1,4 @@
-"""The error of the lab: which process, where its log is, and what it said last."""
+"""The lab's error, which names the process and quotes the end of its log."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ LAST_LINES_MAX = 15
 
 
 class LabError(PykraftError):
-    """A real process did not do what was expected, or something the lab needs is missing.
+    """A process did not behave as expected, or the lab lacks a prerequisite.
 
-    `reason` says what happened and what to do; `process` and `log` name the process, if one is concerned,
-    and the file that holds its output. The message ends with the last lines of that file.
+    `reason` says what happened and what to do. `process` names the process, if any, and `log` is its log file. The
+    message ends with the last lines of that file.
     """
 
     def __init__(self, reason: str, *, process: str | None = None, log: Path | None = None) -> None:
@@ -25,7 +25,7 @@ class LabError(PykraftError):
 
 
 def last_lines(path: Path, count: int = LAST_LINES_MAX) -> list[str]:
-    """The last `count` lines of a log file; none when there is no such file."""
+    """Return the last `count` lines of a log file, or no lines if the file does not exist."""
     try:
         with path.open("rb") as file:
             size = file.seek(0, 2)

@@ -58,13 +58,15 @@ class Znode:
     ephemeral: bool
 
     def json(self) -> Data:
-        """Its data as a JSON object, empty when there is none. Raises ValueError."""
+        """Return the data as a JSON object, empty if there is no data. Raises ValueError."""
         return dict(json.loads(self.data)) if self.data else {}
 
 
 def zookeeper_client(connect: str, login: Mapping[str, str] | None = None) -> KazooClient:
-    """A client that is not started yet and logs nothing: the lab stops ZooKeeper on purpose. `login` is kazoo's
-    `sasl_options`."""
+    """Return an unstarted client that logs nothing, since the lab stops ZooKeeper on purpose.
+
+    `login` is kazoo's `sasl_options`.
+    """
     logger = logging.getLogger("pykraft.lab.kazoo")
     logger.addHandler(logging.NullHandler())
     logger.propagate = False
@@ -72,9 +74,9 @@ def zookeeper_client(connect: str, login: Mapping[str, str] | None = None) -> Ka
 
 
 def read_tree(connect: str, root: str = "/", login: Mapping[str, str] | None = None) -> dict[str, Znode]:
-    """All znodes of a ZooKeeper (HOST:PORT) below `root` but its own /zookeeper.
+    """Read all znodes below `root` except /zookeeper. Raises LabError if ZooKeeper cannot be reached.
 
-    It is no snapshot: what changes meanwhile may be seen or not. Raises LabError when it cannot be reached.
+    The result is not a snapshot: concurrent changes may or may not be included.
     """
     client = zookeeper_client(connect, login)
     try:
@@ -101,7 +103,7 @@ def read_tree(connect: str, root: str = "/", login: Mapping[str, str] | None = N
 
 
 def facts_of_tree(tree: Mapping[str, Znode]) -> Facts:
-    """The facts ZooKeeper holds."""
+    """Return the facts in these znodes."""
     facts: Facts = {}
     for path, node in tree.items():
         match path.strip("/").split("/"):
@@ -345,7 +347,7 @@ _RECORDS: dict[str, Callable[[LogImage, Data], None]] = {
 
 
 def differences(left: Facts, right: Facts, left_name: str, right_name: str) -> list[str]:
-    """One sentence for each fact that is not the same on both sides; empty when they agree."""
+    """Return a sentence for each fact that differs between the two sides."""
     found = []
     for path in sorted(left.keys() | right.keys()):
         if left.get(path) != right.get(path):

@@ -1,8 +1,8 @@
-"""Kafka's released jars: fetched once through Maven, then a class path for `java -cp`.
+"""Fetches the jars of Kafka releases once through Maven, and builds class paths for `java -cp`.
 
-They are kept in `$PYKRAFT_JARS`, else in `.jars/` of the checkout, else in `~/.cache/pykraft/jars`. One
-folder per release holds `libs/`, the classes compiled from `pykraft/lab/java/`, a marker `complete`, and what
-`pykraft.lab.prepare` makes.
+The jars are kept in `$PYKRAFT_JARS`, else in `.jars/` of the checkout, else in `~/.cache/pykraft/jars`. Each release
+has a directory with `libs/`, the classes compiled from `pykraft/lab/java/`, the marker file `complete`, and the class
+archive of `pykraft.lab.prepare`.
 """
 
 from __future__ import annotations
@@ -33,35 +33,38 @@ _LOGGING_4 = [
     ("org.apache.logging.log4j", "log4j-slf4j-impl", "2.24.3"),
 ]
 
+_JDK = "a JDK (17 or later)", "openjdk-17-jdk-headless"
+_MAVEN = "Maven", "maven"
+
 _NAMED = re.compile(r"(?P<release>\d+\.\d+)(?:(?P<patch>\.\d+)|-IV\d+)?")
 
 Progress = Callable[[str], None]
 
 
 def has_no_zookeeper(version: str) -> bool:
-    """Whether this release is 4.0 or later: no ZooKeeper in it, and it logs through log4j 2."""
+    """Return whether this release is 4.0 or later, which has no ZooKeeper and logs through log4j 2."""
     return int(version.split(".")[0]) >= 4
 
 
 def release(version: str) -> str:
-    """The release that a version is a patch of, as `3.9` of `3.9.1`."""
+    """Return the minor release of a version: `3.9` for `3.9.1`."""
     return ".".join(version.split(".")[:2])
 
 
 def patch_release(text: str) -> str:
-    """The version that is fetched for `4.4`, `4.4-IV2` or `4.4.0`: a patch that is named, else the newest known one.
+    """Return the version to fetch for `4.4`, `4.4-IV2` or `4.4.0`: the given patch release, else the newest known.
 
-    Raises LabError for a release that pykraft does not know.
+    Raises LabError for an unknown release.
     """
     named = _NAMED.fullmatch(text)
     for known in releases():
         if named is not None and release(known) == named["release"]:
             return text if named["patch"] else known
-    raise LabError(f"unknown release {text!r}: use one of {', '.join(map(release, releases()))}, or a patch of it")
+    raise LabError(f"unknown release {text!r}: use one of {', '.join(map(release, releases()))}, or a patch release")
 
 
 def cache_folder() -> Path:
-    """Where the jars of all releases are kept."""
+    """Return the directory that holds the jars of all releases."""
     named = os.environ.get("PYKRAFT_JARS")
     if named:
         return Path(named)
@@ -72,50 +75,42 @@ def cache_folder() -> Path:
 
 
 def java() -> str:
-    """The `java` to run: of `$JAVA_HOME`, else of the PATH.
-
-    Raises LabError when there is none.
-    """
-    return _program("java", "install a JDK 17, for instance: apt-get install openjdk-17-jdk-headless")
+    """Return the path of `java`. Raises LabError if it is missing."""
+    return programs("java")[0]
 
 
-def keytool() -> str:
-    """The `keytool` of the same Java. Raises LabError when there is none."""
-    return _program("keytool", "it is a part of every JDK, see JAVA_HOME")
-
-
-def _program(name: str, advice: str) -> str:
+def programs(*names: str) -> list[str]:
+    """Return the paths of these programs, in `$JAVA_HOME/bin` or on the PATH. Raises LabError naming all missing."""
     home = os.environ.get("JAVA_HOME")
-    if home and (Path(home) / "bin" / name).exists():
-        return str(Path(home) / "bin" / name)
-    found = shutil.which(name)
-    if found is None:
-        raise LabError(f"there is no {name} on the PATH: {advice}")
-    return found
+    found = {name: (home and shutil.which(name, path=Path(home) / "bin")) or shutil.which(name) for name in names}
+    if missing := [name for name, path in found.items() if path is None]:
+        products, packages = zip(*dict.fromkeys(_MAVEN if name == "mvn" else _JDK for name in missing), strict=True)
+        raise LabError(
+            f"not found on the PATH: {', '.join(missing)}. Install {' and '.join(products)}, for example:"
+            f" apt-get install {' '.join(packages)}"
+        )
+    return [path for path in found.values() if path is not None]
 
 
 def is_present(version: str = DEFAULT_VERSION) -> bool:
-    """Whether the jars of this release have been fetched."""
+    """Return whether the jars of this release have been fetched."""
     return (cache_folder() / version / "complete").exists()
 
 
 def class_path(version: str = DEFAULT_VERSION) -> str:
-    """The class path of one release, as `java -cp` takes it.
-
-    Raises LabError when its jars have not been fetched.
-    """
+    """Return the class path of a release, for `java -cp`. Raises LabError if its jars have not been fetched."""
     if not is_present(version):
         raise LabError(
-            f"the jars of Kafka {version} are not in {cache_folder()}: run tools/setup, "
-            f"or `python -m pykraft.lab.prepare {version}`"
+            f"the jars of Kafka {version} are not in {cache_folder()}: fetch them with"
+            f" `python -m pykraft.lab.prepare {version}`"
         )
     return f"{cache_folder() / version / 'libs'}/*"
 
 
 def class_archive(version: str) -> Path:
-    """Where `pykraft.lab.prepare` keeps the archive of a release's classes, or an empty file if there can be none.
+    """Return the path of a release's class archive. The file is empty if this JVM cannot create an archive.
 
-    It is of use to this Java and to these jars only. Raises LabError when there is no Java, or no jars.
+    The name depends on the JVM and the jars. Raises LabError if either is missing.
     """
     program = Path(java()).resolve()
     used = f"{program} {program.stat().st_mtime_ns} {class_path(version)}"
@@ -123,53 +118,49 @@ def class_archive(version: str) -> Path:
 
 
 def ensure(version: str = DEFAULT_VERSION, progress: Progress = lambda _: None) -> str:
-    """Fetch the jars of one release through Maven if they are not there, and return the class path.
+    """Fetch the jars of a release through Maven unless they are cached, and return the class path.
 
-    `progress` gets a line now and then while Maven works. Safe to call from several processes at once.
-    Raises LabError when Maven is missing or cannot fetch them.
+    `progress` receives a line every few seconds while Maven runs. Safe to call from several processes at once. Raises
+    LabError if Java or Maven is missing, or if the download fails.
     """
-    if not is_present(version):
-        home = cache_folder() / version
-        home.mkdir(parents=True, exist_ok=True)
-        with locked(home / "lock"):
-            if not is_present(version):
-                wanted = [("org.apache.kafka", name, version) for name in ("kafka_2.13", "kafka-tools")]
-                _fetch(version, home, progress, [*wanted, *_logging(version)])
+    wanted = [("org.apache.kafka", name, version) for name in ("kafka_2.13", "kafka-tools")]
+    _ensure(version, cache_folder() / version, progress, [*wanted, *_logging(version)])
     return class_path(version)
 
 
 def ensure_metadata_shell(version: str = DEFAULT_VERSION) -> str:
-    """The class path of `kafka-metadata-shell`, which is in none of the other jars; fetched when it is not there.
-
-    Raises LabError as `ensure` does.
-    """
+    """Like `ensure`, for `kafka-metadata-shell`, which is a separate artifact."""
     return ensure_more(version, "metadata-shell", [("org.apache.kafka", "kafka-shell", version), *_logging(version)])
 
 
 def ensure_more(version: str, folder: str, wanted: Sequence[tuple[str, ...]]) -> str:
-    """The class path of other artifacts, kept in this folder of a release; fetched when they are not there.
+    """Like `ensure`, for other artifacts, which are kept in the subdirectory `folder` of the release.
 
-    `wanted` has group, artifact, version and, where there is one, the classifier. Raises LabError as `ensure` does.
+    Each of `wanted` is (group, artifact, version) with an optional classifier.
     """
     home = cache_folder() / version / folder
-    if not (home / "complete").exists():
-        home.mkdir(parents=True, exist_ok=True)
-        with locked(home / "lock"):
-            if not (home / "complete").exists():
-                _fetch(version, home, lambda _: None, wanted)
+    _ensure(version, home, lambda _: None, wanted)
     return f"{home / 'libs'}/*"
 
 
 @contextmanager
 def locked(path: Path) -> Iterator[None]:
-    """Wait until no other process is in such a block for this file."""
+    """Hold an exclusive lock on the file `path` during the block."""
     with path.open("w") as file:
         fcntl.flock(file, fcntl.LOCK_EX)
         yield
 
 
+def _ensure(version: str, home: Path, progress: Progress, wanted: Sequence[tuple[str, ...]]) -> None:
+    if not (home / "complete").exists():
+        home.mkdir(parents=True, exist_ok=True)
+        with locked(home / "lock"):
+            if not (home / "complete").exists():
+                _fetch(version, home, progress, wanted)
+
+
 def _fetch(version: str, home: Path, progress: Progress, wanted: Sequence[tuple[str, ...]]) -> None:
-    maven = _program("mvn", "install Maven, for instance: apt-get install maven")
+    _, maven = programs("java", "mvn")
     (home / "pom.xml").write_text(_pom(version, wanted))
     log = home / "maven.log"
     progress(f"fetching the jars of Kafka {version} with Maven into {home}")
@@ -205,12 +196,12 @@ def _watch_maven(process: subprocess.Popen[bytes], libs: Path, log: Path, progre
         except subprocess.TimeoutExpired:
             elapsed_s = time.monotonic() - begun
             if elapsed_s > FETCH_TIMEOUT_S:
-                reason = f"Maven has not ended within {FETCH_TIMEOUT_S:.0f} s"
+                reason = f"Maven has not finished within {FETCH_TIMEOUT_S:.0f} s"
                 raise LabError(reason, process="mvn", log=log) from None
             progress(f"  {elapsed_s:3.0f} s: {len(list(libs.iterdir()))} jars")
             continue
         if code:
-            raise LabError(f"Maven ended with {code}: can it reach its repository?", process="mvn", log=log)
+            raise LabError(f"Maven exited with code {code}: is its repository reachable?", process="mvn", log=log)
         return
 
 
@@ -232,38 +223,38 @@ def _pom(version: str, wanted: Sequence[tuple[str, ...]]) -> str:
 
 
 def compiled(version: str = DEFAULT_VERSION) -> str:
-    """The class path of one release with the classes of `pykraft/lab/java/` behind, compiled on first use.
+    """Return the class path of a release plus the classes of `pykraft/lab/java/`, compiled on first use.
 
-    Raises LabError when the jars or `javac` are missing, or when the sources do not compile.
+    Raises LabError if the jars or `javac` are missing, or if the sources do not compile.
     """
     libs = class_path(version)
     return f"{libs}:{compile_sources(version, JAVA_SOURCES, libs)}"  # An archive of classes has to begin like this.
 
 
 def compile_sources(version: str, folder: Path, libs: str) -> Path:
-    """The folder with the classes of all Java files in `folder`, compiled on first use and kept with the release.
+    """Compile the Java files in `folder` on first use, and return the directory of the classes.
 
-    Raises LabError when `javac` is missing, or when the sources do not compile.
+    Raises LabError if `javac` is missing, or if the sources do not compile.
     """
-    sources = sorted(folder.rglob("*.java"))
-    digest = hashlib.sha256(b"".join(source.read_bytes() for source in sources)).hexdigest()[:12]
-    home = cache_folder() / version
-    classes = home / f"classes-{digest}"
+    classes = classes_directory(version, folder)
     if not classes.exists():
-        with locked(home / "lock"):
+        with locked(classes.parent / "lock"):
             if not classes.exists():
-                _compile(folder, sources, libs, classes)
+                _compile(folder, libs, classes)
     return classes
 
 
-def _compile(folder: Path, sources: list[Path], libs: str, classes: Path) -> None:
-    javac = _program(
-        "javac",
-        "a JRE is not enough; install a JDK 17, for instance: apt-get install openjdk-17-jdk-headless",
-    )
+def classes_directory(version: str, sources: Path = JAVA_SOURCES) -> Path:
+    """Return the directory for the classes of the Java files in `sources`; it exists once they are compiled."""
+    digest = hashlib.sha256(b"".join(map(Path.read_bytes, sorted(sources.rglob("*.java"))))).hexdigest()[:12]
+    return cache_folder() / version / f"classes-{digest}"
+
+
+def _compile(folder: Path, libs: str, classes: Path) -> None:
+    (javac,) = programs("javac")
     target = Path(tempfile.mkdtemp(prefix="classes-", dir=classes.parent))
     done = subprocess.run(
-        [javac, "-nowarn", "-proc:none", "-cp", libs, "-d", str(target), *map(str, sources)],
+        [javac, "-nowarn", "-proc:none", "-cp", libs, "-d", str(target), *map(str, sorted(folder.rglob("*.java")))],
         capture_output=True,
         text=True,
         timeout=COMPILE_TIMEOUT_S,

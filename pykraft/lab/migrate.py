@@ -1,4 +1,4 @@
-"""The whole migration on real processes: from a ZooKeeper cluster in use to dual writes, or on to KRaft alone."""
+"""An end-to-end migration with real processes: from a ZooKeeper cluster under load to dual write, or on to KRaft."""
 
 from __future__ import annotations
 
@@ -8,22 +8,27 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import partial
-from pathlib import Path
+from operator import not_
 from typing import Any
 
 from pykraft.lab import jars, releases, tools
 from pykraft.lab.admin import AdminShell
 from pykraft.lab.claim import claim_problems
 from pykraft.lab.clients import Workload, has_librdkafka
-from pykraft.lab.cluster import HOST, Lab, Mode, Node, PykraftNode, ZooKeeperNode, scram_client
+from pykraft.lab.cluster import Lab
+from pykraft.lab.configs import scram_client
 from pykraft.lab.errors import LabError
 from pykraft.lab.facts import LogImage, differences, facts_of_tree, read_tree
+from pykraft.lab.nodes import Mode, Node, PykraftNode, ZooKeeperNode
+from pykraft.lab.ports import HOST
 from pykraft.lab.quorum import PYKRAFT, Quorum
 from pykraft.lab.releases import ACLS, TOKENS
-from pykraft.lab.report import Check, Report, Stage
+from pykraft.lab.report import Check, Report, RunStage
 from pykraft.lab.scenario import ALICE, JAVA_TOPIC, LIBRDKAFKA_TOPIC, WORKLOAD_PARTITIONS, Scenario
 from pykraft.lab.view import View
 from pykraft.lab.watch import Watch
+from pykraft.polling import poll
+from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 
 ISR_TIMEOUT_S = 120.0
 REGISTER_TIMEOUT_S = 90.0
@@ -38,11 +43,11 @@ COPIES = "ZK_MIGRATION"
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """What to run. The `versions` go to the brokers in turn; `controllers` are the `makes` of a `pykraft.lab.quorum`.
-    If there are several, the active one is killed. `rate` is in messages a second. With `finalize` the run does not end
-    with dual writes but goes on to KRaft alone.
+    """The settings of a run. Raises LabError for a combination that cannot be migrated.
 
-    Raises LabError for what cannot be migrated.
+    `versions` are assigned to the brokers round-robin. `controllers` are implementations as in
+    `pykraft.lab.quorum.Quorum`; if there are several, the active controller is killed. `rate` is in messages per
+    second. With `finalize` the run continues past dual write until ZooKeeper is stopped.
     """
 
     versions: tuple[str, ...] = (jars.DEFAULT_VERSION,)
@@ -53,18 +58,19 @@ class Settings:
     finalize: bool = False
 
     def __post_init__(self) -> None:
-        releases.require_migratable(self.versions, [make for make in self.controllers if make != PYKRAFT])
+        releases.require_migratable(self.versions, [each for each in self.controllers if each != PYKRAFT])
         if self.brokers < len(self.versions):
-            raise LabError(f"{len(self.versions)} releases need as many brokers at least, not {self.brokers}")
+            raise LabError(
+                f"{len(self.versions)} releases need at least {len(self.versions)} brokers, not {self.brokers}"
+            )
 
     def version_of(self, broker: int) -> str:
-        """The version that a broker runs."""
+        """Return the Kafka version of a broker."""
         return self.versions[broker % len(self.versions)]
 
     @property
     def has_tokens(self) -> bool:
-        """Whether delegation tokens take part, for which the lab needs SASL; KRaft brokers before 3.6 do not start with
-        a secret for them."""
+        """Whether the run has delegation tokens, which need SASL. KRaft brokers before 3.6 reject a token secret."""
         return TOKENS not in releases.left_out(self.versions)
 
     @property
@@ -74,12 +80,12 @@ class Settings:
 
     @property
     def metadata_version(self) -> str:
-        """Such as 3.9-IV0: the newest that all brokers have."""
+        """The newest metadata.version that all brokers support, such as 3.9-IV0."""
         return releases.metadata_version(self.versions)
 
 
-class Migration:
-    """One run. `run` goes through all stages and returns the report; `lab`, with SASL for tokens, has the processes."""
+class LabMigration:
+    """One migration run in `lab`, which needs `sasl` if the settings have delegation tokens."""
 
     def __init__(self, lab: Lab, settings: Settings, view: View) -> None:
         self.lab, self.settings, self.view = lab, settings, view
@@ -90,7 +96,7 @@ class Migration:
         self.scenario = Scenario(settings.brokers, settings.partitions, left_out=frozenset(left_out))
         self._quorum: Quorum | None = None
         self._killed: int | None = None
-        """The controller that is down because the run wants it."""
+        """The controller that the run has killed on purpose."""
         self._epoch_before = 0
         self._cluster_id = ""
         self._zookeeper: ZooKeeperNode
@@ -101,14 +107,13 @@ class Migration:
         self._watch: Watch | None = None
 
     @property
-    def bootstrap(self) -> str:
-        """HOST:PORT,… of the brokers."""
+    def _bootstrap(self) -> str:
         return ",".join(broker.address for broker in self._brokers.values())
 
     def run(self) -> Report:
-        """Run all stages and checks. Raises LabError when the cluster to migrate cannot be set up.
+        """Run all stages and checks. Raises LabError if the ZooKeeper cluster cannot be set up.
 
-        What goes wrong once the controller has been started is the report's `failure`.
+        An error after that becomes the report's `failure`.
         """
         self.view.start(self.report)
         self._set_up()
@@ -127,7 +132,7 @@ class Migration:
                 self._brokers[broker] = self._start_broker(broker, None, wait=False)
             for node in self._brokers.values():
                 node.process.wait_port(node.port)
-            self._shell = AdminShell(self.lab.folder, self.bootstrap, version=self.settings.newest).start()
+            self._shell = AdminShell(self.lab.folder, self._bootstrap, version=self.settings.newest).start()
             self.lab.own(self._shell.process)
             self._wait(
                 lambda: len(self._nodes()) == self.settings.brokers, "all brokers are in the cluster", ISR_TIMEOUT_S
@@ -136,11 +141,11 @@ class Migration:
                 self.view.node(node.name, Mode.ZOOKEEPER)
             stage.detail = f"brokers of Kafka {self.report.kafka}"
         with self._stage("create topics, configs, users") as stage:
-            self.scenario.make_before(self._shell)
+            self.scenario.populate(self._shell)
             if TOKENS in self.scenario.security:
                 self._alice = self._start_alice()
-                self.scenario.make_tokens(self._alice)
-            self._wait_whole()
+                self.scenario.create_tokens(self._alice)
+            self._wait_in_sync()
             topics = self._shell.call("describe_topics")
             partitions = sum(len(topic["partitions"]) for topic in topics.values())
             stage.detail = f"{len(topics)} topics, {partitions} partitions"
@@ -192,18 +197,18 @@ class Migration:
         if self.settings.finalize:
             self._move_brokers_on()
         with self._stage("compare ZooKeeper with log"):
-            self._wait_whole()
+            self._wait_in_sync()
             self._compare()
         if self.settings.finalize:
             self._finalize()
         with self._stage("read every message"):
-            self._wait_whole()
+            self._wait_in_sync()
             accounts = {topic: workload.finish() for topic, workload in self._workloads.items()}
             self.report.messages, self.report.librdkafka = accounts[JAVA_TOPIC], accounts.get(LIBRDKAFKA_TOPIC)
         self._end_clients(shell=False)
         self.report.checks += [
             self._messages_check(),
-            Check("all partitions are led and in sync", tuple(self._not_whole())),
+            Check("no offline or under-replicated partitions", tuple(self._unhealthy_partitions())),
         ]
 
     def _start_broker(self, broker: int, controllers: str | None, *, wait: bool = True) -> Node:
@@ -218,7 +223,7 @@ class Migration:
         )
 
     def _broker_settings(self) -> dict[str, object]:
-        """Of brokers in either mode; None leaves out what the lab would set."""
+        """Return the settings of brokers in either mode; None removes a default of the lab."""
         replication = self.scenario.workload_replication
         settings: dict[str, object] = {
             "offsets.topic.replication.factor": replication,
@@ -231,10 +236,10 @@ class Migration:
         return f"rack-{broker % 2}"
 
     def _start_clients(self, topic: str) -> Workload:
-        """A producer and a consumer that work on a topic until the end."""
+        """Start a producer and a consumer that use `topic` until the end of the run."""
         self._workloads[topic] = workload = Workload(
             self.lab.folder,
-            self.bootstrap,
+            self._bootstrap,
             topic,
             WORKLOAD_PARTITIONS,
             rate=self.settings.rate,
@@ -249,7 +254,7 @@ class Migration:
             workload.wait_flowing()
 
     def _start_alice(self) -> AdminShell:
-        """A shell that is logged in, as tokens are given to users only."""
+        """Start an authenticated admin client: only authenticated users get delegation tokens."""
         shell = AdminShell(
             self.lab.folder,
             ",".join(f"{HOST}:{broker.sasl_port}" for broker in self._brokers.values()),
@@ -261,13 +266,13 @@ class Migration:
         return shell
 
     def _kill_while_copying(self, quorum: Quorum) -> None:
-        """End the first controller of pykraft's that copies ZooKeeper, as soon as it says so."""
+        """Kill the first pykraft controller that reports that it is copying ZooKeeper's metadata."""
 
         def kill(node_id: int, node: Node, event: dict[str, Any]) -> None:
             if self._killed is None and event.get("state") == COPIES:
                 self._killed = node_id
                 node.process.send_signal(signal.SIGKILL)
-                self.view.note(f"controller {node_id} was killed while it copied")
+                self.view.note(f"controller {node_id} was killed during the metadata copy")
 
         for node_id, node in quorum.nodes.items():
             if isinstance(node, PykraftNode):
@@ -279,7 +284,7 @@ class Migration:
             self._killed = None
 
     def _kill_controller(self, quorum: Quorum) -> None:
-        """During dual writes: another controller goes on with them."""
+        """Kill the active controller in dual write, and wait until another controller continues."""
         with self._stage("kill -9 the active controller") as stage:
             leader, begun = quorum.wait_leader(), time.monotonic()
             self._killed = leader
@@ -288,7 +293,7 @@ class Migration:
             self._wait_state("DUAL_WRITE", DUAL_WRITE_TIMEOUT_S)
             self._restart_killed(quorum)
             self._wait_flowing()
-            stage.detail = f"another one led after {self.report.without_controller_s:.1f} s"
+            stage.detail = f"new leader after {self.report.without_controller_s:.1f} s"
 
     def _roll(self, broker: int, voters: str) -> None:
         self.view.node(f"broker-{broker}", Mode.RESTARTING)
@@ -300,7 +305,7 @@ class Migration:
             f"broker {broker} has registered with the controller",
             REGISTER_TIMEOUT_S,
         )
-        self._wait_whole()
+        self._wait_in_sync()
         self.view.node(f"broker-{broker}", Mode.MIGRATION)
 
     def _kill_and_restart(self) -> None:
@@ -330,7 +335,7 @@ class Migration:
             restarted = time.monotonic()
             self.view.node(node.name, Mode.RESTARTING)
             node.start()
-            self._wait_whole()
+            self._wait_in_sync()
             self.view.node(node.name, Mode.MIGRATION)
             self.report.isr_restored_s = round(time.monotonic() - restarted, 2)
             self._elect_preferred()
@@ -347,7 +352,7 @@ class Migration:
             led[:] = self._partitions()
             return self._is_complete(led) and all(p["leader"] == p["replicas"][0] for p in led)
 
-        # Brokers get it a little after the controller has answered, and each call may ask another one.
+        # Brokers see the election shortly after the response, and each call may reach another broker.
         self._wait(are_elected, "all partitions are led by their preferred leaders", LEADERS_MOVED_TIMEOUT_S)
         return led
 
@@ -364,7 +369,7 @@ class Migration:
                     version=self.settings.version_of(broker),
                     extra=self._broker_settings(),
                 )
-                self._wait_whole()
+                self._wait_in_sync()
                 self.view.node(f"broker-{broker}", Mode.KRAFT)
                 if broker == 0:
                     self.scenario.change_hybrid(self._shell)
@@ -379,18 +384,22 @@ class Migration:
                 alone.stop()
                 alone.finalize(FINALIZE_TIMEOUT_S)
             quorum.leave_zookeeper()
-            self._wait(lambda: self._image().migration_state == POST_MIGRATION, "the log is final", FINALIZE_TIMEOUT_S)
+            self._wait(
+                lambda: self._image().migration_state == POST_MIGRATION,
+                "the migration is finalized",
+                FINALIZE_TIMEOUT_S,
+            )
             self._zookeeper.stop()
             self.view.node(self._zookeeper.name, Mode.STOPPED)
             self.scenario.change_final(self._shell)
             self._wait_flowing()
             image = self._image()
-            stage.detail = f"{len(image.facts)} facts in the log"
+            stage.detail = f"{len(image.facts)} values in the log"
         modes = [f"broker {each} is in ZooKeeper mode" for each, data in image.brokers.items() if _in_zk_mode(data)]
         missing = [f"broker {each} is not registered" for each in self._brokers if each not in image.brokers]
         self.report.checks += [
             Check("all brokers are in KRaft mode", (*modes, *missing)),
-            Check("what clients asked for is in the log alone", tuple(self.scenario.missed(image.facts, "it"))),
+            Check("admin changes are in the log after finalizing", tuple(self.scenario.missed(image.facts, "the log"))),
         ]
 
     def _compare(self) -> None:
@@ -412,8 +421,10 @@ class Migration:
         expected = self.scenario.missed(image.facts, "the image") + self.scenario.missed(zookeeper_facts, "ZooKeeper")
         log_end = watch.status.log_end_offset
         self.report.checks += [
-            Check("ZooKeeper and the metadata log agree", tuple(left), f"{len(image.facts)} facts"),
-            Check("what clients asked for is in both", tuple(expected), f"{len(self.scenario.expected)} values"),
+            Check("ZooKeeper and the metadata log agree", tuple(left), f"{len(image.facts)} values"),
+            Check(
+                "admin changes are in ZooKeeper and the log", tuple(expected), f"{len(self.scenario.expected)} values"
+            ),
             Check(
                 "/controller, /controller_epoch and /migration are as in KIP-866",
                 tuple(claim_problems(tree, self._leader_id, self._epoch_before, log_end)),
@@ -432,13 +443,11 @@ class Migration:
         )
 
     def _agree(self) -> list[str]:
-        """Wait until ZooKeeper and the metadata log agree; returns what differs at the deadline."""
-        deadline = time.monotonic() + AGREE_TIMEOUT_S
-        while True:
-            left = differences(facts_of_tree(self._tree()), self._image().facts, "ZooKeeper", "image")
-            if not left or time.monotonic() > deadline:
-                return left
-            time.sleep(POLL_INTERVAL_S)
+        """Wait until ZooKeeper and the metadata log agree. Return the differences that remain at the deadline."""
+        return poll(
+            lambda: differences(facts_of_tree(self._tree()), self._image().facts, "ZooKeeper", "image"),
+            AGREE_TIMEOUT_S, until=not_, interval_s=POLL_INTERVAL_S,
+        )  # fmt: skip
 
     def _tree(self) -> dict[str, Any]:
         return read_tree(self._zookeeper.address, login=self._zookeeper_login)
@@ -454,8 +463,8 @@ class Migration:
 
     def _image(self) -> LogImage:
         assert self._quorum is not None
-        folder = self._quorum.nodes[self._leader_id].folder
-        segments = sorted((folder / "data/__cluster_metadata-0").glob("*.log"))
+        directory = self._quorum.nodes[self._leader_id].folder
+        segments = sorted((directory / "data" / METADATA_DIRECTORY).glob("*.log"))
         files = ",".join(map(str, segments))
         dump = self._shell.tool(tools.DUMP_LOG, "--cluster-metadata-decoder", "--files", files)
         return LogImage.from_dump(dump.splitlines())
@@ -471,11 +480,11 @@ class Migration:
         ]
 
     def _is_complete(self, partitions: list[dict[str, Any]]) -> bool:
-        """Whether the broker that was asked knows all topics yet."""
+        """Return whether the responding broker already knows all topics."""
         return self.scenario.topics <= {partition["topic"] for partition in partitions}
 
-    def _not_whole(self) -> list[str]:
-        """What is not led and in sync; a topic counts that the broker asked does not know yet."""
+    def _unhealthy_partitions(self) -> list[str]:
+        """List offline and under-replicated partitions, and topics that the responding broker does not know yet."""
         described = self._partitions()
         known = {partition["topic"] for partition in described}
         return [f"{topic} is not known" for topic in self.scenario.topics - known] + [
@@ -484,15 +493,15 @@ class Migration:
             if p["leader"] < 0 or set(p["isr"]) != set(p["replicas"])
         ]
 
-    def _wait_whole(self) -> None:
-        """Wait until all brokers run and all partitions are led and in sync. Raises LabError."""
+    def _wait_in_sync(self) -> None:
+        """Wait until no partition is offline or under-replicated. Raises LabError, also if a broker exits."""
 
-        def is_whole() -> bool:
+        def is_in_sync() -> bool:
             for node in self._brokers.values():
                 _require_running(node)
-            return not self._not_whole()
+            return not self._unhealthy_partitions()
 
-        self._wait(is_whole, "all partitions are led and in sync", ISR_TIMEOUT_S, self._not_whole)
+        self._wait(is_in_sync, "no partition is offline or under-replicated", ISR_TIMEOUT_S, self._unhealthy_partitions)
 
     def _wait_state(self, state: str, timeout_s: float) -> None:
         watch = self._watch
@@ -506,27 +515,26 @@ class Migration:
         timeout_s: float,
         missing: Callable[[], list[str]] = list,
     ) -> None:
-        """Wait until `condition()`, which `what` describes. Raises LabError at the deadline."""
-        deadline = time.monotonic() + timeout_s
-        while not condition():
-            controllers = {} if self._quorum is None else self._quorum.nodes
+        """Wait until `condition()`, which `what` describes. Raises LabError on timeout or if a controller exits."""
+        controllers = {} if self._quorum is None else self._quorum.nodes
+
+        def is_met() -> bool:
+            if condition():
+                return True
             for node_id, node in controllers.items():
                 if node_id != self._killed:
                     _require_running(node)
-            if time.monotonic() > deadline:
-                state = self._watch.status.state if self._watch is not None else "not begun"
-                problem = f"not within {timeout_s:.0f} s: {what} (migration {state})"
-                controller = controllers[self._leader_id] if controllers else None
-                raise LabError(
-                    "\n  ".join([problem, *missing()[:10]]),
-                    process=controller.name if controller else None,
-                    log=controller.process.log if controller else None,
-                )
-            time.sleep(POLL_INTERVAL_S)
+            return False
+
+        if not poll(is_met, timeout_s, interval_s=POLL_INTERVAL_S):
+            state = self._watch.status.state if self._watch is not None else "not started"
+            problem = f"timed out after {timeout_s:.0f} s waiting until {what} (migration state: {state})"
+            reason = "\n  ".join([problem, *missing()[:10]])
+            raise controllers[self._leader_id].process.failure(reason) if controllers else LabError(reason)
 
     @contextmanager
-    def _stage(self, name: str) -> Iterator[Stage]:
-        stage = Stage(name)
+    def _stage(self, name: str) -> Iterator[RunStage]:
+        stage = RunStage(name)
         self.report.stages.append(stage)
         self.view.begin(name)
         begun = time.monotonic()
@@ -547,21 +555,10 @@ class Migration:
                 self._watch = None
 
 
-def how_to_connect(folder: Path, migration: Migration) -> str:
-    """How to connect to a cluster that is left running, its processes, and how to end it."""
-    lines = [f"left running in {folder}:", f"  bootstrap.servers={migration.bootstrap}"]
-    for node in migration.lab.nodes.values():
-        if node.process.running:
-            events = f", events {node.folder / (node.name + '.events')}" if isinstance(node, PykraftNode) else ""
-            lines.append(f"  {node.name:<16} pid {node.process.pid:<8} {node.address}  log {node.process.log}{events}")
-    lines.append(f"end it with: pykraft lab down --folder {folder}")
-    return "\n".join(lines)
-
-
 def _in_zk_mode(registration: dict[str, Any]) -> bool:
     return bool(registration.get("isMigratingZkBroker"))
 
 
 def _require_running(node: Node) -> None:
     if not node.process.running:
-        raise node.process.failure(f"ended with {node.process.returncode}")
+        raise node.process.failure(f"exited with code {node.process.returncode}")

@@ -1,30 +1,52 @@
-"""What the processes of a release start with: its jars, and an archive of its classes.
+"""Prepares Kafka releases for the lab: fetches their jars and creates a class archive.
 
-The archive has them as a JVM has them in memory (Java calls it application class data sharing), which saves Kafka a
-third of the work of a start. It is made once for each release, and kept with its jars.
+The archive (Java's application class data sharing) saves a third of the work of starting Kafka. It is created once per
+release and kept with the jars.
 """
 
 from __future__ import annotations
 
+import argparse
+import re
 import sys
 import tempfile
+from collections.abc import Collection
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 from pykraft.lab import jars
-from pykraft.lab.cluster import HOST, Lab, free_port, new_cluster_id
+from pykraft.lab.cluster import Lab, new_cluster_id
 from pykraft.lab.errors import LabError
+from pykraft.lab.ports import HOST, free_port
 
 NODE_ID: Final = 1
 END_TIMEOUT_S: Final = 300.0
 """The archive is written when the process ends."""
 
 
-def prepare(version: str = jars.DEFAULT_VERSION, progress: jars.Progress = lambda _: None) -> None:
-    """Fetch the jars of a release, as `jars.ensure` does, and make the archive of its classes, unless they are there.
+def prepare_all(versions: Collection[str], progress: jars.Progress, *, compiled: Collection[str] = ()) -> None:
+    """Prepare each release, and compile the lab's Java clients for those in `compiled`.
 
-    Safe to call from several processes at once. Where this Java can make no archive, there is none, and that is fine.
-    Raises LabError for the jars.
+    Raises LabError. Before any work starts, one error names all the programs that are needed and missing.
+    """
+    needed = {
+        "java": True,
+        "javac": not all(jars.classes_directory(version).exists() for version in compiled),
+        "mvn": not all(map(jars.is_present, versions)),
+    }
+    jars.programs(*(name for name, is_needed in needed.items() if is_needed))
+    for version in dict.fromkeys(versions):
+        prepare(version, progress)
+    for version in compiled:
+        jars.compiled(version)
+
+
+def prepare(version: str = jars.DEFAULT_VERSION, progress: jars.Progress = lambda _: None) -> None:
+    """Fetch the jars of a release and create its class archive, unless both exist.
+
+    Safe to call from several processes at once. A JVM that cannot create an archive is no error. Raises LabError if the
+    jars cannot be fetched.
     """
     jars.ensure(version, progress)
     archive = jars.class_archive(version)
@@ -33,24 +55,24 @@ def prepare(version: str = jars.DEFAULT_VERSION, progress: jars.Progress = lambd
     try:
         with jars.locked(archive.parent / "lock"):
             if not archive.exists():
-                progress(f"Kafka {version}: starting it once, to make an archive of its classes")
+                progress(f"Kafka {version}: starting it once to create a class archive, for faster starts")
                 _archive(version, archive)
     except (LabError, OSError) as error:
-        progress(f"  there is none, and Kafka starts as before: {error}")
+        progress(f"  continuing without a class archive: {error}")
 
 
 def _archive(version: str, archive: Path) -> None:
-    """Make it; an empty file if this Java makes none, so that nobody tries again. Raises LabError and OSError."""
-    with tempfile.TemporaryDirectory(prefix="classes-", dir=archive.parent) as folder:
-        made = Path(folder) / archive.name
-        _make(version, Path(folder), made)
-        if not made.exists():
-            made.touch()
-        made.rename(archive)  # Whole: a JVM crashes with a part of one.
+    """Create the archive, or an empty file if this JVM cannot, so that it is tried once. Raises LabError, OSError."""
+    with tempfile.TemporaryDirectory(prefix="classes-", dir=archive.parent) as directory:
+        created = Path(directory) / archive.name
+        _record_classes(version, Path(directory), created)
+        if not created.exists():
+            created.touch()
+        created.rename(archive)  # Atomic: a partial archive crashes the JVM.
 
 
-def _make(version: str, folder: Path, archive: Path) -> None:
-    """Run a broker that is its own controller, which have most classes. Raises LabError."""
+def _record_classes(version: str, directory: Path, archive: Path) -> None:
+    """Run a combined broker and controller, which loads most of Kafka's classes. Raises LabError."""
     port = free_port()
     listener = f"PLAINTEXT://{HOST}:{free_port()}"
     roles = {
@@ -58,7 +80,7 @@ def _make(version: str, folder: Path, archive: Path) -> None:
         "listeners": f"{listener},CONTROLLER://{HOST}:{port}",
         "advertised.listeners": listener,
     }
-    with Lab(folder, version) as lab:
+    with Lab(directory, version) as lab:
         options = (f"-XX:ArchiveClassesAtExit={archive}", "-Xlog:cds*=off")
         cluster_id = new_cluster_id()
         node = lab.kraft_controller(NODE_ID, cluster_id, port=port, extra=roles, jvm_options=options, wait=False)
@@ -68,13 +90,18 @@ def _make(version: str, folder: Path, archive: Path) -> None:
 
 
 def main() -> None:
-    """`python -m pykraft.lab.prepare [VERSION]…`: prepare those releases, and compile the lab's own classes."""
-    for version in sys.argv[1:] or [jars.DEFAULT_VERSION]:
-        try:
-            prepare(version, lambda line: print(line, file=sys.stderr))  # noqa: T201  a program's progress
-            jars.compiled(version)
-        except LabError as error:
-            sys.exit(f"pykraft.lab.prepare: {error}")
+    """Prepare the releases on the command line, and compile the lab's own classes."""
+    parser = argparse.ArgumentParser(
+        "python -m pykraft.lab.prepare", description="Fetch the jars of Kafka releases and prepare them for the lab."
+    )
+    parser.add_argument("releases", nargs="*", default=[jars.DEFAULT_VERSION], metavar="RELEASE", help="such as 3.9.1")
+    try:
+        # A full version is taken as it is: adding support for a release starts with fetching its jars.
+        given = parser.parse_args().releases
+        versions = [each if re.fullmatch(r"\d+\.\d+\.\d+", each) else jars.patch_release(each) for each in given]
+        prepare_all(versions, partial(print, file=sys.stderr), compiled=versions)
+    except LabError as error:
+        sys.exit(f"pykraft.lab.prepare: {error}")
 
 
 if __name__ == "__main__":

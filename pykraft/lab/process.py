@@ -1,4 +1,4 @@
-"""One process of the lab: started, watched through its log, stopped, killed, paused; it never outlives the lab."""
+"""Child processes of the lab: start, wait for output, stop, kill and pause. None outlives the lab unless released."""
 
 from __future__ import annotations
 
@@ -7,7 +7,6 @@ import contextlib
 import json
 import os
 import signal
-import socket
 import subprocess
 import sys
 import threading
@@ -16,8 +15,10 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import IO, Any, Self
 
-from pykraft.lab import jars
 from pykraft.lab.errors import LabError
+from pykraft.lab.jvm import jvm_command as jvm_command
+from pykraft.lab.ports import is_open as is_open
+from pykraft.polling import poll
 
 POLL_INTERVAL_S = 0.05
 EVENTS_MAX = 1_000_000
@@ -48,7 +49,7 @@ for fd in watched.values():
 
 
 class _Guard:
-    """The helper process that ends our processes when this one dies, by SIGKILL too."""
+    """A helper process that kills the lab's processes when this process dies, even by SIGKILL."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
@@ -80,9 +81,9 @@ _guard = _Guard()
 
 
 class Process:
-    """A process whose stdout and stderr go to `FOLDER/NAME.log`, which is appended to from run to run.
+    """A process whose stdout and stderr are appended to `folder`/`name`.log across restarts.
 
-    It runs in `folder`, unless `directory` is another one.
+    The working directory is `directory`, by default `folder`.
     """
 
     def __init__(
@@ -101,12 +102,12 @@ class Process:
         self._process: subprocess.Popen[bytes] | None = None
         self._log_begin = 0
         self.begun = 0.0
-        """When it was last started, by time.monotonic()."""
+        """The time.monotonic() of the last start."""
 
     def start(self) -> Self:
-        """Start it. Raises LabError when it runs already or the program is missing."""
+        """Start the process. Raises LabError if it is already running or the program is missing."""
         if self.running:
-            raise LabError("is running already", process=self.name)
+            raise LabError("is already running", process=self.name)
         self.folder.mkdir(parents=True, exist_ok=True)
         with self.log.open("ab") as output:
             self._log_begin = output.tell()
@@ -132,33 +133,33 @@ class Process:
 
     @property
     def running(self) -> bool:
-        """Whether it has been started and has not ended."""
+        """Whether the process has been started and has not exited."""
         return self._process is not None and self._process.poll() is None
 
     @property
     def pid(self) -> int:
-        """Its process id. Raises LabError before the first start."""
+        """The process id. Raises LabError before the first start."""
         if self._process is None:
             raise LabError("has not been started", process=self.name)
         return self._process.pid
 
     @property
     def returncode(self) -> int | None:
-        """What it ended with, -N for signal N; None while it runs."""
+        """The exit code, -N for signal N, or None while the process is running."""
         return None if self._process is None else self._process.poll()
 
     def send_signal(self, number: signal.Signals) -> None:
-        """Send it a signal. Raises LabError when it does not run."""
+        """Send a signal. Raises LabError if the process is not running."""
         if self._process is None or not self.running:
-            raise LabError(f"cannot get {number.name}: it does not run", process=self.name, log=self.log)
+            raise LabError(f"cannot be sent {number.name}: not running", process=self.name, log=self.log)
         self._process.send_signal(number)
 
     def stop(self, timeout_s: float = 60.0) -> int:
-        """SIGTERM, and SIGKILL when it is still there after `timeout_s`; returns what it ended with."""
+        """Send SIGTERM, then SIGKILL after `timeout_s`, and return the exit code."""
         return self._end(signal.SIGTERM, timeout_s)
 
     def kill(self) -> int:
-        """SIGKILL; returns when it is gone."""
+        """Send SIGKILL, wait for the exit, and return the exit code."""
         return self._end(signal.SIGKILL, 60.0)
 
     def _end(self, number: signal.Signals, timeout_s: float) -> int:
@@ -177,37 +178,34 @@ class Process:
         return process.returncode
 
     def _ended(self, process: subprocess.Popen[bytes]) -> None:
-        """Called when the process is gone; nothing to do here."""
+        """Clean up after the process has exited; for subclasses."""
 
     def pause(self) -> None:
-        """SIGSTOP: it stands still, its connections stay open."""
+        """Send SIGSTOP: the process freezes and its connections stay open."""
         self.send_signal(signal.SIGSTOP)
 
     def resume(self) -> None:
-        """SIGCONT."""
+        """Send SIGCONT."""
         self.send_signal(signal.SIGCONT)
 
     def release(self) -> None:
-        """Leave it running when this process ends."""
+        """Let the process keep running after the lab exits."""
         _guard.send("end", self.pid)
         process, self._process = self._process, None
         assert process is not None
         process.returncode = 0  # it is not ours any more: no warning about a child left behind
 
     def failure(self, reason: str) -> LabError:
-        """A LabError about this process with the end of its log."""
+        """Return a LabError about this process, with the last lines of its log."""
         return LabError(reason, process=self.name, log=self.log)
 
     def wait_exit(self, timeout_s: float = 60.0) -> int:
-        """Wait until it ends by itself. Raises LabError at the deadline."""
+        """Wait until the process exits by itself and return the exit code. Raises LabError on timeout."""
         self.wait_for(lambda: not self.running, "ended", timeout_s, must_run=False)
         return self._end(signal.SIGKILL, 1.0)
 
     def wait_log(self, text: str, timeout_s: float = 60.0) -> str:
-        """Wait for a line with `text` logged since the last start, and return it.
-
-        Raises LabError at the deadline.
-        """
+        """Wait for a log line since the last start that contains `text`, and return it. Raises LabError on timeout."""
         reader = LogReader(self.log, self._log_begin)
         found: list[str] = []
 
@@ -219,53 +217,58 @@ class Process:
         return found[0]
 
     def has_logged(self, text: str) -> bool:
-        """Whether a whole line since the last start has `text`."""
+        """Return whether a complete log line since the last start contains `text`."""
         return any(text in line for line in LogReader(self.log, self._log_begin).new_lines())
 
     def wait_port(self, port: int, timeout_s: float = 90.0) -> None:
-        """Wait until something listens on 127.0.0.1:`port`. Raises LabError at the deadline."""
+        """Wait until 127.0.0.1:`port` accepts connections. Raises LabError on timeout."""
         self.wait_for(lambda: is_open(port), f"listened on 127.0.0.1:{port}", timeout_s)
 
     def wait_for(self, condition: Callable[[], bool], what: str, timeout_s: float, *, must_run: bool = True) -> None:
-        """Wait until `condition()`. Raises LabError at the deadline, or when the process ends before.
+        """Wait until `condition()` is true. Raises LabError on timeout, or if the process exits first.
 
-        `what` completes the sentence "it has not …".
+        `what` completes the error message "NAME has not …".
         """
-        deadline = time.monotonic() + timeout_s
-        while True:
-            alive = self.running  # asked first: what it did just before it ended counts
-            if condition():
-                return
-            if must_run and not alive:
-                raise self.failure(f"ended with {self.returncode} and has not {what}")
-            if time.monotonic() > deadline:
-                raise self.failure(f"has not {what} within {timeout_s:.0f} s")
-            time.sleep(POLL_INTERVAL_S)
+        # `running` is read first, so that what the process did just before its exit still counts.
+        is_alive, is_met = poll(
+            lambda: (self.running or not must_run, condition()),
+            timeout_s,
+            until=lambda found: found[1] or not found[0],
+            interval_s=POLL_INTERVAL_S,
+        )
+        if not is_met:
+            raise self._unmet(what, timeout_s if is_alive else None)
+
+    def _unmet(self, what: str, timeout_s: float | None) -> LabError:
+        """Return the error of a wait that timed out or, without `timeout_s`, that the process's exit ended."""
+        if timeout_s is None:
+            return self.failure(f"exited with code {self.returncode} and has not {what}")
+        return self.failure(f"has not {what} within {timeout_s:.0f} s")
 
 
 class LogReader:
-    """Reads what is appended to a log file, whole lines only."""
+    """Reads the complete lines that are appended to a log file."""
 
     def __init__(self, path: Path, position: int = 0) -> None:
         self._path, self._position = path, position
 
     def new_lines(self) -> list[str]:
-        """The lines written since the last call."""
+        """Return the lines written since the last call."""
         try:
             with self._path.open("rb") as file:
                 file.seek(self._position)
                 data = file.read()
         except FileNotFoundError:
             return []
-        whole = data.rfind(b"\n") + 1
-        self._position += whole
-        return data[:whole].decode(errors="replace").splitlines()
+        complete = data.rfind(b"\n") + 1
+        self._position += complete
+        return data[:complete].decode(errors="replace").splitlines()
 
 
 class EventProcess(Process):
-    """A process that writes JSON lines on stdout, kept in `FOLDER/NAME.events`; its stderr is the log.
+    """A process that writes JSON lines to stdout, kept in `folder`/`name`.events. Its stderr is the log.
 
-    As stdout is a file the process can outlive this one.
+    Because stdout is a file, the process can outlive the lab.
     """
 
     def __init__(self, name: str, command: list[str], folder: Path, *, env: Mapping[str, str] | None = None) -> None:
@@ -277,7 +280,7 @@ class EventProcess(Process):
         self._closed = False
 
     def on_event(self, listener: Callable[[Json], None]) -> None:
-        """Have `listener` called, in the reading thread, for each event from now on."""
+        """Call `listener` for each future event, in the reader thread."""
         self._listeners.append(listener)
 
     def _spawn(self, output: IO[bytes]) -> subprocess.Popen[bytes]:
@@ -304,7 +307,7 @@ class EventProcess(Process):
     def _follow(self, reader: LogReader, process: subprocess.Popen[bytes]) -> None:
         ended = False
         while not ended:
-            ended = process.poll() is not None  # asked first: what it wrote before it ended is read below
+            ended = process.poll() is not None  # Checked first, so that the last output is read below.
             for line in reader.new_lines():
                 self._deliver(line)
             if not ended:
@@ -333,9 +336,9 @@ class EventProcess(Process):
             self._changed.notify_all()
 
     def wait_event(self, wanted: Callable[[Json], bool], what: str, timeout_s: float = 60.0, *, since: int = 0) -> Json:
-        """The first event from index `since` on for which `wanted(event)`; waits for it.
+        """Wait for the first event from index `since` on that `wanted` accepts, and return it.
 
-        Raises LabError at the deadline, or when stdout is closed before; `what` completes "it has not …".
+        Raises LabError on timeout, or if stdout closes first. `what` completes the error message "NAME has not …".
         """
         deadline = time.monotonic() + timeout_s
         position = since
@@ -346,10 +349,10 @@ class EventProcess(Process):
                         return self.events[position]
                     position += 1
                 if self._closed:
-                    raise self.failure(f"ended with {self.returncode} and has not {what}")
+                    raise self._unmet(what, None)
                 remaining_s = deadline - time.monotonic()
                 if remaining_s <= 0:
-                    raise self.failure(f"has not {what} within {timeout_s:.0f} s")
+                    raise self._unmet(what, timeout_s)
                 self._changed.wait(remaining_s)
 
     def _ended(self, process: subprocess.Popen[bytes]) -> None:
@@ -380,15 +383,15 @@ class JsonProcess(EventProcess):
         self._close()
 
     def send(self, message: Json) -> None:
-        """Write one JSON line to its stdin. Raises LabError when it has ended."""
+        """Write one JSON line to the process's stdin. Raises LabError if the process has exited."""
         process = self._process
         if process is None or process.stdin is None or process.stdin.closed:
-            raise self.failure("takes no input: it does not run")
+            raise self.failure("cannot receive input: not running")
         try:
             process.stdin.write(json.dumps(message).encode() + b"\n")
             process.stdin.flush()
         except OSError as error:
-            raise self.failure(f"takes no more input: {error}") from error
+            raise self.failure(f"cannot receive input: {error}") from error
 
     def _ended(self, process: subprocess.Popen[bytes]) -> None:
         super()._ended(process)
@@ -396,77 +399,3 @@ class JsonProcess(EventProcess):
             if pipe is not None:
                 with contextlib.suppress(OSError):  # what was not written any more goes nowhere
                     pipe.close()
-
-
-def is_open(port: int) -> bool:
-    """Whether something listens on 127.0.0.1:`port`."""
-    try:
-        socket.create_connection(("127.0.0.1", port), 1.0).close()
-    except OSError:
-        return False
-    return True
-
-
-def jvm_command(
-    version: str,
-    folder: Path,
-    main: str,
-    arguments: list[str],
-    *,
-    class_path: str,
-    heap_mb: int = 256,
-    log_level: str = "INFO",
-    log_target: str = "System.out",
-    jvm_options: tuple[str, ...] = (),
-) -> list[str]:
-    """The command line of a small JVM, its logging set up by a file written into `folder`.
-
-    `log_target` is `System.out` or `System.err`; several of these JVMs share a few cores, hence SerialGC and
-    the first compiler tier only.
-    """
-    folder.mkdir(parents=True, exist_ok=True)
-    layout = "[%d] %p %m (%c)%n"
-    if jars.has_no_zookeeper(version):
-        settings = folder / "log4j2.properties"
-        settings.write_text(
-            f"status=warn\nappender.out.type=Console\nappender.out.name=out\n"
-            f"appender.out.target={log_target.upper().replace('.', '_')}\n"
-            "appender.out.layout.type=PatternLayout\n"
-            f"appender.out.layout.pattern={layout}\n"
-            f"rootLogger.level={log_level}\nrootLogger.appenderRef.out.ref=out\n"
-        )
-        logging = f"-Dlog4j2.configurationFile={settings}"
-    else:
-        settings = folder / "log4j.properties"
-        settings.write_text(
-            f"log4j.rootLogger={log_level}, out\nlog4j.appender.out=org.apache.log4j.ConsoleAppender\n"
-            f"log4j.appender.out.target={log_target}\nlog4j.appender.out.layout=org.apache.log4j.PatternLayout\n"
-            f"log4j.appender.out.layout.ConversionPattern={layout}\n"
-        )
-        logging = f"-Dlog4j.configuration=file:{settings}"
-    return [
-        jars.java(),
-        f"-Xmx{heap_mb}m",
-        "-XX:+UseSerialGC",
-        "-XX:TieredStopAtLevel=1",
-        *_class_archive(version, class_path),
-        "-Djava.awt.headless=true",
-        *jvm_options,
-        logging,
-        "-cp",
-        class_path,
-        main,
-        *arguments,
-    ]
-
-
-def _class_archive(version: str, class_path: str) -> list[str]:
-    """The options with which a JVM takes Kafka's classes from their archive, if there is one for this class path.
-
-    One that does not suit it after all is left alone, without a word.
-    """
-    if not jars.is_present(version) or not class_path.startswith(jars.class_path(version)):
-        return []
-    archive = jars.class_archive(version)
-    is_there = archive.exists() and archive.stat().st_size
-    return [f"-XX:SharedArchiveFile={archive}", "-Xlog:cds*=off"] if is_there else []

@@ -1,8 +1,7 @@
-"""Controllers of one quorum: pykraft's, Apache Kafka's, or both side by side."""
+"""A controller quorum of pykraft controllers, Apache Kafka controllers, or both."""
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, Self, TypeVar
 
@@ -10,6 +9,7 @@ import trio
 
 from pykraft.lab.cluster import HOST, Config, Lab, Node, PykraftNode, free_port
 from pykraft.lab.errors import LabError
+from pykraft.polling import poll
 from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.messages.describe_quorum_request import DescribeQuorumRequestData, PartitionData, TopicData
 from pykraft.protocol.messages.describe_quorum_response import DescribeQuorumResponseData
@@ -20,18 +20,18 @@ from pykraft.transport import FrameError, connect
 FIRST_ID: Final = 3000
 PYKRAFT: Final = "pykraft"
 LEADER_TIMEOUT_S: Final = 120.0
-ASK_TIMEOUT_S: Final = 5.0
+REQUEST_TIMEOUT_S: Final = 5.0
 POLL_INTERVAL_S: Final = 0.02
 
 T = TypeVar("T")
 
 
 class Quorum:
-    """The controllers of a `lab`; their ids count from FIRST_ID.
+    """The controllers of `lab`, with node ids from FIRST_ID.
 
-    `makes` says for each whose it is: `pykraft`, or the version of an Apache Kafka. `release` is the metadata.version
-    that they begin with; with `zookeeper` they migrate it. `arguments` are further ones of pykraft's, `extra` are
-    settings of all.
+    `makes` has the implementation of each controller: `pykraft`, or an Apache Kafka version. `release` is the initial
+    metadata.version. With `zookeeper` the controllers migrate that cluster. `arguments` go to pykraft's command line,
+    and `extra` are settings for all controllers.
     """
 
     def __init__(
@@ -56,11 +56,11 @@ class Quorum:
 
     @property
     def voters(self) -> str:
-        """For `controller.quorum.voters` of the brokers."""
+        """The value of controller.quorum.voters."""
         return ",".join(f"{node_id}@{HOST}:{port}" for node_id, port in self._ports.items())
 
     def start(self, cluster_id: str) -> Self:
-        """Start all, and wait until one of them leads and pykraft's say that they are ready. Raises LabError."""
+        """Start all controllers, and wait for a leader and for pykraft's `ready` events. Raises LabError."""
         self._cluster_id = cluster_id
         for node_id in self.makes:
             self.nodes[node_id] = self._start_one(node_id, self._zookeeper)
@@ -71,14 +71,14 @@ class Quorum:
         return self
 
     def leave_zookeeper(self) -> None:
-        """Restart all without ZooKeeper, one after the other, which ends their migration. Raises LabError."""
+        """Finalize the migration with a rolling restart without the ZooKeeper settings. Raises LabError."""
         for node_id in self.makes:
             self.nodes[node_id].stop()
             self.nodes[node_id] = self._start_one(node_id, None)
             self.wait_caught_up(node_id)
 
     def restart(self, node_id: int) -> None:
-        """Start a controller that was killed, and wait until it has what the others have. Raises LabError."""
+        """Start a killed controller and wait until it has caught up. Raises LabError."""
         self.nodes[node_id].process.start()
         self.wait_caught_up(node_id)
 
@@ -89,32 +89,32 @@ class Quorum:
             "zookeeper": zookeeper,
             "wait": False,
         }
-        make = self.makes[node_id]
-        if make == PYKRAFT:
+        implementation = self.makes[node_id]
+        if implementation == PYKRAFT:
             extra = {"controller.quorum.voters": self.voters, **self._extra}
             return self._lab.pykraft(
                 node_id, cluster_id=self._cluster_id, arguments=self._arguments, extra=extra, **options
             )
         return self._lab.kraft_controller(
-            node_id, self._cluster_id, voters=self.voters, version=make, extra=self._extra, **options
+            node_id, self._cluster_id, voters=self.voters, version=implementation, extra=self._extra, **options
         )
 
     def wait_leader(self, *, other_than: int | None = None) -> int:
-        """The id of the active controller, once there is one `other_than` this. Raises LabError."""
+        """Wait for an active controller, `other_than` the given node, and return its id. Raises LabError."""
 
         def leading() -> list[int]:
             others = [(node_id, node) for node_id, node in self.nodes.items() if node_id != other_than]
             return [node_id for node_id, node in others if node.is_running and self._described(node) is not None]
 
-        return self._wait(leading, "a controller leads")[0]
+        return self._wait(leading, "an active controller")[0]
 
     def wait_caught_up(self, node_id: int) -> None:
-        """Until a controller has all that the leader has committed. Raises LabError."""
+        """Wait until a controller has replicated the log up to the high watermark. Raises LabError."""
 
         def has_caught_up() -> bool:
             node = self.nodes[node_id]
             if not node.is_running:
-                raise node.process.failure(f"ended with {node.process.returncode}")
+                raise node.process.failure(f"exited with code {node.process.returncode}")
             described = self._described(self.nodes[self.wait_leader()])
             if described is None or described.high_watermark < 0:  # A new leader does not know it at once.
                 return False
@@ -123,37 +123,33 @@ class Quorum:
                 for each in described.current_voters
             )
 
-        self._wait(has_caught_up, f"controller {node_id} has caught up")
+        self._wait(has_caught_up, f"controller {node_id} to catch up")
 
     def kill_leader(self) -> int:
-        """End the active controller with SIGKILL, and wait for another one; gives the id of the killed one. Raises
-        LabError."""
+        """SIGKILL the active controller, wait for a new leader, and return the killed node's id. Raises LabError."""
         killed = self.wait_leader()
         self.nodes[killed].kill()
         self.wait_leader(other_than=killed)
         return killed
 
     def _wait(self, condition: Callable[[], T], what: str) -> T:
-        deadline_s = time.monotonic() + LEADER_TIMEOUT_S
-        while not (result := condition()):
-            if time.monotonic() > deadline_s:
-                raise LabError(f"not within {LEADER_TIMEOUT_S:.0f} s: {what}; look into the logs in {self._lab.folder}")
-            time.sleep(POLL_INTERVAL_S)
+        if not (result := poll(condition, LEADER_TIMEOUT_S, interval_s=POLL_INTERVAL_S)):
+            raise LabError(f"timed out after {LEADER_TIMEOUT_S:.0f} s waiting for {what}; see {self._lab.folder}")
         return result
 
     def _described(self, node: Node) -> Described | None:
-        """The quorum as this controller describes it; None unless it leads."""
+        """Return the quorum as this controller describes it, or None if it is not the leader."""
         try:
-            answer = trio.run(self._ask, node)
+            response = trio.run(self._describe_quorum, node)
         except (OSError, ProtocolError, FrameError, trio.BrokenResourceError, trio.TooSlowError):
             return None
-        if answer.error_code or not answer.topics or answer.topics[0].partitions[0].error_code:
+        if response.error_code or not response.topics or response.topics[0].partitions[0].error_code:
             return None
-        return answer.topics[0].partitions[0]
+        return response.topics[0].partitions[0]
 
-    async def _ask(self, node: Node) -> DescribeQuorumResponseData:
+    async def _describe_quorum(self, node: Node) -> DescribeQuorumResponseData:
         request = DescribeQuorumRequestData(topics=[TopicData(METADATA_TOPIC, [PartitionData(0)])])
         security = None if self._lab.security is None else self._lab.security.at_controllers
-        with trio.fail_after(ASK_TIMEOUT_S):
+        with trio.fail_after(REQUEST_TIMEOUT_S):
             async with connect(HOST, node.port, "pykraft lab", security=security) as connection:
                 return await connection.ask(request, 0, DescribeQuorumResponseData)

@@ -1,4 +1,4 @@
-"""What each release of Kafka can migrate from ZooKeeper to KRaft, and what a run with it therefore leaves out.
+"""The metadata that each Kafka release can migrate from ZooKeeper to KRaft.
 
 Sources: KafkaConfig.scala (validateValues), MetadataVersion.java and docs/ops.html of each release.
 """
@@ -28,7 +28,7 @@ ACLS, SCRAM, TOKENS = "ACLs", "SCRAM users", "delegation tokens"
 
 _LEFT_OUT: Final = {
     "3.4": {
-        ACLS: "brokers of 3.4 refuse any authorizer while they migrate",
+        ACLS: "brokers of 3.4 reject any authorizer in migration mode",
         SCRAM: "metadata.version 3.4-IV0 has no records for them",
         TOKENS: "metadata.version 3.4-IV0 has no records for them",
     },
@@ -37,38 +37,37 @@ _LEFT_OUT: Final = {
 
 
 def require_migratable(versions: Sequence[str], controllers: Sequence[str]) -> None:
-    """Raises LabError when brokers of one of these versions cannot be migrated, or not by one of these versions of
-    Apache Kafka's own controller."""
+    """Raise LabError unless brokers of `versions` can migrate to Apache Kafka controllers of `controllers`."""
     known = ", ".join(METADATA_VERSIONS)
     for version in versions:
         if jars.release(version) not in METADATA_VERSIONS:
-            raise LabError(f"Kafka {version} cannot be migrated: take a release of {known}")
+            raise LabError(f"Kafka {version} cannot be migrated: use one of {known}")
     for version in controllers:
         if _order(version) < _order(OLDEST_CONTROLLER):
             raise LabError(
-                f"Apache Kafka's own controller of {version} is not run by the lab: take {OLDEST_CONTROLLER} or later"
+                f"the lab cannot migrate to Apache Kafka {version} controllers: use {OLDEST_CONTROLLER} or later"
             )
         if jars.release(version) not in METADATA_VERSIONS:
-            raise LabError(f"Kafka's controller of {version} has no ZooKeeper: take a release of {known}")
+            raise LabError(f"Kafka {version} has no ZooKeeper support: use one of {known}")
 
 
 def newest(versions: Sequence[str]) -> str:
-    """The version whose clients and controller know all the others."""
+    """Return the newest version, whose clients and controller support all the others."""
     return max(versions, key=_order)
 
 
 def metadata_version(versions: Sequence[str]) -> str:
-    """The newest metadata.version that brokers of all these versions have."""
+    """Return the newest metadata.version that all these versions support."""
     return METADATA_VERSIONS[jars.release(oldest(versions))]
 
 
 def left_out(versions: Sequence[str]) -> dict[str, str]:
-    """What a run with brokers of these versions leaves out, each with the reason."""
+    """Return the kinds of metadata that brokers of these versions cannot migrate, each with the reason."""
     return dict(_LEFT_OUT.get(jars.release(oldest(versions)), {}))
 
 
 def oldest(versions: Sequence[str]) -> str:
-    """The version whose formats all the others know."""
+    """Return the oldest version, whose formats all the others can read."""
     return min(versions, key=_order)
 
 

@@ -12,8 +12,8 @@ DETAILS_SHOWN_MAX = 10
 
 
 @dataclass(slots=True)
-class Stage:
-    """One step of the run; `seconds` is None while it lasts."""
+class RunStage:
+    """A stage of the run. `seconds` is None until the stage has finished."""
 
     name: str
     seconds: float | None = None
@@ -22,7 +22,7 @@ class Stage:
 
 @dataclass(frozen=True, slots=True)
 class Check:
-    """One question and its answer; `problems` say what is wrong and are empty when it passed."""
+    """A check of the result. `problems` is empty if the check passed."""
 
     name: str
     problems: tuple[str, ...] = ()
@@ -30,21 +30,21 @@ class Check:
 
     @property
     def passed(self) -> bool:
-        """Whether nothing is wrong."""
+        """Whether the check found no problem."""
         return not self.problems
 
 
 @dataclass(slots=True)
 class Report:
-    """What a run did, measured and checked; it is filled in as the run goes on."""
+    """The stages, measurements and checks of a run, filled in as the run proceeds."""
 
     controllers: tuple[str, ...]
-    """Whose they are: `pykraft`, or the version of an Apache Kafka."""
+    """The implementation of each controller: `pykraft`, or an Apache Kafka version."""
     kafka: str
     brokers: int
     folder: str
     left_out: dict[str, str] = field(default_factory=dict)
-    stages: list[Stage] = field(default_factory=list)
+    stages: list[RunStage] = field(default_factory=list)
     driver: list[tuple[str, float]] = field(default_factory=list)
     copied_records: int | None = None
     copy_ms: float | None = None
@@ -52,11 +52,11 @@ class Report:
     leaders_moved_s: float | None = None
     isr_restored_s: float | None = None
     without_controller_s: float | None = None
-    """From the end of the active controller, where there are several, until another one led."""
+    """The failover time after the active controller was killed, if there are several controllers."""
     messages: Accounts | None = None
-    """Those of Java's clients."""
+    """The counts of the Java clients."""
     librdkafka: Accounts | None = None
-    """Those of librdkafka's clients, which take part where confluent-kafka is installed."""
+    """The counts of the librdkafka clients, which run if confluent-kafka is installed."""
     zookeeper_facts: int = 0
     image_facts: int = 0
     zookeeper_writes: int = 0
@@ -66,11 +66,11 @@ class Report:
 
     @property
     def passed(self) -> bool:
-        """Whether the run went to its end and all its checks passed."""
+        """Whether the run finished and all checks passed."""
         return self.failure is None and bool(self.checks) and all(check.passed for check in self.checks)
 
     def to_json(self) -> dict[str, Any]:
-        """The machine report."""
+        """Return the report for --json. `controller` summarizes `controllers` as pykraft, kafka or mixed."""
         content = asdict(self)
         content["driver"] = [{"state": state, "at_s": at_s} for state, at_s in self.driver]
         content["checks"] = [
@@ -82,23 +82,24 @@ class Report:
             }
             for check in self.checks
         ]
-        return content | {"passed": self.passed}
+        kinds = {PYKRAFT if each == PYKRAFT else "kafka" for each in self.controllers}
+        return content | {"controller": kinds.pop() if len(kinds) == 1 else "mixed", "passed": self.passed}
 
     @property
     def controller_name(self) -> str:
-        """What the controller is called, or several."""
+        """The display name of the controller or the quorum."""
         if len(self.controllers) == 1:
-            (make,) = self.controllers
-            return PYKRAFT if make == PYKRAFT else f"Kafka's {make} controller"
+            (implementation,) = self.controllers
+            return PYKRAFT if implementation == PYKRAFT else f"Kafka's {implementation} controller"
         return f"{len(self.controllers)} controllers ({', '.join(dict.fromkeys(self.controllers))})"
 
     @property
     def headline(self) -> str:
-        """What is migrated where."""
+        """A one-line description of the migration."""
         return f"Migration of {self.brokers} Kafka {self.kafka} brokers from ZooKeeper to {self.controller_name}"
 
     def to_text(self) -> str:
-        """The report for a person."""
+        """Return the report as text."""
         lines = [self.headline]
         lines += [f"  without {what}: {reason}" for what, reason in self.left_out.items()]
         lines += ["", "stages"]
@@ -118,7 +119,7 @@ class Report:
         return "\n".join(lines)
 
     def figures(self) -> list[str]:
-        """What was measured, in lines for a person."""
+        """Return the measurements as lines of text."""
         lines = []
         if self.driver:
             lines += ["", "migration driver"]
@@ -128,13 +129,13 @@ class Report:
         if self.leaders_moved_s is not None:
             lines.append(f"broker kill  leaders moved after {self.leaders_moved_s:.1f} s")
         if self.isr_restored_s is not None:
-            lines.append(f"             all in sync {self.isr_restored_s:.1f} s after its restart")
+            lines.append(f"             ISRs complete {self.isr_restored_s:.1f} s after the restart")
         if self.without_controller_s is not None:
-            lines.append(f"controller   another one led {self.without_controller_s:.1f} s after it was killed")
+            lines.append(f"controller   new leader {self.without_controller_s:.1f} s after the kill")
         lines += self._messages_text()
         if self.image_facts:
             lines.append(
-                f"ZooKeeper    {self.zookeeper_facts} facts, metadata log {self.image_facts} facts, "
+                f"ZooKeeper    {self.zookeeper_facts} values, metadata log {self.image_facts} values, "
                 f"{self.zookeeper_writes} fenced writes"
             )
         lines += [f"{path:<17} {value}" for path, value in self.claim.items()]

@@ -1,21 +1,22 @@
-"""What `pykraft lab migrate` puts into a cluster before the migration, does to it afterwards, and expects of both.
+"""The admin operations of `pykraft lab migrate` before, during and after the migration, and their expected results.
 
-Everything goes through the brokers by Kafka's own AdminClient. What is expected is written as the facts of
-`pykraft.lab.facts`; None stands for a fact that must not be there.
+All operations go through the brokers with Kafka's AdminClient. Expectations are facts as in `pykraft.lab.facts`; None
+means that the fact must be absent.
 """
 
 from __future__ import annotations
 
-import time
 from dataclasses import dataclass, field
+from operator import not_
 from typing import Any
 
 from pykraft.lab.admin import AdminShell
 from pykraft.lab.errors import LabError
 from pykraft.lab.releases import ACLS, SCRAM, TOKENS
+from pykraft.polling import poll
 
 JAVA_TOPIC, LIBRDKAFKA_TOPIC = "lab-java", "lab-librdkafka"
-"""What the clients work on, Java's and librdkafka's."""
+"""The topics of the Java and the librdkafka workload."""
 WORKLOAD_PARTITIONS = 6
 FILLER_PARTITIONS = 25
 REASSIGNMENT_TIMEOUT_S = 60.0
@@ -39,21 +40,21 @@ class Scenario:
 
     @property
     def security(self) -> list[str]:
-        """Which of SCRAM users, ACLs and delegation tokens take part."""
+        """The kinds of security metadata in this run: SCRAM users, ACLs, delegation tokens."""
         return [kind for kind in (SCRAM, ACLS, TOKENS) if kind not in self.left_out]
 
     @property
     def replication(self) -> int:
-        """Replicas of an ordinary topic."""
+        """The replication factor of ordinary topics."""
         return min(2, self.brokers)
 
     @property
     def workload_replication(self) -> int:
-        """Replicas of the topics that clients work on; one of them may be down without a produce being refused."""
+        """The replication factor of the workload topics, which stay writable with one replica down."""
         return min(3, self.brokers)
 
-    def make_before(self, shell: AdminShell) -> None:
-        """Topics, configs, quotas, SCRAM users and ACLs, before the migration; tokens apart. Raises LabError."""
+    def populate(self, shell: AdminShell) -> None:
+        """Create topics, configs, quotas, SCRAM users and ACLs before the migration. Raises LabError."""
         self._create(shell, self._topics())
         self._configs(
             shell,
@@ -73,11 +74,11 @@ class Scenario:
             ],
         )
         if SCRAM in self.security:
-            self._make_scram(shell)
+            self._create_scram(shell)
         if ACLS in self.security:
-            self._make_acls(shell)
+            self._create_acls(shell)
 
-    def _make_scram(self, shell: AdminShell) -> None:
+    def _create_scram(self, shell: AdminShell) -> None:
         shell.call(
             "alter_scram",
             entries=[
@@ -87,7 +88,7 @@ class Scenario:
             ],
         )
 
-    def _make_acls(self, shell: AdminShell) -> None:
+    def _create_acls(self, shell: AdminShell) -> None:
         shell.call(
             "create_acls",
             acls=[
@@ -102,8 +103,8 @@ class Scenario:
             "acl/prefixed topic pay/User:bob from 10.0.0.1/deny write": True,
         }
 
-    def make_tokens(self, alice: AdminShell) -> None:
-        """Two delegation tokens of the user who called `alice` belongs to. Raises LabError."""
+    def create_tokens(self, alice: AdminShell) -> None:
+        """Create two delegation tokens for the user that `alice` authenticates as. Raises LabError."""
         for name in ("kept", "expired"):
             self.tokens[name] = alice.call("create_token", renewers=["User:carol"])
             self.expected[f"token/{self.tokens[name]['token_id']}/owner"] = "User:alice"
@@ -259,22 +260,20 @@ class Scenario:
 
     def _reassign(self, shell: AdminShell, topic: str, partition: int, replicas: list[int]) -> None:
         shell.call("reassign", partitions=[{"topic": topic, "partition": partition, "replicas": replicas}])
-        deadline = time.monotonic() + REASSIGNMENT_TIMEOUT_S
-        while left := shell.call("list_reassignments"):
-            if time.monotonic() > deadline:
-                raise LabError(f"the reassignment has not ended within {REASSIGNMENT_TIMEOUT_S:.0f} s: {left}")
-            time.sleep(0.2)
+        left = poll(lambda: shell.call("list_reassignments"), REASSIGNMENT_TIMEOUT_S, until=not_, interval_s=0.2)
+        if left:
+            raise LabError(f"the reassignment has not completed within {REASSIGNMENT_TIMEOUT_S:.0f} s: {left}")
         self.expected[f"topic/{topic}/{partition}/replicas"] = replicas
 
     def missed(self, facts: dict[str, object], source: str) -> list[str]:
-        """One sentence for each expectation that `facts` do not meet."""
+        """Return a sentence for each expectation that `facts` do not meet."""
         found = [
             f"{path}: {source} has {facts.get(path)!r}, expected {value!r}"
             for path, value in self.expected.items()
             if facts.get(path) != value
         ]
         found += [
-            f"{path}: {source} still has this of a deleted topic"
+            f"{path}: {source} still has this value of a deleted topic"
             for path in facts
             for topic in self.gone_topics
             if _is_of_topic(path, topic)

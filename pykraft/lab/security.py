@@ -1,4 +1,4 @@
-"""Certificates and passwords for a cluster whose nodes reach each other, and ZooKeeper, over TLS or SASL."""
+"""Certificates and credentials for a cluster whose nodes use TLS or SASL among themselves and towards ZooKeeper."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Final
 
 from pykraft.errors import require_extra
 from pykraft.lab.errors import LabError
-from pykraft.lab.jars import keytool
+from pykraft.lab.jars import programs
 from pykraft.security.client import ClientSecurity
 from pykraft.security.settings import LOGIN_FILE, SecurityProtocol
 
@@ -24,11 +24,10 @@ _ZOOKEEPER_MODULE: Final = "org.apache.zookeeper.server.auth.DigestLoginModule"
 
 
 class Security:
-    """What the nodes of one cluster prove to each other, its files in `folder`.
+    """The TLS and SASL settings of one cluster, with its key and JAAS files in `folder`.
 
-    `protocol` is one of PROTOCOLS. With `ssl` in it ZooKeeper takes TLS, with `sasl` only clients that log in, and its
-    znodes belong to them. Whatever needs keytool raises LabError when that fails. Raises SecurityError when a package
-    is missing.
+    `protocol` is one of PROTOCOLS. With `ssl` in the name ZooKeeper accepts TLS. With `sasl` ZooKeeper requires
+    authentication, and znodes get ACLs. Members that run keytool raise LabError if it fails. Raises MissingExtraError.
     """
 
     def __init__(self, folder: Path, protocol: str) -> None:
@@ -40,7 +39,7 @@ class Security:
 
     @cached_property
     def node_settings(self) -> dict[str, object]:
-        """What every broker and controller has for its listeners INTERNAL and CONTROLLER."""
+        """The settings of every broker and controller for the listeners INTERNAL and CONTROLLER."""
         settings: dict[str, object] = {"inter.broker.listener.name": INTERNAL}
         if self.protocol.has_tls:
             store, certificate = self._certificate
@@ -63,12 +62,12 @@ class Security:
 
     @cached_property
     def at_controllers(self) -> ClientSecurity | None:
-        """How the lab itself reaches controllers."""
+        """The security settings of the lab's own connections to controllers."""
         settings = {key: str(value) for key, value in self.node_settings.items()}
         return ClientSecurity.of_node(settings, "controller", self.protocol, "sasl.mechanism.controller.protocol")
 
     def zookeeper_settings(self, secure_port: int | None) -> dict[str, object]:
-        """Lines of zoo.cfg, with TLS on `secure_port`."""
+        """Return the settings for zoo.cfg, with TLS on `secure_port`."""
         settings: dict[str, object] = {}
         if self.protocol.has_tls:
             store, certificate = self._certificate
@@ -86,7 +85,7 @@ class Security:
 
     @cached_property
     def at_zookeeper(self) -> dict[str, object]:
-        """What brokers and controllers have to connect there."""
+        """The settings with which brokers and controllers connect to ZooKeeper."""
         settings: dict[str, object] = {}
         if self.protocol.has_tls:
             store, certificate = self._certificate
@@ -103,14 +102,14 @@ class Security:
 
     @property
     def zookeeper_login(self) -> dict[str, str] | None:
-        """How the lab itself logs in there, as kazoo takes it."""
+        """The lab's own ZooKeeper credentials, as kazoo's `sasl_options`."""
         if not self.protocol.has_sasl:
             return None
         return {"mechanism": "DIGEST-MD5", "username": USER, "password": PASSWORD}
 
     @property
     def jvm_options(self) -> tuple[str, ...]:
-        """Those of ZooKeeper, and of whoever connects there."""
+        """The JVM options of ZooKeeper and of its clients."""
         return (f"-D{LOGIN_FILE}={self._login_file}",) if self.protocol.has_sasl else ()
 
     @cached_property
@@ -137,7 +136,7 @@ class Security:
 
 def _run(*arguments: str) -> None:
     done = subprocess.run(
-        [keytool(), *arguments], capture_output=True, text=True, timeout=KEYTOOL_TIMEOUT_S, check=False
+        [*programs("keytool"), *arguments], capture_output=True, text=True, timeout=KEYTOOL_TIMEOUT_S, check=False
     )
     if done.returncode:
         raise LabError(f"keytool {arguments[0]} failed: {done.stdout.strip()}")

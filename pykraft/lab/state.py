@@ -1,24 +1,36 @@
-"""The processes of a lab that was left running, listed in its folder so that they can be ended later."""
+"""Lists the processes of a lab that is left running in its directory, so that `lab down` can stop them."""
 
 from __future__ import annotations
 
 import json
 import os
 import signal
-import time
 from contextlib import suppress
 from pathlib import Path
+from typing import Annotated, Final
 
+import msgspec
+
+from pykraft.formats import check_format_version
 from pykraft.lab.cluster import Lab
 from pykraft.lab.errors import LabError
+from pykraft.polling import poll
 
-STATE_FILE = "lab.json"
-STOP_TIMEOUT_S = 30.0
-_LAST = {"controller": 1, "zookeeper": 2}
+STATE_FILE: Final = "lab.json"
+FORMAT: Final = 1
+"""The format version of STATE_FILE, under the key `format`. The key `version` is the Kafka release."""
+STOP_TIMEOUT_S: Final = 30.0
+_LAST: Final = {"controller": 1, "zookeeper": 2}
+
+
+class _Entry(msgspec.Struct):
+    name: str
+    pid: Annotated[int, msgspec.Meta(gt=0)]
+    began: str | None
 
 
 def leave_running(lab: Lab) -> Path:
-    """Leave all running nodes running, list them in a file of the lab's folder, and return that file."""
+    """Detach the running nodes from the lab, list them in STATE_FILE, and return the path of that file."""
     entries = []
     for node in lab.nodes.values():
         if node.process.running:
@@ -26,42 +38,48 @@ def leave_running(lab: Lab) -> Path:
             entries.append({"name": node.name, "pid": pid, "began": _began(pid), "address": node.address})
             node.process.release()
     path = lab.folder / STATE_FILE
-    path.write_text(json.dumps({"version": lab.version, "processes": entries}, indent=1) + "\n")
+    path.write_text(json.dumps({"format": FORMAT, "version": lab.version, "processes": entries}, indent=1) + "\n")
     return path
 
 
-def end(folder: Path) -> list[str]:
-    """End what was left running in `folder`; returns the names of what was ended.
+def end(directory: Path) -> list[str]:
+    """Stop the processes that were left running in `directory`, and return their names.
 
-    Brokers go first, while the controller can still move their leaders, and ZooKeeper goes last.
-    A pid that has gone to another process since is left alone. Raises LabError when nothing was left there.
+    Brokers stop first, while the controller can still move their leaders, and ZooKeeper stops last. A pid that now
+    belongs to another process is left alone. Raises LabError, FormatVersionError.
     """
-    path = folder / STATE_FILE
-    if not path.exists():
-        raise LabError(f"no lab was left running in {folder}: there is no {path}")
-    ended = []
-    processes = json.loads(path.read_text())["processes"]
-    for entry in sorted(processes, key=lambda entry: _LAST.get(entry["name"].partition("-")[0], 0)):
-        if _began(entry["pid"]) == entry["began"]:
-            _end_one(entry["pid"], entry["began"])
-            ended.append(str(entry["name"]))
+    path = directory / STATE_FILE
+    stopped = []
+    for entry in sorted(_read(path), key=lambda entry: _LAST.get(entry.name.partition("-")[0], 0)):
+        if entry.began is not None and _began(entry.pid) == entry.began:
+            _stop(entry)
+            stopped.append(entry.name)
     path.unlink()
-    return ended
+    return stopped
 
 
-def _end_one(pid: int, began: str) -> None:
-    deadline = time.monotonic() + STOP_TIMEOUT_S
-    with suppress(ProcessLookupError):  # It may end by itself at this moment, and the others have to end, too.
-        os.kill(pid, signal.SIGTERM)
-        while _began(pid) == began:
-            if time.monotonic() > deadline:
-                os.kill(pid, signal.SIGKILL)
-                deadline += STOP_TIMEOUT_S
-            time.sleep(0.05)
+def _read(path: Path) -> list[_Entry]:
+    if not path.exists():
+        raise LabError(f"no lab is running in {path.parent}: {path} does not exist")
+    try:
+        content = msgspec.json.decode(path.read_bytes(), type=dict[str, object])
+        check_format_version(content.get("format"), FORMAT, str(path))
+        return msgspec.convert(content.get("processes"), list[_Entry])
+    except (msgspec.DecodeError, UnicodeDecodeError) as error:
+        raise LabError(f"{path} is corrupt ({error}): stop the lab's processes by hand") from None
+
+
+def _stop(entry: _Entry) -> None:
+    with suppress(ProcessLookupError):  # The process may exit by itself right now; the others must still be stopped.
+        for number in (signal.SIGTERM, signal.SIGKILL):
+            os.kill(entry.pid, number)
+            if poll(lambda: _began(entry.pid) != entry.began, STOP_TIMEOUT_S):
+                return
+        raise LabError(f"{entry.name} (pid {entry.pid}) is still running {STOP_TIMEOUT_S:.0f} s after SIGKILL")
 
 
 def _began(pid: int) -> str | None:
-    """When a process began, in clock ticks since boot; None when there is none or only its exit status is left."""
+    """Return the start time of a process in clock ticks since boot; None if it is gone or a zombie."""
     try:
         fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
     except (FileNotFoundError, ProcessLookupError):

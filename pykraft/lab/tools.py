@@ -10,7 +10,7 @@ from typing import Final
 
 from pykraft.lab import jars
 from pykraft.lab.errors import LabError
-from pykraft.lab.process import jvm_command
+from pykraft.lab.jvm import jvm_command
 
 TOOL_TIMEOUT_S = 120.0
 
@@ -35,7 +35,7 @@ _MOVED: Final[Mapping[str, tuple[int, int]]] = {
 
 
 def main_class(main: str, version: str) -> str:
-    """The main class of a tool, given as above, in a release such as 4.4.0."""
+    """Return the name that the tool class `main` has in a release such as 4.4.0."""
     major, minor, *_ = version.split(".")
     if main in _MOVED and (int(major), int(minor)) >= _MOVED[main]:
         return f"org.apache.kafka.tools.{main.rpartition('.')[2]}"
@@ -51,16 +51,16 @@ def run(
     stdin: str = "",
     class_path: str | None = None,
 ) -> str:
-    """Run a tool and return its stdout; what it logs at ERROR goes to stderr. `stdin` is what is typed.
+    """Run a tool with `stdin` as its input and return its stdout. The tool logs errors to stderr.
 
-    `class_path` is another than that of the release's jars, for the tools that are not in them.
-    Raises LabError when it ends with something else than 0 (unless `check` is false) or does not end in time.
-    A JVM takes one to two seconds to start: for many calls use `pykraft.lab.admin.AdminShell`.
+    `class_path` replaces the release's jars, for tools that are not in them. Raises LabError on timeout, and on a
+    non-zero exit code if `check` is true. A JVM takes one to two seconds to start: for many calls use
+    `pykraft.lab.admin.AdminShell`.
     """
-    with tempfile.TemporaryDirectory(prefix="pykraft-tool-") as folder:
+    with tempfile.TemporaryDirectory(prefix="pykraft-tool-") as directory:
         command = jvm_command(
             version,
-            Path(folder),
+            Path(directory),
             main_class(main, version),
             list(arguments),
             class_path=class_path or jars.class_path(version),
@@ -79,5 +79,5 @@ def run(
         except subprocess.TimeoutExpired:
             raise LabError(f"{main} {' '.join(arguments)} has not ended within {timeout_s:.0f} s") from None
     if check and done.returncode:
-        raise LabError(f"{main} {' '.join(arguments)} ended with {done.returncode}:\n{done.stdout}{done.stderr}")
+        raise LabError(f"{main} {' '.join(arguments)} exited with code {done.returncode}:\n{done.stdout}{done.stderr}")
     return done.stdout

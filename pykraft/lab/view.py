@@ -1,4 +1,4 @@
-"""How a run is shown while it lasts: plain lines, or `dashboard` on a terminal."""
+"""Shows the progress of a migration run: as plain lines, or as a dashboard on a terminal."""
 
 from __future__ import annotations
 
@@ -8,41 +8,41 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Protocol, TextIO
 
-from pykraft.lab.cluster import Mode
-from pykraft.lab.errors import LabError
+from pykraft.errors import MissingExtraError, require_extra
+from pykraft.lab.nodes import Mode
 from pykraft.lab.report import Report
 from pykraft.lab.watch import Status
 
 
 class View(Protocol):
-    """What is shown of a run. Its methods may be called from any thread."""
+    """Shows a run. The methods may be called from any thread."""
 
     def start(self, report: Report) -> None:
-        """A run begins, which fills in its report as it goes on."""
+        """Show that a run begins. The run keeps filling in `report`."""
 
     def begin(self, stage: str) -> None:
-        """A stage begins."""
+        """Show that a stage begins."""
 
     def end(self, stage: str, seconds: float, detail: str) -> None:
-        """A stage has ended."""
+        """Show that a stage has finished."""
 
     def node(self, name: str, mode: Mode) -> None:
-        """A node, such as broker-1 or zookeeper, is in another mode."""
+        """Show the new mode of a node, such as broker-1 or zookeeper."""
 
     def note(self, text: str) -> None:
-        """Something happened."""
+        """Show an event."""
 
     def messages(self, counts: Mapping[str, Any]) -> None:
-        """What the clients have sent and received so far: a line of `clients.Workload`."""
+        """Show the message counts so far, a progress line of `clients.Workload`."""
 
     def update(self, status: Status) -> None:
-        """Where the migration stands now."""
+        """Show the current migration status."""
 
     def finish(self) -> None:
-        """The report is complete: show what came out."""
+        """Show the completed report."""
 
     def close(self) -> None:
-        """The run is over, with or without a report."""
+        """Stop drawing, with or without a report."""
 
 
 class PlainView:
@@ -57,8 +57,8 @@ class PlainView:
         self._report: Report
 
     def start(self, report: Report) -> None:
-        """Print what is migrated where."""
-        self._report = report
+        """Print the headline."""
+        self._report, self._begun = report, time.monotonic()
         self._print(report.headline)
 
     def _print(self, text: str) -> None:
@@ -96,11 +96,11 @@ class PlainView:
         print(f"\n{self._report.to_text()}", file=self._stream, flush=True)
 
     def close(self) -> None:
-        """Nothing to end."""
+        """Do nothing."""
 
 
 def status_line(status: Status, counts: Mapping[str, Any]) -> str:
-    """A status and the counts of messages in one line."""
+    """Return the status and the message counts as one line."""
     parts = [f"state {status.state}", f"{len(status.registered)} registered"]
     if status.copied_records is not None:
         parts.append(f"{status.copied_records} records copied")
@@ -112,18 +112,21 @@ def status_line(status: Status, counts: Mapping[str, Any]) -> str:
 
 
 def make_view(*, json: bool, svg: Path | None) -> View:
-    """The dashboard on a terminal, plain lines elsewhere; on stderr when stdout is for a machine (`json`).
+    """Return the dashboard on a terminal, else plain lines. With `json` the view writes to stderr.
 
-    With `svg` it is always the dashboard, and its last state is saved there as a picture. Raises LabError when that is
-    wanted and rich, which draws the dashboard, is missing.
+    With `svg` the view is always the dashboard, whose last screen is saved there. Without rich, which draws the
+    dashboard, `svg` raises MissingExtraError, and a terminal gets a hint and plain lines.
     """
     stream = sys.stderr if json else sys.stdout
-    if svg is not None or stream.isatty():
-        try:
-            from pykraft.lab.dashboard import Dashboard
-        except ImportError:  # rich is an extra
-            if svg is not None:
-                raise LabError("a picture needs rich: pip install 'pykraft[lab]'") from None
-        else:
-            return Dashboard(stream, svg=svg)
-    return PlainView(stream)
+    if svg is None and not stream.isatty():
+        return PlainView(stream)
+    try:
+        require_extra("rich", "lab", "the live dashboard" if svg is None else "--svg")
+    except MissingExtraError as error:
+        if svg is not None:
+            raise
+        print(f"Printing plain lines, because {error}", file=stream)
+        return PlainView(stream)
+    from pykraft.lab.dashboard import Dashboard  # imports rich
+
+    return Dashboard(stream, svg=svg)

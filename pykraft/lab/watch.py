@@ -1,4 +1,4 @@
-"""Where a migration stands, observed from outside: the controller's events or log, its metadata log, ZooKeeper."""
+"""Observes a migration from outside: the controllers' events or logs, their metadata logs, and ZooKeeper."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ from typing import Any
 
 from kazoo.exceptions import KazooException
 
-from pykraft.lab.cluster import Node, PykraftNode
 from pykraft.lab.facts import zookeeper_client
+from pykraft.lab.nodes import Node, PykraftNode
 from pykraft.lab.process import LogReader
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 
@@ -37,7 +37,7 @@ _COPIED = re.compile(
 
 @dataclass(frozen=True, slots=True)
 class Status:
-    """Where a migration stands at one moment. Offsets are those of the metadata log, -1 while there is none."""
+    """The status of a migration. Offsets are those of the metadata log, and -1 while the log is empty."""
 
     state: str = NOT_BEGUN
     registered: frozenset[int] = frozenset()
@@ -63,14 +63,14 @@ class LogEnd:
     """
 
     def __init__(self, data: Path) -> None:
-        self._folder = data / METADATA_DIRECTORY
+        self._directory = data / METADATA_DIRECTORY
         self._path: Path | None = None
         self._position = 0
         self.offset = self.last_change = -1
 
     def update(self) -> None:
         """Read what was appended since; both offsets are -1 while there is nothing."""
-        segments = sorted(self._folder.glob("*.log"))
+        segments = sorted(self._directory.glob("*.log"))
         if not segments:
             return
         if segments[-1] != self._path:
@@ -91,7 +91,7 @@ class LogEnd:
 
 
 class _Source:
-    """What one controller says."""
+    """The events, log and metadata log of one controller."""
 
     def __init__(self, node: Node) -> None:
         self.node = node
@@ -115,7 +115,7 @@ class Watch:
         note: Callable[[str], None],
         login: Mapping[str, str] | None = None,
     ) -> None:
-        """`login` is that of ZooKeeper, see `zookeeper_client`."""
+        """`login` has the ZooKeeper credentials, as for `zookeeper_client`."""
         self.status = Status()
         self.states: list[tuple[str, float]] = []
         self._sources = [_Source(node) for node in controllers]
@@ -180,7 +180,7 @@ class Watch:
             return before
 
     def _state(self) -> str:
-        """That of the active controller: the others are INACTIVE."""
+        """Return the migration state of the active controller; the others are INACTIVE."""
         states = [source.state for source in self._sources if source.node.is_running or len(self._sources) == 1]
         return next((state for state in states if state not in WAITING), states[0] if states else NOT_BEGUN)
 

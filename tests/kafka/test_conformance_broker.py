@@ -11,7 +11,7 @@ import pytest
 
 from pykraft.cli import main
 from pykraft.lab.cluster import Lab
-from pykraft.lab.process import jvm_command
+from pykraft.lab.jvm import jvm_command
 
 VERSION: Final = "3.9.1"
 CASES: Final = (

@@ -14,7 +14,7 @@ from typing import Any, Final
 
 import pytest
 
-from pykraft.lab.cluster import scram_client
+from pykraft.lab.configs import scram_client
 from tests.kafka.tool_sides import CONTROLLER_ID, ToolSide, ToolSides, changed_acls, followed, tool_sides
 
 B: Final = ("--bootstrap-server", "{broker}")

@@ -31,12 +31,12 @@ STATES = [
 ]
 CHECKS = {
     "no message lost, duplicated or out of order",
-    "all partitions are led and in sync",
+    "no offline or under-replicated partitions",
     "ZooKeeper and the metadata log agree",
-    "what clients asked for is in both",
+    "admin changes are in ZooKeeper and the log",
     "/controller, /controller_epoch and /migration are as in KIP-866",
 }
-FINAL_CHECKS = {"all brokers are in KRaft mode", "what clients asked for is in the log alone"}
+FINAL_CHECKS = {"all brokers are in KRaft mode", "admin changes are in the log after finalizing"}
 
 
 @pytest.mark.parametrize("kafka", chosen("3.4.1", "3.9.1", MIXED, nightly=("3.5.2", "3.6.2", "3.7.2", "3.8.1")))
@@ -50,13 +50,14 @@ def test_a_zookeeper_cluster_in_use_moves_to_pykraft(
         "3.9.1": (),
         MIXED: (*SMALL, "--brokers", "3"),
     }.get(kafka, SMALL)
-    code = main.main(["lab", "migrate", "--kafka", kafka, *arguments, "--json", "--folder", str(tmp_path / "lab")])
+    code = main.main(["lab", "migrate", "--release", kafka, *arguments, "--json", "--data", str(tmp_path / "lab")])
     output = capsys.readouterr()
     assert output.out, output.err
     report = json.loads(output.out)
     failed = {check["name"]: check["problems"] for check in report["checks"] if not check["passed"]}
     assert (report["failure"], failed) == (None, {}), output.err
     assert code == 0
+    assert (report["controller"], report["controllers"]) == ("pykraft", ["pykraft"])
     assert {check["name"] for check in report["checks"]} == CHECKS | (FINAL_CHECKS if arguments else set())
     assert report["left_out"].keys() == LEFT_OUT.get(kafka, set())
     require_clients_undisturbed(report)

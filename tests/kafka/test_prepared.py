@@ -6,8 +6,8 @@ import subprocess
 from pathlib import Path
 
 from pykraft.lab import jars
+from pykraft.lab.jvm import jvm_command
 from pykraft.lab.prepare import prepare
-from pykraft.lab.process import jvm_command
 
 
 def test_kafkas_classes_come_from_the_archive(tmp_path: Path) -> None:

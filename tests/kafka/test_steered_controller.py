@@ -11,7 +11,8 @@ import pytest
 import pykraft.testing
 from pykraft.journal.request import Request
 from pykraft.lab import jars
-from pykraft.lab.process import Process, jvm_command
+from pykraft.lab.jvm import jvm_command
+from pykraft.lab.process import Process
 from pykraft.testing import Controller
 from tests.kafka.own_process import chosen
 

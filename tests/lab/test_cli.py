@@ -28,7 +28,7 @@ def runs(pid: int) -> bool:
         return False
 
 
-def start_sleepers(lab: Lab, _: object = None) -> None:
+def start_sleepers(lab: Lab, *_: object) -> None:
     """Processes in place of a cluster's."""
     for name in ("zookeeper", "broker-0", "controller-3000", "broker-1"):
         sleeper = Process(name, [sys.executable, "-c", "import time; time.sleep(600)"], lab.folder / name)
@@ -38,21 +38,21 @@ def start_sleepers(lab: Lab, _: object = None) -> None:
 def test_up_prints_how_to_connect(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("pykraft.cli.lab.prepare", lambda *_: None)
-    monkeypatch.setattr("pykraft.cli.lab._start_cluster", start_sleepers)
-    assert run("up", "--folder", str(tmp_path / "json"), "--json") == 0
+    monkeypatch.setattr("pykraft.cli.lab.prepare_all", lambda *_, **__: None)
+    monkeypatch.setattr("pykraft.lab.up.start_kraft_cluster", start_sleepers)
+    assert run("up", "--data", str(tmp_path / "json"), "--json") == 0
     printed = json.loads(capsys.readouterr().out)
-    assert run("down", "--folder", printed["folder"]) == 0
+    assert run("down", "--data", printed["folder"]) == 0
     assert printed["bootstrap.servers"] == "127.0.0.1:1,127.0.0.1:1"
     assert [node["name"] for node in printed["nodes"]] == ["zookeeper", "broker-0", "controller-3000", "broker-1"]
     assert not any(runs(node["pid"]) for node in printed["nodes"])
     capsys.readouterr()
-    assert run("up", "--folder", str(tmp_path / "text")) == 0
+    assert run("up", "--data", str(tmp_path / "text")) == 0
     first, *nodes, last = capsys.readouterr().out.splitlines()
-    assert run("down", "--folder", str(tmp_path / "text")) == 0
+    assert run("down", "--data", str(tmp_path / "text")) == 0
     assert first == "bootstrap.servers=127.0.0.1:1,127.0.0.1:1"
     assert nodes[1].split()[:2] == ["broker-0", "pid"]
-    assert last == f"end it with: pykraft lab down --folder {tmp_path / 'text'}"
+    assert last == f"to stop the cluster: pykraft lab down --data {tmp_path / 'text'}"
 
 
 def test_up_passes_on_what_the_controller_does_wrong(
@@ -61,21 +61,21 @@ def test_up_passes_on_what_the_controller_does_wrong(
     def start_no_broker(lab: Lab, broker: int, *_: object, **__: object) -> Node:
         return Node(Process(f"broker-{broker}", ["true"], lab.folder), 1, lab.folder)
 
-    monkeypatch.setattr("pykraft.cli.lab.prepare", lambda *_: None)
+    monkeypatch.setattr("pykraft.cli.lab.prepare_all", lambda *_, **__: None)
     monkeypatch.setattr(Lab, "kraft_broker", start_no_broker)
     monkeypatch.setattr(Process, "wait_port", lambda *_: None)
     monkeypatch.chdir(tmp_path)
     Path("plan.toml").write_text("[[on]]\napi = 'Fetch'\ndrop = true")
-    options = ("up", "--folder", str(tmp_path / "lab"), "--faults", "plan.toml", "--control", "127.0.0.1:0")
+    options = ("up", "--data", str(tmp_path / "lab"), "--faults", "plan.toml", "--control", "127.0.0.1:0")
     assert run(*options, "--json") == 0
     printed = json.loads(capsys.readouterr().out)
     try:
         assert main(["faults", "list", "--control", printed["control"]]) == 0
         assert capsys.readouterr().out == "1    on('Fetch', drop=True): applied to 0 of 0, holds 0\n"
     finally:
-        assert run("down", "--folder", printed["folder"]) == 0
+        assert run("down", "--data", printed["folder"]) == 0
     assert run(*options, "--controllers", "kafka") == 2
-    assert "--faults and --control are for a single controller of pykraft's" in capsys.readouterr().err
+    assert "--faults and --control need a single pykraft controller" in capsys.readouterr().err
 
 
 def test_down_ends_what_was_left_running(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -84,32 +84,32 @@ def test_down_ends_what_was_left_running(tmp_path: Path, capsys: pytest.CaptureF
         pids = [node.process.pid for node in lab.nodes.values()]
         state.leave_running(lab)
     assert all(runs(pid) for pid in pids)
-    assert run("down", "--folder", str(tmp_path)) == 0
-    assert capsys.readouterr().out == "ended: broker-0, broker-1, controller-3000, zookeeper\n"
+    assert run("down", "--data", str(tmp_path)) == 0
+    assert capsys.readouterr().out == "stopped: broker-0, broker-1, controller-3000, zookeeper\n"
     assert not any(runs(pid) for pid in pids)
-    assert run("down", "--folder", str(tmp_path)) == 2
+    assert run("down", "--data", str(tmp_path)) == 2
 
 
 def test_a_folder_in_use_is_refused(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("pykraft.cli.lab.prepare", lambda *_: None)
+    monkeypatch.setattr("pykraft.cli.lab.prepare_all", lambda *_, **__: None)
     (tmp_path / "something").touch()
-    assert run("migrate", "--folder", str(tmp_path)) == 2
+    assert run("migrate", "--data", str(tmp_path)) == 2
     assert "is not empty" in capsys.readouterr().err
 
 
 def test_releases_that_cannot_be_migrated_are_refused(capsys: pytest.CaptureFixture[str]) -> None:
-    assert run("migrate", "--kafka", "3.9.1,4.0.2") == 2
+    assert run("migrate", "--release", "3.9.1,4.0.2") == 2
     known = "3.4, 3.5, 3.6, 3.7, 3.8, 3.9"
-    assert f"Kafka 4.0.2 cannot be migrated: take a release of {known}" in capsys.readouterr().err
-    assert run("migrate", "--kafka", "3.5.2", "--controllers", "kafka") == 2
-    assert "Apache Kafka's own controller of 3.5.2 is not run by the lab: take 3.6" in capsys.readouterr().err
-    assert run("migrate", "--kafka", "3.6.2,3.8.1,3.9.1", "--brokers", "2") == 2
-    assert "3 releases need as many brokers at least, not 2" in capsys.readouterr().err
+    assert f"Kafka 4.0.2 cannot be migrated: use one of {known}" in capsys.readouterr().err
+    assert run("migrate", "--release", "3.5.2", "--controllers", "kafka") == 2
+    assert "cannot migrate to Apache Kafka 3.5.2 controllers: use 3.6" in capsys.readouterr().err
+    assert run("migrate", "--release", "3.6.2,3.8.1,3.9.1", "--brokers", "2") == 2
+    assert "3 releases need at least 3 brokers, not 2" in capsys.readouterr().err
     for command, text in (("migrate", "3.6.2;3.8.1"), ("migrate", "3.3.2"), ("up", "3.3"), ("up", "4.5.0")):
         with pytest.raises(SystemExit):
-            run(command, "--kafka", text)
+            run(command, "--release", text)
         assert f"unknown release {text!r}: use one of 3.4, 3.5" in capsys.readouterr().err
 
 
@@ -158,12 +158,12 @@ def test_wrong_numbers_are_refused(number: str, capsys: pytest.CaptureFixture[st
     with pytest.raises(SystemExit) as caught:
         run("migrate", "--brokers", number)
     assert caught.value.code == 2
-    assert f"'{number}' is not a number from 1 on" in capsys.readouterr().err
+    assert f"'{number}' is not a positive integer" in capsys.readouterr().err
 
 
 def test_missing_jars_are_told_with_what_to_do(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PYKRAFT_JARS", str(tmp_path))
-    with pytest.raises(LabError, match=r"the jars of Kafka 3\.6\.2 are not in .*: run tools/setup"):
+    with pytest.raises(LabError, match=r"the jars of Kafka 3\.6\.2 are not in .*: fetch them with"):
         jars.class_path("3.6.2")
     (tmp_path / "3.6.2").mkdir()
     (tmp_path / "3.6.2/complete").touch()
@@ -173,5 +173,49 @@ def test_missing_jars_are_told_with_what_to_do(tmp_path: Path, monkeypatch: pyte
 def test_a_machine_without_maven_is_told_how_to_get_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PYKRAFT_JARS", str(tmp_path))
     monkeypatch.setenv("PATH", str(tmp_path))
-    with pytest.raises(LabError, match=r"there is no mvn on the PATH: .*apt-get install maven"):
+    monkeypatch.delenv("JAVA_HOME", raising=False)
+    (tmp_path / "java").touch(0o755)
+    with pytest.raises(LabError, match=r"not found on the PATH: mvn\. .*apt-get install maven$"):
         jars.ensure("3.6.2")
+
+
+@pytest.mark.parametrize(("command", "missing"), [("up", "java, mvn"), ("migrate", "java, javac, mvn")])
+def test_all_missing_programs_are_named_at_once(command, missing, tmp_path, monkeypatch, capsys) -> None:
+    monkeypatch.setenv("PYKRAFT_JARS", str(tmp_path))
+    monkeypatch.setenv("PATH", str(tmp_path))
+    monkeypatch.delenv("JAVA_HOME", raising=False)
+    assert run(command) == 2
+    assert capsys.readouterr().err == (
+        f"pykraft lab: not found on the PATH: {missing}. Install a JDK (17 or later) and Maven, for example:"
+        " apt-get install openjdk-17-jdk-headless maven\n"
+    )
+    assert not list(tmp_path.iterdir())
+
+
+def test_zookeeper_mode_needs_a_release_that_has_it(capsys) -> None:
+    assert run("up", "--mode", "zookeeper", "--release", "4.0") == 2
+    assert "has no ZooKeeper mode" in capsys.readouterr().err
+
+
+def test_lab_json_has_a_format_version(tmp_path: Path, capsys) -> None:
+    path = state.leave_running(Lab(tmp_path, "3.9.1"))
+    assert json.loads(path.read_text()) == {"format": 1, "version": "3.9.1", "processes": []}
+    path.write_text('{"version": "3.9.1", "processes": []}')
+    assert run("down", "--data", str(tmp_path), "--json") == 0
+    assert json.loads(capsys.readouterr().out) == {"stopped": []}
+
+
+@pytest.mark.parametrize(
+    ("content", "message"),
+    [
+        ('{"format": 2, "nodes": {}}', "has format version 2, and this pykraft reads up to version 1"),
+        ('{"processes": [{"name": "broker-0", "pid": "x", "began": null}]}', "is corrupt"),
+        ('{"processes": [', "is corrupt"),
+        ("[]", "is corrupt"),
+    ],
+)
+def test_an_unreadable_lab_json_is_rejected_and_kept(content: str, message: str, tmp_path: Path, capsys) -> None:
+    (tmp_path / "lab.json").write_text(content)
+    assert run("down", "--data", str(tmp_path)) == 2
+    assert message in capsys.readouterr().err
+    assert (tmp_path / "lab.json").read_text() == content

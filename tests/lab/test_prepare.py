@@ -8,7 +8,7 @@ import pytest
 
 from pykraft.lab import jars, prepare
 from pykraft.lab.errors import LabError
-from pykraft.lab.process import jvm_command
+from pykraft.lab.jvm import jvm_command
 
 VERSION = "3.9.1"
 
@@ -36,7 +36,7 @@ def test_an_archive_is_made_once_and_used(libs: str, tmp_path: Path, monkeypatch
         archive.write_bytes(b"classes")
         made.append(archive)
 
-    monkeypatch.setattr(prepare, "_make", make)
+    monkeypatch.setattr(prepare, "_record_classes", make)
     assert archives(tmp_path, libs) == []
     prepare.prepare(VERSION)
     prepare.prepare(VERSION)
@@ -54,7 +54,7 @@ def test_without_an_archive_all_goes_on(libs: str, tmp_path: Path, monkeypatch: 
         if len(tries) == 1:
             raise LabError("the machine was too slow")
 
-    monkeypatch.setattr(prepare, "_make", make)
+    monkeypatch.setattr(prepare, "_record_classes", make)
     prepare.prepare(VERSION, said.append)
     assert "the machine was too slow" in said[-1]
     prepare.prepare(VERSION)

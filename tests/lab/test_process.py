@@ -12,8 +12,10 @@ from pathlib import Path
 
 import pytest
 
-from pykraft.lab.cluster import LOST_THREAD, PORTS, free_port
+from pykraft.lab.cluster import free_port
 from pykraft.lab.errors import LabError
+from pykraft.lab.nodes import LOST_THREAD
+from pykraft.lab.ports import PORTS
 from pykraft.lab.process import EventProcess, JsonProcess, LogReader, Process
 from tests import waiting
 
@@ -89,7 +91,7 @@ def test_waiting_in_vain_names_process_log_and_last_lines(sleeper: Process) -> N
 
 def test_a_process_that_ends_while_waited_for_is_reported_at_once(tmp_path: Path) -> None:
     process = Process("brief", python("print('reason'); raise SystemExit(3)"), tmp_path).start()
-    with pytest.raises(LabError, match="ended with 3 and has not logged") as caught:
+    with pytest.raises(LabError, match="exited with code 3 and has not logged") as caught:
         process.wait_log("never", DEADLINE_S)
     assert str(caught.value).endswith("| reason")
     assert process.wait_exit() == 3
@@ -107,7 +109,7 @@ def test_events_are_read_from_the_file_and_other_lines_go_to_the_log(tmp_path: P
     process.wait_exit()
     assert [event["event"] for event in process.events] == ["ready", "more"]
     assert process.log.read_text() == "stdout: not json\n"
-    with pytest.raises(LabError, match="ended with 0 and has not said never"):
+    with pytest.raises(LabError, match="exited with code 0 and has not said never"):
         process.wait_event(lambda event: event["event"] == "never", "said never", DEADLINE_S)
 
 

@@ -26,5 +26,5 @@ def test_another_controller_leads_when_one_is_killed(tmp_path: Path, monkeypatch
         for node in controllers.nodes.values():
             node.kill()
         monkeypatch.setattr(quorum, "LEADER_TIMEOUT_S", 0.1)
-        with pytest.raises(LabError, match="a controller leads"):
+        with pytest.raises(LabError, match="waiting for an active controller"):
             controllers.wait_leader()

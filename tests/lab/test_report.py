@@ -11,7 +11,7 @@ from pykraft.lab.claim import claim_problems
 from pykraft.lab.clients import Accounts, require_whole
 from pykraft.lab.errors import LabError
 from pykraft.lab.facts import Znode
-from pykraft.lab.report import DETAILS_SHOWN_MAX, Check, Report, Stage
+from pykraft.lab.report import DETAILS_SHOWN_MAX, Check, Report, RunStage
 from pykraft.lab.scenario import Scenario
 
 WHOLE = Accounts.from_report(
@@ -58,7 +58,7 @@ def report(*checks: Check) -> Report:
         "3.9.1",
         3,
         "/folder",
-        stages=[Stage("first", 1.5, "detail"), Stage("second")],
+        stages=[RunStage("first", 1.5, "detail"), RunStage("second")],
         driver=[("DUAL_WRITE", 17.8)],
         messages=WHOLE,
         checks=list(checks),
@@ -109,6 +109,15 @@ def test_the_report_begins_with_what_is_migrated_where(controllers: tuple[str, .
     made.controllers = controllers
     first, _, _ = made.to_text().partition("\n")
     assert first == f"Migration of 3 Kafka 3.9.1 brokers from ZooKeeper to {name}"
+
+
+@pytest.mark.parametrize(
+    ("controllers", "summary"),
+    [(("pykraft",) * 3, "pykraft"), (("3.9.1", "3.8.1"), "kafka"), (("pykraft", "3.9.1"), "mixed")],
+)
+def test_the_json_report_has_controller_beside_controllers(controllers: tuple[str, ...], summary: str) -> None:
+    content = replace(report(), controllers=controllers).to_json()
+    assert (content["controller"], content["controllers"]) == (summary, controllers)
 
 
 def test_the_machine_report_is_json() -> None:
@@ -163,5 +172,5 @@ def test_expectations_that_are_not_met_are_told_with_their_source() -> None:
     assert scenario.missed(facts, "ZooKeeper") == [
         "config/topics/a/x: ZooKeeper has '2', expected '1'",
         "acl/gone: ZooKeeper has True, expected None",
-        "config/topics/doomed/y: ZooKeeper still has this of a deleted topic",
+        "config/topics/doomed/y: ZooKeeper still has this value of a deleted topic",
     ]

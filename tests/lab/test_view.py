@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from pykraft.lab.cluster import Mode
+from pykraft.errors import MissingExtraError
 from pykraft.lab.dashboard import Dashboard
-from pykraft.lab.errors import LabError
+from pykraft.lab.nodes import Mode
 from pykraft.lab.report import Check, Report
 from pykraft.lab.view import PlainView, make_view
 from pykraft.lab.watch import Status
@@ -154,6 +154,15 @@ def test_plain_lines_say_the_same_without_a_terminal() -> None:
 def test_a_picture_needs_rich(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     assert isinstance(make_view(json=False, svg=None), PlainView)
     assert isinstance(make_view(json=True, svg=tmp_path / "run.svg"), Dashboard)
-    monkeypatch.setitem(sys.modules, "pykraft.lab.dashboard", None)
-    with pytest.raises(LabError, match=r"a picture needs rich: pip install 'pykraft\[lab\]'"):
+    monkeypatch.setitem(sys.modules, "rich", None)
+    with pytest.raises(MissingExtraError, match=r"--svg needs the package rich: pip install 'pykraft\[lab\]'"):
         make_view(json=False, svg=tmp_path / "run.svg")
+
+
+def test_a_terminal_without_rich_gets_plain_lines_and_the_name_of_the_extra(capsys, monkeypatch) -> None:
+    monkeypatch.setitem(sys.modules, "rich", None)
+    assert isinstance(make_view(json=False, svg=None), PlainView)
+    assert capsys.readouterr().out == ""
+    monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
+    assert isinstance(make_view(json=False, svg=None), PlainView)
+    assert "pip install 'pykraft[lab]'" in capsys.readouterr().out

@@ -1,0 +1,144 @@
+"""The nodes of a lab: a process, the port that it serves, and how to tell that it is ready."""
+
+from __future__ import annotations
+
+import socket
+import sys
+from enum import StrEnum
+from pathlib import Path
+from typing import Self
+
+from pykraft.address import HostPort
+from pykraft.lab.ports import HOST
+from pykraft.lab.process import EventProcess, Process
+
+START_TIMEOUT_S = 120.0
+SRVR_TIMEOUT_S = 2.0
+
+LOST_THREAD = "to-controller-alter-partition-channel-manager]: Error due to"
+"""Logged by a broker whose AlterPartition thread has died: it expands no ISR until it is restarted. Seen with 3.9.1 in
+migration mode, when a broker became the ZooKeeper controller again."""
+
+
+class Mode(StrEnum):
+    """The mode that a node runs in, or the reason why it is not running."""
+
+    ZOOKEEPER = "ZooKeeper mode"
+    MIGRATION = "migration mode"
+    KRAFT = "KRaft mode"
+    RESTARTING = "restarting"
+    KILLED = "killed"
+    STOPPED = "stopped"
+
+
+class Node:
+    """A process of the cluster and its port on 127.0.0.1. A restart keeps the port, the data and the log."""
+
+    def __init__(self, process: Process, port: int, folder: Path, sasl_port: int | None = None) -> None:
+        self.process, self.port, self.folder, self.sasl_port = process, port, folder, sasl_port
+
+    @property
+    def name(self) -> str:
+        """The node's name, such as broker-1."""
+        return self.process.name
+
+    @property
+    def address(self) -> str:
+        """The node's listener, as HOST:PORT."""
+        return f"{HOST}:{self.port}"
+
+    @property
+    def is_running(self) -> bool:
+        """Whether the node's process is running."""
+        return self.process.running
+
+    def start(self, timeout_s: float = START_TIMEOUT_S) -> Self:
+        """Start the node with its previous settings and wait until its port is open. Raises LabError."""
+        self.process.start()
+        self.process.wait_port(self.port, timeout_s)
+        return self
+
+    def stop(self, timeout_s: float = 60.0) -> int:
+        """Send SIGTERM, which starts a broker's controlled shutdown, and return the exit code."""
+        return self.process.stop(timeout_s)
+
+    def kill(self) -> int:
+        """Send SIGKILL and return the exit code."""
+        return self.process.kill()
+
+    def restart_if_lost(self) -> None:
+        """Restart the broker if it has logged LOST_THREAD. Raises LabError."""
+        if self.is_running and self.process.has_logged(LOST_THREAD):
+            self.stop()
+            self.start()
+
+
+class PykraftNode(Node):
+    """A pykraft controller. `process.events` has the JSON lines of its stdout."""
+
+    process: EventProcess
+
+    def __init__(self, process: EventProcess, port: int, folder: Path) -> None:
+        super().__init__(process, port, folder)
+
+    @property
+    def cluster_id(self) -> str:
+        """The cluster id in the latest `ready` event."""
+        ready = [event for event in self.process.events if event["event"] == "ready"]
+        return str(ready[-1]["cluster_id"])
+
+    def start(self, timeout_s: float = START_TIMEOUT_S) -> Self:
+        """Start the controller and wait for its `ready` event. Raises LabError."""
+        since = len(self.process.events)
+        self.process.start()
+        self.wait_ready(timeout_s, since=since)
+        return self
+
+    def wait_ready(self, timeout_s: float = START_TIMEOUT_S, *, since: int = 0) -> None:
+        """Wait for the first `ready` event from index `since` on. Raises LabError."""
+        ready = self.process.wait_event(
+            lambda event: event.get("event") == "ready", "reported that it is ready", timeout_s, since=since
+        )
+        self.port = HostPort.parse(ready["listener"]).port
+
+    def finalize(self, timeout_s: float) -> None:
+        """Finalize the migration in the data directory of this stopped node. Raises LabError if that is rejected."""
+        command = [sys.executable, "-m", "pykraft", "migration", "finalize", "--data", str(self.folder / "data")]
+        process = Process(f"{self.name}-finalize", command, self.folder).start()
+        if process.wait_exit(timeout_s):
+            raise process.failure("was rejected")
+
+
+class ZooKeeperNode(Node):
+    """A ZooKeeper server, which accepts sessions only some time after its port has opened.
+
+    Brokers and controllers use `connect`, which has TLS if the lab does. The lab itself reads from `address`.
+    """
+
+    def __init__(self, process: Process, port: int, folder: Path, secure_port: int | None = None) -> None:
+        super().__init__(process, port, folder)
+        self.connect = f"{HOST}:{secure_port or port}"
+
+    def start(self, timeout_s: float = START_TIMEOUT_S) -> Self:
+        """Start the server and wait until it accepts sessions. Raises LabError."""
+        self.process.start()
+        self.wait_serving(timeout_s)
+        return self
+
+    def wait_serving(self, timeout_s: float = START_TIMEOUT_S) -> None:
+        """Wait until the server accepts sessions. Raises LabError."""
+        self.process.wait_for(lambda: serves_zookeeper(self.port), "responded to srvr", timeout_s)
+
+
+def serves_zookeeper(port: int) -> bool:
+    """Return whether the ZooKeeper on this local port accepts sessions: only then does `srvr` report a mode."""
+    try:
+        with socket.create_connection((HOST, port), SRVR_TIMEOUT_S) as connection:
+            connection.settimeout(SRVR_TIMEOUT_S)
+            connection.sendall(b"srvr")
+            response = b""
+            while piece := connection.recv(4096):
+                response += piece
+    except OSError:
+        return False
+    return b"\nMode: " in response

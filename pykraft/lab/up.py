@@ -1,0 +1,39 @@
+"""Starts the ready-made clusters of `pykraft lab up`."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from pykraft.lab import jars, releases
+from pykraft.lab.cluster import Lab, new_cluster_id
+from pykraft.lab.nodes import Node, PykraftNode
+from pykraft.lab.quorum import PYKRAFT, Quorum
+
+
+def start_zookeeper_cluster(lab: Lab, brokers: int) -> None:
+    """Start ZooKeeper and brokers in ZooKeeper mode. Raises LabError."""
+    zookeeper = lab.zookeeper()
+    _wait([lab.zk_broker(broker, zookeeper.connect, wait=False) for broker in range(brokers)])
+
+
+def start_kraft_cluster(lab: Lab, brokers: int, controllers: Sequence[str], arguments: tuple[str, ...] = ()) -> None:
+    """Start a `Quorum` of these implementations, with `arguments` for pykraft, and KRaft brokers. Raises LabError."""
+    cluster_id, kinds = new_cluster_id(), {lab.version, *controllers}
+    # If all nodes run one Apache Kafka release, its own default metadata.version applies.
+    release = None if len(kinds) == 1 else jars.release(releases.oldest([*kinds - {PYKRAFT}]))
+    quorum = Quorum(lab, controllers, release=release, arguments=arguments).start(cluster_id)
+    _wait([lab.kraft_broker(broker, cluster_id, quorum.voters, wait=False) for broker in range(brokers)])
+
+
+def connection_settings(lab: Lab) -> dict[str, str]:
+    """Return `bootstrap.servers`, and `control` and `control_token` if a pykraft controller has reported them."""
+    events = [event for node in lab.nodes.values() if isinstance(node, PykraftNode) for event in node.process.events]
+    return {
+        "bootstrap.servers": ",".join(node.address for name, node in lab.nodes.items() if name.startswith("broker-")),
+        **{name: str(event[name]) for event in events for name in ("control", "control_token") if name in event},
+    }
+
+
+def _wait(brokers: list[Node]) -> None:
+    for node in brokers:
+        node.process.wait_port(node.port)
