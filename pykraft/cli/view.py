@@ -13,7 +13,7 @@ from pykraft.cli.common import DONE, host_port, say
 from pykraft.cli.progress import Bar
 from pykraft.cli.signals import until_signal
 from pykraft.server.event_loop import favour_event_loop
-from pykraft.ui.export import STEPS_MAX, Exportable, exported
+from pykraft.ui import export
 from pykraft.ui.page import Page
 from pykraft.ui.serve import Place, Read, open_in_browser, serve_page
 
@@ -33,12 +33,12 @@ def view_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--anonymise", action="store_true", help="replace topic, user and host names with pseudonyms")
 
 
-def export_page(path: Path, page: Exportable[Any], size: int, unit: str) -> int:
+def export_page(path: Path, page: export.Exportable[Any], size: int, unit: str) -> int:
     """Write a page of `size` `unit`s to a file. Raises NothingToShowError, LogError, OSError."""
     with Bar("write") as bar:
-        text = exported(page, bar)
+        text = export.exported(page, bar)
     path.write_text(text, "utf-8")
-    say(f"{path} has the latest {min(size, STEPS_MAX):,} of {size:,} {unit}")
+    say(f"{path} has the latest {min(size, export.STEPS_MAX):,} of {size:,} {unit}")
     return DONE
 
 
