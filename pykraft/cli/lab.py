@@ -92,6 +92,9 @@ def add_up(parser: argparse.ArgumentParser) -> None:
     option("--faults", type=Path, metavar="FILE", help="TOML file of fault injection rules for the pykraft controller")
     option("--control", type=host_port, metavar="HOST:PORT",
            help="serve the pykraft controller's control interface here, for `pykraft faults`")  # fmt: skip
+    # Abbreviations that were unique before --control and --faults were added.
+    alias(parser, "--controllers", "--c", "--co", "--con", "--cont", "--contr", "--contro")
+    alias(parser, "--data", "--f")
     json_option(parser)
     parser.set_defaults(func=run_up)
 
