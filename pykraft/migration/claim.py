@@ -2,10 +2,10 @@
 
 Source: core kafka.zk.KafkaZkClient.tryRegisterKRaftControllerAsActiveController (Kafka 3.9). Differences:
 
-* A claim that this controller already made in the same epoch is recognised. So after a lost answer, reading ZooKeeper
+* A claim that this controller already made in the same epoch is recognised. So after a lost response, a read
   shows whether the claim was made.
 * A claim starts a ZooKeeper epoch that is also above the KRaft epoch. Partition states in ZooKeeper have the KRaft
-  epoch, and a ZooKeeper controller elected after a roll-back refuses to elect leaders of partitions whose state has a
+  epoch, and a ZooKeeper controller elected after a rollback refuses to elect leaders of partitions whose state has a
   higher epoch than its own.
 * A migration that was rolled back is not claimed again: see `refuse_if_rolled_back`.
 """
@@ -23,7 +23,7 @@ from pykraft.zookeeper.port import Create, DataResult, Delete, Op, OpResult, Set
 
 
 class ClaimRefusal(msgspec.Struct, frozen=True):
-    """No claim can be made now; `reason` says who, what and what to do."""
+    """No claim can be made now; `reason` names the problem and its fix."""
 
     reason: str
 
@@ -48,7 +48,7 @@ def plan_claim(
     state: ZkMigrationLeadershipState,
     now_ms: int,
 ) -> ClaimAttempt | AlreadyClaimed | ClaimRefusal:
-    """What to do, given `/controller_epoch`, `/controller` and `/controller_epoch` again, read in this order.
+    """Decide how to claim, given `/controller_epoch`, `/controller` and `/controller_epoch` again, read in this order.
 
     Reading the epoch before and after shows whether it belongs to the content of `/controller`. Raises ZnodeError
     for content that cannot be read.
@@ -71,7 +71,7 @@ def plan_claim(
             return ClaimRefusal(
                 f"/controller is held by KRaft controller {holder.broker_id} of epoch {kraft_epoch}, and this"
                 f" controller, {state.kraft_controller_id}, is only in epoch {state.kraft_controller_epoch}: two"
-                " quorums claim one ZooKeeper, stop the one that must not migrate it; after a roll-back delete"
+                " quorums are migrating the same ZooKeeper, so stop the wrong quorum; after a rollback delete"
                 " /controller and /migration"
             )
     new_epoch = max(epoch, state.kraft_controller_epoch) + 1
@@ -115,8 +115,8 @@ def refuse_if_rolled_back(
     return ClaimRefusal(
         f"the migration was rolled back: {who} has been active since /migration was last written, and continuing from"
         " this metadata log would undo all changes since then, new topics included. To start a new migration, stop this"
-        " controller, delete /migration and start with an empty data directory. To continue anyway, write /migration"
-        " again with the content that it has"
+        " controller, delete /migration and start with an empty data directory. To continue anyway, rewrite"
+        " /migration with its current content"
     )
 
 

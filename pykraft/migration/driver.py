@@ -1,8 +1,8 @@
 """The migration driver: when to claim, to copy, to reconcile, to write, to inform the brokers. Pure.
 
-Source: KRaftMigrationDriver.java (Kafka 3.9), states and transitions as there. `step` takes what happened and the
-committed image, and gives what to do; work on ZooKeeper is done elsewhere, one job at a time, and comes back as an
-event. On purpose different from Kafka:
+Source: KRaftMigrationDriver.java (Kafka 3.9), states and transitions as there. `step` takes an event and the
+committed image, and returns effects. ZooKeeper work runs elsewhere, one job at a time, and its result comes back as an
+event. Deliberate differences from Kafka:
 
 * In DUAL_WRITE brokers are sent changes at once, not after ZooKeeper was written: however long ZooKeeper is away,
   partitions get their leaders. A broker that reads a topic's config from ZooKeeper before it is there is corrected by
@@ -226,7 +226,7 @@ class MigrationDriver:
             if self.state is S.UNINITIALIZED or self._may_lead:
                 self._start(effects.ReadMigrationState(self._next_job()))
         elif not preconditions.has_metadata(image):
-            self._wait("the metadata log holds nothing yet")
+            self._wait("the metadata log is still empty")
         else:
             _POLLS[self.state](self, image)
 
@@ -251,7 +251,7 @@ class MigrationDriver:
             self._follow(Trigger.CONTROLLERS_READY)
 
     def _wait_for_another_migration_znode(self, reason: str) -> None:
-        """Every other poll reads `/migration` again: the operator may have put it right."""
+        """Every other poll reads `/migration` again: the operator may have fixed it."""
         self._read_again = not self._read_again
         if self._read_again:
             self._wait(reason)
@@ -299,8 +299,8 @@ class MigrationDriver:
             except Exception as error:  # Whatever it is, no change may be lost, and brokers are still sent it.
                 self._reconcile_needed = True
                 self._wait(
-                    f"a change cannot be put into ZooKeeper ({type(error).__name__}: {error}): everything is compared"
-                    " next; please report it"
+                    f"a change cannot be written to ZooKeeper ({type(error).__name__}: {error}): a full reconciliation"
+                    " follows; please report this bug"
                 )
                 return
             if operations:
@@ -344,7 +344,7 @@ class MigrationDriver:
         self.state, self._polls, self._waiting, self._poll_now = state, 0, None, True
 
     def _wait(self, reason: str) -> None:
-        """Say why it does not go on, once, and poll again later; an INACTIVE driver waits for a new leader instead."""
+        """Report the reason for waiting once, and poll again later. An INACTIVE driver waits for a new leader."""
         if reason != self._waiting:
             self._waiting = reason
             self._effects.append(effects.ReportWaiting(reason))

@@ -15,12 +15,12 @@ class ZkFailure(Enum):
     """Why a job failed. Only FENCED is final for this term of leadership; the others are tried again."""
 
     CONNECTION = "no connection to ZooKeeper"
-    AUTH = "ZooKeeper refused the credentials"
+    AUTH = "ZooKeeper rejected the credentials"
     FENCED = "another controller took over in ZooKeeper"
     ZNODE = "a znode cannot be used"
-    REFUSED = "ZooKeeper refused a request"
-    METADATA = "the metadata log refused the records"
-    DEFECT = "a defect of this controller"
+    REFUSED = "ZooKeeper rejected a request"
+    METADATA = "the metadata log rejected the records"
+    DEFECT = "a bug in this controller"
 
 
 @dataclass(frozen=True, slots=True)

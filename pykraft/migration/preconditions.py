@@ -1,4 +1,4 @@
-"""The preconditions of the migration's steps. Each check returns None, or a text with who, what and what to do.
+"""The preconditions of the migration's steps. Each check returns None, or a message with the problem and its fix.
 
 Source: KRaftMigrationDriver.java, QuorumFeatures.java (Kafka 3.9).
 """
@@ -17,6 +17,10 @@ from pykraft.security.settings import SecurityProtocol
 NAMED_MAX: Final = 10
 """How many brokers or topics one message names."""
 
+ASSIGN_TOPIC_IDS: Final = (
+    "set inter.broker.protocol.version to 2.8 or later on all brokers, then delete /controller; the newly elected"
+    " controller gives every topic an id"
+)
 _RESTART: Final = (
     "restart each with zookeeper.metadata.migration.enable=true, controller.listener.names and"
     " controller.quorum.voters (or controller.quorum.bootstrap.servers) naming this controller"
@@ -24,7 +28,7 @@ _RESTART: Final = (
 
 
 def has_metadata(image: MetadataImage) -> bool:
-    """Whether the image has any metadata yet; an empty one has no state of the migration."""
+    """Whether the image has any metadata yet; an empty image has no migration state."""
     return image.offset >= 0 and bool(image.features)
 
 
@@ -37,7 +41,7 @@ def no_migration_possible(image: MetadataImage) -> str | None:
         )
     if image.zk_migration_state is ZkMigrationState.POST_MIGRATION:
         return (
-            "the migration is finalized (ZkMigrationState POST_MIGRATION), ZooKeeper is not written any more:"
+            "the migration is finalized (ZkMigrationState POST_MIGRATION), ZooKeeper is no longer updated:"
             " remove zookeeper.metadata.migration.enable and zookeeper.connect"
         )
     return None
@@ -47,19 +51,19 @@ def left_from_another_attempt(image: MetadataImage, stored: ZkMigrationLeadershi
     """Why the log and `/migration` (`stored`) belong to different migrations: only one of them has a copy.
 
     Continuing from a log before its copy would empty ZooKeeper. Continuing from a log after its copy, when
-    `/migration` was deleted since, would undo what changed in ZooKeeper after the roll-back. If a controller only
+    `/migration` was deleted since, would undo what changed in ZooKeeper after the rollback. If a controller only
     crashed after it committed the copy, its claim is still in `/migration`.
     """
     if image.zk_migration_state is ZkMigrationState.PRE_MIGRATION and stored.initial_migration_complete:
         return (
             f"znode /migration says that controller {stored.kraft_controller_id} has migrated this ZooKeeper already"
-            f" (up to offset {stored.kraft_metadata_offset}), but the metadata log here was never filled: after a"
-            " roll-back delete /migration to migrate again; otherwise start with the data directory of that migration"
+            f" (up to offset {stored.kraft_metadata_offset}), but this metadata log has no copy of it: after a"
+            " rollback delete /migration to migrate again; otherwise start with the data directory of that migration"
         )
     if image.zk_migration_state is ZkMigrationState.MIGRATION and stored.kraft_controller_epoch < 0:
         return (
-            "the metadata log here holds the copy of an earlier migration, but znode /migration says that none was ever"
-            " begun: it was deleted for a roll-back; start with an empty data directory, which begins a new copy"
+            "this metadata log holds the copy of an earlier migration, but znode /migration was deleted since, as in a"
+            " rollback: start with an empty data directory, which begins a new copy"
         )
     return None
 
@@ -74,32 +78,32 @@ def quorum_not_ready(image: MetadataImage, voter_ids: Iterable[int]) -> str | No
     for voter in sorted(voter_ids):
         registration = image.controllers.get(voter)
         if registration is None:
-            return f"controller {voter} has not registered with the quorum: start it, or look in its log"
+            return f"controller {voter} has not registered with the quorum: start it, or check its log"
         if not registration.zk_migration_ready:
             return (
                 f"controller {voter} is not ready to migrate: set zookeeper.metadata.migration.enable=true and"
-                " zookeeper.connect there and restart it"
+                " zookeeper.connect on that controller and restart it"
             )
     return None
 
 
 def brokers_not_registered(image: MetadataImage, in_zookeeper: Mapping[int, str]) -> str | None:
-    """Every broker that is in ZooKeeper must be registered here as a migrating one."""
+    """Every broker that is in ZooKeeper must be registered with this controller in migration mode."""
     if not in_zookeeper:
         return (
             "no broker is registered in ZooKeeper (/brokers/ids has no children): start the ZooKeeper-mode brokers,"
-            " and check that zookeeper.connect here names the same ensemble and chroot as theirs"
+            " and check that this controller's zookeeper.connect names their ensemble and chroot"
         )
     if not image.brokers:
         return f"no broker has registered with this controller, ZooKeeper has {_brokers(in_zookeeper)}: {_RESTART}"
     missing = {id_: text for id_, text in in_zookeeper.items() if id_ not in image.brokers}
     if missing:
-        return f"{_brokers(missing)} not registered with this controller but in ZooKeeper: {_RESTART}"
+        return f"{_brokers(missing)} not registered with this controller, only in ZooKeeper: {_RESTART}"
     in_kraft_mode = {id_: text for id_, text in in_zookeeper.items() if not image.brokers[id_].is_migrating_zk_broker}
     if in_kraft_mode:
         return (
             f"{_brokers(in_kraft_mode)} registered with this controller in KRaft mode and in ZooKeeper as well:"
-            " two brokers share an id, or the ZooKeeper session of an old one still lives; wait for its time-out"
+            " two brokers share an id, or the broker's previous ZooKeeper session has not expired yet"
         )
     return None
 
@@ -110,8 +114,8 @@ def brokers_out_of_reach(image: MetadataImage, listener: str, protocol: Security
     without = {id_: "" for id_, endpoint in brokers.items() if endpoint is None}
     if without:
         return (
-            f"{_brokers(without)} registered without a listener {listener}: set inter.broker.listener.name here to the"
-            " brokers' inter-broker listener"
+            f"{_brokers(without)} registered without a listener {listener}: set this controller's"
+            " inter.broker.listener.name to the brokers' inter-broker listener"
         )
     others = {
         id_: f"{SecurityProtocol(end.security_protocol).name} at {end.host}:{end.port}"
@@ -120,15 +124,15 @@ def brokers_out_of_reach(image: MetadataImage, listener: str, protocol: Security
     }
     if others:
         return (
-            f"{_brokers(others)} with another security protocol for the inter-broker listener {listener} than"
-            f" {protocol.name}, which this controller has: give it the brokers' listener.security.protocol.map, and"
-            " their ssl.* and sasl.* settings"
+            f"{_brokers(others)} registered the inter-broker listener {listener} with another security protocol than"
+            f" this controller's {protocol.name}: give the controller the brokers' listener.security.protocol.map,"
+            " ssl.* and sasl.* settings"
         )
     return None
 
 
 def replicas_not_registered(image: MetadataImage, replicas: Mapping[int, str]) -> str | None:
-    """Every broker with replicas must be registered as a migrating one; it may be fenced."""
+    """Every broker with replicas must be registered in migration mode; the broker may be fenced."""
     missing = {
         id_: partition
         for id_, partition in replicas.items()
@@ -137,8 +141,8 @@ def replicas_not_registered(image: MetadataImage, replicas: Mapping[int, str]) -
     if not missing:
         return None
     return (
-        f"{_brokers(missing)} not registered with this controller but has replicas: {_RESTART}; a broker that"
-        " is gone for good needs its replicas moved away (kafka-reassign-partitions) before the migration"
+        f"{_brokers(missing)} not registered with this controller but has replicas: {_RESTART}; if a broker is"
+        " decommissioned, reassign its replicas (kafka-reassign-partitions) before the migration"
     )
 
 
@@ -146,10 +150,7 @@ def topics_without_id(topics: Sequence[str]) -> str | None:
     """Topics without id cannot be migrated."""
     if not topics:
         return None
-    return (
-        f"topic {some(sorted(topics))} has no topic_id in ZooKeeper: with inter.broker.protocol.version 2.8 or later"
-        " on all brokers have a new ZooKeeper controller elected (delete /controller), which gives every topic an id"
-    )
+    return f"topic {some(sorted(topics))} has no topic_id in ZooKeeper: {ASSIGN_TOPIC_IDS}"
 
 
 def contents_without_record(version: MetadataVersion, scram_users: Sequence[str], tokens: Sequence[str]) -> str | None:
@@ -166,7 +167,8 @@ def contents_without_record(version: MetadataVersion, scram_users: Sequence[str]
             return (
                 f"ZooKeeper has the {what} {some(sorted(names))}, for which metadata.version {version.text} has no"
                 f" record: upgrade the brokers, raise inter.broker.protocol.version to {needed.text} or later on all"
-                " of them, and begin again with that level and an empty data directory here; or delete them"
+                " of them, and restart this controller at that level with an empty data directory; or delete these"
+                " credentials"
             )
     return None
 
@@ -178,7 +180,7 @@ def log_behind_zookeeper(image: MetadataImage, state: ZkMigrationLeadershipState
     return (
         f"the metadata log ends at offset {image.offset} of epoch {image.epoch}, ZooKeeper was written up to offset"
         f" {state.kraft_metadata_offset} of epoch {state.kraft_metadata_epoch}: this data directory is older than"
-        " ZooKeeper; start with the newest one, or wait until this controller has caught up"
+        " ZooKeeper; start with the newest data directory, or wait until this controller has caught up"
     )
 
 
@@ -188,6 +190,6 @@ def _brokers(named: Mapping[int, str]) -> str:
 
 
 def some(names: Collection[str]) -> str:
-    """Up to NAMED_MAX of them, and how many more."""
+    """Join up to NAMED_MAX names, and count the rest."""
     listed = ", ".join(list(names)[:NAMED_MAX])
     return listed if len(names) <= NAMED_MAX else f"{listed} and {len(names) - NAMED_MAX} more"

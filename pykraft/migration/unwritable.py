@@ -35,7 +35,7 @@ def unwritable(batch: Iterable[ApiMessageAndVersion], error: EncodeError) -> Zno
         except EncodeError as found:
             path = znode_of(message, topics)
             if path is not None:
-                return ZnodeError(path, f"holds what no metadata record can ({found})", "correct it")
+                return ZnodeError(path, f"has a value that does not fit a metadata record ({found})", "correct it")
     return error
 
 

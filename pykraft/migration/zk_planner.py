@@ -11,7 +11,7 @@ its change. Never written: registrations, features, client metrics and group con
 (ACLs or quotas of names such as `a/b`, which no znode can have).
 
 The version of a partition's state is not left below its partition epoch, so a state is written once for each epoch.
-After a roll-back ZooKeeper's controller takes the version for the epoch, and a leader that knows a higher one can never
+After a rollback ZooKeeper's controller takes the version for the epoch, and a leader that knows a higher one can never
 change its ISR again (KafkaController.tryProcessAlterPartition answers NOT_CONTROLLER).
 """
 

@@ -17,6 +17,7 @@ from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ResourceType
 from pykraft.migration import client_entities
 from pykraft.migration.client_entities import SCRAM_CODES, USER
+from pykraft.migration.preconditions import ASSIGN_TOPIC_IDS
 from pykraft.migration.zk_contents import ZkContents, ZkTopic
 from pykraft.protocol.record_frame import ApiMessageAndVersion
 from pykraft.protocol.records.access_control_entry_record import AccessControlEntryRecord
@@ -56,7 +57,7 @@ def topic_records(name: str, topic: ZkTopic) -> Records:
         raise ZnodeError(
             paths.topic(name),
             "has no topic_id",
-            "have a ZooKeeper controller of inter.broker.protocol.version 2.8 or later elected, which gives it one",
+            ASSIGN_TOPIC_IDS,
         )
     topic_id = _topic_id(name, assignment.topic_id)
     records = [ApiMessageAndVersion(TopicRecord(name=name, topic_id=topic_id), 0)]
@@ -102,7 +103,7 @@ def _topic_id(name: str, text: str) -> Uuid:
     try:
         topic_id = uuid_from_text(text)
     except ValueError as error:
-        raise ZnodeError(paths.topic(name), f"has a topic_id that is no id ({error})", "restore it") from None
+        raise ZnodeError(paths.topic(name), f"has an invalid topic_id ({error})", "restore it") from None
     if topic_id == ZERO_UUID:
         raise ZnodeError(paths.topic(name), f"has the topic_id {text}, which means no id", "restore it")
     return topic_id

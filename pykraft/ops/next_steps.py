@@ -1,4 +1,4 @@
-"""What an operator does at each stage of a migration: which settings change on which nodes, in which order. Pure.
+"""The operator's actions at each stage of a migration: which settings change on which nodes, in which order. Pure.
 
 Source: docs/ops.html (kraft_zk_migration), KafkaConfig.scala (3.9).
 """
@@ -10,18 +10,18 @@ from collections.abc import Iterable, Sequence
 from pykraft.image.metadata_image import MetadataImage
 
 Steps = tuple[str, ...]
-"""A line for each step; those that begin with a space are settings of the step before."""
+"""A line for each step; an indented line is a setting of the preceding step."""
 
 
 def into_migration_mode(image: MetadataImage, voters: Iterable[int], brokers: Iterable[int], last: int | None) -> Steps:
     """Restart ZooKeeper-mode brokers in migration mode. `last` is ZooKeeper's controller: each election costs time."""
     ids = sorted(brokers, key=lambda id_: (id_ == last, id_))
     return (
-        f"add to the server.properties of {_in_turn(ids)}:",
+        f"add to the server.properties of {_rolling_restart(ids)}:",
         "  zookeeper.metadata.migration.enable=true",
         f"  controller.quorum.voters={_voters(image, voters)}",
         f"  controller.listener.names={_listener(image)}",
-        f"  listener.security.protocol.map=(what it is now, or PLAINTEXT:PLAINTEXT),{_listener(image)}:PLAINTEXT",
+        f"  listener.security.protocol.map=(its current value, or PLAINTEXT:PLAINTEXT),{_listener(image)}:PLAINTEXT",
         f"  inter.broker.protocol.version={image.metadata_version.text}",
     )
 
@@ -30,7 +30,7 @@ def into_kraft_mode(brokers: Sequence[int]) -> Steps:
     """Restart brokers of migration mode in KRaft mode."""
     number = str(brokers[0]) if len(brokers) == 1 else "(its broker.id)"
     return (
-        f"change the server.properties of {_in_turn(brokers)}:",
+        f"change the server.properties of {_rolling_restart(brokers)}:",
         "  process.roles=broker",
         f"  node.id={number}",
         "  authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer (if it has an authorizer)",
@@ -40,25 +40,25 @@ def into_kraft_mode(brokers: Sequence[int]) -> Steps:
 
 
 def finalize(leader: int, voters: Iterable[int]) -> Steps:
-    """Restart the controllers without ZooKeeper; the leader comes last, so that one without the flag takes over."""
+    """Restart the controllers without ZooKeeper; the leader comes last, so that a restarted controller takes over."""
     ids = sorted(voters, key=lambda id_: (id_ == leader, id_))
     return (
-        "only when you are sure, as there is no way back:",
-        f"remove zookeeper.* from the server.properties of {_in_turn(ids, 'controller')}",
-        "or, for a controller of pykraft, stop it and run `pykraft migration finalize --data DIR`",
+        "finalizing cannot be rolled back; when you are sure:",
+        f"remove zookeeper.* from the server.properties of {_rolling_restart(ids, 'controller')}",
+        "or, for a pykraft controller, stop it and run `pykraft migration finalize --data DIR`",
         "then stop ZooKeeper",
     )
 
 
-def _in_turn(ids: Sequence[int], kind: str = "broker") -> str:
+def _rolling_restart(ids: Sequence[int], kind: str = "broker") -> str:
     if len(ids) == 1:
         return f"{kind} {ids[0]}, and restart it"
     *first, last = map(str, ids)
-    return f"{kind}s {', '.join(first)} and {last}, and restart them in this order, each when the one before is back"
+    return f"{kind}s {', '.join(first)} and {last}, and do a rolling restart in this order"
 
 
 def _voters(image: MetadataImage, voters: Iterable[int]) -> str:
-    """As the brokers need them; before 3.7 the log does not say where controllers listen."""
+    """Return controller.quorum.voters for the brokers. Before 3.7 the log does not say where controllers listen."""
     found = []
     for voter in sorted(voters):
         registration = image.controllers.get(voter)

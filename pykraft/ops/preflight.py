@@ -1,4 +1,4 @@
-"""Checks, before a migration is begun, ZooKeeper's tree and the nodes' properties. Pure.
+"""Checks ZooKeeper's tree before a migration. Pure.
 
 Each finding names its subject, says what is wrong and what to change. `blocker`s prevent a migration, stop it halfway
 or lose something; `warning`s should be checked. Source: docs/ops.html (kraft_zk_migration),
@@ -15,7 +15,7 @@ from typing import Final
 import msgspec
 
 from pykraft.migration.client_entities import SCRAM_CODES
-from pykraft.migration.preconditions import some
+from pykraft.migration.preconditions import ASSIGN_TOPIC_IDS, some
 from pykraft.migration.zk_contents import is_password_config
 from pykraft.protocol.uuids import ZERO_UUID, uuid_from_text
 from pykraft.security.zookeeper import IN_PLAINTEXT, ZooKeeperSecurity
@@ -37,7 +37,7 @@ WRITTEN_PATHS: Final = (
     paths.CONTROLLER, paths.CONTROLLER_EPOCH, paths.MIGRATION, paths.BROKER_TOPICS, paths.CONFIG_TOPICS,
     paths.CONFIG_BROKERS, paths.CONFIG_USERS, paths.CONFIG_CHANGES, paths.DELETE_TOPICS, paths.PRODUCER_ID_BLOCK,
 )  # fmt: skip
-"""Znodes that a controller writes; their access lists show whether it may."""
+"""Znodes that a controller writes; their ACLs show whether a controller is allowed to."""
 
 MIN_ISR: Final = "min.insync.replicas"
 _BROKEN_MAX: Final = 50
@@ -60,8 +60,8 @@ class Finding(msgspec.Struct, frozen=True):
 
 
 class Survey(msgspec.Struct, frozen=True, kw_only=True):
-    """What was read of ZooKeeper. `refused` are znodes that may not be read; `acls` the access lists of those of
-    WRITTEN_PATHS that exist, and `security` is what the reader has proved to be."""
+    """The contents of ZooKeeper. `refused` has the znodes that could not be read, `acls` the ACLs of the existing
+    WRITTEN_PATHS, and `security` the credentials of the reader."""
 
     tree: TreeDump
     refused: Mapping[str, ZkCode] = {}
@@ -69,9 +69,9 @@ class Survey(msgspec.Struct, frozen=True, kw_only=True):
     security: ZooKeeperSecurity = IN_PLAINTEXT
 
 
-class ClusterFacts(msgspec.Struct, kw_only=True):
-    """Facts from ZooKeeper that the nodes' properties are checked against. `replicas` has for each topic the fewest
-    that one of its partitions has, `min_isr` the min.insync.replicas of topics, and as "" the brokers' default."""
+class SurveyedCluster(msgspec.Struct, kw_only=True):
+    """Facts from ZooKeeper that the nodes' properties are checked against. `replicas` has the smallest replica
+    count of each topic, `min_isr` the min.insync.replicas of each topic, with the brokers' default under the key ""."""
 
     brokers: dict[int, BrokerRegistration] = {}
     has_acls: bool = False
@@ -91,7 +91,7 @@ def warning(code: str, subject: str, problem: str, remedy: str) -> Finding:
     return Finding(code, Severity.WARNING, subject, problem, remedy)
 
 
-def check_zookeeper(survey: Survey) -> tuple[list[Finding], ClusterFacts]:
+def check_zookeeper(survey: Survey) -> tuple[list[Finding], SurveyedCluster]:
     """The findings about ZooKeeper, and the facts that properties are checked against."""
     values: dict[str, object] = {}
     broken: list[ZnodeError] = []
@@ -112,8 +112,8 @@ def check_zookeeper(survey: Survey) -> tuple[list[Finding], ClusterFacts]:
     return findings, facts
 
 
-def _facts(tree: TreeDump, values: Mapping[str, object]) -> ClusterFacts:
-    facts = ClusterFacts()
+def _facts(tree: TreeDump, values: Mapping[str, object]) -> SurveyedCluster:
+    facts = SurveyedCluster()
     for path, value in values.items():
         if isinstance(value, BrokerRegistration):
             facts.brokers[int(path.rpartition("/")[2])] = value
@@ -138,7 +138,7 @@ def _facts(tree: TreeDump, values: Mapping[str, object]) -> ClusterFacts:
     return facts
 
 
-def _note_min_isr(facts: ClusterFacts, topic: str, config: Mapping[str, str]) -> None:
+def _note_min_isr(facts: SurveyedCluster, topic: str, config: Mapping[str, str]) -> None:
     if (text := config.get(MIN_ISR, "")).isdecimal():
         facts.min_isr[topic] = int(text)
 
@@ -148,9 +148,9 @@ def _access(survey: Survey) -> Iterator[Finding]:
         yield blocker(
             "zookeeper-no-auth",
             path,
-            f"cannot be read: ZooKeeper answers {code.name}",
-            "give the controllers the ZooKeeper login of the brokers, or open the znode (zookeeper-security-migration"
-            " --zookeeper.acl unsecure)",
+            f"cannot be read: ZooKeeper responds with {code.name}",
+            "give the controllers the brokers' ZooKeeper credentials, or remove the znode's ACL"
+            " (zookeeper-security-migration --zookeeper.acl unsecure)",
         )
     needed = PERM_WRITE | PERM_CREATE | PERM_DELETE
     closed = [
@@ -161,9 +161,9 @@ def _access(survey: Survey) -> Iterator[Finding]:
         yield blocker(
             "zookeeper-acl",
             some(sorted(closed)),
-            "can be changed only with a ZooKeeper login",
-            "give the controllers, and this check with --zk-tls-config-file, the login of the brokers:"
-            " java.security.auth.login.config, with zookeeper.set.acl as theirs; or open them for the migration"
+            "can be changed only by an authenticated ZooKeeper client",
+            "give the brokers' java.security.auth.login.config and zookeeper.set.acl to the controllers, and to this"
+            " check with --zk-tls-config-file; or remove the ACLs for the migration"
             " (zookeeper-security-migration --zookeeper.acl unsecure)",
         )
 
@@ -177,7 +177,7 @@ def _broken(broken: list[ZnodeError]) -> Iterator[Finding]:
             "broken-znode",
             "ZooKeeper",
             f"{len(broken) - _BROKEN_MAX} more znodes cannot be read",
-            "repair those named here and check again",
+            "fix the listed znodes and run the preflight again",
         )
 
 
@@ -187,14 +187,14 @@ def _cluster(tree: TreeDump, values: Mapping[str, object]) -> Iterator[Finding]:
             "no-cluster-id",
             paths.CLUSTER_ID,
             "does not exist: no broker was ever started on this ZooKeeper",
-            "check the address and the chroot after it: they must be those of the brokers' zookeeper.connect",
+            "check the address and the chroot: they must match the brokers' zookeeper.connect",
         )
     elif isinstance(cluster_id := values.get(paths.CLUSTER_ID), str) and not _is_uuid(cluster_id):
         yield warning(
             "old-cluster-id",
             paths.CLUSTER_ID,
-            f"holds {cluster_id!r}, which is no base64 UUID",
-            "Kafka's kafka-storage formats no directory with it: write meta.properties of its controllers by hand",
+            f"holds {cluster_id!r}, which is not a base64 UUID",
+            "kafka-storage rejects this id: write the meta.properties of Apache Kafka's controllers by hand",
         )
     if not any(path.startswith(paths.BROKER_IDS + "/") for path in tree):
         yield blocker(
@@ -228,7 +228,7 @@ def _controller(tree: TreeDump, values: Mapping[str, object]) -> Iterator[Findin
             "no-controller",
             paths.CONTROLLER,
             "does not exist: no broker is the ZooKeeper controller",
-            "wait until one is elected; if none is, look in the brokers' logs",
+            "wait for the controller election; if no broker is elected, check the brokers' logs",
         )
     elif held and isinstance(controller, Controller):
         yield blocker(
@@ -245,8 +245,8 @@ def _controller(tree: TreeDump, values: Mapping[str, object]) -> Iterator[Findin
             paths.MIGRATION,
             f"says that controller {migration.kraft_controller_id} has copied this ZooKeeper already (up to offset"
             f" {migration.kraft_metadata_offset})",
-            "leave it while that migration is in progress; after a roll-back delete it before another attempt with an"
-            " empty data directory: Kafka's controllers would skip the copy and empty ZooKeeper",
+            "keep the znode while that migration is in progress. After a rollback, delete it before a new attempt with"
+            " an empty data directory: otherwise Kafka's controllers skip the copy and delete ZooKeeper's metadata",
         )
 
 
@@ -278,15 +278,15 @@ def _topics(values: Mapping[str, object], brokers: Mapping[int, BrokerRegistrati
             f"broker {broker}",
             f"is not registered in ZooKeeper and has {len(partitions)} replicas ({some(partitions)}); the migration"
             " waits for it",
-            "start it; one that is gone for good needs its replicas moved away first (kafka-reassign-partitions)",
+            "start the broker; if it is decommissioned, reassign its replicas first (kafka-reassign-partitions)",
         )
     yield from _reassignments(values, moving)
     if stateless:
         yield blocker(
             "partition-without-state",
             some(stateless),
-            "no partition state znode: never had a leader",
-            "check that the ZooKeeper controller runs and has created them, or delete the topic",
+            "has no partition state znode: the partition never had a leader",
+            "check that the ZooKeeper-mode controller is running and creates the state, or delete the topic",
         )
     if leaderless:
         yield warning(
@@ -304,20 +304,25 @@ def _topic_ids(topics: Mapping[str, TopicAssignment]) -> Iterator[Finding]:
             "topic-without-id",
             some(without),
             "has no topic_id in ZooKeeper",
-            "with inter.broker.protocol.version 2.8 or later on all brokers have a new ZooKeeper controller elected"
-            " (delete /controller), which gives every topic an id",
+            ASSIGN_TOPIC_IDS,
         )
     ids = {name: topic.topic_id for name, topic in topics.items() if topic.topic_id is not None}
     wrong = sorted(name for name, topic_id in ids.items() if not _is_uuid(topic_id))
     if wrong:
         yield blocker(
-            "topic-id-broken", some(wrong), "has a topic_id that is no UUID", "restore the topic's znode from a backup"
+            "topic-id-broken",
+            some(wrong),
+            "has a topic_id that is not a UUID",
+            "restore the topic's znode from a backup",
         )
     for topic_id, count in Counter(ids.values()).items():
         if count > 1:
             names = sorted(name for name, held in ids.items() if held == topic_id)
             yield blocker(
-                "topic-id-twice", some(names), f"have the same topic_id {topic_id}", "delete all of them but one"
+                "topic-id-twice",
+                some(names),
+                f"have the same topic_id {topic_id}",
+                "delete all but one of these topics",
             )
 
 
@@ -327,7 +332,7 @@ def _reassignments(values: Mapping[str, object], moving: list[str]) -> Iterator[
             "reassignment",
             some(moving) or paths.REASSIGN_PARTITIONS,
             "is being reassigned",
-            "wait until `kafka-reassign-partitions --list` shows none, or cancel them",
+            "wait until `kafka-reassign-partitions --list` is empty, or cancel the reassignments",
         )
 
 
@@ -337,7 +342,7 @@ def _deletions(tree: TreeDump) -> Iterator[Finding]:
         yield warning(
             "pending-deletion",
             some(deleted),
-            "is marked for deletion and still exists; the migration leaves it out and"
+            "is marked for deletion and still exists; the migration skips the topic and"
             " removes it from ZooKeeper, but its replicas on brokers that are down stay on their disks",
-            "start the brokers that have replicas of it and wait until it is gone",
+            "start the brokers that have its replicas and wait until the topic is deleted",
         )

@@ -18,7 +18,7 @@ from pykraft.image.metadata_version import (
     metadata_version_from_text,
 )
 from pykraft.migration.preconditions import contents_without_record, some
-from pykraft.ops.preflight import MIN_ISR, ClusterFacts, Finding, blocker, warning
+from pykraft.ops.preflight import MIN_ISR, Finding, SurveyedCluster, blocker, warning
 
 Properties = Mapping[str, str]
 
@@ -38,10 +38,10 @@ _RELEASE: Final = re.compile(r"(\d+)\.(\d+)")
 
 
 def check_properties(
-    files: Mapping[str, Properties], facts: ClusterFacts | None = None, connect: str | None = None
+    files: Mapping[str, Properties], facts: SurveyedCluster | None = None, connect: str | None = None
 ) -> list[Finding]:
     """Findings about each file, about all files together, and compared with ZooKeeper at `connect` if it was read."""
-    facts = facts or ClusterFacts()
+    facts = facts or SurveyedCluster()
     found: list[Finding] = []
     for name, properties in files.items():
         role = _role(properties)
@@ -59,7 +59,7 @@ def check_properties(
                     "combined-node",
                     name,
                     f"process.roles={role}: a node cannot be broker and controller in a migration",
-                    "run the controllers by themselves, with process.roles=controller",
+                    "run dedicated controllers, with process.roles=controller",
                 )
             )
     return [*found, *_together(files, facts)]
@@ -78,7 +78,7 @@ def _is_true(properties: Properties, key: str) -> bool:
 
 
 def node_id_of(properties: Properties) -> int | None:
-    """The id that a node with these settings has, None when they name none."""
+    """Return the node.id or broker.id of these settings, or None if neither is set."""
     for key in ("node.id", "broker.id"):
         text = properties.get(key, "").strip()
         if re.fullmatch(r"-?\d+", text):
@@ -94,16 +94,16 @@ def _chroot(name: str, properties: Properties, connect: str) -> Iterator[Finding
             "chroot",
             name,
             f"zookeeper.connect={given} has the chroot /{chroots[0]}, ZooKeeper was read at /{chroots[1]}",
-            "name the same chroot everywhere",
+            "use the same chroot everywhere",
         )
 
 
-def _zk_broker(name: str, properties: Properties, facts: ClusterFacts) -> Iterator[Finding]:
+def _zk_broker(name: str, properties: Properties, facts: SurveyedCluster) -> Iterator[Finding]:
     if not _is_true(properties, MIGRATION_FLAG):
         yield blocker(
             "migration-flag",
             name,
-            f"{MIGRATION_FLAG} is not true: the broker does not take part",
+            f"{MIGRATION_FLAG} is not true: the broker does not join the migration",
             f"set it to true with {CONTROLLER_LISTENERS} and {VOTERS}, and restart the broker when the controllers run",
         )
     if not properties.get("zookeeper.connect", "").strip():
@@ -120,14 +120,14 @@ def _zk_broker(name: str, properties: Properties, facts: ClusterFacts) -> Iterat
             "password-encoder",
             name,
             f"has no {SECRET}, and ZooKeeper holds secrets ({some(facts.secrets)})",
-            "give it the secret that they were encrypted with",
+            "set it to the secret that encrypted those values",
         )
     if control := properties.get("control.plane.listener.name", "").strip():
         yield warning(
             "control-plane-listener",
             name,
-            f"control.plane.listener.name={control} is not known in KRaft mode",
-            "remove it when the broker goes to KRaft mode",
+            f"control.plane.listener.name={control} is not supported in KRaft mode",
+            "remove it when the broker moves to KRaft mode",
         )
 
 
@@ -138,7 +138,7 @@ def _broker_id(name: str, properties: Properties) -> Iterator[Finding]:
         yield blocker(
             "generated-broker-id",
             name,
-            "has no broker.id: ids that ZooKeeper generates cannot migrate",
+            "has no broker.id: a broker with a generated id cannot migrate",
             "set broker.id to the id in the broker's meta.properties",
         )
         return
@@ -191,14 +191,14 @@ def _broker_listeners(name: str, properties: Properties) -> Iterator[Finding]:
                 "controller-listener-names",
                 name,
                 f"{listener}, a listener of the controllers, is in listeners too",
-                "brokers have no controller listener: take it out of listeners and advertised.listeners",
+                "brokers have no controller listener: remove it from listeners and advertised.listeners",
             )
         if listener not in protocol_map(properties) and listener not in _PROTOCOLS:
             yield blocker(
                 "listener-protocol-map",
                 name,
                 f"listener.security.protocol.map has no {listener}",
-                f"add {listener}:PLAINTEXT, or the protocol that the controllers' listener has",
+                f"add {listener}:PLAINTEXT, or the security protocol of the controller listener",
             )
     inter_broker = _inter_broker_listener(properties)
     if own and inter_broker not in own:
@@ -206,7 +206,7 @@ def _broker_listeners(name: str, properties: Properties) -> Iterator[Finding]:
             "inter-broker-listener",
             name,
             f"the inter-broker listener {inter_broker} is not in listeners",
-            "set inter.broker.listener.name to one of them",
+            "set inter.broker.listener.name to one of the listeners",
         )
 
 
@@ -229,25 +229,27 @@ def _inter_broker_listener(properties: Properties) -> str:
     )
 
 
-def _version(name: str, properties: Properties, facts: ClusterFacts) -> Iterator[Finding]:
+def _version(name: str, properties: Properties, facts: SurveyedCluster) -> Iterator[Finding]:
     text = properties.get(IBP, "").strip()
     if not text:
         yield warning(
             "inter-broker-protocol",
             name,
             f"{IBP} is not set: its default depends on the installed release",
-            "set it, to the metadata.version of the controllers; it must not change with the next restart",
+            "set it to the controllers' metadata.version, so that it cannot change at a restart",
         )
         return
     version = _parse_version(text)
     if version is None:
-        yield blocker("inter-broker-protocol", name, f"{IBP}={text} is not known", "write a release such as 3.9")
+        yield blocker(
+            "inter-broker-protocol", name, f"{IBP}={text} is not a known version", "use a release such as 3.9"
+        )
     elif version < MetadataVersion.IBP_3_4_IV0:
         yield blocker(
             "inter-broker-protocol",
             name,
-            f"{IBP}={text}: brokers take part in a migration from 3.4-IV0 on",
-            "upgrade the brokers to 3.6 or later, then raise it on all of them",
+            f"{IBP}={text}: a migration needs 3.4-IV0 or later",
+            "upgrade the brokers to 3.6 or later, then raise the setting on all brokers",
         )
     elif version < MetadataVersion.IBP_3_6_IV1:
         yield warning(
@@ -255,8 +257,8 @@ def _version(name: str, properties: Properties, facts: ClusterFacts) -> Iterator
             name,
             f"{IBP}={text}: below 3.6-IV1 the copy is not a transaction, and Kafka's controllers of 3.8.1 and 3.9 do"
             " not begin it",
-            f"upgrade the brokers to 3.6 or later, then raise it on all of them; or give pykraft's controller --release"
-            f" {version.release}",
+            f"upgrade the brokers to 3.6 or later, then raise the setting; or start pykraft's controller with"
+            f" --release {version.release}",
         )
     if version is not None and (lost := contents_without_record(version, facts.scram_users, facts.tokens)):
         problem, _, remedy = lost.partition(": ")
@@ -291,51 +293,51 @@ def _zk_authorizer(name: str, properties: Properties) -> Iterator[Finding]:
             "authorizer",
             name,
             "has an authorizer, with which brokers of 3.4 and 3.5.0 do not start in migration mode",
-            "upgrade them to 3.5.1 or later first",
+            "upgrade the brokers to 3.5.1 or later first",
         )
     if authorizer == STANDARD_AUTHORIZER:
         yield blocker(
             "authorizer",
             name,
             "StandardAuthorizer does not work in ZooKeeper mode",
-            f"use {ACL_AUTHORIZER} until the broker goes to KRaft mode",
+            f"use {ACL_AUTHORIZER} until the broker moves to KRaft mode",
         )
     elif authorizer == REMOVED_AUTHORIZER:
         yield blocker(
             "authorizer",
             name,
             "SimpleAclAuthorizer was removed from Kafka",
-            f"use {ACL_AUTHORIZER}, which reads its rules",
+            f"use {ACL_AUTHORIZER}, which reads the same ACLs",
         )
     elif authorizer not in ("", ACL_AUTHORIZER):
         yield warning(
             "authorizer",
             name,
-            f"authorizer.class.name={authorizer} is none of Kafka's own",
-            "make sure that it works in KRaft mode, and that its rules do not live in ZooKeeper",
+            f"authorizer.class.name={authorizer} is a custom authorizer",
+            "make sure that the authorizer supports KRaft mode and does not store its ACLs in ZooKeeper",
         )
 
 
-def _kraft_broker(name: str, properties: Properties, facts: ClusterFacts) -> Iterator[Finding]:
+def _kraft_broker(name: str, properties: Properties, facts: SurveyedCluster) -> Iterator[Finding]:
     if not facts.is_migrated:
         yield blocker(
             "kraft-mode-too-early",
             name,
-            "is in KRaft mode (process.roles=broker) and ZooKeeper was not copied yet",
-            "start it in ZooKeeper mode with the migration flag; KRaft-mode brokers come after the copy",
+            "is in KRaft mode (process.roles=broker) before ZooKeeper's metadata was copied",
+            f"run the broker in ZooKeeper mode with {MIGRATION_FLAG}=true until the copy is done",
         )
     left = [key for key in ("zookeeper.connect", MIGRATION_FLAG, "control.plane.listener.name") if properties.get(key)]
     if left:
-        yield blocker("zookeeper-left", name, f"has {', '.join(left)} in KRaft mode", "remove them")
+        yield blocker("zookeeper-left", name, f"has {', '.join(left)} in KRaft mode", "remove these settings")
     if node_id_of(properties) is None:
-        yield blocker("node-id", name, "has no node.id", "set it to the id that it had as broker.id")
+        yield blocker("node-id", name, "has no node.id", "set it to the former broker.id")
     yield from _quorum(name, properties)
     yield from _broker_listeners(name, properties)
     if properties.get("authorizer.class.name", "").strip() == ACL_AUTHORIZER:
         yield blocker("authorizer", name, "AclAuthorizer does not work in KRaft mode", f"use {STANDARD_AUTHORIZER}")
 
 
-def _controller(name: str, properties: Properties, facts: ClusterFacts) -> Iterator[Finding]:
+def _controller(name: str, properties: Properties, facts: SurveyedCluster) -> Iterator[Finding]:
     if not _is_true(properties, MIGRATION_FLAG):
         yield blocker(
             "migration-flag",
@@ -345,11 +347,16 @@ def _controller(name: str, properties: Properties, facts: ClusterFacts) -> Itera
             "set it to true before the first start",
         )
     if not properties.get("zookeeper.connect", "").strip():
-        yield blocker("zookeeper-connect", name, "has no zookeeper.connect", "set it to that of the brokers")
+        yield blocker("zookeeper-connect", name, "has no zookeeper.connect", "set it to the brokers' value")
     if node_id_of(properties) is None:
-        yield blocker("node-id", name, "has no node.id", "set it to one that no broker has")
+        yield blocker("node-id", name, "has no node.id", "set it to an id that no broker has")
     if not _names(properties.get(CONTROLLER_LISTENERS, "")):
-        yield blocker("controller-listener-names", name, f"{CONTROLLER_LISTENERS} is not set", "set it to its listener")
+        yield blocker(
+            "controller-listener-names",
+            name,
+            f"{CONTROLLER_LISTENERS} is not set",
+            "set it to the name of the controller's listener",
+        )
     yield from _quorum(name, properties)
     authorizer = properties.get("authorizer.class.name", "").strip()
     if authorizer == ACL_AUTHORIZER or (facts.has_acls and not authorizer):
@@ -360,7 +367,7 @@ def _controller(name: str, properties: Properties, facts: ClusterFacts) -> Itera
             "password-encoder",
             name,
             f"has no {SECRET}, and ZooKeeper holds secrets ({some(facts.secrets)}): they would be copied encrypted",
-            "give it the brokers' secret and algorithm keys",
+            "copy the brokers' password.encoder.* settings",
         )
     if facts.tokens and not (
         properties.get("delegation.token.secret.key") or properties.get("delegation.token.master.key")
@@ -369,7 +376,7 @@ def _controller(name: str, properties: Properties, facts: ClusterFacts) -> Itera
             "delegation-tokens",
             name,
             "has no delegation.token.secret.key, and ZooKeeper holds delegation tokens",
-            "give it that of the brokers",
+            "set it to the brokers' value",
         )
     listener = _inter_broker_listener(properties)
     without = sorted(
@@ -382,12 +389,12 @@ def _controller(name: str, properties: Properties, facts: ClusterFacts) -> Itera
             name,
             f"inter.broker.listener.name is {listener}, which"
             f" broker {some([str(id_) for id_ in without])} has not registered: the controller could not reach it",
-            "set it to the brokers' inter-broker listener, here as there",
+            "set it to the brokers' inter-broker listener",
         )
     yield from _inter_broker_security(name, properties, facts)
 
 
-def _inter_broker_security(name: str, properties: Properties, facts: ClusterFacts) -> Iterator[Finding]:
+def _inter_broker_security(name: str, properties: Properties, facts: SurveyedCluster) -> Iterator[Finding]:
     listener = _inter_broker_listener(properties)
     here = protocol_map(properties).get(listener, listener)
     protocols = {broker.listener_security_protocol_map.get(listener, here) for broker in facts.brokers.values()}
@@ -395,12 +402,12 @@ def _inter_broker_security(name: str, properties: Properties, facts: ClusterFact
         yield blocker(
             "inter-broker-security",
             name,
-            f"would speak {here} to the brokers' listener {listener}, which is {some(others)}",
-            "give it the brokers' listener.security.protocol.map, and their ssl.* and sasl.* settings",
+            f"would use {here} for the brokers' listener {listener}, which uses {some(others)}",
+            "copy the brokers' listener.security.protocol.map, ssl.* and sasl.* settings",
         )
 
 
-def _without_spare_replica(brokers: Mapping[str, Properties], facts: ClusterFacts) -> Iterator[Finding]:
+def _without_spare_replica(brokers: Mapping[str, Properties], facts: SurveyedCluster) -> Iterator[Finding]:
     """Every broker restarts twice in a migration."""
     texts = [found.get(MIN_ISR, "").strip() for found in brokers.values()]
     default = facts.min_isr.get("", max((int(text) for text in texts if text.isdecimal()), default=1))
@@ -411,11 +418,11 @@ def _without_spare_replica(brokers: Mapping[str, Properties], facts: ClusterFact
             some(sorted(topics)),
             f"has no more replicas than {MIN_ISR}: producers with acks=all have to wait whenever one of its brokers"
             " restarts",
-            f"give it one more replica (kafka-reassign-partitions), or lower its {MIN_ISR} until the migration is over",
+            f"add a replica (kafka-reassign-partitions), or lower the topic's {MIN_ISR} during the migration",
         )
 
 
-def _together(files: Mapping[str, Properties], facts: ClusterFacts) -> Iterator[Finding]:
+def _together(files: Mapping[str, Properties], facts: SurveyedCluster) -> Iterator[Finding]:
     controllers = {name: found for name, found in files.items() if _role(found) == "controller"}
     brokers = {name: found for name, found in files.items() if name not in controllers}
     yield from _ids_together(brokers, controllers, facts)
@@ -438,7 +445,7 @@ def _together(files: Mapping[str, Properties], facts: ClusterFacts) -> Iterator[
                 "metadata-version",
                 controller,
                 f"{IBP}={version} is the metadata.version, the brokers have {some(other)}",
-                "brokers register exactly their own: make them equal",
+                "use the same version everywhere: a broker registers only with a controller at its own version",
             )
         listeners = {_inter_broker_listener(found) for found in brokers.values()}
         if listeners and _inter_broker_listener(properties) not in listeners:
@@ -447,7 +454,7 @@ def _together(files: Mapping[str, Properties], facts: ClusterFacts) -> Iterator[
                 controller,
                 f"inter.broker.listener.name is {_inter_broker_listener(properties)}, the brokers have"
                 f" {some(sorted(listeners))}",
-                "set it to theirs: the controller reaches them on it",
+                "set it to the brokers' value: the controller connects to that listener",
             )
 
 
@@ -472,25 +479,25 @@ def _differ(left: str, right: str) -> bool:
 
 
 def _ids_together(
-    brokers: Mapping[str, Properties], controllers: Mapping[str, Properties], facts: ClusterFacts
+    brokers: Mapping[str, Properties], controllers: Mapping[str, Properties], facts: SurveyedCluster
 ) -> Iterator[Finding]:
     seen: dict[int, str] = {}
-    for name, properties in [*brokers.items(), *controllers.items()]:
+    for name, properties in {**brokers, **controllers}.items():
         number = node_id_of(properties)
         if number is None:
             continue
         if number in seen:
-            yield blocker("id-clash", name, f"has the id {number}, as has {seen[number]}", "give each node its own id")
+            yield blocker("id-clash", name, f"has the same id {number} as {seen[number]}", "give each node its own id")
         elif name in controllers and number in facts.brokers:
             yield blocker(
                 "id-clash",
                 name,
                 f"has the id {number}, with which a broker is registered in ZooKeeper",
-                "give the controller another: brokers and controllers share one space of ids",
+                "give the controller another id: brokers and controllers share one id space",
             )
         seen.setdefault(number, name)
     broker_ids = {*facts.brokers, *_numbers(brokers.values())}
-    for name, properties in [*brokers.items(), *controllers.items()]:
+    for name, properties in {**brokers, **controllers}.items():
         voters = [int(found[1]) for voter in _names(properties.get(VOTERS, "")) if (found := _VOTER.fullmatch(voter))]
         if clash := sorted(broker_ids.intersection(voters)):
             yield blocker(
@@ -501,7 +508,7 @@ def _ids_together(
             )
         if name in controllers and voters and node_id_of(properties) not in voters:
             yield blocker(
-                "quorum-voters", name, f"{VOTERS} does not name the node itself", "add it, here and everywhere"
+                "quorum-voters", name, f"{VOTERS} does not name the node itself", "add this controller on all nodes"
             )
     unseen = sorted(facts.brokers.keys() - set(_numbers(brokers.values())))
     if brokers and unseen:
@@ -509,7 +516,7 @@ def _ids_together(
             "no-properties",
             f"broker {some([str(id_) for id_ in unseen])}",
             "is registered, but its properties were not given",
-            "give them with --properties; otherwise errors in them are found only at its restart",
+            "pass its server.properties with --properties; otherwise errors show only when the broker restarts",
         )
 
 

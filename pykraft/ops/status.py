@@ -40,8 +40,8 @@ DUAL_WRITE_LAG_MAX: Final = 1_000
 """Records that ZooKeeper may lag behind the log before dual writes count as blocked."""
 
 _NEEDS_ELECTION: Final = (
-    "if the leader logs 'Missing apiVersion from nodes' instead, it needs an election while all controllers run, which"
-    " `pykraft migration run` calls"
+    "if the active controller logs 'Missing apiVersion from nodes' instead, trigger a controller election while all"
+    " controllers run, as `pykraft migration run` does"
 )
 
 _WRITTEN_TO_ZOOKEEPER: Final = (
@@ -52,7 +52,7 @@ _WRITTEN_TO_ZOOKEEPER: Final = (
 
 
 class StageName(StrEnum):
-    """The stages, in the order in which a migration gets there."""
+    """The stages of a migration, in order."""
 
     QUORUM = "quorum"
     CONTROLLERS = "controllers"
@@ -65,7 +65,7 @@ class StageName(StrEnum):
 
 
 class StageState(StrEnum):
-    """`waiting`: it comes later, or when the operator chooses. `blocked`: it does not continue without action."""
+    """WAITING: for an earlier stage or for the operator's decision. BLOCKED: until the operator fixes a problem."""
 
     DONE = "done"
     WAITING = "waiting"
@@ -74,7 +74,7 @@ class StageState(StrEnum):
 
 
 class Stage(msgspec.Struct, frozen=True):
-    """One stage; `detail` says who and what, `steps` what the operator does now, in order."""
+    """The status of one stage. `detail` gives the reason for its state, `steps` the operator's next actions."""
 
     stage: StageName
     state: StageState
@@ -83,10 +83,10 @@ class Stage(msgspec.Struct, frozen=True):
 
 
 class ZooKeeperFacts(msgspec.Struct, frozen=True, kw_only=True):
-    """Facts from ZooKeeper. `brokers` are the registered ones with their addresses, `not_ready` those of them that
-    answer without the migration flag, `silent` those that could not be asked, each with the reason. `replicas` has one
-    partition for each broker that has replicas. All but `brokers`, `controller` and `migration` are read only before
-    the copy. `migration` is None when there is no such znode."""
+    """The state of ZooKeeper. `brokers` maps registered brokers to their addresses. `not_ready` lists brokers whose
+    ApiVersions response lacks ZkMigrationReady, `silent` the unreachable brokers with the reason. `replicas` names one
+    partition for each broker that has replicas. Only `brokers`, `controller` and `migration` are read after the copy.
+    `migration` is None if that znode does not exist."""
 
     brokers: Mapping[int, str] = {}
     not_ready: Sequence[int] = ()
@@ -143,7 +143,7 @@ def verdict(found: Sequence[Stage]) -> str:
 
 
 def metrics(facts: StatusFacts) -> dict[str, int | None]:
-    """Kafka's gauges of the migration, as on the leading controller; None where ZooKeeper would be needed.
+    """Kafka's gauges of the migration, as on the active controller; None where ZooKeeper would be needed.
 
     Source: QuorumControllerMetrics.java, ControllerMetadataMetrics.java (kafka.controller:type=KafkaController).
     """
@@ -160,22 +160,22 @@ def metrics(facts: StatusFacts) -> dict[str, int | None]:
 
 
 def finalize_gates(image: MetadataImage) -> list[str]:
-    """What prevents finalizing the migration, each with what to do; empty when nothing does."""
+    """Return the unmet preconditions for finalizing the migration, each with its fix."""
     found = []
     if image.zk_migration_state is not ZkMigrationState.MIGRATION:
         found.append(
             f"ZkMigrationState is {image.zk_migration_state.name}, only a migration in MIGRATION can be finalized: see"
-            " `pykraft migration status` for what it waits for"
+            " `pykraft migration status` for the reason"
         )
     if zk_brokers := broker_ids(image, zk=True):
         found.append(
-            f"{_named(zk_brokers)} still registered in ZooKeeper mode and would be cut off for good: restart each in"
-            " KRaft mode; unregister one that is gone for good"
+            f"{_named(zk_brokers)} still registered in ZooKeeper mode and would be cut off permanently: restart each"
+            " in KRaft mode, or unregister it if it is decommissioned"
         )
     if image.in_transaction:
-        found.append(f"the transaction {image.transaction_name!r} is open: let the controller end it first")
+        found.append(f"the transaction {image.transaction_name!r} is open: wait until the controller ends it")
     if image.reassigning:
-        found.append("partitions are being reassigned: wait until `kafka-reassign-partitions --list` shows none")
+        found.append("partitions are being reassigned: wait until `kafka-reassign-partitions --list` is empty")
     return found
 
 
@@ -185,11 +185,11 @@ def _quorum(facts: StatusFacts) -> Stage:
         return Stage(
             StageName.QUORUM,
             StageState.DONE,
-            f"controller {facts.leader_id} leads, voters {_listed(facts.voters)} have caught up",
+            f"controller {facts.leader_id} is the leader, voters {_listed(facts.voters)} have caught up",
         )
     texts = ", ".join(f"{voter} is {lag} records behind" for voter, lag in sorted(behind.items()))
     return Stage(
-        StageName.QUORUM, StageState.BLOCKED, f"controller {texts}: start it, or look in its log why it cannot follow"
+        StageName.QUORUM, StageState.BLOCKED, f"controller {texts}: start it, or check its log for fetch errors"
     )
 
 
@@ -229,7 +229,7 @@ def _brokers(facts: StatusFacts) -> Stage:
         kraft = broker_ids(image, zk=False)
         if facts.expected and not kraft:
             return Stage(name, StageState.DONE, f"{_named(image.brokers)} registered in migration mode")
-        detail = f"{_named(kraft)} in KRaft mode already" if kraft else "only ZooKeeper knows which brokers there are"
+        detail = f"{_named(kraft)} in KRaft mode already" if kraft else "the broker list is in ZooKeeper"
         return Stage(name, StageState.UNKNOWN, detail)
     not_ready = [id_ for id_ in zookeeper.not_ready if not _runs_migrating(image, id_)]
     if not_ready:
@@ -247,7 +247,7 @@ def _brokers(facts: StatusFacts) -> Stage:
         return Stage(
             name, StageState.BLOCKED, reason, _into_migration_mode(facts, zookeeper, missing) if missing else ()
         )
-    note = "".join(f"; broker {id_} could not be asked: {why}" for id_, why in sorted(zookeeper.silent.items()))
+    note = "".join(f"; broker {id_} could not be queried: {why}" for id_, why in sorted(zookeeper.silent.items()))
     return Stage(name, StageState.DONE, f"{_named(zookeeper.brokers)} registered in migration mode{note}")
 
 
@@ -271,14 +271,14 @@ def _reassignments(facts: StatusFacts) -> Stage:
     ]  # fmt: skip
     if image.zk_migration_state is ZkMigrationState.PRE_MIGRATION:
         if facts.zookeeper is None:
-            return Stage(StageName.REASSIGNMENTS, StageState.UNKNOWN, "only ZooKeeper knows them now")
+            return Stage(StageName.REASSIGNMENTS, StageState.UNKNOWN, "reassignments are in ZooKeeper until the copy")
         found += facts.zookeeper.reassigning
     if not found:
-        return Stage(StageName.REASSIGNMENTS, StageState.DONE, "none is in flight")
+        return Stage(StageName.REASSIGNMENTS, StageState.DONE, "no reassignment is in progress")
     return Stage(
         StageName.REASSIGNMENTS,
         StageState.BLOCKED,
-        f"{preconditions.some(sorted(found))} being reassigned: wait until that is done, or cancel it"
+        f"{preconditions.some(sorted(found))} being reassigned: wait for the reassignment, or cancel it"
         " (kafka-reassign-partitions --cancel)",
     )
 
@@ -302,7 +302,7 @@ def _copy(facts: StatusFacts) -> Stage:
         if reason is not None:
             return Stage(StageName.COPY, StageState.BLOCKED, reason)
     advice = _NEEDS_ELECTION if may_miss_a_voter(facts) else "nothing to do"
-    return Stage(StageName.COPY, StageState.WAITING, f"begins by itself when the stages before it are done: {advice}")
+    return Stage(StageName.COPY, StageState.WAITING, f"starts automatically after the earlier stages: {advice}")
 
 
 def may_miss_a_voter(facts: StatusFacts) -> bool:
@@ -319,11 +319,11 @@ def may_miss_a_voter(facts: StatusFacts) -> bool:
 def _dual_write(facts: StatusFacts) -> Stage:
     image, name, zookeeper = facts.image, StageName.DUAL_WRITE, facts.zookeeper
     if image.zk_migration_state is ZkMigrationState.POST_MIGRATION:
-        return Stage(name, StageState.DONE, "over: ZooKeeper is not written any more")
+        return Stage(name, StageState.DONE, "ended: ZooKeeper is no longer updated")
     if image.zk_migration_state is not ZkMigrationState.MIGRATION:
-        return Stage(name, StageState.WAITING, "begins by itself after the copy: nothing to do")
+        return Stage(name, StageState.WAITING, "starts automatically after the copy: nothing to do")
     if zookeeper is None:
-        return Stage(name, StageState.UNKNOWN, "only ZooKeeper knows how far it was written")
+        return Stage(name, StageState.UNKNOWN, "the last written offset is in ZooKeeper")
     holder, stored = zookeeper.controller, zookeeper.migration
     if holder is None or not holder.is_kraft:
         who = "nobody" if holder is None else f"ZooKeeper-mode broker {holder.broker_id}"
@@ -331,13 +331,13 @@ def _dual_write(facts: StatusFacts) -> Stage:
             name,
             StageState.BLOCKED,
             f"{who} is in /controller, not a KRaft controller: was the migration rolled back? If so start again with"
-            " /migration deleted and an empty data directory; otherwise look in the leader's log",
+            " /migration deleted and an empty data directory; otherwise check the leader's log",
         )
     if stored is None or not stored.initial_migration_complete:
         return Stage(
             name,
             StageState.BLOCKED,
-            "/migration has no offset although the copy is committed: restart the leading controller; after a roll-back"
+            "/migration has no offset although the copy is committed: restart the active controller; after a rollback"
             " start with an empty data directory",
         )
     if facts.unwritten > facts.lag_max:
@@ -345,12 +345,12 @@ def _dual_write(facts: StatusFacts) -> Stage:
             name,
             StageState.BLOCKED,
             f"ZooKeeper is {facts.unwritten} records behind (/migration is at offset {stored.kraft_metadata_offset},"
-            f" the log at {image.offset}): check that ZooKeeper runs, and what the leading controller waits for",
+            f" the log at {image.offset}): check that ZooKeeper is up, and check the active controller's log",
         )
     return Stage(
         name,
         StageState.DONE,
-        f"controller {holder.broker_id} writes ZooKeeper, {facts.unwritten} records behind",
+        f"controller {holder.broker_id} writes to ZooKeeper, {facts.unwritten} records behind",
     )
 
 
@@ -371,8 +371,8 @@ def _kraft_brokers(facts: StatusFacts) -> Stage:
         return Stage(
             name,
             StageState.BLOCKED,
-            f"{_named(fenced)} fenced: start it; if it runs, the log of the controller says why it was refused, such as"
-            " another cluster.id in meta.properties or another node.id",
+            f"{_named(fenced)} fenced: start it; if it is running, the controller's log says why it was rejected, such"
+            " as a wrong node.id or a wrong cluster.id in meta.properties",
         )
     if zk or not kraft:
         detail = f"{_named(zk)} in ZooKeeper mode, {_named(kraft)} in KRaft mode"
@@ -385,7 +385,7 @@ def _finalized(facts: StatusFacts) -> Stage:
         return Stage(StageName.FINALIZED, StageState.DONE, "ZkMigrationState is POST_MIGRATION")
     detail = f"ZkMigrationState is {facts.image.zk_migration_state.name}"
     if finalize_gates(facts.image):
-        detail += "; comes after kraft-brokers, and until then you can go back"
+        detail += "; comes after kraft-brokers, and a rollback is possible until then"
         return Stage(StageName.FINALIZED, StageState.WAITING, detail)
     return Stage(StageName.FINALIZED, StageState.WAITING, detail, next_steps.finalize(facts.leader_id, facts.voters))
 

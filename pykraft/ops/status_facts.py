@@ -1,4 +1,4 @@
-"""Gathers what the status of a migration is decided from: the metadata log, the quorum, ZooKeeper and its brokers."""
+"""Reads the inputs of a migration's status from the metadata log, the quorum, ZooKeeper and its brokers."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ from pykraft.security.client import ClientSecurity
 from pykraft.zookeeper.port import ZooKeeperPort
 
 CONTROLLER_TIMEOUT_S: Final = 60.0
-"""For all that is read from one controller, its log included."""
+"""The limit for all reads from one controller, including its log."""
 BROKER_TIMEOUT_S: Final = 5.0
 
 
 class LeadersLog:
-    """What is committed in the quorum behind `controllers`, each HOST:PORT. A second read takes only what is new."""
+    """The committed metadata log of the quorum at `controllers`, each HOST:PORT. Later reads fetch only new records."""
 
     def __init__(self, controllers: Sequence[str], security: ClientSecurity | None = None) -> None:
         self._controllers, self._security = controllers, security
@@ -29,8 +29,8 @@ class LeadersLog:
         self._for_zookeeper: list[int] = []
 
     async def read(self) -> tuple[QuorumFacts, MetadataImage]:
-        """The quorum, and the image of all that is committed. A later read may change it. Raises AskError."""
-        reader, self._reader = self._reader, None  # After an error it begins anew: the quorum may be another one.
+        """Return the quorum's state and the committed image, which later reads update. Raises AskError."""
+        reader, self._reader = self._reader, None  # After an error, start over: the quorum may have been replaced.
         async with connected_to_leader(self._controllers, CONTROLLER_TIMEOUT_S, self._security) as (node, quorum):
             if reader is None or quorum.high_watermark < reader.next_offset:
                 self._for_zookeeper.clear()
@@ -44,13 +44,13 @@ class LeadersLog:
             self._for_zookeeper.append(offset)
 
     def unwritten(self, written_to: int) -> int:
-        """How many records after this offset are to be written to ZooKeeper. It is never asked about an earlier one."""
+        """Count the records after this offset that ZooKeeper must receive. The offset must never decrease."""
         self._for_zookeeper = [offset for offset in self._for_zookeeper if offset > written_to]
         return len(self._for_zookeeper)
 
 
 async def leaders_image(controllers: Sequence[str], security: ClientSecurity | None = None) -> MetadataImage:
-    """The image of all that is committed, read from the leader among `controllers`, each HOST:PORT. Raises AskError."""
+    """Read the committed image from the leader among `controllers`, each HOST:PORT. Raises AskError."""
     return (await LeadersLog(controllers, security).read())[1]
 
 
@@ -61,9 +61,9 @@ async def status_facts(
     expected: frozenset[int] = frozenset(),
     lag_max: int = DUAL_WRITE_LAG_MAX,
 ) -> StatusFacts:
-    """The facts of the quorum that has the `log`, and of ZooKeeper where there is a `port`.
+    """Read the state of the quorum from `log`, and the state of ZooKeeper if there is a `port`.
 
-    `expected` and `lag_max` are handed on. Raises AskError, ZnodeError, ZooKeeperError.
+    `expected` and `lag_max` are copied to the result. Raises AskError, ZnodeError, ZooKeeperError.
     """
     quorum, image = await log.read()
     facts = None

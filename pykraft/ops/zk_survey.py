@@ -14,11 +14,11 @@ from pykraft.client.quorum import AskError, connected
 from pykraft.client.zk_reader import children, read_assigned, read_contents, scram_users, state_from
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.migration.operations import ZkOperation
-from pykraft.migration.states import ZkMigrationLeadershipState
 from pykraft.migration.zk_contents import PasswordEncoder, PlainPasswords, ZkContents
 from pykraft.migration.zk_planner import ZkPlanner
 from pykraft.ops.preflight import WRITTEN_PATHS, Survey
 from pykraft.ops.status import ZooKeeperFacts
+from pykraft.polling import async_poll
 from pykraft.security.zookeeper import IN_PLAINTEXT, ZooKeeperSecurity
 from pykraft.zookeeper import kazoo_port, paths, znodes
 from pykraft.zookeeper.dump import dump_tree
@@ -30,14 +30,13 @@ from pykraft.zookeeper.znodes import BrokerRegistration
 ZOOKEEPER_TIMEOUT_MS: Final = 15_000
 SETTLE_PAUSE_S: Final = 0.5
 Compare: TypeAlias = Callable[[MetadataImage], list[ZkOperation]]
-_ASKED_WITHOUT_LOGIN = ("PLAINTEXT", "SASL_PLAINTEXT")
+_PROTOCOLS_WITHOUT_TLS: Final = ("PLAINTEXT", "SASL_PLAINTEXT")
 
 
 def zookeeper(
     connect: str, security: ZooKeeperSecurity = IN_PLAINTEXT, *, on_slow: Callable[[], None] | None = None
 ) -> AbstractAsyncContextManager[ZooKeeperPort]:
-    """A connection to `HOST:PORT,…/chroot` that creates nothing there; ZooKeeperError. `on_slow`: see
-    `open_zookeeper`."""
+    """Connect to `HOST:PORT,…/chroot` without creating the chroot, as `open_zookeeper` does. Raises ZooKeeperError."""
     # Without any handler, Python prints every failed attempt to stderr.
     logging.getLogger(kazoo_port.__name__).addHandler(logging.NullHandler())
     config = kazoo_port.ZooKeeperConfig(
@@ -48,10 +47,7 @@ def zookeeper(
 
 
 async def survey(port: ZooKeeperPort, security: ZooKeeperSecurity = IN_PLAINTEXT) -> Survey:
-    """The whole tree, the znodes that may not be read, and the access lists of those that a controller writes.
-
-    `security` is that of the connection.
-    """
+    """Read the whole tree, and the ACLs of the znodes that a controller writes. `security` is that of `port`."""
     refused: dict[str, ZkCode] = {}
     tree = await dump_tree(port, refused=refused)
     wanted = [path for path in WRITTEN_PATHS if path in tree]
@@ -70,18 +66,16 @@ async def missing_operations(
     passwords: PasswordEncoder,
     settle_s: float,
 ) -> list[ZkOperation]:
-    """What must be written to make ZooKeeper equal to the image; empty when it is. `read` returns the result of a
-    function that it calls with the image.
+    """Return the writes that would make ZooKeeper equal to the image. `read` applies a function to the current image.
 
-    A controller may be writing it at this moment: both are read again for up to `settle_s` while they differ.
+    A write may be in flight, so both sides are read again for up to `settle_s` while they differ.
     Raises as `read` does, ZooKeeperError.
     """
-    deadline_s = trio.current_time() + settle_s
-    while True:
-        operations = await read(partial(_reconcile, await read_contents(port, passwords, strict=False), passwords))
-        if not operations or trio.current_time() >= deadline_s:
-            return operations
-        await trio.sleep(SETTLE_PAUSE_S)
+
+    async def compare() -> list[ZkOperation]:
+        return await read(partial(_reconcile, await read_contents(port, passwords, strict=False), passwords))
+
+    return await async_poll(compare, settle_s, until=lambda missing: not missing, interval_s=SETTLE_PAUSE_S)
 
 
 def _reconcile(contents: ZkContents, passwords: PasswordEncoder, image: MetadataImage) -> list[ZkOperation]:
@@ -89,22 +83,17 @@ def _reconcile(contents: ZkContents, passwords: PasswordEncoder, image: Metadata
     return ZkPlanner(image.epoch, passwords, with_versions=False).reconcile(image, contents)
 
 
-async def read_migration(port: ZooKeeperPort) -> ZkMigrationLeadershipState | None:
-    """The content of `/migration`, None when there is no such znode. Raises ZnodeError."""
-    found = await get_data(port, paths.MIGRATION)
-    return None if found is None else state_from(found)
-
-
 async def zookeeper_facts(port: ZooKeeperPort, *, before_copy: bool, ask_timeout_s: float) -> ZooKeeperFacts:
-    """The facts for a status; reads assignments and asks the brokers only with `before_copy`. Raises ZnodeError."""
+    """Read ZooKeeper for a status. Assignments and brokers are queried only with `before_copy`. Raises ZnodeError."""
     controller = await get_data(port, paths.CONTROLLER)
-    migration = await read_migration(port)
+    stored = await get_data(port, paths.MIGRATION)
+    migration = None if stored is None else state_from(stored)
     holder = None if controller is None else znodes.decode_controller(controller.data)
     brokers = await _brokers(port)
     texts = {id_: ", ".join(broker.endpoints) for id_, broker in brokers.items()}
     if not before_copy:
         return ZooKeeperFacts(brokers=texts, controller=holder, migration=migration)
-    not_ready, silent = await _ask_brokers(brokers, ask_timeout_s)
+    not_ready, silent = await _query_brokers(brokers, ask_timeout_s)
     assigned = await read_assigned(port, PlainPasswords())
     return ZooKeeperFacts(
         brokers=texts,
@@ -144,15 +133,17 @@ async def _brokers(port: ZooKeeperPort) -> dict[int, BrokerRegistration]:
     }  # fmt: skip
 
 
-async def _ask_brokers(brokers: Mapping[int, BrokerRegistration], timeout_s: float) -> tuple[list[int], dict[int, str]]:
-    """Which brokers answer ApiVersions without ZkMigrationReady, and which cannot be asked, with the reason."""
+async def _query_brokers(
+    brokers: Mapping[int, BrokerRegistration], timeout_s: float
+) -> tuple[list[int], dict[int, str]]:
+    """Return the brokers whose ApiVersions response lacks ZkMigrationReady, and the unreachable ones with the error."""
     not_ready: list[int] = []
     silent: dict[int, str] = {}
 
-    async def ask(id_: int, broker: BrokerRegistration) -> None:
+    async def query(id_: int, broker: BrokerRegistration) -> None:
         address = _address(broker)
         if address is None:
-            silent[id_] = "it has no listener without TLS"
+            silent[id_] = "all its listeners use TLS"
             return
         try:
             async with connected(address, timeout_s) as connection:
@@ -163,13 +154,13 @@ async def _ask_brokers(brokers: Mapping[int, BrokerRegistration], timeout_s: flo
 
     async with trio.open_nursery() as nursery:
         for id_, broker in brokers.items():
-            nursery.start_soon(ask, id_, broker)
+            nursery.start_soon(query, id_, broker)
     return sorted(not_ready), silent
 
 
 def _address(broker: BrokerRegistration) -> str | None:
     for endpoint in broker.endpoints:
         listener, _, address = endpoint.partition("://")
-        if broker.listener_security_protocol_map.get(listener, listener) in _ASKED_WITHOUT_LOGIN:
+        if broker.listener_security_protocol_map.get(listener, listener) in _PROTOCOLS_WITHOUT_TLS:
             return address
     return None

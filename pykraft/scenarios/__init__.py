@@ -1,1 +1,1 @@
-"""What goes wrong when clusters migrate, each played in seconds with simulated brokers. One module is one scenario."""
+"""Known migration failures, each reproduced in seconds with simulated brokers. One module is one scenario."""

@@ -21,12 +21,12 @@ from pykraft.zookeeper import paths
 from pykraft.zookeeper.ops import get_children
 
 HEARTBEAT_INTERVAL_MS: Final = 200
-"""Of real brokers: short enough for each session of a scenario."""
+"""The heartbeat interval of real brokers: shorter than every session timeout in a scenario."""
 SESSION_END_TIMEOUT_S: Final = 30.0
 
 
 class Cluster(Protocol):
-    """What a scenario is played with. `release` is that of brokers and controller."""
+    """The ZooKeeper and brokers of a scenario. `release` applies to the brokers and the controller."""
 
     zookeeper: ZooKeeper
     release: str
@@ -36,7 +36,7 @@ class Cluster(Protocol):
 
 
 class SimulatedCluster:
-    """Takes no Java, and less than a second to start."""
+    """Simulated brokers and an in-memory ZooKeeper, which need no Java."""
 
     def __init__(self) -> None:
         self.zookeeper: ZooKeeper = small_zookeeper()
@@ -55,12 +55,12 @@ class RealCluster:
         self.zookeeper: ZooKeeper = self._node.address
         self.release = jars.release(lab.version)
         simulated = small_zookeeper()
-        # Real brokers make these themselves.
+        # Real brokers create these znodes themselves.
         copy_tree(simulated, self.zookeeper, without={paths.CONTROLLER, *map(paths.broker_id, BROKERS)})
 
     @contextmanager
     def brokers(self, c: Controller, brokers: tuple[int, ...]) -> Iterator[None]:
-        # One that was stopped while it started has not ended its session, and a new one would be refused meanwhile.
+        # A broker that was stopped during startup leaves its session open, which blocks the next registration.
         self._node.process.wait_for(
             lambda: not trio.run(self._registered).intersection(brokers),
             "ended the sessions of stopped brokers",
@@ -85,9 +85,9 @@ class RealCluster:
 
 @contextmanager
 def real_cluster(release: str) -> Iterator[RealCluster]:
-    """Runs a real cluster in a temporary folder. Raises LabError, NoKafkaError."""
+    """Runs a real cluster in a temporary directory. Raises LabError, NoKafkaError."""
     version = require_kafka(release)
     if not Release.from_text(version).has_zookeeper:
         raise LabError(f"Kafka {version} has no ZooKeeper mode: use one of 3.4 to 3.9")
-    with tempfile.TemporaryDirectory(prefix="pykraft-scenario-") as folder, Lab(folder, version) as lab:
+    with tempfile.TemporaryDirectory(prefix="pykraft-scenario-") as directory, Lab(directory, version) as lab:
         yield RealCluster(lab)

@@ -1,4 +1,4 @@
-"""ZooKeeper and the log drift apart, and a rollback brings back old metadata."""
+"""ZooKeeper and the metadata log drift apart, and a rollback brings back old metadata."""
 
 from __future__ import annotations
 
@@ -7,14 +7,14 @@ from pykraft.zookeeper import paths
 from pykraft.zookeeper.port import ANY_VERSION, SetData
 
 
-def play(stage: Stage) -> None:
+def run(stage: Stage) -> None:
     with stage.controller() as c, stage.brokers(c):
         stage.migrated(c)
         stage.expect_equal(c)
         changed = SetData(paths.topic_config("orders"), b'{"version":1,"config":{"retention.ms":"5"}}', ANY_VERSION)
-        stage.change_zookeeper("changes the config of a topic in ZooKeeper, past the controller", changed)
+        stage.change_zookeeper("changes the config of a topic in ZooKeeper, bypassing the controller", changed)
         differences = stage.differences(c)
-        stage.expect(differences, "that is a difference")
+        stage.expect(differences, "ZooKeeper differs from the metadata log")
         for each in differences:
             stage.tell("pykraft zk diff", each)
         c.restart()
@@ -26,8 +26,8 @@ def play(stage: Stage) -> None:
 
 SCENARIO = Scenario(
     title=__doc__,
-    kafka="Configs, quotas, ACLs and users were written to one of them only, by a dozen bugs and by tools that still"
+    kafka="Configs, quotas, ACLs and users reached only one of the two, through a dozen bugs and tools that still"
     " write to ZooKeeper (KAFKA-15552, KAFKA-16411, KAFKA-14801).",
-    ends="Run `pykraft zk diff` before a rollback, also under Kafka's controller; each new leader repairs ZooKeeper.",
-    play=play,
+    ends="Run `pykraft zk diff` before a rollback, with any controller. A controller failover repairs ZooKeeper.",
+    play=run,
 )

@@ -6,19 +6,19 @@ from pykraft.ops.status import finalize_gates
 from pykraft.scenarios.scenario import Scenario, Stage
 
 
-def play(stage: Stage) -> None:
+def run(stage: Stage) -> None:
     with stage.controller() as c, stage.brokers(c):
         stage.migrated(c)
         gates = c.read(finalize_gates)
-        stage.expect(gates, "it is too early")
+        stage.expect(gates, "finalizing is refused")
         for gate in gates:
             stage.tell("pykraft migration finalize", f"refuses: {gate}")
 
 
 SCENARIO = Scenario(
     title=__doc__,
-    kafka="Nothing stops an operator from finalizing too early, and there is no way back. The brokers that were left in"
-    " ZooKeeper mode are lost to the cluster (KAFKA-20960, strimzi#12785).",
+    kafka="Nothing stops an operator from finalizing too early, which cannot be rolled back. Brokers that are still in"
+    " ZooKeeper mode are cut off from the cluster (KAFKA-20960, strimzi#12785).",
     ends="Restart the named brokers in KRaft mode, then finalize.",
-    play=play,
+    play=run,
 )

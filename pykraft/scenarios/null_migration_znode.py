@@ -1,4 +1,4 @@
-"""An empty znode, or a moment without ZooKeeper, stops the migration for good."""
+"""An empty znode, or a brief ZooKeeper outage, stops the migration permanently."""
 
 from __future__ import annotations
 
@@ -7,22 +7,24 @@ from pykraft.zookeeper import paths
 from pykraft.zookeeper.port import Create
 
 
-def play(stage: Stage) -> None:
-    stage.change_zookeeper("runs the security tool, which creates /migration without data", Create(paths.MIGRATION))
+def run(stage: Stage) -> None:
+    stage.change_zookeeper(
+        "runs zookeeper-security-migration, which creates an empty /migration", Create(paths.MIGRATION)
+    )
     with stage.controller() as c, stage.brokers(c):
         stage.event(c, "migration_waiting", "waits: {reason}")
         lost = c.on_zookeeper("set", paths.CONTROLLER_EPOCH, error="ConnectionLoss", applied=True)
         stage.delete_znode(paths.MIGRATION)
         lost.wait(TIMEOUT_S)
-        stage.tell("ZooKeeper", "loses the connection after it has applied the claim of the controller")
+        stage.tell("ZooKeeper", "drops the connection after applying the controller's claim")
         stage.migrated(c)
 
 
 SCENARIO = Scenario(
     title=__doc__,
-    kafka="The security tool creates /migration without data, on which the driver fails again and again. Errors that"
-    " pass were taken for fatal ones (KAFKA-19480, KAFKA-16563).",
-    ends="Delete the empty znode, under Kafka's controller too. A request without an answer is tried again, once it is"
-    " clear what became of the first.",
-    play=play,
+    kafka="zookeeper-security-migration creates an empty /migration, on which the driver fails repeatedly. Transient"
+    " errors were treated as fatal (KAFKA-19480, KAFKA-16563).",
+    ends="Delete the empty znode, with any controller. After a lost response, pykraft reads back the outcome and"
+    " retries if needed.",
+    play=run,
 )

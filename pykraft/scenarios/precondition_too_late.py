@@ -1,4 +1,4 @@
-"""A wrong setting shows late, as an error about something else."""
+"""A wrong setting is detected late, through an unrelated error."""
 
 from __future__ import annotations
 
@@ -6,14 +6,14 @@ from pykraft.scenarios.scenario import Scenario, Stage
 from pykraft.testing import SimulatedBrokerError, simulated_brokers
 
 
-def play(stage: Stage) -> None:
+def run(stage: Stage) -> None:
     with stage.controller() as c:
-        stage.tell("operator", "restarts broker 0 with process.roles=broker, which is for the step after")
+        stage.tell("operator", "restarts broker 0 with process.roles=broker, which belongs to a later stage")
         try:
             with simulated_brokers(c, (0,), kind="kraft", wait=False):
-                stage.event(c, "broker_refused", "refuses broker {broker_id}: {reason}")
+                stage.event(c, "broker_refused", "rejects broker {broker_id}: {reason}")
         except SimulatedBrokerError:
-            pass  # It gave up, as a real one does after a minute.
+            pass  # The broker gave up, as a real broker does after a minute.
         with stage.brokers(c):
             stage.migrated(c)
 
@@ -23,6 +23,6 @@ SCENARIO = Scenario(
     kafka="Each side checks its own configuration only. A broker that is restarted in KRaft mode too soon, or without"
     " the migration settings, fails minutes later with an unrelated error (KAFKA-16468, KAFKA-17790).",
     ends="`pykraft migration preflight` compares the files of all nodes before the first restart.",
-    play=play,
-    only_simulated="a broker of Kafka's takes a minute to give up",
+    play=run,
+    only_simulated="a real broker takes a minute to fail",
 )

@@ -5,10 +5,10 @@ from __future__ import annotations
 from pykraft.scenarios.scenario import Scenario, Stage
 
 
-def play(stage: Stage) -> None:
+def run(stage: Stage) -> None:
     with stage.controller() as c, stage.brokers(c):
         stage.migrated(c)
-    stage.tell("operator", "rolls back: stops the controller, and the brokers serve with ZooKeeper again")
+    stage.tell("operator", "rolls back: stops the controller, and returns the brokers to ZooKeeper mode")
     stage.delete_znode("/controller")
     with stage.controller() as c, stage.brokers(c):
         stage.event(c, "migration_waiting", "waits and copies nothing: {reason}")
@@ -20,8 +20,8 @@ def play(stage: Stage) -> None:
 
 SCENARIO = Scenario(
     title=__doc__,
-    kafka="The znode /migration is left of the first attempt. A new controller takes it for its own, skips the copy,"
-    " and deletes in ZooKeeper what its empty log does not have (KAFKA-17146, strimzi#11262).",
+    kafka="The znode /migration remains from the first attempt. A new controller trusts it, skips the copy, and"
+    " deletes from ZooKeeper everything that its empty log lacks (KAFKA-17146, strimzi#11262).",
     ends="After a rollback delete /migration, and give the controller an empty data directory.",
-    play=play,
+    play=run,
 )

@@ -1,19 +1,20 @@
-"""What a scenario is, and the stage that it is played on."""
+"""Defines a scenario, and the operations that scenarios perform on a cluster."""
 
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
 from importlib import import_module
 from pkgutil import iter_modules
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 import trio
 
 import pykraft.scenarios
 import pykraft.testing
+from pykraft.address import HostPort
 from pykraft.errors import PykraftError
 from pykraft.fakes.zookeeper.small_cluster import BROKERS, TOPICS
 from pykraft.protocol.messages.delete_topics_request import DeleteTopicsRequestData, DeleteTopicState
@@ -24,7 +25,9 @@ from pykraft.testing.zookeeper_access import connected, differences
 from pykraft.transport import BlockingConnection
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.ops import get_children, get_data
-from pykraft.zookeeper.port import ANY_VERSION, Delete, Op, failed_index
+from pykraft.zookeeper.port import ANY_VERSION, Delete, Op, ZooKeeperPort, failed_index
+
+T = TypeVar("T")
 
 TIMEOUT_S: Final = 120.0
 """Real brokers take a while to start."""
@@ -34,13 +37,13 @@ DELETE_TOPICS_VERSION: Final = 6
 
 
 class ScenarioError(PykraftError):
-    """A scenario did not go as it should."""
+    """An expectation of a scenario failed."""
 
 
 @dataclass(frozen=True, slots=True)
 class Scenario:
-    """`title` is the trouble in a line; `kafka` says what happens under Apache Kafka's controller, with the issue, and
-    `ends` what to do. `play` plays it on a stage; `only_simulated` says why no real broker can take part."""
+    """`title` names the failure. `kafka` describes the behaviour of Apache Kafka's controller, with issue ids, and
+    `ends` the fix. `play` runs the scenario. `only_simulated` says why real brokers cannot be used."""
 
     title: str
     kafka: str
@@ -51,7 +54,7 @@ class Scenario:
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """Something that happened: after so many seconds, to whom, and what."""
+    """One line of a scenario's output: the seconds since the start, the actor, and the action."""
 
     time_s: float
     who: str
@@ -70,7 +73,7 @@ class Stage:
         self._begun_s = time.monotonic()
 
     def tell(self, who: str, what: str) -> None:
-        """Show what happens next."""
+        """Show a step."""
         self._show(Step(time.monotonic() - self._begun_s, who, what))
 
     @contextmanager
@@ -100,59 +103,50 @@ class Stage:
         self.tell("controller", text.format_map(c.wait_event(event, TIMEOUT_S, **fields)))
 
     def change_zookeeper(self, what: str, *ops: Op) -> None:
-        """Something that the operator does in ZooKeeper."""
-
-        async def apply() -> None:
-            async with connected(self._cluster.zookeeper) as port:
-                self.expect(failed_index(await port.multi(ops)) is None, what)
-
-        trio.run(apply)
+        """Apply operations to ZooKeeper, as the operator."""
+        self.expect(failed_index(self._in_zookeeper(lambda port: port.multi(ops))) is None, what)
         self.tell("operator", what)
 
     def data(self, path: str) -> str:
-        """What a znode holds."""
-
-        async def read() -> bytes:
-            async with connected(self._cluster.zookeeper) as port:
-                found = await get_data(port, path)
-            return b"" if found is None or found.data is None else found.data
-
-        return trio.run(read).decode()
+        """Return the data of a znode."""
+        found = self._in_zookeeper(lambda port: get_data(port, path))
+        return "" if found is None or found.data is None else found.data.decode()
 
     def topics(self) -> list[str]:
-        """The topics that ZooKeeper has."""
+        """Return the names of the topics in ZooKeeper."""
+        return self._in_zookeeper(lambda port: get_children(port, paths.BROKER_TOPICS)) or []
 
-        async def read() -> list[str] | None:
+    def _in_zookeeper(self, request: Callable[[ZooKeeperPort], Awaitable[T]]) -> T:
+        async def send() -> T:
             async with connected(self._cluster.zookeeper) as port:
-                return await get_children(port, paths.BROKER_TOPICS)
+                return await request(port)
 
-        return trio.run(read) or []
+        return trio.run(send)
 
     def delete_znode(self, path: str) -> None:
         self.change_zookeeper(f"deletes the znode {path}", Delete(path, ANY_VERSION))
 
     def differences(self, c: Controller) -> list[str]:
-        """What ZooKeeper lacks of the log, as `pykraft zk diff` prints it."""
+        """Return the changes in the log that ZooKeeper lacks, as `pykraft zk diff` prints them."""
         return differences(c, self._cluster.zookeeper)
 
     def expect_equal(self, c: Controller) -> None:
-        """Raises ScenarioError unless ZooKeeper has what the log has, or gets it in a moment."""
+        """Raises ScenarioError unless ZooKeeper matches the metadata log within SETTLE_S."""
         missing = differences(c, self._cluster.zookeeper, settle_s=SETTLE_S)
-        self.expect(not missing, f"ZooKeeper has what the log has; it lacks {', '.join(missing)}")
+        self.expect(not missing, f"ZooKeeper matches the metadata log; it lacks {', '.join(missing)}")
 
     def delete_topic(self, c: Controller, name: str) -> None:
-        """Something that the operator does with Kafka's tools; a broker forwards it to the controller."""
-        host, _, port = c.address.rpartition(":")
+        """Send DeleteTopics to the controller, as a broker does for the operator."""
         request = DeleteTopicsRequestData(topics=[DeleteTopicState(name=name)], timeout_ms=10_000)
-        with BlockingConnection(host, int(port), "operator", TIMEOUT_S) as connection:
-            answer = connection.ask(request, DELETE_TOPICS_VERSION, DeleteTopicsResponseData)
-        self.expect(not answer.responses[0].error_code, f"topic {name} can be deleted")
+        with BlockingConnection(*HostPort.parse(c.address), "operator", TIMEOUT_S) as connection:
+            response = connection.ask(request, DELETE_TOPICS_VERSION, DeleteTopicsResponseData)
+        self.expect(not response.responses[0].error_code, f"topic {name} can be deleted")
         self.tell("operator", f"deletes the topic {name}")
 
     def expect(self, condition: object, what: str) -> None:
         """Raises ScenarioError unless the condition holds."""
         if not condition:
-            raise ScenarioError(f"not so: {what}")
+            raise ScenarioError(f"expectation failed: {what}")
 
 
 def scenarios() -> Mapping[str, Scenario]:

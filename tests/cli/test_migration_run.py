@@ -213,7 +213,7 @@ def test_what_the_preflight_finds_stops_it_before_the_first_change(operator: Ope
     path.write_text(path.read_text().replace("3.9", "3.3"))
     code, printed = operator("run", "--approve", "never")
     assert (code, operator.log) == (1, [])
-    assert "inter.broker.protocol.version=3.3: brokers take part in a migration from 3.4-IV0 on" in printed
+    assert "inter.broker.protocol.version=3.3: a migration needs 3.4-IV0 or later" in printed
 
 
 def test_a_rollback_that_cannot_be_ended_is_not_begun(operator: Operator) -> None:

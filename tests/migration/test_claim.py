@@ -203,7 +203,7 @@ def test_the_transaction_is_in_kafkas_order() -> None:
 
 
 def test_the_epoch_in_zookeeper_is_above_every_kraft_epoch_in_partition_states() -> None:
-    """A ZooKeeper controller after a roll-back elects no leader of a partition with a higher epoch than its own."""
+    """A ZooKeeper controller after a rollback elects no leader of a partition with a higher epoch than its own."""
     plan = plan_claim(found("4", 9), None, found("4", 9), LEADER, 1)
     assert isinstance(plan, ClaimAttempt)
     assert plan.zk_controller_epoch == KRAFT_EPOCH + 1

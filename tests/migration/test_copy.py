@@ -103,7 +103,7 @@ def test_a_partition_without_state_starts_with_all_replicas_in_sync() -> None:
     ("topic", "expected"),
     [
         (TopicAssignment(partitions={0: [1]}), "has no topic_id"),
-        (TopicAssignment(topic_id="short", partitions={0: [1]}), "has a topic_id that is no id"),
+        (TopicAssignment(topic_id="short", partitions={0: [1]}), "has an invalid topic_id"),
         (assignment(partitions={0: []}), "gives partition 0 no replicas"),
     ],
 )

@@ -334,7 +334,7 @@ async def test_a_kraft_controller_of_a_later_epoch_cannot_be_claimed_over(
     another_takes_over(server, 9)
     async with migrating_controller(server.connect()) as h:
         await h.register_brokers(0, 1)
-        await h.until(lambda: "two quorums claim one ZooKeeper" in h.waiting())
+        await h.until(lambda: "two quorums are migrating the same ZooKeeper" in h.waiting())
         assert h.state is S.BECOME_CONTROLLER
         assert "KRaft controller 1 of epoch 9" in h.waiting()
     assert server.tree.nodes[paths.CONTROLLER_EPOCH].data == b"77"

@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from pykraft.ops.preflight import ClusterFacts, Finding, Severity, Survey, check_zookeeper
+from pykraft.ops.preflight import Finding, Severity, Survey, SurveyedCluster, check_zookeeper
 from pykraft.ops.preflight_properties import STANDARD_AUTHORIZER, check_properties
 from pykraft.security.zookeeper import ZooKeeperLogin, ZooKeeperSecurity
 from pykraft.zookeeper import paths
@@ -170,7 +170,7 @@ FILES = {
 }  # fmt: skip
 
 
-def facts(**changes: Any) -> ClusterFacts:
+def facts(**changes: Any) -> SurveyedCluster:
     """Those of the recorded tree, as if its topics had replicas to spare."""
     _, found = check_zookeeper(Survey(tree=recorded()))
     return msgspec.structs.replace(found, **{"replicas": {}, **changes})

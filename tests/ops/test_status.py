@@ -45,7 +45,7 @@ def test_what_to_do_for_migration_mode() -> None:
     holder = Controller(broker_id=10, timestamp_ms=1)
     found = stage_of(StageName.BROKERS, image, brokers={10: "a", 11: "b", 12: "c"}, controller=holder)
     assert found.state is StageState.BLOCKED
-    assert found.steps[0].startswith("add to the server.properties of brokers 11, 12 and 10, and restart them in this")
+    assert found.steps[0].startswith("add to the server.properties of brokers 11, 12 and 10, and do a rolling restart")
     assert {
         "  zookeeper.metadata.migration.enable=true", "  controller.quorum.voters=1@c:9091,2@c:9092",
         "  controller.listener.names=C", "  inter.broker.protocol.version=3.9-IV0",
@@ -65,7 +65,10 @@ def test_what_to_do_for_kraft_mode() -> None:
 def test_what_to_do_to_finalize() -> None:
     """The leader is restarted last: who follows it has no zookeeper.metadata.migration.enable any more."""
     found = stage_of(StageName.FINALIZED, image_of(ZkMigrationState.MIGRATION, broker(10, zk=False)))
-    assert "remove zookeeper.* from the server.properties of controllers 2 and 1, and restart them" in found.steps[1]
+    assert (
+        "remove zookeeper.* from the server.properties of controllers 2 and 1, and do a rolling restart"
+        in found.steps[1]
+    )
 
 
 def test_after_the_end_nothing_waits_any_more() -> None:

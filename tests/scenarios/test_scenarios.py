@@ -1,4 +1,4 @@
-"""Each scenario ends well, and the command that plays them says so."""
+"""Every scenario passes, and `pykraft scenario run` reports that."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def test_it_ends_well(name: str) -> None:
 
 def test_what_is_not_so_ends_a_scenario() -> None:
     stage = Stage(lambda step: None)
-    with pytest.raises(ScenarioError, match="not so: ZooKeeper has no topics"):
+    with pytest.raises(ScenarioError, match="expectation failed: ZooKeeper has no topics"):
         stage.expect(not stage.topics(), "ZooKeeper has no topics")
 
 
@@ -29,7 +29,7 @@ def test_the_command(capsys: pytest.CaptureFixture[str]) -> None:
     names = [json.loads(line)["name"] for line in capsys.readouterr().out.splitlines()]
     assert len(names) == 10
     assert main.main(["scenario", "list"]) == 0
-    assert capsys.readouterr().out.count("Simulated brokers only: a broker of Kafka's takes a minute to give up.") == 1
+    assert capsys.readouterr().out.count("Simulated brokers only: a real broker takes a minute to fail.") == 1
     assert main.main(["scenario", "run", "finalize-with-zk-broker"]) == 0
     printed = capsys.readouterr().out
     assert "pykraft migration finalize: refuses: brokers 0, 1" in printed

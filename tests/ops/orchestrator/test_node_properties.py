@@ -112,10 +112,10 @@ def test_what_cannot_be_made_is_an_error() -> None:
     ):
         broker(Mode.KRAFT, "log.dirs=/a\n", "log.dirs=/a\n")
     by_hand = broker(Mode.MIGRATION)
-    with pytest.raises(SettingsError, match="settings for ZooKeeper mode were not kept"):
+    with pytest.raises(SettingsError, match="no backup of the broker's ZooKeeper-mode settings"):
         broker(Mode.ZOOKEEPER, by_hand, by_hand)
     by_hand = broker(Mode.KRAFT)
-    with pytest.raises(SettingsError, match="settings for ZooKeeper mode were not kept"):
+    with pytest.raises(SettingsError, match="no backup of the broker's ZooKeeper-mode settings"):
         broker(Mode.MIGRATION, by_hand, by_hand)
     with pytest.raises(SettingsError, match=r"name no quorum: set controller\.quorum\.voters"):
         controller_addresses({})
