@@ -36,13 +36,13 @@ TRANSITIONS: Final[dict[Role, frozenset[Role]]] = {
 """The legal transitions. A role follows itself only in a later epoch."""
 
 CAUSES: Final[dict[Role, str]] = {
-    _R.UNATTACHED: "hears of a later epoch",
-    _R.VOTED: "gives its vote",
-    _R.PROSPECTIVE: "hears of no leader in time",
-    _R.CANDIDATE: "would be elected, or cannot ask for that",
-    _R.LEADER: "gets the votes of a majority",
-    _R.FOLLOWER: "hears of a leader",
-    _R.RESIGNED: "has a controller that cannot go on",
+    _R.UNATTACHED: "sees a later epoch",
+    _R.VOTED: "grants its vote",
+    _R.PROSPECTIVE: "election or fetch timeout",
+    _R.CANDIDATE: "wins the pre-vote, or has none",
+    _R.LEADER: "wins the election",
+    _R.FOLLOWER: "discovers the leader",
+    _R.RESIGNED: "shutdown, check-quorum or removal",
 }
 """The cause of a transition to each role, for the state diagram."""
 

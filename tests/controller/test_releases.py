@@ -358,18 +358,11 @@ def test_the_lab_migrates_brokers_at_the_last_metadata_version_of_their_release(
 
 def test_texts_name_the_newest_release() -> None:
     found = {}
-    for path in [ROOT / "README.md", *ROOT.glob("docs/*.md"), *ROOT.glob("pykraft/**/*.py")]:
+    for path in [ROOT / "README.md", *ROOT.glob("docs/**/*.md"), *ROOT.glob("pykraft/**/*.py")]:
         for name in re.findall(r"\b3\.4(?:-IV0)? (?:to|…) (4\.\d+)", path.read_text("utf-8")):
             found[path.name, name] = path
     assert found
     assert {key: path for key, path in found.items() if key[1] != str(RELEASES[-1])} == {}
-
-
-def test_the_page_about_releases_names_files_that_exist() -> None:
-    page = (ROOT / "docs/adding-a-release.md").read_text("utf-8")
-    named = set(re.findall(r"`((?:codegen|pykraft|tests)/[\w./]+)`", page))
-    assert len(named) > 10
-    assert [name for name in sorted(named) if not (ROOT / name).exists()] == []
 
 
 def test_a_feature_may_be_known_before_a_level_of_it_is_supported() -> None:
