@@ -30,7 +30,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable, Collection, Iterable, Sequence
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from msgspec.structs import replace
 
@@ -94,7 +94,8 @@ class RaftNode:
     """The Raft state machine: `step` takes an event and returns the effects to carry out, in order.
 
     The node only reads `log`. The caller finishes `AppendFetched`, `TruncateLog` and `StoreSnapshot`, and reports
-    `LogFlushed`, before it passes in any other event.
+    `LogFlushed`, before it passes in any other event. An append of the controller may end after the node has lost the
+    leadership, but must end before the next `ResponseReceived`.
     """
 
     def __init__(self, config: QuorumConfig, log: LogFacts, stored: QuorumStateData | None, rng: random.Random) -> None:
@@ -119,6 +120,8 @@ class RaftNode:
         self._snapshot: tuple[int, int] | None = None
         """(end offset, epoch) of the leader's snapshot while it is downloaded, as far as `_snapshot_position`."""
         self._snapshot_position = 0
+        self._fetch_offset = -1
+        """The log end offset in the latest Fetch request."""
         self._is_writing = False
         self._is_shutting_down = False
         self._now_ms = 0
@@ -492,6 +495,7 @@ class RaftNode:
         end_offset = min(own_end_offset, end_offset) if own_epoch == epoch else own_end_offset
         if end_offset < (self._committed or 0):
             self._ignore(f"the leader's log diverges at offset {end_offset}, below high watermark {self._committed}")
+            self._requests.back_off(cast("int", self.leader_id), self._now_ms, requests.FETCH_WAIT_MS)
         else:
             self._write(events.TruncateLog(end_offset))
 
@@ -542,7 +546,11 @@ class RaftNode:
         sources, snapshot, position = self._fetch_sources(), self._snapshot, self._snapshot_position
         if snapshot is not None:
             return sources, lambda _: requests.fetch_snapshot(cluster_id, me, epoch, snapshot, position)
-        return sources, lambda _: requests.fetch(cluster_id, me, epoch, self._log, self._committed)
+        return sources, self._fetch_request
+
+    def _fetch_request(self, node_id: int) -> FetchRequestData:
+        self._fetch_offset = self._log.end_offset
+        return requests.fetch(self._config.cluster_id, self._me, self.epoch, self._log, self._committed)
 
     def _fetch_sources(self) -> Collection[int]:
         """Return the node to fetch from, if any: the leader or, while that is unknown, any node that may know it."""
@@ -630,6 +638,8 @@ class RaftNode:
     def _on_fetch_response(self, follower: FollowerState, partition: PartitionData) -> None:
         follower.deadline_ms = self._fetch_deadline()
         follower.has_fetched_from_leader, follower.is_searching = True, False
+        if self._fetch_offset != self._log.end_offset:
+            return  # A last append of this node as the leader has ended since, which the new leader has not checked.
         if partition.diverging_epoch.epoch >= 0:
             # The leader's high watermark does not apply to this log until the logs match.
             follower.leader_high_watermark = -1

@@ -11,6 +11,7 @@ from typing import Final
 from pykraft.protocol.messages import (
     add_raft_voter_request,
     begin_quorum_epoch_request,
+    describe_quorum_request,
     end_quorum_epoch_request,
     fetch_snapshot_request,
     update_raft_voter_request,
@@ -114,6 +115,12 @@ def fetch(
         max_bytes=FETCH_BYTES_MAX,
         topics=[FetchTopic(topic=METADATA_TOPIC, topic_id=METADATA_TOPIC_ID, partitions=[partition])],
     )
+
+
+def describe_quorum() -> describe_quorum_request.DescribeQuorumRequestData:
+    """Build a DescribeQuorum request for the metadata partition."""
+    m = describe_quorum_request
+    return m.DescribeQuorumRequestData([m.TopicData(METADATA_TOPIC, [m.PartitionData(METADATA_PARTITION)])])
 
 
 def add_raft_voter(cluster_id: str, node: VoterNode) -> add_raft_voter_request.AddRaftVoterRequestData:

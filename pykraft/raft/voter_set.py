@@ -155,4 +155,5 @@ class VoterHistory:
             return False
         self._entries = [each for each in self._entries if each.offset < end_offset]
         self._entries += [each for each in added if each not in self._entries]
+        self._entries.sort(key=lambda each: each.offset)
         return True

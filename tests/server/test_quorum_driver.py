@@ -1,27 +1,35 @@
-"""What the quorum says must be on the disk before."""
+"""The driver keeps the Raft node, the disk and the responses consistent."""
 
 from __future__ import annotations
 
+import threading
 import time
 from collections.abc import Callable
+from contextlib import asynccontextmanager
 from pathlib import Path
 from random import Random
 from typing import Any, Final
 
 import pytest
 import trio
+import trio.testing
 
 from pykraft.errors import root_causes
+from pykraft.gate import Gate
+from pykraft.log.batch import encode_control_batch
 from pykraft.log.disk import DiskOperation, DiskStep
 from pykraft.log.metadata_log import MetadataLog
+from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.uuids import ZERO_UUID
-from pykraft.raft import requests
+from pykraft.raft import requests, responses
 from pykraft.raft.config import QuorumConfig
 from pykraft.raft.node import RaftNode
-from pykraft.raft.voter_set import ReplicaKey, VoterNode
+from pykraft.raft.voter_set import RecordedVoters, ReplicaKey, VoterNode, VoterSet
 from pykraft.server.quorum.driver import QuorumDriver
 from pykraft.server.quorum.voter_connections import VoterUnreachableError
 from pykraft.server.unsent import UnsentAnswers
+from pykraft.server.writer import LeadershipLostError
+from tests.raft.quorum_samples import FactLog
 
 LISTENER: Final = "CONTROLLER"
 
@@ -67,3 +75,120 @@ async def test_a_vote_that_cannot_be_stored_ends_the_node(tmp_path: Path) -> Non
         with pytest.raises(ExceptionGroup) as ended:
             await live()
         assert [str(each) for each in root_causes(ended.value)] == ["no space left"]
+
+
+class HeldFlush(Gate):
+    """Holds the report of an append until `release` is set."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.is_held, self.release = trio.Event(), trio.Event()
+
+    async def pass_on(self, event, step):
+        self.is_held.set()
+        await self.release.wait()
+        return await step(event)
+
+
+@asynccontextmanager
+async def former_majority(tmp_path: Path, gate: Gate | None = None, connect=Nobody):
+    """Yield the driver and the log of a leader that is the only voter now, and follows node 2 when told to."""
+    own = VoterNode(ReplicaKey(1), {LISTENER: ("localhost", 1)})
+    recorded = (RecordedVoters(-1, VoterSet([own, VoterNode(ReplicaKey(2))])), RecordedVoters(0, VoterSet([own])))
+    with MetadataLog.open(tmp_path) as log:
+        config = QuorumConfig(1, "c", (), dict(own.endpoints), fetch_timeout_ms=60_000, recorded=recorded)
+        driver = QuorumDriver(
+            RaftNode(config, log, None, Random(1)),
+            log,
+            now_ms=lambda: int(time.time() * 1000),
+            on_leader_change=lambda _: None,
+            unsent=UnsentAnswers(),
+            own=own,
+            connect=connect,
+            gate=gate,
+        )
+        async with trio.open_nursery() as nursery:
+            await nursery.start(driver.run)
+            try:
+                yield driver, log
+            finally:
+                driver.stop()
+
+
+async def follow_node_2(driver: QuorumDriver) -> None:
+    await driver.ask(requests.begin_quorum_epoch("c", ReplicaKey(1), 2, 5, {}), 1, LISTENER)
+    assert driver.leader_id == 2
+
+
+async def test_a_voter_set_that_was_truncated_before_its_flush_was_reported_does_not_count(tmp_path: Path) -> None:
+    gate = HeldFlush()
+    async with former_majority(tmp_path, gate) as (driver, log), trio.open_nursery() as nursery:
+        records = VoterSet(VoterNode(ReplicaKey(each)) for each in (1, 3)).control_records()[1:]
+
+        async def append() -> None:
+            with pytest.raises(LeadershipLostError):
+                await driver.append([encode_control_batch(records, base_offset=1, leader_epoch=1, timestamp_ms=0)])
+
+        nursery.start_soon(append)
+        await gate.is_held.wait()
+        await follow_node_2(driver)
+        log.truncate(1)
+        gate.release.set()
+    assert driver.voter_ids == (1,)
+
+
+async def test_records_that_are_read_after_a_leader_change_are_not_sent(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with former_majority(tmp_path) as (driver, log):
+        fetch = requests.fetch("c", ReplicaKey(9), 1, FactLog(), None)
+        assert (await driver.ask(fetch, 17, LISTENER)).responses[0].partitions[0].records
+        read = log.read
+
+        def read_slowly(*arguments):
+            trio.from_thread.run(follow_node_2, driver)
+            return read(*arguments)
+
+        monkeypatch.setattr("pykraft.server.quorum.driver.TAIL_RECORDS_MAX", -1)
+        monkeypatch.setattr(log, "read", read_slowly)
+        assert not (await driver.ask(fetch, 17, LISTENER)).responses[0].partitions[0].records
+
+
+async def test_an_append_that_ends_after_a_leader_change_is_not_taken_for_committed(tmp_path: Path) -> None:
+    """The new leader has committed another record at that offset, and responds to a Fetch from before the append."""
+    is_writing, may_write, fetch_offsets = threading.Event(), threading.Event(), []
+
+    def batch(epoch: int) -> bytes:
+        return encode_control_batch([(2, bytes(9))], base_offset=1, leader_epoch=epoch, timestamp_ms=0)
+
+    def slow_disk(operation: DiskOperation, perform: Callable[[], None]) -> None:
+        if operation.step is not DiskStep.REPLACE:
+            is_writing.set()
+            may_write.wait(10)
+        perform()
+
+    class NewLeader(Nobody):
+        async def ask(self, endpoint, request):
+            fetch_offsets.append(request.topics[0].partitions[0].fetch_offset)
+            if len(fetch_offsets) > 1:
+                await trio.sleep_forever()
+            response = responses.fetch(responses.Leader(2, 5), ErrorCode.NONE, log_start_offset=0, high_watermark=2)
+            response.responses[0].partitions[0].records = batch(5)
+            return response
+
+    async with former_majority(tmp_path, connect=NewLeader) as (driver, log), trio.open_nursery() as nursery:
+
+        async def append() -> None:
+            with pytest.raises(LeadershipLostError):
+                await driver.append([batch(1)])
+
+        log.disk = slow_disk
+        nursery.start_soon(append)
+        await trio.to_thread.run_sync(is_writing.wait, 10)
+        await follow_node_2(driver)
+        await trio.testing.wait_all_tasks_blocked()
+        may_write.set()
+        with trio.fail_after(10):
+            while len(fetch_offsets) < 2:  # noqa: ASYNC110
+                await trio.sleep(0.01)
+        assert (fetch_offsets, driver.high_watermark) == ([1, 2], 1)

@@ -1,4 +1,4 @@
-"""Runs the quorum node: passes it requests and time, and carries out its effects in order."""
+"""Runs the Raft node: passes it requests and time, and carries out its effects in order."""
 
 from __future__ import annotations
 
@@ -6,12 +6,14 @@ import itertools
 import logging
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from functools import cached_property, partial
 from typing import Any, Final, Protocol, cast
 
 import trio
 
 from pykraft.controller.result import ControlRecord
+from pykraft.errors import PykraftError
 from pykraft.gate import Gate
 from pykraft.log.batch import check_crc, encode_control_batch, iter_headers, read_header, whole_batches
 from pykraft.log.disk import DiskOperation, DiskStep
@@ -24,6 +26,7 @@ from pykraft.protocol.message import Message
 from pykraft.protocol.messages.fetch_request import FetchRequestData
 from pykraft.protocol.messages.fetch_response import FetchResponseData
 from pykraft.protocol.messages.update_raft_voter_request import UpdateRaftVoterRequestData
+from pykraft.raft import requests
 from pykraft.raft.events import (
     AppendControlRecords,
     AppendFetched,
@@ -61,23 +64,24 @@ from pykraft.server.writer import LeadershipLostError
 
 log = logging.getLogger(__name__)
 
-_HEARD: Final = (ErrorCode.NONE, ErrorCode.UNSUPPORTED_VERSION)
-"""Answers to UpdateRaftVoter after which it is not sent again: a leader of 3.9 keeps nothing at kraft.version 0."""
+REMOVAL_CHECK_TIMEOUT_S: Final = 0.5
+_ACKNOWLEDGED: Final = (ErrorCode.NONE, ErrorCode.UNSUPPORTED_VERSION)
+"""Responses to UpdateRaftVoter after which it is not sent again: a leader of 3.9 keeps nothing at kraft.version 0."""
 TAIL_RECORDS_MAX: Final = 3_000
-"""How far from the end a Fetch is answered without a worker thread, which would have to wait for the next step of a
+"""How far from the end a Fetch is served without a worker thread, which would have to wait for the next step of a
 migration: a commit of 1 000 topics, or of as many partitions as a failed broker leaves at once."""
 FETCHES_AT_ONCE: Final = 16
-"""How many Fetches are looked at, or answered, before other requests are read: each takes some 0.2 ms. An append
-answers all replicas, and then all of them ask again."""
+"""How many Fetches are handled or completed before other requests are read: each takes some 0.2 ms. An append
+completes the fetches of all replicas, and then all of them fetch again."""
 
 
 class _Waiting:
-    """A request that has no answer yet."""
+    """A request that has no response yet."""
 
-    __slots__ = ("may_go_on", "response")
+    __slots__ = ("may_proceed", "response")
 
     def __init__(self) -> None:
-        self.may_go_on = trio.Event()
+        self.may_proceed = trio.Event()
         self.response: RaftResponse | ReplyFetch | None = None
 
 
@@ -85,7 +89,7 @@ class OtherNodes(Protocol):
     """Sends requests to other controllers."""
 
     async def ask(self, endpoint: Endpoint | None, request: Message, /) -> Any:
-        """The response. Raises VoterUnreachableError, UnknownRequestError."""
+        """Send a request and return the response. Raises VoterUnreachableError, UnknownRequestError."""
 
     def close(self) -> None:
         """Close all connections."""
@@ -95,7 +99,7 @@ class QuorumDriver:
     """The only caller of `RaftNode.step`.
 
     `on_leader_change` is called with each new leader, in order; `now_ms` is wall-clock time in ms that never goes back;
-    `own` is this node as a voter, and `connect` gives what reaches the others, called when there is one. The
+    `own` is this node as a voter, and `connect` makes the client for other controllers on first use. The
     rest is as in `VoterChanges`.
     """
 
@@ -114,10 +118,10 @@ class QuorumDriver:
         upgrades_live: bool = False,
         gate: Gate | None = None,
     ) -> None:
-        self._node_id = own.key.id
+        self.node_id = own.key.id
         self._connect = connect
         self.has_grown = trio.Event()
-        """Set once the only voter gets another one beside it."""
+        """Set once the only voter has added a second voter."""
         self._changes = VoterChanges(
             quorum,
             own,
@@ -140,9 +144,9 @@ class QuorumDriver:
         self._tokens = itertools.count()
         self._waiting: dict[int, _Waiting] = {}
         self._ready: deque[_Waiting] = deque()
-        self._has_ready = trio.Event()
+        self._wakeup = trio.Event()
         self._free = 0
-        """How many more requests may go on in this turn of the event loop."""
+        """How many more requests may proceed in this turn of the event loop."""
         self._stepping = trio.Lock()
         self._appending = trio.Lock()
         self._rescheduled = trio.Event()
@@ -170,7 +174,7 @@ class QuorumDriver:
     @property
     def follows(self) -> bool:
         """Whether another node leads, and is known."""
-        return self.leader_id not in (None, self._node_id)
+        return self.leader_id not in (None, self.node_id)
 
     @property
     def kraft_version(self) -> int:
@@ -179,7 +183,7 @@ class QuorumDriver:
 
     @property
     def role(self) -> Role:
-        """The part that this node plays in its epoch."""
+        """The role of this node in its epoch."""
         return self._quorum.role
 
     @property
@@ -220,8 +224,8 @@ class QuorumDriver:
             self._nursery.start_soon(task, *arguments)
 
     async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Start the node, then send it a Tick whenever one is due, until `stop`: a node that is cancelled still has the
-        other voters to take leave of."""
+        """Start the node, then send it a Tick whenever one is due, until `stop`: a cancelled node still has to send
+        EndQuorumEpoch to the other voters."""
         async with trio.open_nursery() as nursery:
             nursery.cancel_scope.shield = True
             self._nursery = nursery
@@ -229,28 +233,28 @@ class QuorumDriver:
                 await self._step(Started())
                 task_status.started()
                 nursery.start_soon(self._tick)
-                nursery.start_soon(self._hand_out)
+                nursery.start_soon(self._admit_waiting)
                 await trio.sleep_forever()
             finally:
                 self._nursery = None
-                self._has_progress()
+                self._notify_progress()
 
     @property
     def _is_resigning(self) -> bool:
         return self._nursery is not None and self._quorum.is_resigning
 
-    async def _hand_out(self) -> None:
-        """Let requests go on, some at a time."""
+    async def _admit_waiting(self) -> None:
+        """Let waiting requests proceed, FETCHES_AT_ONCE per turn of the event loop."""
         while True:
             self._free = FETCHES_AT_ONCE
             while self._ready and self._free:
                 self._free -= 1
-                self._ready.popleft().may_go_on.set()
+                self._ready.popleft().may_proceed.set()
             if self._free < FETCHES_AT_ONCE:
                 await trio.lowlevel.checkpoint()
             else:
-                self._has_ready = trio.Event()
-                await self._has_ready.wait()
+                self._wakeup = trio.Event()
+                await self._wakeup.wait()
 
     async def _tick(self) -> None:
         while True:
@@ -263,23 +267,23 @@ class QuorumDriver:
                 await self._step(Tick())
 
     async def ask(self, request: RaftRequest, api_version: int, listener: str) -> RaftResponse:
-        """The answer to a Fetch, Vote, BeginQuorumEpoch, EndQuorumEpoch or DescribeQuorum; a Fetch may wait."""
+        """Handle a Fetch, Vote, BeginQuorumEpoch, EndQuorumEpoch or DescribeQuorum; a Fetch may wait."""
         if isinstance(request, FetchRequestData):
             arrived = _Waiting()
-            self._let_go_on(arrived)
-            await arrived.may_go_on.wait()
+            self._admit(arrived)
+            await arrived.may_proceed.wait()
         token = next(self._tokens)
         waiting = self._waiting[token] = _Waiting()
         try:
             await self._step(RequestReceived(token, request, api_version, listener))
-            await waiting.may_go_on.wait()
+            await waiting.may_proceed.wait()
         except trio.Cancelled:
             del self._waiting[token]
             with trio.CancelScope(shield=True):
                 await self._step(RequestDropped(token))
             raise
         except (LogError, OSError) as error:
-            # The quorum goes by what is not on the disk, such as a vote: after a restart it could give another one.
+            # The node's state, such as a vote, is now ahead of the disk: after a restart it could vote twice.
             self._spawn(_end_node, error)
             raise
         del self._waiting[token]
@@ -295,9 +299,9 @@ class QuorumDriver:
             self._check_leads(epoch)
             end_offset = await trio.to_thread.run_sync(self._log.append, batches)
         voters = voters_in(batches)
-        await self._gate.pass_on(LogFlushed(end_offset, voters), self._step)
+        await self._gate.pass_on(LogFlushed(end_offset, voters), partial(self._step, appended_in=epoch))
         if voters:
-            self._has_progress()
+            self._notify_progress()
             if self.has_others:
                 self.has_grown.set()
         while (self.high_watermark or 0) < end_offset:
@@ -322,25 +326,35 @@ class QuorumDriver:
         await self._changes.change(request, writer)
 
     def announcement(self) -> VoterRequest | None:
-        """What the leader is to record of this node as a voter, if anything."""
+        """Return the request that brings this node's entry in the voter set up to date, if it needs one."""
         return self._changes.announcement()
 
     async def announce(self, request: Message) -> int:
-        """Send the leader something about this node; its error code. Raises VoterUnreachableError."""
+        """Send a request about this node to the leader and return the error code. Raises VoterUnreachableError."""
         epoch = self.epoch
-        answer = await self._others.ask(self._quorum.leader_address, request)
-        if isinstance(request, UpdateRaftVoterRequestData) and answer.error_code in _HEARD:
-            self._changes.is_told(epoch)
-        return int(answer.error_code)
+        response = await self._others.ask(self._quorum.leader_address, request)
+        if isinstance(request, UpdateRaftVoterRequestData) and response.error_code in _ACKNOWLEDGED:
+            self._changes.on_acknowledged(epoch)
+        return int(response.error_code)
+
+    async def is_removed(self) -> bool:
+        """Whether this node is running and not a voter. A follower checks with the leader, since a removal can be
+        committed before the removed voter has fetched it."""
+        if self.is_voter and self.follows:
+            with trio.move_on_after(REMOVAL_CHECK_TIMEOUT_S), suppress(PykraftError):
+                response = await self._others.ask(self._quorum.leader_address, requests.describe_quorum())
+                voters = [each for topic in response.topics for each in topic.partitions[0].current_voters]
+                return bool(voters) and all(voter.replica_id != self.node_id for voter in voters)
+        return self._nursery is not None and not self.is_voter
 
     async def upgrade_kraft_version(self, writer: MetadataWriter) -> None:
         """Keep the voters in the log from now on, which is kraft.version 1. Raises ApiError."""
         await self._changes.upgrade(writer)
 
     async def shut_down(self) -> None:
-        """Answer the waiting requests: the node is about to stop. A leader has the other voters elect another one."""
+        """Reject the waiting requests before the node stops. A leader resigns, so that an election starts."""
         if self._nursery is None:
-            return  # It was killed, and says nothing more.
+            return  # A killed node sends nothing.
         if self.has_others:
             await self._step(ResignRequested(self.epoch))
         await self._step(ShutdownBegun())
@@ -354,18 +368,20 @@ class QuorumDriver:
         if self._nursery is not None:
             self._nursery.cancel_scope.cancel()
 
-    async def _step(self, event: Event) -> None:
-        # Nearly always nobody holds the lock. To wait for it nevertheless would let others run first, while it is held:
-        # then an append, and all heartbeats with it, wait for hundreds of replicas.
+    async def _step(self, event: Event, *, appended_in: int | None = None) -> None:
+        # The lock is nearly always free. Awaiting it anyway would let other tasks run while it is held, and then an
+        # append, and all heartbeats with it, would wait for hundreds of replicas.
         try:
             self._stepping.acquire_nowait()
         except trio.WouldBlock:
             await self._stepping.acquire()
         try:
+            if isinstance(event, LogFlushed) and appended_in not in (None, self.epoch):
+                event = self._after_leader_change(event, cast("int", appended_in))
             events = [event]
             while events:
                 effects = self._quorum.step(events.pop(0), self._now_ms())
-                # Effects also answer other requests: cancelling this one must not interrupt them.
+                # Effects also complete other requests: cancelling this one must not interrupt them.
                 with trio.CancelScope(shield=True):
                     for effect in effects:
                         follow_up = await self._perform(effect)
@@ -375,12 +391,18 @@ class QuorumDriver:
             self._stepping.release()
         self._rescheduled.set()
 
+    def _after_leader_change(self, flushed: LogFlushed, epoch: int) -> LogFlushed:
+        """Correct the report of an append in an earlier epoch: the log may have been truncated or extended since."""
+        end_offset, found_epoch = self._log.end_offset_for_epoch(epoch)
+        kept = tuple(each for each in flushed.voters if found_epoch == epoch and each.offset < end_offset)
+        return LogFlushed(self._log.end_offset, kept)
+
     async def _perform(self, effect: Effect) -> Event | None:
         match effect:
             case Reply(token, response):
-                self._answer(token, response)
+                self._respond(token, response)
             case ReplyFetch(token):
-                self._answer(token, effect)
+                self._respond(token, effect)
             case PersistQuorumState(state):
                 directory = self._log.directory
                 write = partial(write_quorum_state, directory, state, self._quorum.kraft_version)
@@ -390,15 +412,15 @@ class QuorumDriver:
                 return await self._append_control(epoch, records)
             case LeaderChanged():
                 self._on_leader_change(effect)
-                self._has_progress()
+                self._notify_progress()
             case HighWatermarkAdvanced():
-                self._has_progress()
+                self._notify_progress()
             case SendRequest():
-                self._spawn(self._ask_voter, effect)
+                self._spawn(self._send_request, effect)
             case AppendFetched(records, epoch):
                 return await self._append_fetched(records, epoch)
             case TruncateLog(end_offset):
-                log.info("Truncating the log to offset %d: the leader has other records there.", end_offset)
+                log.info("Truncating the log to offset %d: it diverges from the leader's log.", end_offset)
                 async with self._appending:
                     return LogFlushed(await trio.to_thread.run_sync(self._log.truncate, end_offset))
             case StoreSnapshot(end_offset, epoch, position, data, is_last):
@@ -407,14 +429,14 @@ class QuorumDriver:
                     stored_to = await trio.to_thread.run_sync(partial(store, is_last=is_last))
                     return LogFlushed(stored_to, voters_in_snapshot(self._log) if is_last else ())
             case Ignored(reason):
-                log.warning("Ignored what another controller says: %s", reason)
+                log.warning("Ignoring an inconsistent response: %s", reason)
         return None
 
-    def _has_progress(self) -> None:
+    def _notify_progress(self) -> None:
         self._progress.set()
         self._progress = trio.Event()
 
-    async def _ask_voter(self, effect: SendRequest) -> None:
+    async def _send_request(self, effect: SendRequest) -> None:
         from pykraft.server.quorum.voter_connections import (  # only for several
             UnknownRequestError,
             VoterUnreachableError,
@@ -428,16 +450,20 @@ class QuorumDriver:
         except UnknownRequestError:
             await self._step(RequestFailed(effect.request_id, is_unknown=True))
         else:
+            if self.role is not Role.LEADER and self._appending.locked():
+                # An append that this node started as the leader must end before it follows or leads on that log.
+                async with self._appending:
+                    pass
             await self._step(ResponseReceived(effect.request_id, response))
-        self._has_progress()
+        self._notify_progress()
 
     async def _append_fetched(self, records: bytes, epoch: int) -> LogFlushed:
-        """Append what continues the log, and nothing if anything of it is damaged."""
+        """Append the fetched batches if they continue the log and none is corrupt."""
         async with self._appending:
             try:
-                batches = _sound_batches(records, epoch)
+                batches = _valid_batches(records, epoch)
             except CorruptBatchError as damage:
-                log.warning("The leader sent records that are damaged (%s); asking for them again.", damage)
+                log.warning("The leader sent corrupt records (%s); fetching them again.", damage)
                 batches = []
             if batches and read_header(batches[0]).base_offset == self._log.end_offset:
                 return LogFlushed(await trio.to_thread.run_sync(self._log.append, batches), voters_in(batches))
@@ -450,22 +476,22 @@ class QuorumDriver:
             )
             return LogFlushed(await trio.to_thread.run_sync(self._log.append, [batch]), voters_in([batch]))
 
-    def _answer(self, token: int, response: RaftResponse | ReplyFetch) -> None:
+    def _respond(self, token: int, response: RaftResponse | ReplyFetch) -> None:
         waiting = self._waiting.get(token)
         if waiting is not None:
             waiting.response = response
-            self._let_go_on(waiting)
+            self._admit(waiting)
 
-    def _let_go_on(self, waiting: _Waiting) -> None:
+    def _admit(self, waiting: _Waiting) -> None:
         if self._free:
             self._free -= 1
-            waiting.may_go_on.set()
+            waiting.may_proceed.set()
         else:
             self._ready.append(waiting)
-        self._has_ready.set()
+        self._wakeup.set()
 
     async def _with_records(self, effect: ReplyFetch) -> FetchResponseData:
-        """The answer with its records; the latest ones are in the page cache, others are read in a worker thread."""
+        """Add the records to a response. The latest are in the page cache; older ones are read in a worker thread."""
         partition = effect.response.responses[0].partitions[0]
         is_tail = self._log.end_offset - effect.offset <= TAIL_RECORDS_MAX
         try:
@@ -481,6 +507,9 @@ class QuorumDriver:
         except CorruptLogError as damage:
             log.error("%s", damage)
             partition.error_code = ErrorCode.KAFKA_STORAGE_ERROR
+        if partition.current_leader.leader_epoch != self.epoch:
+            # The log may hold another leader's records by now, which must not go out under this epoch (KAFKA-18723).
+            partition.records, partition.high_watermark = b"", -1
         return effect.response
 
 
@@ -488,8 +517,8 @@ async def _end_node(error: Exception) -> None:
     raise error
 
 
-def _sound_batches(records: bytes, epoch: int) -> list[bytes]:
-    """What was fetched, by batches, without those of an epoch after this one. Raises CorruptBatchError."""
+def _valid_batches(records: bytes, epoch: int) -> list[bytes]:
+    """Return the fetched batches up to those of `epoch`. Raises CorruptBatchError."""
     records = whole_batches(records)
     found = []
     for position, header in iter_headers(records):

@@ -1,4 +1,4 @@
-"""What a node does when the leader of the quorum changes: it becomes the active controller, or stops being one.
+"""Handles leader changes: the node becomes the active controller, or stops being it.
 
 Source: metadata/.../controller/QuorumController.java (handleLeaderChange, claim, renounce).
 """
@@ -89,6 +89,8 @@ class LeadershipTask:
             if change.leader_id != self._node_id:
                 self._writer.resign()
                 log.info("In the new epoch %d, the leader is %s.", change.epoch, change.leader_id)
+            elif changes.statistics().current_buffer_used:
+                continue  # That epoch is over: the log may end with uncommitted records of another leader.
             else:
                 try:
                     await self._lead(change.epoch)

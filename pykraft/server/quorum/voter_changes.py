@@ -1,4 +1,4 @@
-"""Changes who votes: asks the new voter what it supports, and has the writer record the change.
+"""Changes the voter set: checks the versions of a new voter, and writes the change to the log.
 
 Source: raft/src/main/java/org/apache/kafka/raft/internals/AddVoterHandler.java, `KRaftVersionUpgrade.java`.
 """
@@ -14,7 +14,7 @@ import trio
 
 from pykraft.controller.errors import ApiError
 from pykraft.controller.registration import static_quorum_brokers
-from pykraft.controller.result import ControllerResult, ControlRecord
+from pykraft.controller.result import ControllerResult, ControlRecord, OperationContext
 from pykraft.image.metadata_version import KRAFT_VERSION
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.add_raft_voter_request import AddRaftVoterRequestData
@@ -31,22 +31,31 @@ log = logging.getLogger(__name__)
 
 CHANGE_TIMEOUT_S: Final = 2.0
 """How long a change may take. After that it may still be committed."""
+_IN_PROGRESS: Final = "Another voter set change is in progress: try again."
 
 VoterRequest: TypeAlias = AddRaftVoterRequestData | RemoveRaftVoterRequestData | UpdateRaftVoterRequestData
 
 
-class AsksNodes(Protocol):
+class NodeClient(Protocol):
     """Sends requests to other controllers."""
 
     async def ask(self, endpoint: Endpoint | None, request: Any, /) -> Any:
-        """The response. Raises VoterUnreachableError."""
+        """Send a request and return the response. Raises VoterUnreachableError."""
+
+
+class _Write:
+    """The write of a voter set change."""
+
+    def __init__(self) -> None:
+        self.done = trio.Event()
+        self.error: ApiError | None = None
 
 
 class VoterChanges:
     """Changes the voters of the quorum that this node leads, one change at a time.
 
-    `own` is this node as a voter; `others` gives what reaches other controllers. `spawn` runs something in a task of
-    its own, and `wait_progress` waits for news of the quorum. A node that `joins` becomes a voter by itself. With
+    `own` is this node as a voter; `others` returns the client for other controllers. `spawn` starts a task, and
+    `wait_progress` waits for a change in the quorum. A node that `joins` becomes a voter by itself. With
     `upgrades_live`, voters can move from the configuration to the log.
     """
 
@@ -54,7 +63,7 @@ class VoterChanges:
         self,
         quorum: RaftNode,
         own: VoterNode,
-        others: Callable[[], AsksNodes],
+        others: Callable[[], NodeClient],
         now_ms: Callable[[], int],
         *,
         spawn: Callable[..., None],
@@ -65,7 +74,7 @@ class VoterChanges:
     ) -> None:
         self._cluster_id = cluster_id
         self._joins = joins
-        self._told = -1
+        self._acknowledged_epoch = -1
         self._spawn = spawn
         self._wait_progress = wait_progress
         self._quorum = quorum
@@ -74,8 +83,10 @@ class VoterChanges:
         self._now_ms = now_ms
         self._upgrades_live = upgrades_live
         self._changing = trio.Lock()
+        self._write = _Write()
+        self._write.done.set()
         self._announced: dict[tuple[int, int], VoterNode] = {}
-        """By epoch and node id, what configured voters have said of themselves."""
+        """The UpdateRaftVoter data of static voters, by epoch and node id."""
 
     async def change(self, request: VoterRequest, writer: MetadataWriter) -> None:
         """Add, remove or update a voter. Raises ApiError."""
@@ -97,12 +108,9 @@ class VoterChanges:
         node = VoterNode(node.key, node.endpoints, await self._supported(node))
         voter_changes.check_node(node, self._listener)
         voters = voter_changes.added(self._quorum, node, self._now_ms())
-        if request.ack_when_committed:
-            await self._record(voters.control_records()[1:], writer)
-        else:
-            # The new voter fetches, and so commits the change, only after it has this answer.
-            self._spawn(self._record_aside, voters.control_records()[1:], writer)
-            await self._until_written(voters)
+        # Without AckWhenCommitted the new voter fetches, and so commits the change, only after it has the response.
+        until_appended = None if request.ack_when_committed else voters
+        await self._record(voters.control_records()[1:], writer, until_appended=until_appended)
         log.info("Added voter %s; the voter set is %s.", node.key, voters)
         for broker_id in unsupported:
             log.warning(
@@ -116,7 +124,7 @@ class VoterChanges:
         voter_changes.check_key(key)
         voters = voter_changes.removed(self._quorum, key)
         await self._record(voters.control_records()[1:], writer)
-        log.info("Controller %s is no voter any more: %s.", key, voters)
+        log.info("Removed voter %s; the voter set is %s.", key, voters)
 
     async def _update(self, request: UpdateRaftVoterRequestData, writer: MetadataWriter) -> None:
         feature = request.kraft_version_feature
@@ -133,10 +141,10 @@ class VoterChanges:
             await self._record(voters.control_records()[1:], writer)
 
     def announcement(self) -> VoterRequest | None:
-        """What the leader is to record of this node, if anything."""
+        """Return the request that brings this node's entry in the voter set up to date, if it needs one."""
         quorum, own = self._quorum, self._own
         if not quorum.kraft_version:
-            is_known = self._told == quorum.epoch or not self._upgrades_live or not quorum.is_voter
+            is_known = self._acknowledged_epoch == quorum.epoch or not self._upgrades_live or not quorum.is_voter
             return None if is_known else requests.update_raft_voter(self._cluster_id, own, quorum.epoch)
         match voter_changes.announcement(quorum, own, joins=self._joins):
             case ReplicaKey(node_id, directory_id):
@@ -147,9 +155,9 @@ class VoterChanges:
                 return requests.add_raft_voter(self._cluster_id, own)
         return None
 
-    def is_told(self, epoch: int) -> None:
-        """The leader of this epoch knows what it has to."""
-        self._told = epoch
+    def on_acknowledged(self, epoch: int) -> None:
+        """Record that the leader of this epoch has acknowledged this node's UpdateRaftVoter."""
+        self._acknowledged_epoch = epoch
 
     async def upgrade(self, writer: MetadataWriter) -> None:
         """Keep the voters in the log from now on, which is kraft.version 1. Raises ApiError."""
@@ -159,16 +167,16 @@ class VoterChanges:
                 return
             known = {node_id: node for (epoch, node_id), node in self._announced.items() if epoch == quorum.epoch}
             known[self._own.key.id] = self._own
-            silent = [str(node_id) for node_id in quorum.voters.ids if node_id not in known]
-            if silent:
+            unknown = [str(node_id) for node_id in quorum.voters.ids if node_id not in known]
+            if unknown:
                 raise ApiError(
                     ErrorCode.INVALID_UPDATE_VERSION,
-                    f"Controller {', '.join(silent)} has not said yet that it supports kraft.version 1: each has to be"
-                    " of release 4.1 or later, and says so some seconds after its start.",
+                    f"Controller {', '.join(unknown)} has not reported support for kraft.version 1 yet. Every"
+                    " voter needs release 4.1 or later, and reports it a few seconds after it starts.",
                 )
             voters = VoterSet(known[node_id] for node_id in quorum.voters.ids)
             await self._record(voters.control_records(), writer)
-        log.info("The voters are in the log from here on: kraft.version %d.", quorum.kraft_version)
+        log.info("Upgraded to kraft.version %d: the voter set is now in the log.", quorum.kraft_version)
 
     @property
     def _listener(self) -> str:
@@ -176,11 +184,11 @@ class VoterChanges:
 
     @contextmanager
     def _change(self) -> Iterator[None]:
-        """Raises ApiError instead of VoterChangeError, and while another change is on its way."""
+        """Raises ApiError instead of VoterChangeError, and while another change is in progress."""
         try:
             self._changing.acquire_nowait()
         except trio.WouldBlock:
-            raise ApiError(ErrorCode.REQUEST_TIMED_OUT, "The voters are changing already: try again.") from None
+            raise ApiError(ErrorCode.REQUEST_TIMED_OUT, _IN_PROGRESS) from None
         try:
             yield
         except VoterChangeError as error:
@@ -189,39 +197,57 @@ class VoterChanges:
             self._changing.release()
 
     async def _supported(self, node: VoterNode) -> tuple[int, int]:
-        """The kraft.version that a new voter supports, asked where it says that it is reached."""
+        """Request a new voter's kraft.version range from the endpoint that it advertises."""
         from pykraft.server.quorum.voter_connections import VoterUnreachableError  # only where there are several
 
         request = ApiVersionsRequestData(client_software_name="pykraft", client_software_version="1")
         try:
-            answer = await self._others().ask(node.endpoints[self._listener], request)
+            response = await self._others().ask(node.endpoints[self._listener], request)
         except VoterUnreachableError as error:
-            raise VoterChangeError(ErrorCode.REQUEST_TIMED_OUT, f"The new voter does not answer: {error}") from error
-        ranges = {each.name: (each.min_version, each.max_version) for each in answer.supported_features}
+            raise VoterChangeError(ErrorCode.REQUEST_TIMED_OUT, f"The new voter does not respond: {error}") from error
+        ranges = {each.name: (each.min_version, each.max_version) for each in response.supported_features}
         return ranges.get(KRAFT_VERSION, (0, 0))
 
-    async def _record(self, records: Sequence[ControlRecord], writer: MetadataWriter) -> None:
-        with trio.move_on_after(CHANGE_TIMEOUT_S) as waited:
-            await writer.write(lambda ctx: ControllerResult(None, control_records=records), name="changeVoters")
-        if waited.cancelled_caught:
-            raise ApiError(
-                ErrorCode.REQUEST_TIMED_OUT,
-                "No majority has the change yet. It may still be committed: look at the voters before you try again.",
-            )
+    async def _record(
+        self, records: Sequence[ControlRecord], writer: MetadataWriter, *, until_appended: VoterSet | None = None
+    ) -> None:
+        """Write a voter set that was derived from the current one, and wait until it is committed, or appended.
 
-    async def _until_written(self, voters: VoterSet) -> None:
+        The write goes on after a timeout, and no other change may be derived from the old voter set until it has ended.
+        Raises ApiError.
+        """
+        if not self._write.done.is_set():
+            raise ApiError(ErrorCode.REQUEST_TIMED_OUT, _IN_PROGRESS)
+        self._write = write = _Write()
+        self._spawn(self._run_write, write, self._quorum.epoch, records, writer)
         with trio.move_on_after(CHANGE_TIMEOUT_S):
-            while self._quorum.voters != voters:
+            if until_appended is None:
+                await write.done.wait()
+            while self._quorum.voters != until_appended and not write.done.is_set():
                 await self._wait_progress()
-                voter_changes.check_leads(self._quorum)
+            if write.error is not None:
+                raise write.error
             return
-        raise ApiError(ErrorCode.REQUEST_TIMED_OUT, "The change was not written in time: look at the voters.")
+        raise ApiError(
+            ErrorCode.REQUEST_TIMED_OUT,
+            "The voter set change is not committed yet, but may still be: describe the quorum before you try again.",
+        )
 
-    async def _record_aside(self, records: Sequence[ControlRecord], writer: MetadataWriter) -> None:
+    async def _run_write(
+        self, write: _Write, epoch: int, records: Sequence[ControlRecord], writer: MetadataWriter
+    ) -> None:
+        def change_voters(ctx: OperationContext) -> ControllerResult[None]:
+            if self._quorum.epoch != epoch:
+                raise ApiError(ErrorCode.NOT_CONTROLLER, f"The leader of epoch {epoch} has changed.")
+            return ControllerResult(None, control_records=records)
+
         try:
-            await self._record(records, writer)
+            await writer.write(change_voters, name="changeVoters")
         except ApiError as error:
-            log.info("The change of the voters is not committed yet: %s", error.message)
+            log.info("The voter set change failed: %s", error.message)
+            write.error = error
+        finally:
+            write.done.set()
 
 
 def _node(

@@ -1,40 +1,39 @@
-"""Asks other controllers of the quorum. Only needed where there are several."""
+"""Sends requests to the other controllers of the quorum. A single controller never imports this module."""
 
 from __future__ import annotations
 
 from collections import defaultdict
+from copy import copy
 from typing import Any, Final, NamedTuple
 
-import msgspec
 import trio
 
+from pykraft.client.metadata_log import set_replica
 from pykraft.client.quorum import AskError, Node
 from pykraft.errors import PykraftError
 from pykraft.gate import Gate
 from pykraft.protocol.api import response_class
 from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.message import Message
-from pykraft.protocol.messages.fetch_request import FetchRequestData, ReplicaState
+from pykraft.protocol.messages.fetch_request import FetchRequestData
 from pykraft.protocol.messages.vote_request import VoteRequestData
 from pykraft.raft.voter_set import Endpoint
 from pykraft.security.client import ClientSecurity
 from pykraft.transport import Connection, FrameError, secured
 
-REPLICA_STATE_FROM: Final = 15
-"""The version of Fetch that has the replica's id in another place. Source: FetchRequest.json."""
 PRE_VOTE_FROM: Final = 2
 """The version of Vote that can be a pre-vote. Source: VoteRequest.json."""
 
 
 class VoterUnreachableError(PykraftError):
-    """A controller did not answer."""
+    """A controller did not respond."""
 
 
 class UnknownRequestError(PykraftError):
-    """The release of a controller does not know the request."""
+    """The release of a controller does not support the request."""
 
 
-class _Line(NamedTuple):
+class _Channel(NamedTuple):
     stream: trio.SocketStream
     node: Node
 
@@ -46,7 +45,7 @@ def _is_pre_vote(request: Message) -> bool:
 class VoterConnections:
     """Connections to other controllers, opened when they are needed.
 
-    No request waits behind another one: a Fetch can take half a second, and by then an election may be on.
+    No request waits behind another one: a Fetch can take half a second, and by then an election may have started.
     """
 
     def __init__(
@@ -56,39 +55,39 @@ class VoterConnections:
         self._client_id = f"raft-client-{node_id}"
         self._gate = gate
         self._security = security
-        self._idle = defaultdict[Endpoint, list[_Line]](list)
+        self._idle = defaultdict[Endpoint, list[_Channel]](list)
         self._is_closed = False
 
     async def ask(self, endpoint: Endpoint | None, request: Message) -> Any:
-        """The response of the controller there. Raises VoterUnreachableError, UnknownRequestError."""
+        """Send a request to a controller and return the response. Raises VoterUnreachableError, UnknownRequestError."""
         if endpoint is None:
-            raise VoterUnreachableError("its address is not known")
+            raise VoterUnreachableError("the address of the controller is not known")
         idle = self._idle[endpoint]
-        line, is_answered = idle.pop() if idle else None, False
+        channel, is_reusable = idle.pop() if idle else None, False
         try:
             with trio.fail_after(self._request_timeout_s):
-                if line is None:
-                    line = await self._connect(endpoint)
-                if isinstance(request, FetchRequestData) and line.node.version(request.API_KEY) < REPLICA_STATE_FROM:
-                    replica_id = request.replica_state.replica_id
-                    request = msgspec.structs.replace(request, replica_id=replica_id, replica_state=ReplicaState())
-                if _is_pre_vote(request) and line.node.version(request.API_KEY) < PRE_VOTE_FROM:
-                    is_answered = True
+                if channel is None:
+                    channel = await self._connect(endpoint)
+                if isinstance(request, FetchRequestData):
+                    request = copy(request)
+                    set_replica(request, channel.node.version(request.API_KEY), request.replica_state.replica_id)
+                if _is_pre_vote(request) and channel.node.version(request.API_KEY) < PRE_VOTE_FROM:
+                    is_reusable = True
                     raise UnknownRequestError
-                answer = await line.node.ask(request, response_class(request.API_KEY))
-                is_answered = True
-                return answer
+                response = await channel.node.ask(request, response_class(request.API_KEY))
+                is_reusable = True
+                return response
         except (AskError, FrameError, OSError, ProtocolError, trio.BrokenResourceError, trio.TooSlowError) as error:
             host, port = endpoint
-            raise VoterUnreachableError(f"{host}:{port}: {str(error) or 'no answer in time'}") from error
+            raise VoterUnreachableError(f"{host}:{port}: {str(error) or 'the request timed out'}") from error
         finally:
-            if line is not None:
-                if is_answered and not self._is_closed:
-                    idle.append(line)
+            if channel is not None:
+                if is_reusable and not self._is_closed:
+                    idle.append(channel)
                 else:
-                    line.stream.socket.close()
+                    channel.stream.socket.close()
 
-    async def _connect(self, endpoint: Endpoint) -> _Line:
+    async def _connect(self, endpoint: Endpoint) -> _Channel:
         host, port = endpoint
         stream = await trio.open_tcp_stream(host, port)
         try:
@@ -98,12 +97,12 @@ class VoterConnections:
         except BaseException:
             stream.socket.close()
             raise
-        return _Line(stream, node)
+        return _Channel(stream, node)
 
     def close(self) -> None:
-        """Close the connections that nobody uses, and the others when their answers have come."""
+        """Close the idle connections now, and the others when their responses arrive."""
         self._is_closed = True
         for idle in self._idle.values():
-            for line in idle:
-                line.stream.socket.close()
+            for channel in idle:
+                channel.stream.socket.close()
             idle.clear()
