@@ -20,8 +20,9 @@ from pykraft.protocol.messages.remove_raft_voter_request import RemoveRaftVoterR
 from pykraft.protocol.messages.update_features_request import FeatureUpdateKey, UpdateFeaturesRequestData
 from pykraft.raft import voter_changes
 from pykraft.server.node import Node
+from pykraft.server.quorum import standby
 from pykraft.server.quorum.driver import QuorumDriver
-from pykraft.server.quorum.voter_connections import VoterConnections
+from pykraft.server.quorum.voter_connections import VoterConnections, VoterUnreachableError
 from pykraft.testing import serve_controller
 from tests.server.client import connected, create, register, registration
 
@@ -73,6 +74,11 @@ async def voters(node: Node) -> dict[int, bytes]:
     return {each.replica_id: each.replica_directory_id for each in quorum.topics[0].partitions[0].current_voters}
 
 
+async def features(node: Node, node_id: int):
+    registration = await node.writer.read(lambda image: image.controllers.get(node_id))
+    return registration and registration.features
+
+
 async def remove(node: Node, node_id: int) -> int:
     async with connected(node) as client:
         answer = await client.ask(RemoveRaftVoterRequestData(CLUSTER, node_id, DIRECTORIES[node_id]))
@@ -105,8 +111,10 @@ async def test_a_lone_controller_grows_and_goes(nursery: trio.Nursery, tmp_path:
 
 @pytest.mark.integration
 async def test_a_broker_without_kraft_version_registers_until_the_quorum_grows(
-    nursery: trio.Nursery, tmp_path: Path, caplog: pytest.LogCaptureFixture
+    nursery: trio.Nursery, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
+    monkeypatch.setattr(standby, "LAST_REGISTRATION_TIMEOUT_S", 0)
+
     async def error_code(node, broker_id):
         async with connected(node) as client:
             request = registration(node, broker_id, features=[Feature("metadata.version", 1, 21)])
@@ -123,6 +131,70 @@ async def test_a_broker_without_kraft_version_registers_until_the_quorum_grows(
     await until(lambda: second.writer.is_active)
     assert await error_code(second, 5) == ErrorCode.NONE
     assert await error_code(second, 6) == ErrorCode.UNSUPPORTED_VERSION
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("removed_id", [1, 3], ids=["leader", "follower"])
+async def test_a_removed_voter_registers_before_it_stops(
+    removed_id: int, nursery: trio.Nursery, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(standby, "LAST_REGISTRATION_TIMEOUT_S", DEADLINE_S)
+    async with trio.open_nursery() as leaving:
+        first = await start(leaving if removed_id == 1 else nursery, tmp_path, 1)
+        second = await join(nursery, tmp_path, 2, first)
+        third = await join(leaving if removed_id == 3 else nursery, tmp_path, 3, first)
+        with trio.fail_after(DEADLINE_S):
+            while await features(third, removed_id) in (None, EVERY_FEATURE):  # noqa: ASYNC110
+                await trio.sleep(0.01)
+        assert await remove(first, removed_id) == 0
+        leaving.cancel_scope.cancel()
+    monkeypatch.setattr(standby, "LAST_REGISTRATION_TIMEOUT_S", 0)
+    (leader,) = (node for node in (first, second, third) if node.services.quorum.leads)
+    assert await features(leader, removed_id) == EVERY_FEATURE
+
+
+@pytest.mark.integration
+async def test_a_removed_voter_that_cannot_register_says_so(
+    nursery: trio.Nursery, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    async def unreachable(self, request):
+        raise VoterUnreachableError
+
+    monkeypatch.setattr(standby, "LAST_REGISTRATION_TIMEOUT_S", 0.2)
+    async with trio.open_nursery() as leaving:
+        first = await start(leaving, tmp_path, 1)
+        await join(nursery, tmp_path, 2, first)
+        await until(lambda: first.services.quorum.high_watermark == first.log.end_offset)
+        monkeypatch.setattr(QuorumDriver, "announce", unreachable)
+        assert await remove(first, 1) == 0
+        leaving.cancel_scope.cancel()
+    assert "no leader accepted its last registration within 0.2 s" in caplog.text
+
+
+@pytest.mark.integration
+async def test_no_change_is_derived_from_voters_that_a_queued_change_replaces(
+    nursery: trio.Nursery, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The second removal would bring back the voter that the first one removes."""
+    first = await start(nursery, tmp_path, 1)
+    for node_id in (2, 3):
+        await join(nursery, tmp_path, node_id, first)
+    await until(lambda: first.services.quorum.high_watermark == first.log.end_offset)
+    monkeypatch.setattr(voter_changes, "announcement", lambda *_, **__: None)
+    monkeypatch.setattr("pykraft.server.quorum.voter_changes.CHANGE_TIMEOUT_S", 0.05)
+    write, is_free, queued = first.writer.write, trio.Event(), []
+
+    async def write_later(operation, **options):
+        if options.get("name") == "changeVoters":
+            queued.append(operation)
+            await is_free.wait()
+        return await write(operation, **options)
+
+    monkeypatch.setattr(first.writer, "write", write_later)
+    assert [await remove(first, 2), await remove(first, 3)] == [ErrorCode.REQUEST_TIMED_OUT] * 2
+    assert len(queued) == 1
+    is_free.set()
+    await until(lambda: first.services.quorum.voter_ids == (1, 3))
 
 
 async def test_a_removed_voter_that_joins_by_itself_is_back(nursery: trio.Nursery, tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-"""A controller that does not lead keeps its image as the leader commits it, and tells the leader of itself.
+"""A standby controller replays the committed log into its image, and registers with the active controller.
 
 Source: metadata/.../image/loader/MetadataLoader.java, core/.../ControllerRegistrationManager.scala.
 """
@@ -10,15 +10,17 @@ from collections.abc import Callable, Sequence
 from typing import Final, Protocol
 
 import trio
+from msgspec.structs import replace
 
+from pykraft.controller.releases import EVERY_FEATURE
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ControllerRegistration
 from pykraft.log.metadata_log import MetadataLog
 from pykraft.protocol.errors import error_name
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages import controller_registration_request
+from pykraft.server.quorum.driver import QuorumDriver
 from pykraft.server.quorum.leadership import FollowsImage
-from pykraft.server.quorum.voter_changes import VoterRequest
 from pykraft.server.quorum.voter_connections import VoterUnreachableError
 from pykraft.server.storage import apply_batch
 from pykraft.server.writer import Writer
@@ -26,7 +28,10 @@ from pykraft.server.writer import Writer
 log = logging.getLogger(__name__)
 
 ANNOUNCEMENT_INTERVAL_S: Final = 1.0
-"""Between two things that the leader is told."""
+"""The pause between two registrations or voter updates."""
+LAST_REGISTRATION_TIMEOUT_S: Final = 5.0
+"""How long a removed voter delays its shutdown for its last registration. It may have to wait for an election."""
+LAST_REGISTRATION_BACKOFF_S: Final = 0.1
 
 
 class Load(Protocol):
@@ -35,34 +40,18 @@ class Load(Protocol):
     def __call__(self, *, end_offset: int) -> MetadataImage: ...
 
 
-class Quorum(Protocol):
-    """What a standby needs of the quorum; as `QuorumDriver`."""
-
-    @property
-    def follows(self) -> bool: ...
-
-    @property
-    def high_watermark(self) -> int | None: ...
-
-    async def wait_progress(self) -> None: ...
-
-    def announcement(self) -> VoterRequest | None: ...
-
-    async def announce(self, request: Message, /) -> int: ...
-
-
 class Standby:
-    """Follows what is committed, as long as another node leads.
+    """Replays the committed log while another node leads.
 
     `load` replays the log; `followers` are loaded with each new image, and get its changes from the writer.
-    `missing_registration` gives that of this node unless the image has it.
+    `missing_registration` returns this node's registration unless the image has it.
     """
 
     def __init__(
         self,
         *,
         opened: MetadataLog,
-        quorum: Quorum,
+        quorum: QuorumDriver,
         writer: Writer,
         load: Load,
         followers: Sequence[FollowsImage],
@@ -78,12 +67,45 @@ class Standby:
         """The image as it was left here; the writer has another one after it has led."""
 
     async def run(self) -> None:
-        """Follow until cancelled."""
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._announce)
-            while True:
-                await self._writer.follow(self._update)
-                await self._quorum.wait_progress()
+        """Follow the committed log until cancelled, and then make the last registration if this node was removed."""
+        try:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(self._announce)
+                while True:
+                    high_watermark = self._quorum.high_watermark
+                    await self._writer.follow(self._update)
+                    if high_watermark == self._quorum.high_watermark:
+                        await self._quorum.wait_progress()
+        finally:
+            if self._quorum.kraft_version:
+                with trio.CancelScope(shield=True):
+                    await self._register_as_removed()
+
+    async def _register_as_removed(self) -> None:
+        """Register as a controller that supports every feature level, unless this node is a voter or has done so.
+
+        Before an upgrade Kafka checks the registration of every controller, even of one that is long gone, and it
+        cannot unregister any before 4.4.
+        """
+        if not await self._quorum.is_removed():
+            return
+        node_id = self._quorum.node_id
+        known = self._load(end_offset=self._quorum.high_watermark or 0).controllers.get(node_id)
+        if known is None or known.features == EVERY_FEATURE:
+            return
+        log.info("Controller %d is not a voter: updating its registration before it shuts down.", node_id)
+        with trio.move_on_after(LAST_REGISTRATION_TIMEOUT_S):
+            request = _request(replace(known, features=EVERY_FEATURE))
+            while not (self._quorum.follows and await self._send(request)):  # noqa: ASYNC110  each try is a request
+                await trio.sleep(LAST_REGISTRATION_BACKOFF_S)
+            return
+        log.warning(
+            "Controller %d was removed from the voters, but no leader accepted its last registration within %g s. Its"
+            " old registration blocks upgrades of metadata.version: start this controller again, without --join, and"
+            " keep it running until `pykraft outgrow` no longer waits for it.",
+            node_id,
+            LAST_REGISTRATION_TIMEOUT_S,
+        )
 
     def _update(self, image: MetadataImage) -> MetadataImage:
         committed = self._quorum.high_watermark or 0
@@ -101,24 +123,27 @@ class Standby:
         return image
 
     async def _announce(self) -> None:
-        """Have the leader record what the log does not say of this controller yet."""
+        """Keep this controller's registration and its entry in the voter set up to date."""
         while True:
             missing = await self._writer.read(self._missing_registration)
             request = self._quorum.announcement() if missing is None else _request(missing)
             if request is None or not self._quorum.follows or self._writer.is_active:
                 await self._quorum.wait_progress()
                 continue
-            try:
-                error_code = await self._quorum.announce(request)
-                if error_code:
-                    log.info(
-                        "The leader refuses %s of this controller: %s",
-                        type(request).__name__.removesuffix("RequestData"),
-                        error_name(error_code),
-                    )
-            except VoterUnreachableError as error:
-                log.debug("%s", error)
+            await self._send(request)
             await trio.sleep(ANNOUNCEMENT_INTERVAL_S)
+
+    async def _send(self, request: Message) -> bool:
+        """Send a request to the leader and return whether it succeeded."""
+        try:
+            error_code = await self._quorum.announce(request)
+        except VoterUnreachableError as error:
+            log.debug("%s", error)
+            return False
+        if error_code:
+            name = type(request).__name__.removesuffix("RequestData")
+            log.info("The leader rejected this controller's %s with %s.", name, error_name(error_code))
+        return not error_code
 
 
 def _request(
