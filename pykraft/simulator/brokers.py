@@ -15,28 +15,26 @@ from pykraft.controller.fencing import process_broker_heartbeat
 from pykraft.controller.registration import register_broker
 from pykraft.controller.result import ControllerResult, OperationContext
 from pykraft.controller.topics import create_topics, delete_topics
+from pykraft.fakes.broker.identity import BrokerIdentity
 from pykraft.fakes.broker.zk_replicas import SimulatedReplicas
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.metadata_version import FEATURE_NAME, MetadataVersion
 from pykraft.migration.propagator import ControlRequest, RequestType
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.message import Message
-from pykraft.protocol.messages.broker_heartbeat_request import BrokerHeartbeatRequestData
-from pykraft.protocol.messages.broker_registration_request import BrokerRegistrationRequestData, Feature, Listener
+from pykraft.protocol.messages.broker_registration_request import Feature
 from pykraft.protocol.messages.create_topics_request import CreatableTopic, CreateTopicsRequestData
 from pykraft.protocol.messages.delete_topics_request import DeleteTopicsRequestData
 from pykraft.protocol.messages.update_metadata_request import UpdateMetadataRequestData
 from pykraft.protocol.uuids import random_uuid
 from pykraft.simulator.controllers import CLUSTER_ID, Controller
 
-RELEASE: Final = "3.9.1"
 HEARTBEAT_INTERVAL_S: Final = 0.5
 SILENCE_S_MAX: Final = 6.0
 """Longer than a session: the other broker gets its leaders."""
 REQUEST_TIMEOUT_S: Final = 2.0
 INTERVALS_S_MAX: Final = (0.02, 1.0)
 """Between two changes of a client."""
-OFFSET_MAX: Final = 2**63 - 1
 LEVEL: Final = MetadataVersion.IBP_3_9_IV0.value
 
 T = TypeVar("T")
@@ -46,13 +44,13 @@ class Controllers(Protocol):
     """Finds the active controller."""
 
     def ask_active(self) -> Controller | None:
-        """One that believes that it leads, if there is any."""
+        """Return a controller that believes it is the leader, if there is one."""
 
 
 async def _write(
     controllers: Controllers, operation: Callable[[OperationContext], ControllerResult[T]], *, early: bool = False
 ) -> T | None:
-    """What the active controller answers; None if there is none, if it refuses, or if it never answers."""
+    """Return the active controller's response; None if there is no such controller, or on an error or a timeout."""
     controller = controllers.ask_active()
     if controller is not None:
         with trio.move_on_after(REQUEST_TIMEOUT_S):
@@ -68,26 +66,30 @@ class Broker:
 
     def __init__(self, broker_id: int, rng: random.Random) -> None:
         self.broker_id = broker_id
-        self.replicas = SimulatedReplicas(RELEASE)
+        self.replicas = SimulatedReplicas()
         self.is_silent = False
         self._random = rng
-        self._incarnation, self._directory = random_uuid(rng), random_uuid(rng)
+        self._identity = BrokerIdentity(
+            broker_id, CLUSTER_ID, [Feature(FEATURE_NAME, LEVEL, LEVEL)], random_uuid(rng), random_uuid(rng),
+            ("broker", broker_id), is_migrating_zk_broker=True,
+        )  # fmt: skip
         self._controller_epoch = -1
 
     async def run(self, controllers: Controllers) -> None:
         """Register and send heartbeats until cancelled."""
-        answer = None
-        while answer is None:
+        response = None
+        while response is None:
             await trio.sleep(HEARTBEAT_INTERVAL_S)
-            answer = await _write(controllers, partial(register_broker, request=self._registration()), early=True)
-        heartbeat = BrokerHeartbeatRequestData(self.broker_id, answer.broker_epoch, current_metadata_offset=OFFSET_MAX)
+            register = partial(register_broker, request=self._identity.registration())
+            response = await _write(controllers, register, early=True)
+        heartbeat = self._identity.heartbeat_request(broker_epoch=response.broker_epoch)
         while True:
             if not self.is_silent:
                 await _write(controllers, partial(process_broker_heartbeat, request=heartbeat), early=True)
             await trio.sleep(HEARTBEAT_INTERVAL_S)
 
     async def ask(self, request: Message, version: int, response: type[Any]) -> Any:
-        """Answer a controller, and refuse one that was replaced in ZooKeeper."""
+        """Respond to a controller's request; reject it if the controller epoch is stale."""
         assert isinstance(request, ControlRequest)
         await trio.sleep(self._random.random() / 100)
         if request.controller_epoch < self._controller_epoch:
@@ -95,26 +97,15 @@ class Broker:
         self._controller_epoch = request.controller_epoch
         if isinstance(request, UpdateMetadataRequestData) and request.type == RequestType.FULL:
             self.replicas.leaders.clear()  # Since 3.6.1 a broker forgets what is not in such a request.
-        return self.replicas.answer(request, version)
+        return self.replicas.apply(request, version)
 
     def knows(self, image: MetadataImage) -> bool:
-        """Whether it was sent all that the image has."""
+        """Tell whether the broker knows the leader of every partition in the image."""
         return self.replicas.leaders == {
             (topic.name, number): state.leader
             for topic in image.topics_by_name.values()
             for number, state in topic.partitions.items()
         }
-
-    def _registration(self) -> BrokerRegistrationRequestData:
-        return BrokerRegistrationRequestData(
-            broker_id=self.broker_id,
-            cluster_id=CLUSTER_ID,
-            incarnation_id=self._incarnation,
-            listeners=[Listener("PLAINTEXT", "broker", self.broker_id, 0)],
-            features=[Feature(FEATURE_NAME, LEVEL, LEVEL)],
-            is_migrating_zk_broker=True,
-            log_dirs=[self._directory],
-        )
 
 
 class Client:
@@ -126,7 +117,7 @@ class Client:
         self.deleted: set[str] = set()
 
     async def run(self, controllers: Controllers) -> None:
-        """Go on until cancelled."""
+        """Create and delete topics until cancelled."""
         for number in count():
             await trio.sleep(self._random.uniform(0, self._random.choice(INTERVALS_S_MAX)))
             if self.created and self._random.random() < 0.4:
@@ -137,17 +128,17 @@ class Client:
 
     async def _create(self, controllers: Controllers, name: str) -> None:
         request = CreateTopicsRequestData([CreatableTopic(name, self._random.randint(1, 3), 2)])
-        answer = await _write(controllers, lambda ctx: create_topics(ctx, request, 7))
-        if answer is not None and not answer.topics[0].error_code:
+        response = await _write(controllers, lambda ctx: create_topics(ctx, request, 7))
+        if response is not None and not response.topics[0].error_code:
             self.created.add(name)
 
     async def _delete(self, controllers: Controllers, name: str) -> None:
-        self.created.remove(name)  # Without an answer, nobody knows.
+        self.created.remove(name)  # Without a response, the outcome is unknown.
         request = DeleteTopicsRequestData(topic_names=[name])
-        answer = await _write(controllers, lambda ctx: delete_topics(ctx, request, 5))
-        if answer is not None and not answer.responses[0].error_code:
+        response = await _write(controllers, lambda ctx: delete_topics(ctx, request, 5))
+        if response is not None and not response.responses[0].error_code:
             self.deleted.add(name)
 
     def what_is_lost(self, image: MetadataImage) -> set[str]:
-        """Topics that are not as they were acknowledged."""
+        """Return the topics whose acknowledged creation or deletion is not in the image."""
         return (self.created - image.topics_by_name.keys()) | (self.deleted & image.topics_by_name.keys())

@@ -1,4 +1,4 @@
-"""The ZooKeeper of simulated migrations, and what always holds in it."""
+"""The ZooKeeper of simulated migrations, and its invariants."""
 
 from __future__ import annotations
 
@@ -24,29 +24,29 @@ from pykraft.zookeeper.port import (
 
 
 class Network(Protocol):
-    """Between the controllers and ZooKeeper."""
+    """The network between the controllers and ZooKeeper."""
 
     @property
     def committed_offset(self) -> int:
-        """That of the last record that is committed."""
+        """The offset of the last committed record."""
 
     @property
     def committed_topics(self) -> Container[str]:
         """The names of all topics that were ever created."""
 
     async def carry(self, node_id: int, request: Callable[[], Awaitable[Any]], *, is_write: bool) -> Any:
-        """The answer to a request, which goes on its way when the node runs, and arrives even if that ends then."""
+        """Send a request once the node runs, and return the response; it arrives even if the node then crashes."""
 
 
 class Session(FakeZooKeeperPort):
-    """A controller's session. Each transaction that it gets applied has to be allowed to it."""
+    """A controller's session. Checks the invariants for each transaction that is applied."""
 
     def __init__(self, server: FakeZooKeeper, node_id: int, network: Network) -> None:
         super().__init__(server, False, frozenset(), JUTE_MAXBUFFER_BYTES, MAX_IN_FLIGHT_REQUESTS)
         self._node_id = node_id
         self._network = network
         self._in_order = trio.Lock()
-        """What one session sends arrives in order."""
+        """The requests of one session arrive in order."""
 
     async def _request(self, on: On, touched: Sequence[str], apply: Callable[[tuple[str, ...]], Any]) -> Any:
         async def arrive() -> Any:
@@ -87,12 +87,12 @@ _PREPARED: Final = frozenset((*paths.PERSISTENT_PATHS, paths.MIGRATION))
 
 
 def _is_preparation(op: Op) -> bool:
-    """Whether it creates what every controller may."""
+    """Tell whether an operation creates a znode that any controller may create."""
     return isinstance(op, Create) and op.path in _PREPARED
 
 
 class _Claim:
-    """Who holds ZooKeeper."""
+    """The controller that has claimed /controller, with its epochs."""
 
     def __init__(self, tree: Tree) -> None:
         holder = znodes.decode_controller(tree.nodes[paths.CONTROLLER].data)

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Literal
+from typing import TYPE_CHECKING
+
+from pykraft.fakes.broker.mode import BrokerMode, is_zookeeper_mode
 
 if TYPE_CHECKING:
     from pykraft.server.services import Services
@@ -13,18 +15,19 @@ HOST = "127.0.0.1"
 
 
 class BrokerProperties(dict[str, str]):
-    """Properties by Kafka's keys. `str()` of them is the text of a server.properties."""
+    """Broker properties by Kafka's keys. `str()` gives the text of a server.properties file."""
 
     def __str__(self) -> str:
         return "".join(f"{key}={value}\n" for key, value in self.items())
 
 
 def broker_properties(
-    services: Services, folder: Path, node_id: int, mode: Literal["kraft", "zk"], overrides: Mapping[str, object]
+    services: Services, folder: Path, node_id: int, mode: BrokerMode, overrides: Mapping[str, object]
 ) -> BrokerProperties:
-    """Those of a broker whose data is in `folder`, formatted if it is new; see `Controller.broker_properties`.
+    """Build the properties of a broker, and format its log directory if needed; see `Controller.broker_properties`.
 
-    Raises ConfigError for a key that Kafka does not have, and for `zk` where there is no migration.
+    Raises ConfigError for a key that Kafka does not have, and for ZooKeeper mode without a migration; ValueError for
+    an unknown mode.
     """
     from pykraft.controller.configs.controller_config import ConfigError
     from pykraft.controller.known_keys import check_keys
@@ -32,6 +35,7 @@ def broker_properties(
     from pykraft.log.meta_properties import MetaProperties, write_meta_properties
     from pykraft.security.settings import SecurityProtocol
 
+    is_kraft = not is_zookeeper_mode(mode)
     check_keys(overrides, separator="_")
     config, endpoint = services.config, services.endpoint
     address = f"{endpoint.host}:{endpoint.port}"
@@ -53,10 +57,10 @@ def broker_properties(
         properties["controller.quorum.bootstrap.servers"] = address
     else:
         properties["controller.quorum.voters"] = f"{config.node_id}@{address}"
-    if mode == "kraft":
+    if is_kraft:
         properties |= {"process.roles": "broker", "node.id": str(node_id)}
     elif not config.zookeeper_connect:
-        raise ConfigError("mode='zk': this controller migrates no cluster: start it with zookeeper='HOST:PORT'")
+        raise ConfigError(f"mode={mode!r}: this controller migrates no cluster: start it with zookeeper='HOST:PORT'")
     else:
         properties |= {
             "broker.id": str(node_id),
@@ -68,6 +72,6 @@ def broker_properties(
         properties[name.replace("_", ".")] = str(value).lower() if isinstance(value, bool) else str(value)
     for directory in map(Path, properties["log.dirs"].split(",")):
         directory.mkdir(parents=True, exist_ok=True)
-        if mode == "kraft" and not (directory / "meta.properties").exists():
+        if is_kraft and not (directory / "meta.properties").exists():
             write_meta_properties(directory, MetaProperties(services.cluster_id, node_id))
     return properties

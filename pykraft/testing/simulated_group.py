@@ -1,4 +1,4 @@
-"""Start simulated brokers for a controller."""
+"""Starts a group of simulated brokers for a controller or a quorum."""
 
 from __future__ import annotations
 
@@ -7,20 +7,22 @@ from contextlib import contextmanager
 from itertools import count, islice
 from typing import Any, Final
 
+from pykraft.address import HostPort
 from pykraft.controller.releases import Release
-from pykraft.fakes.broker.broker import Kind, SimulatedBroker, running
+from pykraft.fakes.broker.broker import SimulatedBroker, running
+from pykraft.fakes.broker.mode import BrokerMode, is_zookeeper_mode
 from pykraft.testing.handle import Controller
 from pykraft.testing.quorum_handle import Quorum
 
 START_TIMEOUT_S: Final = 60.0
 START_TIMEOUT_S_EACH: Final = 0.5
-"""Hundreds of brokers take some seconds, and much longer on a machine with other work."""
+"""Hundreds of brokers take some seconds, and much longer on a loaded machine."""
 HEARTBEAT_INTERVAL_S_EACH: Final = 0.02
-"""A few brokers send heartbeats more often than hundreds: no test waits for one, and a controller serves all."""
+"""The heartbeat interval grows with the group: small tests never wait, and large ones do not flood the controller."""
 HEARTBEATS_IN_SESSION_MIN: Final = 4
 
 _running: Final[set[tuple[str, int]]] = set()
-"""The cluster and the id of each broker that runs."""
+"""The cluster id and broker id of each running broker."""
 
 
 @contextmanager
@@ -29,25 +31,29 @@ def simulated_brokers(
     brokers: int | Iterable[int] = 1,
     *,
     release: str | None = None,
-    kind: Kind = "kraft",
+    kind: BrokerMode = "kraft",
     racks: Sequence[str] = (),
     wait: bool = True,
+    mode: BrokerMode | None = None,
     **settings: Any,
 ) -> Iterator[list[SimulatedBroker]]:
-    """Runs simulated brokers until the end of the block; it begins when all of them serve and know of each other.
+    """Run simulated brokers until the end of the block, which begins when all are unfenced and know each other.
 
-    Those of a `Quorum` follow whichever controller leads. `brokers` is how many, or their ids; otherwise these count on
-    from those of the controllers. `release` is that of the brokers, such as `3.9.1`, and otherwise that of the
-    cluster's metadata.version. `racks` are given to them in turn.
-    Without `wait` the block begins at once. `settings` are other ones of `SimulatedBroker`.
-    Raises SimulatedBrokerError when the controller refuses one, or does not let it serve.
+    `brokers` is a number of brokers or their ids; by default the ids follow those of the controllers. Brokers of a
+    `Quorum` follow the active controller. `release` is their Kafka release, such as `3.9.1`; by default that of the
+    cluster's metadata.version. `mode` (or `kind`) is `kraft`, or `zk` or `zookeeper` for migrating brokers in ZooKeeper
+    mode. `racks` are assigned round-robin. With `wait=False` the block begins at once. `settings` are passed to
+    `SimulatedBroker`. Raises SimulatedBrokerError when the controller rejects a broker or does not unfence it, and
+    ValueError for an unknown mode.
 
     >>> with controller() as c, simulated_brokers(c, 3) as brokers:
     ...     brokers[0].kill()
     """
+    if is_zookeeper_mode(kind) and mode == "kraft":
+        raise ValueError(f"mode={mode!r} contradicts kind={kind!r}: they are the same option, so give only one")
     cluster = controller.cluster_id
     if isinstance(controller, Quorum):
-        settings["controllers"] = [_address(each) for each in controller.controllers.values()]
+        settings["controllers"] = [HostPort.parse(each.address) for each in controller.controllers.values()]
         first_id, controller = max(controller.controllers) + 1, controller.leader
     else:
         first_id = controller.node_id + 1
@@ -61,9 +67,9 @@ def simulated_brokers(
         SimulatedBroker(
             broker_id=each,
             cluster_id=cluster,
-            controller=_address(controller),
+            controller=HostPort.parse(controller.address),
             release=release,
-            kind=kind,
+            kind=kind if mode is None else mode,
             rack=racks[position % len(racks)] if racks else None,
             **settings,
         )
@@ -78,19 +84,14 @@ def simulated_brokers(
     try:
         with running(started):
             if wait:
-                _wait_until_all_serve(controller, started)
+                _wait_until_unfenced(controller, started)
             yield started
     finally:
         _running.difference_update(keys)
 
 
-def _address(controller: Controller) -> tuple[str, int]:
-    host, _, port = controller.address.rpartition(":")
-    return host, int(port)
-
-
 def _end_sessions(controller: Controller, keys: Iterable[tuple[str, int]]) -> None:
-    """Those of brokers with these ids that an earlier test has run: a new one would have to wait for their end."""
+    """Fence brokers with these ids that an earlier test left behind, so that new ones need not wait for the timeout."""
     ids = [broker_id for _, broker_id in keys]
     unfenced = controller.read(
         lambda image: [each for each in ids if each in image.brokers and not image.brokers[each].fenced]
@@ -99,7 +100,7 @@ def _end_sessions(controller: Controller, keys: Iterable[tuple[str, int]]) -> No
         controller.fence(each)
 
 
-def _wait_until_all_serve(controller: Controller, brokers: Sequence[SimulatedBroker]) -> None:
+def _wait_until_unfenced(controller: Controller, brokers: Sequence[SimulatedBroker]) -> None:
     timeout_s = START_TIMEOUT_S + START_TIMEOUT_S_EACH * len(brokers)
     for broker in brokers:
         broker.wait_unfenced(timeout_s)

@@ -89,7 +89,7 @@ def test_groups_side_by_side_have_other_ids_and_those_one_after_the_other_the_sa
 def test_one_that_is_refused_says_why() -> None:
     with (
         controller(release="4.0") as c,
-        pytest.raises(SimulatedBrokerError, match="broker 2: the registration was refused: UNSUPPORTED_VERSION"),
+        pytest.raises(SimulatedBrokerError, match=r"broker 2: .* rejected the registration: UNSUPPORTED_VERSION"),
         simulated_brokers(c, release="3.9"),
     ):
         pass

@@ -7,7 +7,6 @@ from pathlib import Path
 
 import pytest
 
-from pykraft.fakes.broker import broker as simulated_broker
 from pykraft.lab import process
 from pykraft.log.batch import encode_batch
 from pykraft.protocol import frame
@@ -126,7 +125,6 @@ def test_a_small_run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(admin, "LED_PARTITIONS", 10)
     monkeypatch.setattr(admin_cluster, "QUIET_S", 0.02)
     monkeypatch.setattr(process, "POLL_INTERVAL_S", 0.005)
-    monkeypatch.setattr(simulated_broker, "HEARTBEAT_INTERVAL_S", 0.05)
     with clusters(tmp_path, ["pykraft"], VERSION, dual_write=False) as running:
         times = admin.one_round(running["pykraft"], "round", check_zookeeper=False)
     assert set(times) == {admin.ONE_TOPIC, admin.MANY_TOPICS, admin.FAILURE}

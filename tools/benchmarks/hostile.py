@@ -25,11 +25,8 @@ from typing import Final
 
 import trio
 
-from pykraft.fakes.broker.broker import (
-    FETCH_BYTES_MAX,
-    SimulatedBroker,
-    running,
-)
+from pykraft.client.metadata_log import FETCH_BYTES
+from pykraft.fakes.broker.broker import SimulatedBroker, running
 from pykraft.image.model import ResourceType
 from pykraft.lab import jars
 from pykraft.lab.cluster import HOST, Lab, Node, new_cluster_id
@@ -256,7 +253,7 @@ def _fetch(target: Target, leader_epoch: int, offset: int, last_epoch: int) -> F
         cluster_id=target.cluster_id,
         replica_state=ReplicaState(replica_id=PROBE_ID + 1),
         max_wait_ms=0,
-        max_bytes=FETCH_BYTES_MAX,
+        max_bytes=FETCH_BYTES,
         topics=[FetchTopic(topic_id=METADATA_TOPIC_ID, partitions=[partition])],
     )
 

@@ -1,16 +1,17 @@
-"""The metadata log as a broker has read it, replayed when somebody asks for the metadata."""
+"""A fake broker's copy of the metadata log, replayed lazily when the metadata is read."""
 
 from __future__ import annotations
 
 import threading
 from collections import deque
 from collections.abc import Callable, Sequence
-from itertools import repeat
 from typing import Final, TypeVar
 
+from pykraft.client.metadata_log import replay_snapshot
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.replay import apply_values
 from pykraft.log.batch import decode_batch, iter_batches, iter_headers, whole_batches
+from pykraft.protocol.messages.fetch_response import SnapshotId
 from pykraft.protocol.records.abort_transaction_record import AbortTransactionRecord
 from pykraft.protocol.records.begin_transaction_record import BeginTransactionRecord
 from pykraft.protocol.records.end_transaction_record import EndTransactionRecord
@@ -23,10 +24,10 @@ _MARKERS: Final = (BeginTransactionRecord.API_KEY, EndTransactionRecord.API_KEY,
 
 
 class FollowedLog:
-    """What a replica that follows the leader has of the log.
+    """An observer's copy of the metadata log.
 
-    One thread adds what arrives; any thread may `read`. `end_offset` is the offset after the last record, of
-    `last_epoch`; what stands before `high_watermark` is committed.
+    One thread appends; any thread may `read`. `end_offset` is the offset after the last record, of
+    `last_epoch`; the records before `high_watermark` are committed.
     """
 
     def __init__(self) -> None:
@@ -37,16 +38,16 @@ class FollowedLog:
         self._pending: deque[tuple[int, bytes, int]] = deque()
         """(offset after it, fetched bytes, position in them) of each batch that the image does not have."""
         self._transaction: list[bytes] | None = None
-        """The records of one that has not ended."""
+        """The records of the open transaction."""
         self._lock = threading.Lock()
 
     @property
     def committed_offset(self) -> int:
-        """The last offset that is here and committed, -1 for none: what a broker reports in its heartbeats."""
+        """The last fetched offset that is committed, or -1; the broker reports it in its heartbeats."""
         return min(self.end_offset, self.high_watermark) - 1
 
     def append(self, records: bytes, *, keep: bool = True) -> None:
-        """Add the whole batches that a Fetch has returned; the metadata has only those that it is to `keep`.
+        """Append the whole batches of a Fetch response; without `keep` they only advance the offsets.
 
         Raises CorruptBatchError.
         """
@@ -65,12 +66,8 @@ class FollowedLog:
         self.end_offset, self.last_epoch = min(self.end_offset, end_offset), epoch
 
     def load(self, end_offset: int, epoch: int, snapshot: bytes) -> None:
-        """Go on after a snapshot. Raises CorruptBatchError, ProtocolError, ReplayError."""
-        image = MetadataImage()
-        for batch in iter_batches(snapshot):
-            if not batch.header.is_control:
-                apply_values(image, batch.values, repeat(end_offset - 1), epoch)
-        image.offset, image.epoch = end_offset - 1, epoch
+        """Replace the log with a snapshot. Raises CorruptBatchError, ProtocolError, ReplayError."""
+        image = replay_snapshot(iter_batches(snapshot), SnapshotId(end_offset, epoch))
         with self._lock:
             self._image = image
             self._pending.clear()
@@ -78,7 +75,7 @@ class FollowedLog:
         self.end_offset, self.last_epoch = end_offset, epoch
 
     def read(self, fn: Callable[[MetadataImage], T]) -> T:
-        """The result of `fn`, called with the metadata of all that is committed.
+        """Call `fn` with the image of all committed records, and return its result.
 
         Raises ReplayError and ProtocolError for records that cannot be replayed.
         """
@@ -90,7 +87,7 @@ class FollowedLog:
                 if not control_types:
                     self._apply(image, values, header.base_offset, header.leader_epoch)
                 image.offset, image.epoch = end_offset - 1, header.leader_epoch
-            image.take_delta()  # Nobody asks for it.
+            image.take_delta()  # Unused, and would grow.
             return fn(image)
 
     def _apply(self, image: MetadataImage, values: Sequence[bytes], base_offset: int, epoch: int) -> None:

@@ -1,38 +1,48 @@
-"""What leaders ask of the controller when the replicas of a broker are in sync again."""
+"""Builds the AlterPartition requests with which a leader changes ISRs; no IO."""
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from typing import Final
+
 from pykraft.image.metadata_image import MetadataImage
-from pykraft.protocol.messages.alter_partition_request import (
-    AlterPartitionRequestData,
-    BrokerState,
-    PartitionData,
-    TopicData,
-)
+from pykraft.image.model import PartitionRegistration, TopicPartition
+from pykraft.protocol.messages import alter_partition_request as m
 
-_EPOCHS_FROM = 3
-"""The version of AlterPartition that names the epochs of the brokers. Source: AlterPartitionRequest.json."""
+_BROKER_EPOCHS_SINCE: Final = 3
+"""The version of AlterPartition that has the broker epoch of each ISR member. Source: AlterPartitionRequest.json."""
 
 
-def expand_isrs(image: MetadataImage, leader_id: int, broker_id: int, version: int) -> AlterPartitionRequestData | None:
-    """The request of a leader that takes a broker into the ISRs it is missing from; None if there are none."""
-    topics = []
-    for topic in image.topics_by_name.values():
-        partitions = []
-        for number, state in topic.partitions.items():
-            if state.leader != leader_id or broker_id in state.isr or broker_id not in state.replicas:
-                continue
-            isr = [*state.isr, broker_id]
-            partition = PartitionData(
-                partition_index=number, leader_epoch=state.leader_epoch, partition_epoch=state.partition_epoch
-            )
-            if version < _EPOCHS_FROM:
-                partition.new_isr = isr
-            else:
-                partition.new_isr_with_epochs = [BrokerState(each, image.brokers[each].epoch) for each in isr]
-            partitions.append(partition)
-        if partitions:
-            topics.append(TopicData(topic_name=topic.name, topic_id=topic.id, partitions=partitions))
-    if not topics:
-        return None
-    return AlterPartitionRequestData(leader_id, image.brokers[leader_id].epoch, topics)
+def alter_partition_request(
+    leader_id: int,
+    broker_epoch: int,
+    changes: Mapping[TopicPartition, tuple[PartitionRegistration, list[int]]],
+    version: int,
+    image: MetadataImage,
+) -> m.AlterPartitionRequestData:
+    """Build a leader's request; `changes` has the current state and the new ISR of each partition."""
+    topics: dict[bytes, m.TopicData] = {}
+    for (topic_id, number), (state, isr) in changes.items():
+        partition = m.PartitionData(number, state.leader_epoch, partition_epoch=state.partition_epoch)
+        if version < _BROKER_EPOCHS_SINCE:
+            partition.new_isr = isr
+        else:
+            partition.new_isr_with_epochs = [m.BrokerState(each, image.brokers[each].epoch) for each in isr]
+        name = topic.name if (topic := image.topics_by_id.get(topic_id)) else ""
+        topics.setdefault(topic_id, m.TopicData(topic_name=name, topic_id=topic_id)).partitions.append(partition)
+    return m.AlterPartitionRequestData(leader_id, broker_epoch, list(topics.values()))
+
+
+def expand_isrs(
+    image: MetadataImage, leader_id: int, broker_id: int, version: int
+) -> m.AlterPartitionRequestData | None:
+    """Build a leader's request that adds a broker to the ISRs it is missing from; None if there are none."""
+    changes = {
+        TopicPartition(topic.id, number): (state, [*state.isr, broker_id])
+        for topic in image.topics_by_name.values()
+        for number, state in topic.partitions.items()
+        if state.leader == leader_id and broker_id in state.replicas and broker_id not in state.isr
+    }
+    return (
+        alter_partition_request(leader_id, image.brokers[leader_id].epoch, changes, version, image) if changes else None
+    )

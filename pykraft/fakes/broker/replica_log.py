@@ -11,7 +11,7 @@ from pykraft.log.batch import HEADER_SIZE, iter_headers
 _BASE_OFFSET: Final = struct.Struct(">q")
 _LEADER_EPOCH: Final = struct.Struct(">i")
 _LEADER_EPOCH_AT: Final = 12
-"""Its position in a batch. Neither it nor the base offset is covered by the CRC (DefaultRecordBatch.java)."""
+"""The leader epoch's position in a batch. The CRC covers neither it nor the base offset (DefaultRecordBatch.java)."""
 
 
 class StoredBatch(NamedTuple):
@@ -25,7 +25,7 @@ class StoredBatch(NamedTuple):
 
 @dataclass
 class SimulatedLog:
-    """What stands before `high_watermark` is committed; `leader_epoch` is the latest that this replica has heard of."""
+    """A replica's log. Records before `high_watermark` are committed; `leader_epoch` is the latest known epoch."""
 
     batches: list[StoredBatch] = field(default_factory=list)
     high_watermark: int = 0
@@ -42,7 +42,7 @@ class SimulatedLog:
         return self.batches[-1].leader_epoch if self.batches else -1
 
     def append(self, records: bytes) -> int:
-        """Add the batch that a producer sends to the leader; the offset that it gets. Raises CorruptBatchError."""
+        """Append a producer's batch on the leader, and return its base offset. Raises CorruptBatchError."""
         begin, data = self.end_offset, bytearray(records)
         if len(data) >= HEADER_SIZE:  # Producers send one batch, which has no epoch yet.
             _BASE_OFFSET.pack_into(data, 0, begin)
@@ -51,19 +51,19 @@ class SimulatedLog:
         return begin
 
     def copy(self, records: bytes) -> None:
-        """Add batches as they are, such as a leader sends to a follower. Raises CorruptBatchError."""
+        """Append batches unchanged, as a follower does. Raises CorruptBatchError."""
         for position, header in iter_headers(records):
             data = records[position : position + header.size]
             self.batches.append(StoredBatch(header.base_offset, header.next_offset, header.leader_epoch, data))
 
     def read(self, offset: int, end_offset: int) -> bytes:
-        """Whole batches from an offset on, as far as they end before the other."""
+        """Return the whole batches from `offset` up to `end_offset`."""
         return b"".join(
             each.data for each in self.batches if each.next_offset > offset and each.next_offset <= end_offset
         )
 
     def end_of_epoch(self, epoch: int) -> tuple[int, int]:
-        """The latest epoch up to this one that has records, and the offset after them; (-1, -1) for none."""
+        """Return the latest epoch up to `epoch` that has records, and its end offset; (-1, -1) for none."""
         found = [each for each in self.batches if each.leader_epoch <= epoch]
         if epoch == self.leader_epoch:
             return epoch, self.end_offset

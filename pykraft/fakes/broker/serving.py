@@ -18,8 +18,8 @@ import trio
 from msgspec.structs import replace
 
 from pykraft.controller.releases import Release
-from pykraft.fakes.broker.broker import SimulatedBroker
 from pykraft.fakes.broker.partition import SimulatedPartition
+from pykraft.fakes.broker.serving_base import SimulatedBroker
 from pykraft.gate import Gate, UnansweredError
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import DIRECTORY_UNASSIGNED, PartitionRegistration, TopicPartition
@@ -254,7 +254,7 @@ class ServingBroker(SimulatedBroker):
             found = []
             for data in topic.partition_data:
                 replica = replicas.get(TopicPartition(topic_id, data.index))
-                error = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION if replica is None else replica.refusal(-1)
+                error = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION if replica is None else replica.leader_error(-1)
                 part = PartitionProduceResponse(data.index, error, base_offset=-1)
                 if replica is not None and not error:
                     part.base_offset = replica.log.append(data.records or b"")
@@ -385,7 +385,7 @@ class ServingBroker(SimulatedBroker):
         wanted = {
             key: replica.wanted_isr(now_s, self.replica_lag_s, live)
             for key, replica in self._refresh().items()
-            if replica.leads and not replica.is_deposed
+            if replica.is_leader and not replica.is_deposed
         }
         return {key: isr for key, isr in wanted.items() if isr != frozenset(self.replicas[key].state.isr)}
 
@@ -403,7 +403,7 @@ class ServingBroker(SimulatedBroker):
         """Fetch from the leaders of its other replicas, from one after the other."""
         while True:
             await trio.sleep(TICK_S)
-            leaders = {each.state.leader for each in self._refresh().values() if not each.leads}
+            leaders = {each.state.leader for each in self._refresh().values() if not each.is_leader}
             for leader in leaders & self.live_brokers if self.replicates else ():
                 with suppress(*_LOST):
                     await self._fetch_from(leader)
@@ -431,7 +431,7 @@ class ServingBroker(SimulatedBroker):
                 answer = await self._ask(connection, request, FetchResponseData, version)
                 for topic in answer.responses:
                     for part in topic.partitions:
-                        followed[TopicPartition(topic.topic_id, part.partition_index)].take(part)
+                        followed[TopicPartition(topic.topic_id, part.partition_index)].append_fetched(part)
                 if answer.error_code or any(part.error_code for topic in answer.responses for part in topic.partitions):
                     await trio.sleep(RETRY_S)
 

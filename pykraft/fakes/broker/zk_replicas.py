@@ -1,10 +1,10 @@
-"""What a controller has sent to a simulated ZooKeeper-mode broker, and the usual answers to it."""
+"""The metadata of a fake broker in ZooKeeper mode, which the controller sends to it; no IO."""
 
 from __future__ import annotations
 
-from pykraft.protocol.api import ApiKey, release_apis
+from pykraft.migration.propagator import LEADER_DURING_DELETE, ControlRequest
+from pykraft.protocol.api import ApiKey
 from pykraft.protocol.message import Message
-from pykraft.protocol.messages.api_versions_response import ApiVersion, ApiVersionsResponseData
 from pykraft.protocol.messages.leader_and_isr_request import LeaderAndIsrPartitionState, LeaderAndIsrRequestData
 from pykraft.protocol.messages.leader_and_isr_response import (
     LeaderAndIsrPartitionError,
@@ -16,28 +16,25 @@ from pykraft.protocol.messages.stop_replica_response import StopReplicaPartition
 from pykraft.protocol.messages.update_metadata_request import UpdateMetadataRequestData
 from pykraft.protocol.messages.update_metadata_response import UpdateMetadataResponseData
 
-SERVED = (ApiKey.LEADER_AND_ISR, ApiKey.STOP_REPLICA, ApiKey.UPDATE_METADATA, ApiKey.API_VERSIONS)
+CONTROL_APIS = (ApiKey.LEADER_AND_ISR, ApiKey.STOP_REPLICA, ApiKey.UPDATE_METADATA)
 _TOPIC_IDS_FROM = 5
-"""The version of LeaderAndIsr that answers by topic id. Source: LeaderAndIsrResponse.json."""
-_DELETED = -2
-"""The leader of a partition that is being deleted. Source: LeaderAndIsr.scala."""
+"""The version of LeaderAndIsr whose response has topic ids. Source: LeaderAndIsrResponse.json."""
 
 
 class SimulatedReplicas:
     """Applies LeaderAndIsr, UpdateMetadata and StopReplica.
 
-    `partitions` has the latest state of each replica by (topic, partition), `leaders` what every broker is sent about
-    all partitions, `live_brokers` the ids of the brokers that serve.
+    `partitions` has the latest state of each replica by (topic, partition), `leaders` the leader of every partition in
+    the cluster, and `live_brokers` the ids of the live brokers.
     """
 
-    def __init__(self, release: str) -> None:
-        self._release = release
+    def __init__(self) -> None:
         self.partitions: dict[tuple[str, int], LeaderAndIsrPartitionState] = {}
         self.leaders: dict[tuple[str, int], int] = {}
         self.live_brokers: frozenset[int] = frozenset()
 
-    def answer(self, request: Message, version: int) -> Message | None:
-        """Apply a request and answer it as a broker without faults does; None for one that brokers do not serve."""
+    def apply(self, request: ControlRequest, version: int) -> Message:
+        """Apply a request, and return the response of a healthy broker."""
         match request:
             case LeaderAndIsrRequestData():
                 return self._leader_and_isr(request, version)
@@ -45,24 +42,13 @@ class SimulatedReplicas:
                 return self._update_metadata(request)
             case StopReplicaRequestData():
                 return self._stop_replica(request)
-        return self._api_versions() if request.API_KEY == ApiKey.API_VERSIONS else None
-
-    def _api_versions(self) -> ApiVersionsResponseData:
-        offered = release_apis(self._release)
-        return ApiVersionsResponseData(
-            api_keys=[
-                ApiVersion(api_key=key, min_version=offered[key].min_version, max_version=offered[key].max_version)
-                for key in SERVED
-                if key in offered
-            ]
-        )
 
     def _update_metadata(self, request: UpdateMetadataRequestData) -> UpdateMetadataResponseData:
         self.live_brokers = frozenset(broker.id for broker in request.live_brokers)
         for topic in request.topic_states:
             for state in topic.partition_states:
                 key = topic.topic_name, state.partition_index
-                if state.leader == _DELETED:
+                if state.leader == LEADER_DURING_DELETE:
                     self.leaders.pop(key, None)
                 else:
                     self.leaders[key] = state.leader

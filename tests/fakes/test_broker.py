@@ -7,15 +7,16 @@ import struct
 import time
 from contextlib import suppress
 from functools import partial
+from itertools import count
 
 import pytest
+import trio
 
 import pykraft.testing
 from pykraft.fakes.broker.broker import SimulatedBroker, SimulatedBrokerError, running
 from pykraft.log.batch import iter_headers
 from pykraft.protocol import frame
 from pykraft.protocol.api import ApiKey
-from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData
 from pykraft.protocol.messages.leader_and_isr_request import (
@@ -23,6 +24,7 @@ from pykraft.protocol.messages.leader_and_isr_request import (
     LeaderAndIsrRequestData,
     LeaderAndIsrTopicState,
 )
+from pykraft.protocol.messages.metadata_request import MetadataRequestData
 from pykraft.protocol.messages.request_header import RequestHeaderData
 from pykraft.protocol.messages.stop_replica_request import (
     StopReplicaPartitionState,
@@ -31,6 +33,7 @@ from pykraft.protocol.messages.stop_replica_request import (
 )
 from pykraft.protocol.messages.update_metadata_request import UpdateMetadataBroker, UpdateMetadataRequestData
 from pykraft.server import maintenance
+from pykraft.transport import FrameStream
 from tests import waiting
 
 DEADLINE_S = 15.0
@@ -169,13 +172,41 @@ def test_requests_to_zookeeper_brokers_are_applied() -> None:
     assert broker.requests["LeaderAndIsr"] == 2
 
 
-async def test_a_controller_that_speaks_another_protocol_is_a_lost_connection() -> None:
+async def test_a_controller_that_speaks_another_protocol_is_a_lost_connection(nursery) -> None:
     """Not an error in the broker, which tries again."""
+    connections, again = count(1), trio.Event()
 
-    class Nonsense:
-        async def ask(self, *_: object) -> None:
-            raise ProtocolError("no ApiVersions")
+    async def respond_with_nonsense(stream) -> None:
+        if next(connections) == 2:
+            again.set()
+        frames = FrameStream(stream)
+        with suppress(trio.BrokenResourceError):
+            while await frames.read() is not None:
+                await frames.write(b"?")
 
-    broker = SimulatedBroker(2, "cluster", ("127.0.0.1", 1))
-    with pytest.raises(ProtocolError, match="no ApiVersions"):
-        await broker._negotiate(Nonsense())  # type: ignore[arg-type]
+    listeners = await nursery.start(partial(trio.serve_tcp, respond_with_nonsense, 0, host="127.0.0.1"))
+    broker = SimulatedBroker(2, "cluster", listeners[0].socket.getsockname(), fetches=False)
+    await nursery.start(broker.serve)
+    with trio.fail_after(DEADLINE_S):
+        await again.wait()
+    assert broker.running
+
+
+def test_an_unsupported_request_closes_the_connection_and_the_broker_keeps_running() -> None:
+    with pykraft.testing.controller() as c, pykraft.testing.simulated_brokers(c, release="3.9") as [broker]:
+        with pytest.raises(struct.error):  # No length is read.
+            ask(broker.port, ApiKey.METADATA, 4, MetadataRequestData())
+        assert not ask(broker.port, ApiKey.API_VERSIONS, 0, ApiVersionsRequestData()).error_code
+        assert broker.running
+
+
+def test_the_same_broker_serves_clients_with_its_client_service() -> None:
+    with pykraft.testing.controller() as c:
+        broker = SimulatedBroker(2, c.cluster_id, address(c.address), heartbeat_interval_s=0.02)
+        broker.serve_clients()
+        with running([broker]):
+            broker.wait_unfenced()
+            broker.create_topic("orders", 2)
+            broker.wait(lambda each: len(each.leaders) == 2)
+            [topic] = ask(broker.port, ApiKey.METADATA, 4, MetadataRequestData(topics=None)).topics
+    assert (topic.name, [each.leader_id for each in topic.partitions]) == ("orders", [2, 2])

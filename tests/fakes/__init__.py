@@ -1,0 +1,1 @@
+"""Tests of the fake broker and the in-memory ZooKeeper."""
