@@ -31,14 +31,14 @@ if TYPE_CHECKING:
     from pykraft.security.client import ClientSecurity, Messages
 
 FRAME_BYTES_MAX: Final = 100 * 1024 * 1024
-"""Kafka's default of socket.request.max.bytes; no answer may be larger either."""
+"""Kafka's default of socket.request.max.bytes; no response may be larger either."""
 RECEIVE_BYTES_MAX: Final = 65_536
 JOINED_BYTES_MAX: Final = 256 * 1024
 """A larger frame is sent after its length: a copy of both would stay until the other side has read them. In two pieces
 the records of 1 000 partitions would reach a broker 1 ms later."""
 
 CONNECT_S_MAX: Final = 30.0
-"""For a connection with its handshake and login; Kafka's socket.connection.setup.timeout.max.ms."""
+"""For a connection with its TLS handshake and SASL authentication; Kafka's socket.connection.setup.timeout.max.ms."""
 LOGIN_CLIENT_ID: Final = "pykraft"
 
 _BROKER_CLIENT_ID: Final = re.compile(r"(?:raft-client-)?([0-9]{1,9})")
@@ -48,7 +48,7 @@ ResponseT = TypeVar("ResponseT", bound=Message)
 
 
 class FrameError(PykraftError):
-    """Bytes that are no frame, a frame that was cut short, or an answer to another request: the connection cannot be
+    """Bytes that are no frame, a frame that was cut short, or a response to another request: the connection cannot be
     used any more."""
 
 
@@ -57,7 +57,7 @@ class KafkaRequest(msgspec.Struct, frozen=True):
 
     `peer` is the other side as `host:port`; `is_incoming` is True for a request to this node, False for one it sends.
     `broker_id` is the broker that it is sent to or, for a request in an Envelope, the one that forwards it, if known.
-    With an `error`, an interceptor has it answered with that error, where Kafka places it, instead of handled or sent.
+    With an `error`, an interceptor rejects it: the response has that error, where Kafka places it.
     `faults` says what interceptors did to it.
     """
 
@@ -121,7 +121,7 @@ class FrameStream:
             await self._stream.send_all(frame)
 
     async def break_off(self, fault: UnansweredError) -> None:
-        """What `fault` says instead of a frame; returns when the connection can be closed.
+        """Inject `fault` instead of sending a frame; return when the connection can be closed.
 
         Raises trio.BrokenResourceError.
         """
@@ -157,9 +157,9 @@ class Connection:
         self._correlation_id = 0
 
     async def ask(self, request: Message, version: int, response: type[ResponseT]) -> ResponseT:
-        """The answer to a request, which is sent in `version`; has no timeout.
+        """Send a request in `version` and return the response; there is no timeout.
 
-        Raises FrameError, ProtocolError for an answer that cannot be decoded, trio.BrokenResourceError when the
+        Raises FrameError, ProtocolError for a response that cannot be decoded, trio.BrokenResourceError when the
         connection is lost.
         """
         key = ApiKey(request.API_KEY)
@@ -167,15 +167,11 @@ class Connection:
         header = RequestHeaderData(key, version, self._correlation_id, self._client_id)
         message = KafkaRequest(encode_request(header, request), self.peer, False, self._broker_id)
         try:
-            answer = await self._gate.pass_on(message, self._exchange)
+            frame = await self._gate.pass_on(message, self._exchange)
         except UnansweredError as fault:
             await self._frames.break_off(fault)
             raise trio.BrokenResourceError(f"{self.peer}: {fault}") from fault
-        answered, _, body = decode_response(answer, key, version)
-        if answered.correlation_id != self._correlation_id:
-            raise FrameError(f"an answer to request {answered.correlation_id} instead of {self._correlation_id}")
-        assert isinstance(body, response)
-        return body
+        return _response(frame, version, self._correlation_id, response)
 
     async def _exchange(self, request: KafkaRequest) -> bytes:
         if request.error:
@@ -187,9 +183,16 @@ class Connection:
         return frame
 
 
+def _response(frame: bytes, version: int, correlation_id: int, response: type[ResponseT]) -> ResponseT:
+    header, _, body = decode_response(frame, response.API_KEY, version)
+    if header.correlation_id != correlation_id:
+        raise FrameError(f"the response has correlation id {header.correlation_id} instead of {correlation_id}")
+    assert isinstance(body, response)
+    return body
+
+
 def _refusal(request: KafkaRequest) -> bytes:
-    """The answer of a broker that refuses a whole request: LeaderAndIsr, UpdateMetadata and StopReplica have the error
-    at the top."""
+    """Build a broker's error response to a whole LeaderAndIsr, UpdateMetadata or StopReplica request."""
     header = decode_request_header(request.frame)[0]
     key, version = header.request_api_key, header.request_api_version
     response: Any = response_class(key)()
@@ -198,7 +201,7 @@ def _refusal(request: KafkaRequest) -> bytes:
 
 
 class BlockingConnection:
-    """A connection for code without an event loop, such as benchmarks; answers come in the order of the requests."""
+    """A connection for code without an event loop, such as benchmarks; responses come in the order of the requests."""
 
     def __init__(
         self, host: str, port: int, client_id: str, timeout_s: float, tls: ssl.SSLContext | None = None
@@ -221,16 +224,12 @@ class BlockingConnection:
         self._socket.close()
 
     def ask(self, request: Message, version: int, response: type[ResponseT]) -> ResponseT:
-        """As `Connection.ask`. Raises FrameError, ProtocolError, OSError."""
+        """Send a request and return the response. Raises FrameError, ProtocolError, OSError."""
         self.send(request, version)
-        answered, _, body = decode_response(self.receive(), request.API_KEY, version)
-        if answered.correlation_id != self._correlation_id:
-            raise FrameError(f"an answer to request {answered.correlation_id} instead of {self._correlation_id}")
-        assert isinstance(body, response)
-        return body
+        return _response(self.receive(), version, self._correlation_id, response)
 
     def send(self, request: Message, version: int) -> None:
-        """Send a request without waiting for its answer. Raises OSError."""
+        """Send a request without waiting for its response. Raises OSError."""
         self._correlation_id += 1
         header = RequestHeaderData(request.API_KEY, version, self._correlation_id, self._client_id)
         self.send_frame(encode_request(header, request))
@@ -240,7 +239,7 @@ class BlockingConnection:
         self._socket.sendall(_LENGTH.pack(len(frame)) + frame)
 
     def receive(self) -> bytes:
-        """The frame of the next answer. Raises FrameError, OSError."""
+        """Return the frame of the next response. Raises FrameError, OSError."""
         (size,) = _LENGTH.unpack(self._read(_LENGTH.size))
         if not 0 <= size <= FRAME_BYTES_MAX:
             raise FrameError(f"a frame of {size} bytes")
@@ -265,7 +264,7 @@ async def connect(
     broker_id: int | None = None,
     security: ClientSecurity | None = None,
 ) -> AsyncIterator[Connection]:
-    """A connection that is closed at the end of the block, to `broker_id` if that is known.
+    """Open a connection that is closed at the end of the block, to `broker_id` if that is known.
 
     Raises OSError when it cannot be opened.
     """
@@ -274,7 +273,7 @@ async def connect(
 
 
 async def open_stream(host: str, port: int, security: ClientSecurity | None = None) -> trio.abc.Stream:
-    """A new stream to a listener, logged in. Raises OSError, also when the other side does not answer in time."""
+    """Open an authenticated stream to a listener. Raises OSError, also on a timeout."""
     try:
         with trio.fail_after(CONNECT_S_MAX):
             stream = await trio.open_tcp_stream(host, port)
@@ -288,7 +287,7 @@ async def open_stream(host: str, port: int, security: ClientSecurity | None = No
 
 
 async def secured(stream: trio.SocketStream, host: str, security: ClientSecurity | None) -> trio.abc.Stream:
-    """The stream for requests to `host`, after the handshake of TLS and the login that `security` asks for.
+    """Return the stream for requests to `host`, after the TLS handshake and SASL authentication of `security`.
 
     Closing either stream closes both. Raises OSError.
     """
@@ -301,7 +300,9 @@ async def secured(stream: trio.SocketStream, host: str, security: ClientSecurity
         try:
             await _log_in(Connection(inside, host, LOGIN_CLIENT_ID), security.mechanism, security.log_in())
         except (FrameError, ProtocolError, trio.BrokenResourceError) as error:
-            raise HandshakeError(f"the login with {security.mechanism} was cut off ({error}): has it SASL?") from error
+            raise HandshakeError(
+                f"{security.mechanism} authentication was cut off ({error}): does the listener use SASL?"
+            ) from error
     return inside
 
 
@@ -315,13 +316,15 @@ async def _log_in(connection: Connection, mechanism: str, messages: Messages) ->
 
     chosen = await connection.ask(SaslHandshakeRequestData(mechanism), 1, SaslHandshakeResponseData)
     if chosen.error_code:
-        raise HandshakeError(f"it has no SASL mechanism {mechanism}, but {', '.join(chosen.mechanisms) or 'none'}")
+        raise HandshakeError(
+            f"the listener has no SASL mechanism {mechanism}, but {', '.join(chosen.mechanisms) or 'none'}"
+        )
     message = next(messages)
     while True:
-        answer = await connection.ask(SaslAuthenticateRequestData(message), 1, SaslAuthenticateResponseData)
-        if answer.error_code:
-            raise HandshakeError(f"it refuses the login with {mechanism}: {answer.error_message}")
+        response = await connection.ask(SaslAuthenticateRequestData(message), 1, SaslAuthenticateResponseData)
+        if response.error_code:
+            raise HandshakeError(f"{mechanism} authentication failed: {response.error_message}")
         try:
-            message = messages.send(answer.auth_bytes)
+            message = messages.send(response.auth_bytes)
         except StopIteration:
             return

@@ -121,7 +121,7 @@ async def _read_states(port: ZooKeeperPort, topics: dict[str, ZkTopic], *, stric
 
 
 async def read_others(port: ZooKeeperPort, passwords: PasswordEncoder, *, strict: bool) -> ZkContents:
-    """Everything but topics. A znode that cannot be read raises ZnodeError with `strict`, and is left out without."""
+    """Read everything but topics. An unreadable znode raises ZnodeError with `strict`, and is left out without."""
     contents = ZkContents()
     contents.pending_deletions = await children(port, paths.DELETE_TOPICS)
     contents.broker_configs = await _read_configs(port, await _below(port, paths.CONFIG_BROKERS), strict=strict)
@@ -146,7 +146,7 @@ async def read_others(port: ZooKeeperPort, passwords: PasswordEncoder, *, strict
 
 
 async def read_contents(port: ZooKeeperPort, passwords: PasswordEncoder, *, strict: bool) -> ZkContents:
-    """Everything that is migrated, and the configs of topics that do not exist, all in memory."""
+    """Read everything that is migrated, and the configs of topics that do not exist, all in memory."""
     contents = await read_others(port, passwords, strict=strict)
     names, _ = await topic_names(port)
     orphans = set(await children(port, paths.CONFIG_TOPICS)) - set(names)
@@ -188,7 +188,7 @@ async def _read_configs(port: ZooKeeperPort, wanted: Sequence[str], *, strict: b
 
 
 async def _read(port: ZooKeeperPort, wanted: Sequence[str]) -> list[tuple[str, DataResult]]:
-    """The data of those paths that exist."""
+    """Read the data of the znodes that exist among these paths."""
     results = await get_data_many(port, wanted) if wanted else []
     found = [(path, data_of(path, result)) for path, result in zip(wanted, results, strict=True)]
     return [(path, data) for path, data in found if data is not None]

@@ -36,7 +36,7 @@ class BackgroundLoop:
             await trio.sleep_forever()
 
     def start(self, *tasks: Callable[..., Awaitable[object]]) -> None:
-        """Start tasks; returns when each has reported that it is started, as with `trio.Nursery.start`."""
+        """Start tasks; return when each has reported that it has started, as with `trio.Nursery.start`."""
 
         async def start_all() -> None:
             async with trio.open_nursery() as starting:

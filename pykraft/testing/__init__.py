@@ -1,4 +1,4 @@
-"""For tests: controllers, simulated brokers, real Kafka. With pytest they are fixtures, see `pytest_plugin`.
+"""Controllers, simulated brokers, an in-memory ZooKeeper and real Kafka for tests; `pytest_plugin` has the fixtures.
 
 Each name is imported when it is first used, so that loading the pytest plugin costs next to nothing.
 """
@@ -7,6 +7,7 @@ __all__ = [
     "AsyncController",
     "Controller",
     "ControllerError",
+    "FakeZooKeeper",
     "KafkaCluster",
     "NoKafkaError",
     "Quorum",
@@ -20,11 +21,14 @@ __all__ = [
     "quorum",
     "serve_controller",
     "simulated_brokers",
+    "small_zookeeper",
 ]
 
 TYPE_CHECKING = False  # Type checkers take it for True, and `typing` need not be imported.
 if TYPE_CHECKING:
     from pykraft.fakes.broker.broker import SimulatedBroker, SimulatedBrokerError
+    from pykraft.fakes.zookeeper.fake import FakeZooKeeper
+    from pykraft.fakes.zookeeper.small_cluster import small_zookeeper
     from pykraft.testing.async_handle import AsyncController, async_controller, async_simulated_brokers, in_thread
     from pykraft.testing.errors import ControllerError
     from pykraft.testing.handle import Controller
@@ -37,6 +41,7 @@ else:
         "AsyncController": "pykraft.testing.async_handle",
         "Controller": "pykraft.testing.handle",
         "ControllerError": "pykraft.testing.errors",
+        "FakeZooKeeper": "pykraft.fakes.zookeeper.fake",
         "KafkaCluster": "pykraft.testing.real_kafka",
         "NoKafkaError": "pykraft.testing.real_kafka",
         "Quorum": "pykraft.testing.quorum_handle",
@@ -50,6 +55,7 @@ else:
         "quorum": "pykraft.testing.quorum_handle",
         "serve_controller": "pykraft.testing.start",
         "simulated_brokers": "pykraft.testing.simulated_group",
+        "small_zookeeper": "pykraft.fakes.zookeeper.small_cluster",
     }
 
     def __getattr__(name):

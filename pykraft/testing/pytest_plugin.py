@@ -1,24 +1,24 @@
 """The pytest plugin: controllers, simulated brokers and real Kafka as fixtures.
 
-| fixture | scope | what |
+| fixture | scope | provides |
 |---|---|---|
 | `kraft_controller` | test | a controller |
 | `kraft_controller_factory` | session | starts controllers for fixtures of any scope |
-| `kraft_quorum` | test | three controllers, one of which leads |
+| `kraft_quorum` | test | a quorum of three controllers |
 | `simulated_brokers` | test | starts simulated brokers |
-| `zookeeper`, `kafka_broker`, `kafka_cluster` | test | real ones, shared by all tests that want the same |
-| `zookeeper_factory`, `kafka_cluster_factory` | session | start real ones for fixtures of any scope |
+| `zookeeper`, `kafka_broker`, `kafka_cluster` | test | real servers, shared by tests with the same options |
+| `zookeeper_factory`, `kafka_cluster_factory` | session | start real servers for fixtures of any scope |
 
-Marks of the same names give options, such as
+Marks with the same names set options, such as
 `@pytest.mark.kraft_controller(release="3.8-IV0", broker_session_timeout_ms=1000)`.
-Whatever is not needed to load the plugin is imported by the first test that uses it.
+The fixtures import pykraft on first use, so that the plugin loads fast.
 """
 
 from __future__ import annotations
 
 import logging
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, contextmanager
 from types import ModuleType
 from typing import TYPE_CHECKING, Any, Final
@@ -35,15 +35,15 @@ if TYPE_CHECKING:
 MARKS: Final = {
     "kraft_controller": "see pykraft.testing.controller",
     "kraft_quorum": "see pykraft.testing.quorum",
-    "zookeeper": "release; fresh=True for one of its own",
-    "kafka_broker": "release, and settings with _ for .; fresh=True for one of its own",
-    "kafka_cluster": "brokers, release, mode, controller, and settings with _ for .; fresh=True for one of its own",
+    "zookeeper": "release; fresh=True for an unshared one",
+    "kafka_broker": "release, and settings with _ for .; fresh=True for an unshared one",
+    "kafka_cluster": "brokers, release, mode, controller, and settings with _ for .; fresh=True for an unshared one",
 }
 
 
 def pytest_configure(config: pytest.Config) -> None:
     for name, options in MARKS.items():
-        config.addinivalue_line("markers", f"{name}(**options): options of the fixture of that name: {options}")
+        config.addinivalue_line("markers", f"{name}(**options): options for the fixture {name}: {options}")
 
 
 # -- controllers and simulated brokers ---------------------------------------------------------------------------
@@ -60,8 +60,10 @@ def kraft_controller(request: pytest.FixtureRequest) -> Iterator[Controller]:
 
 @pytest.fixture(scope="session")
 def kraft_controller_factory() -> Iterator[Callable[..., Controller]]:
-    """Starts a controller with the options of `pykraft.testing.controller`, which runs until the end of the session,
-    or until its `stop()`."""
+    """A function that starts a controller with the options of `pykraft.testing.controller`.
+
+    The controller runs until the end of the session, or until its `stop()`.
+    """
     with _logs(), ExitStack() as stack:
 
         def start(**options: Any) -> Controller:
@@ -74,7 +76,7 @@ def kraft_controller_factory() -> Iterator[Callable[..., Controller]]:
 
 @pytest.fixture
 def kraft_quorum(request: pytest.FixtureRequest) -> Iterator[Quorum]:
-    """Three controllers that elect a leader among them: `kraft_quorum.leader`, `.kill_leader()`."""
+    """A quorum of three controllers: `kraft_quorum.leader`, `.kill_leader()`."""
     from pykraft.testing.quorum_handle import quorum
 
     with _logs(), quorum(**_marked(request, "kraft_quorum")) as controllers:
@@ -83,13 +85,15 @@ def kraft_quorum(request: pytest.FixtureRequest) -> Iterator[Quorum]:
 
 @pytest.fixture
 def simulated_brokers(request: pytest.FixtureRequest) -> Iterator[Callable[..., list[SimulatedBroker]]]:
-    """Starts brokers with the options of `pykraft.testing.simulated_brokers`; they run until the end of the test.
+    """A function that starts brokers with the options of `pykraft.testing.simulated_brokers`.
 
-    Without `controller=` they are those of `kraft_controller`.
+    They run until the end of the test, and register with `kraft_controller` unless `controller=` is given.
     """
     with ExitStack() as stack:
 
-        def start(brokers: int = 1, *, controller: Controller | None = None, **options: Any) -> list[SimulatedBroker]:
+        def start(
+            brokers: int | Iterable[int] = 1, *, controller: Controller | Quorum | None = None, **options: Any
+        ) -> list[SimulatedBroker]:
             from pykraft.testing import simulated_brokers
 
             if controller is None:
@@ -101,7 +105,7 @@ def simulated_brokers(request: pytest.FixtureRequest) -> Iterator[Callable[..., 
 
 @contextmanager
 def _logs() -> Iterator[None]:
-    """Have pytest capture what controllers log, not only warnings: it shows that after a failure."""
+    """Have pytest capture the controllers' INFO log, which it shows after a failure."""
     log = logging.getLogger("pykraft")
     level = log.level
     log.setLevel(level or logging.INFO)
@@ -127,9 +131,9 @@ def _shared_kafka(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SharedKa
 
 @pytest.fixture(scope="session")
 def zookeeper_factory(_shared_kafka: SharedKafka) -> Callable[..., ZooKeeperNode]:
-    """Returns a ZooKeeper of a `release` of Kafka, with `fresh=True` a new one at each call.
+    """A function that returns the ZooKeeper of a Kafka `release`; with `fresh=True`, a new one on each call.
 
-    It runs until the end of the session. Skips the test where it cannot run.
+    The servers run until the end of the session. The test is skipped where Kafka cannot run.
     """
 
     def start(**options: Any) -> ZooKeeperNode:
@@ -143,9 +147,9 @@ def zookeeper_factory(_shared_kafka: SharedKafka) -> Callable[..., ZooKeeperNode
 
 @pytest.fixture(scope="session")
 def kafka_cluster_factory(_shared_kafka: SharedKafka) -> Callable[..., KafkaCluster]:
-    """Returns a cluster with options of `pykraft.testing.kafka_cluster`, with `fresh=True` a new one at each call.
+    """A function that returns a `pykraft.testing.kafka_cluster`; with `fresh=True`, a new one on each call.
 
-    It runs until the end of the session. Skips the test where it cannot run.
+    The servers run until the end of the session. The test is skipped where Kafka cannot run.
     """
 
     def start(**options: Any) -> KafkaCluster:
@@ -159,7 +163,7 @@ def kafka_cluster_factory(_shared_kafka: SharedKafka) -> Callable[..., KafkaClus
 
 @pytest.fixture
 def zookeeper(request: pytest.FixtureRequest, _shared_kafka: SharedKafka) -> Iterator[ZooKeeperNode]:
-    """A running ZooKeeper; `zookeeper.address` is its connect string. Other tests use it, too."""
+    """A running ZooKeeper; `zookeeper.address` is its connect string. Shared with other tests."""
     from pykraft.testing import real_kafka
 
     with _skips_without_kafka(), _shared_kafka.use(real_kafka.zookeeper, **_marked(request, "zookeeper")) as server:
@@ -168,7 +172,7 @@ def zookeeper(request: pytest.FixtureRequest, _shared_kafka: SharedKafka) -> Ite
 
 @pytest.fixture
 def kafka_cluster(request: pytest.FixtureRequest, _shared_kafka: SharedKafka) -> Iterator[KafkaCluster]:
-    """A running cluster: `.bootstrap_servers`, `.brokers`, `.controller`. Other tests use it, too."""
+    """A running Kafka cluster: `.bootstrap_servers`, `.brokers`, `.controller`. Shared with other tests."""
     from pykraft.testing import real_kafka
 
     options = _marked(request, "kafka_cluster")
@@ -178,10 +182,10 @@ def kafka_cluster(request: pytest.FixtureRequest, _shared_kafka: SharedKafka) ->
 
 @pytest.fixture
 def kafka_broker(request: pytest.FixtureRequest, _shared_kafka: SharedKafka) -> Iterator[Node]:
-    """A running broker; `kafka_broker.address` is its bootstrap.servers.
+    """A running Kafka broker; `kafka_broker.address` is its bootstrap.servers.
 
-    In a test with `kraft_controller` it is a broker of this controller, started for the test; otherwise other tests use
-    it, too.
+    In a test that also uses `kraft_controller`, a new broker registers with that controller. Otherwise the broker is
+    shared with other tests.
     """
     from pykraft.testing import real_kafka
 
@@ -203,7 +207,7 @@ def _skips_without_kafka() -> Iterator[None]:
 
 
 def _marked(request: pytest.FixtureRequest, name: str) -> dict[str, Any]:
-    """The options that the mark of this name gives."""
+    """Return the options of the test's mark with this name."""
     marker = request.node.get_closest_marker(name)
     if marker is None:
         return {}
@@ -219,7 +223,7 @@ def _marked(request: pytest.FixtureRequest, name: str) -> dict[str, Any]:
 
 
 def _loaded() -> ModuleType | None:
-    """What watches the controllers, if any test has started one."""
+    """Return the module `watching` if any test has started a controller."""
     if "pykraft.testing.start" not in sys.modules:
         return None
     from pykraft.testing import watching
@@ -241,14 +245,14 @@ def pytest_runtest_call() -> None:
 
 @pytest.hookimpl(trylast=True)
 def pytest_runtest_teardown() -> None:
-    """A rule that a test gave to a controller it shares ends with the test, and fails it if it never applied."""
+    """Remove the test's fault rules from shared controllers; a rule that never fired fails the test."""
     if watching := _loaded():
         watching.end_test()
 
 
 @pytest.hookimpl(hookwrapper=True)
 def pytest_runtest_makereport(item: pytest.Item) -> Iterator[None]:
-    """Add to a failure what the controllers and real nodes of the test did last."""
+    """Add the latest requests, events and logs of the test's nodes to a failure report."""
     outcome: Any = yield
     report: pytest.TestReport = outcome.get_result()
     if report.failed and (watching := _loaded()):

@@ -11,6 +11,7 @@ from typing import Any, Final, Literal, TypeAlias, TypeVar, cast
 from weakref import WeakSet
 
 from pykraft.errors import PykraftError
+from pykraft.fakes.broker.mode import BrokerMode, is_zookeeper_mode
 from pykraft.lab import jars
 from pykraft.lab.cluster import Lab, Node, ZooKeeperNode, new_cluster_id
 from pykraft.lab.errors import LabError
@@ -18,14 +19,13 @@ from pykraft.log.meta_properties import MetaProperties, write_meta_properties
 from pykraft.testing.handle import Controller
 from pykraft.testing.start import controller as run_controller
 
-Mode: TypeAlias = Literal["kraft", "zookeeper"]
 T = TypeVar("T", "KafkaCluster", ZooKeeperNode)
 Start: TypeAlias = Callable[..., AbstractContextManager[T]]
 START_TIMEOUT_S: Final = 120.0
 labs: Final[WeakSet[Lab]] = WeakSet()
-"""Those of all clusters and ZooKeeper servers: for the report of a failed test."""
+"""The labs of all clusters and ZooKeeper servers, for the report of a failed test."""
 STARTED: Final = "started (kafka.server."
-"""What a broker logs when it serves, in both modes and all releases."""
+"""The log line of a broker that has started, in both modes and all releases."""
 KAFKA_CONTROLLER_ID: Final = 1
 
 
@@ -35,7 +35,7 @@ class NoKafkaError(PykraftError):
 
 @dataclass
 class KafkaCluster:
-    """Running brokers: `brokers[0].kill()`, `.start()`, `.stop()`, `.address`; `lab` starts more processes.
+    """Real Kafka brokers: `brokers[0].kill()`, `.start()`, `.stop()`, `.address`; `lab` starts more processes.
 
     `controller` is the handle of pykraft's controller, or the process of Apache Kafka's; None in ZooKeeper mode, where
     `zookeeper` is the server.
@@ -48,17 +48,17 @@ class KafkaCluster:
 
     @property
     def bootstrap_servers(self) -> str:
-        """For clients."""
+        """The value of bootstrap.servers for clients."""
         return ",".join(broker.address for broker in self.brokers)
 
     @property
     def is_running(self) -> bool:
-        """Whether each of its processes runs."""
+        """Whether all processes of the cluster are running."""
         return all(node.is_running for node in self.lab.nodes.values())
 
 
 def require_kafka(release: str) -> str:
-    """The version of this release that can run here; its jars are fetched the first time.
+    """Return the Kafka version for this release, and download its jars on first use.
 
     Raises NoKafkaError where Java, Maven or the network is missing, LabError for an unknown release.
     """
@@ -73,7 +73,7 @@ def require_kafka(release: str) -> str:
 
 @contextmanager
 def zookeeper(folder: Path, *, release: str = jars.DEFAULT_VERSION) -> Iterator[ZooKeeperNode]:
-    """Runs the ZooKeeper that this release of Kafka carries, 3.4 to 3.9; its `address` is the connect string.
+    """Run the ZooKeeper that ships with this Kafka release, 3.4 to 3.9; its `address` is the connect string.
 
     Raises NoKafkaError, LabError.
     """
@@ -88,21 +88,27 @@ def kafka_cluster(
     *,
     brokers: int = 1,
     release: str = jars.DEFAULT_VERSION,
-    mode: Mode = "kraft",
+    mode: BrokerMode = "kraft",
     controller: Controller | Literal["pykraft", "kafka"] = "pykraft",
     **overrides: object,
 ) -> Iterator[KafkaCluster]:
-    """Runs brokers with their data in `folder`; the block begins when all of them serve.
+    """Run real Kafka brokers with their data in `folder`; the block begins when all of them have started.
 
-    In KRaft mode their `controller` is one that runs already, a new one of pykraft's, or Apache Kafka's. `overrides`
-    are settings of the brokers, with `_` for `.`. Raises NoKafkaError, LabError.
+    `mode` is `kraft`, or `zk` or `zookeeper` for ZooKeeper mode. In KRaft mode `controller` is a running `Controller`,
+    `pykraft` for a new one, or `kafka` for Apache Kafka's. `overrides` are broker settings, with `_` for `.`.
+    Raises NoKafkaError, LabError, and ValueError for an unknown mode or controller.
     """
+    is_zookeeper = is_zookeeper_mode(mode)
+    if "kind" in overrides:
+        raise ValueError(f"kind is not a broker setting: use mode={overrides['kind']!r}")
+    if not isinstance(controller, Controller) and controller not in ("pykraft", "kafka"):
+        raise ValueError(f"controller={controller!r}: use 'pykraft', 'kafka' or a running pykraft.testing.Controller")
     version = require_kafka(release)
     extra = {name.replace("_", "."): value for name, value in overrides.items()}
     with ExitStack() as stack:
         lab = stack.enter_context(Lab(folder, version))
         labs.add(lab)
-        if mode == "zookeeper":
+        if is_zookeeper:
             cluster = _zookeeper_cluster(lab, brokers, extra)
         elif controller == "kafka":
             cluster_id = new_cluster_id()
@@ -130,7 +136,7 @@ def _zookeeper_cluster(lab: Lab, brokers: int, extra: dict[str, object]) -> Kafk
 def _add_brokers(
     cluster: KafkaCluster, brokers: int, cluster_id: str, controller_id: int, address: str, extra: dict[str, object]
 ) -> None:
-    """Start brokers, whose ids count on from that of the controller."""
+    """Start brokers, whose ids follow the controller's."""
     for broker_id in islice(count(controller_id + 1), brokers):
         _format(cluster.lab.folder / f"broker-{broker_id}/data", cluster_id, broker_id)
         broker = cluster.lab.kraft_broker(broker_id, cluster_id, f"{controller_id}@{address}", extra=extra, wait=False)
@@ -138,14 +144,14 @@ def _add_brokers(
 
 
 def _format(data: Path, cluster_id: str, node_id: int) -> None:
-    """As `kafka-storage format`, which takes a second or two."""
+    """Format a log directory; `kafka-storage format` would take a second or two."""
     data.mkdir(parents=True, exist_ok=True)
     if not (data / "meta.properties").exists():
         write_meta_properties(data, MetaProperties(cluster_id, node_id))
 
 
 class SharedKafka:
-    """Starts clusters and ZooKeeper servers; those with the same options are one, which several tests use."""
+    """Starts clusters and ZooKeeper servers; tests that request the same options share one instance."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
@@ -154,7 +160,9 @@ class SharedKafka:
         self._stack = ExitStack()
 
     def get(self, start: Start[T], *, fresh: bool = False, **options: Any) -> T:
-        """One that runs until `close`; a new one with `fresh`, or where a test has stopped a part of the shared one."""
+        """Return an instance that runs until `close`; a new one with `fresh`, or if a test has stopped a process."""
+        if "mode" in options:  # Both spellings share an instance.
+            options["mode"] = "zookeeper" if is_zookeeper_mode(options["mode"]) else "kraft"
         key = (start, *sorted(options.items()))
         found = self._shared.get(key)
         if fresh or found is None or not found.is_running:
@@ -165,7 +173,7 @@ class SharedKafka:
 
     @contextmanager
     def use(self, start: Start[T], *, fresh: bool = False, **options: Any) -> Iterator[T]:
-        """The shared one, or a `fresh` one that ends with the block."""
+        """Use the shared instance, or with `fresh` a new one that stops at the end of the block."""
         if fresh:
             with start(self._new_folder(), **options) as started:
                 yield started
@@ -173,7 +181,7 @@ class SharedKafka:
             yield self.get(start, **options)
 
     def close(self) -> None:
-        """End them all."""
+        """Stop all instances."""
         self._stack.close()
 
     def _new_folder(self) -> Path:

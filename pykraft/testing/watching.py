@@ -1,4 +1,4 @@
-"""What the pytest plugin knows of controllers and real nodes while tests run."""
+"""Tracks controllers and real nodes for the pytest plugin: the fault rules of each test, and failure reports."""
 
 from __future__ import annotations
 
@@ -22,23 +22,23 @@ _rules: Final[WeakKeyDictionary[Controller, tuple[Rule[Any], ...]]] = WeakKeyDic
 
 
 def forget_stopped() -> None:
-    """Before a test: those that others stopped have nothing to do with it."""
+    """Forget the controllers that earlier tests have stopped."""
     for controller in list(started):
         if not controller.is_running:
             started.discard(controller)
 
 
 def begin_test() -> None:
-    """Before the function of a test: what fixtures have set up by now stays."""
+    """Remember the rules that fixtures have added, which outlive the test."""
     _rules.clear()
     for controller in started:
         _rules[controller] = tuple(controller.rules)
 
 
 def end_test() -> None:
-    """Remove the rules that the test gave to controllers that go on running.
+    """Remove the rules that the test added to controllers that keep running.
 
-    Raises UnmetRuleError, and what a function of a rule raised, as the end of a controller does.
+    Raises UnmetRuleError, or the error of a rule's function, as stopping a controller does.
     """
     for controller, before in list(_rules.items()):
         if not controller.is_running:
@@ -52,7 +52,7 @@ def end_test() -> None:
 
 
 def sections(*, uses_shared: bool) -> Iterator[tuple[str, str]]:
-    """(title, text) for the report of a failure; with `uses_shared` also of what goes on running."""
+    """Yield (title, text) sections for a failure report; with `uses_shared` also for nodes that are still running."""
     for controller in sorted(started, key=lambda each: each.address):
         if uses_shared or not controller.is_running:
             yield from _of_controller(controller)

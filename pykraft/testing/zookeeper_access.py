@@ -1,4 +1,4 @@
-"""The ZooKeeper of a test, be it simulated or real: how to reach it, and what it lacks of the metadata log."""
+"""Connects to a test's ZooKeeper, in-memory or real, and compares it with the metadata log."""
 
 from __future__ import annotations
 
@@ -19,14 +19,14 @@ from pykraft.zookeeper.ops import require_applied
 from pykraft.zookeeper.port import Create, ZooKeeperPort
 
 ZooKeeper: TypeAlias = FakeZooKeeper | str
-"""A simulated one, or the connect string of a real one."""
+"""An in-memory ZooKeeper, or the connect string of a real one."""
 OWN: Final = "/zookeeper"
-"""What every ZooKeeper has."""
+"""ZooKeeper's own subtree."""
 
 
 @asynccontextmanager
 async def connected(zookeeper: ZooKeeper) -> AsyncIterator[ZooKeeperPort]:
-    """A connection. Raises ZooKeeperError."""
+    """Open a session. Raises ZooKeeperError."""
     if isinstance(zookeeper, FakeZooKeeper):
         simulated = zookeeper.connect()
         try:
@@ -51,7 +51,7 @@ def copy_tree(simulated: FakeZooKeeper, connect: str, *, without: Collection[str
 
 
 def differences(c: Controller, zookeeper: ZooKeeper, *, settle_s: float = 0.0) -> list[str]:
-    """What ZooKeeper lacks of the controller's log, as `pykraft zk diff` names it; nothing when they are equal.
+    """List the differences between ZooKeeper and the controller's metadata log, as `pykraft zk diff` names them.
 
     While they differ, they are compared again for up to `settle_s`: the controller may be writing.
     Raises ControllerError, ZooKeeperError.

@@ -1,8 +1,8 @@
-"""A ZooKeeper in memory, with the same port as the real one, that fails when a test asks for it.
+"""A ZooKeeper in memory, with the same port as the real one, with fault injection.
 
 It passes the tests that the adapter to a real ZooKeeper passes: versions, transactions with ZooKeeper's own
 result codes, counters of sequential znodes, ephemeral znodes, access lists, sessions. In addition it has
-faults: a lost connection before or after a request was applied, an expired session, a refused znode, slowness.
+faults: a lost connection before or after a request was applied, an expired session, NO_AUTH for a znode, delays.
 """
 
 import enum
@@ -17,6 +17,7 @@ import trio
 from msgspec import structs
 
 from pykraft.fakes.zookeeper.tree import Tree
+from pykraft.polling import poll
 from pykraft.zookeeper.acls import ZkAcls, default_acls
 from pykraft.zookeeper.errors import (
     ConnectionLossError,
@@ -50,8 +51,8 @@ class FaultKind(enum.Enum):
     LOSE_BEFORE_APPLY = "the connection is lost, the request was not applied"
     LOSE_AFTER_APPLY = "the connection is lost, the request was applied"
     EXPIRE = "the session expires, the request was not applied"
-    NO_AUTH = "the znode refuses the operation"
-    SLOW = "the answer takes longer"
+    NO_AUTH = "the znode rejects the operation"
+    SLOW = "the response is delayed"
 
 
 class On(enum.Enum):
@@ -92,9 +93,10 @@ class Fault:
 
 @dataclass
 class FakeZooKeeper:
-    """The server: one tree, any number of sessions, also of controllers in several threads.
+    """An in-memory ZooKeeper server: one tree and any number of sessions, also from several threads.
 
-    `now_ms` is the server's wall clock. `latency_s` is added to each request and to each answer.
+    Pass it to `pykraft.testing.controller(zookeeper=...)`; `small_zookeeper()` creates one with a cluster in it.
+    `now_ms` is the server's wall clock. `latency_s` is added to each request and to each response.
     """
 
     now_ms: Callable[[], int] = lambda: int(time.time() * 1000)
@@ -124,7 +126,7 @@ class FakeZooKeeper:
         return port
 
     def client(self) -> "FakeZooKeeperClient":
-        """The client of a migrating controller."""
+        """Open the session of a migrating controller."""
         port = FakeZooKeeperClient(self, False, frozenset(), JUTE_MAXBUFFER_BYTES, MAX_IN_FLIGHT_REQUESTS)
         self.open(port)
         return port
@@ -134,6 +136,21 @@ class FakeZooKeeper:
         self._ports.append(port)
         if self.running:
             self._open_session(port)
+
+    def get(self, path: str) -> bytes | None:
+        """Return the data of a znode, from any thread. Raises KeyError if the znode does not exist."""
+        with self.lock:
+            return self.tree.nodes[path].data
+
+    def get_children(self, path: str) -> list[str]:
+        """Return the sorted names of a znode's children, from any thread. Raises KeyError if it does not exist."""
+        with self.lock:
+            return sorted(self.tree.nodes[path].children)
+
+    def wait(self, condition: "Callable[[FakeZooKeeper], object]", timeout_s: float = 10.0) -> None:
+        """Block until `condition(zookeeper)` is true; dual writes are asynchronous. Raises TimeoutError."""
+        if not poll(lambda: condition(self), timeout_s):
+            raise TimeoutError(f"timed out after {timeout_s} s waiting for a change in ZooKeeper")
 
     def inject(self, fault: Fault) -> Fault:
         """Add a fault; see `unused_faults`."""
@@ -152,7 +169,7 @@ class FakeZooKeeper:
             port.session.update(SessionState.SUSPENDED)
 
     def start(self, *, expire_sessions: bool = False) -> None:
-        """Start it again; the ports reconnect, with new sessions if the old ones expired meanwhile."""
+        """Restart the server; the ports reconnect, with new sessions if the old ones expired meanwhile."""
         self.running = True
         for port in self._ports:
             if expire_sessions:
@@ -186,7 +203,7 @@ class FakeZooKeeper:
         port.session.update(SessionState.CONNECTED)
 
     def take_faults(self, on: On, touched: Sequence[str]) -> list[Fault]:
-        """Faults that hit a request which touches these paths."""
+        """Return the faults that hit a request for these paths, and count the hits."""
         return [fault for fault in self.faults if fault.takes(on, touched)]
 
 
@@ -290,7 +307,7 @@ class FakeZooKeeperPort:
         return self._server.tree.multi(with_acls, self.session_id, self._identities, refused)
 
     async def _request(self, on: On, touched: Sequence[str], apply: Callable[[tuple[str, ...]], _T]) -> "_T | _Lost":
-        """Send, apply, answer; each step may fail."""
+        """Send the request, apply it, and respond; each step may fail."""
         server, status = self._server, self.session.status
         if status.state is not SessionState.CONNECTED:
             await trio.lowlevel.checkpoint()

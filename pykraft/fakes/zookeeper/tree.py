@@ -107,7 +107,7 @@ class Tree:
     def multi(
         self, ops: Sequence[Op], session_id: int, identities: Identities, refused: Sequence[str] = ()
     ) -> list[OpResult]:
-        """Run one transaction. Paths that start with one of `refused` answer NO_AUTH."""
+        """Run one transaction. Paths that start with one of `refused` fail with NO_AUTH."""
         self.zxid += 1
         undo: list[Callable[[], None]] = []
         results: list[OpResult] = []
@@ -125,7 +125,7 @@ class Tree:
         return results
 
     def delete_ephemerals(self, session_id: int) -> None:
-        """End of a session."""
+        """Delete the ephemeral znodes of a session that has ended."""
         if not session_id:
             return
         self.zxid += 1

@@ -1,0 +1,25 @@
+"""Snapshots are downloaded in chunks, within limits."""
+
+import pytest
+
+from pykraft.client.metadata_log import SNAPSHOT_BYTES_MAX, FetchError, download_snapshot
+from pykraft.protocol.messages.fetch_snapshot_response import PartitionSnapshot
+
+
+async def download(data, size):
+    async def fetch_chunk(position):
+        return PartitionSnapshot(size=size, position=position, unaligned_records=data[position : position + 3])
+
+    chunks = []
+    await download_snapshot(fetch_chunk, chunks.append)
+    return chunks
+
+
+async def test_each_chunk_begins_where_the_previous_one_ended():
+    assert await download(b"abcdefg", 7) == [b"abc", b"def", b"g"]
+
+
+@pytest.mark.parametrize(("size", "message"), [(8, "no data at byte 7 of 8"), (SNAPSHOT_BYTES_MAX + 1, "the limit is")])
+async def test_a_download_that_cannot_finish_fails(size, message):
+    with pytest.raises(FetchError, match=message):
+        await download(b"abcdefg", size)

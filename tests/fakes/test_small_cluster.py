@@ -1,0 +1,37 @@
+"""A migration is tested without Java, with public names alone."""
+
+import pytest
+
+from pykraft.testing import controller, simulated_brokers, small_zookeeper
+
+
+@pytest.mark.integration
+def test_migration():
+    zookeeper = small_zookeeper(brokers=[10, 11, 12], topics={"orders": 3})
+    with controller(zookeeper=zookeeper) as c, simulated_brokers(c, [10, 11, 12], mode="zk") as brokers:
+        c.migration.wait("DUAL_WRITE")
+        assert c.read(lambda image: list(image.topics_by_name)) == ["orders"]
+
+        brokers[0].create_topic("payments", replication_factor=3)
+        brokers[1].wait(lambda broker: ("payments", 0) in broker.partitions)  # by LeaderAndIsr
+        zookeeper.wait(lambda zk: zk.get_children("/brokers/topics") == ["orders", "payments"])  # by dual write
+        assert b'"kraftControllerEpoch":1' in zookeeper.get("/controller")
+
+
+def test_a_wait_times_out():
+    with pytest.raises(TimeoutError, match="waiting for a change in ZooKeeper"):
+        small_zookeeper().wait(lambda zk: "3" in zk.get_children("/brokers/ids"), timeout_s=0)
+
+
+@pytest.mark.parametrize(
+    ("options", "message"),
+    [
+        ({"brokers": []}, "at least one"),
+        ({"brokers": [1, 1]}, "distinct"),
+        ({"topics": {"a/b": 1}}, "Topic name is invalid"),
+        ({"topics": {"orders": 0}}, "at least 1 partition"),
+    ],
+)
+def test_an_impossible_cluster_is_rejected(options, message):
+    with pytest.raises(ValueError, match=message):
+        small_zookeeper(**options)
