@@ -23,7 +23,8 @@ from pykraft.protocol.message import Struct
 from pykraft.protocol.messages.request_header import RequestHeaderData
 from pykraft.security.settings import ANONYMOUS
 from pykraft.server.registry import handler
-from pykraft.server.services import RequestContext, RequestError, Services, is_large_request
+from pykraft.server.scheduler import SMALL_REQUEST_BYTES_MAX, is_large_request
+from pykraft.server.services import RequestContext, RequestError, Services
 from pykraft.server.shortened import shortened
 from pykraft.server.worker_threads import LARGE_REQUESTS
 from pykraft.transport import KafkaRequest
@@ -35,8 +36,6 @@ log = logging.getLogger(__name__)
 T = TypeVar("T")
 
 ERROR_MESSAGE_MAX: Final = 1_000
-AT_ONCE_BYTES_MAX: Final = 32 * 1024
-"""Larger requests are decoded, worked out and answered in worker threads while others are served."""
 _BEFORE_LOGIN: Final = (ApiKey.API_VERSIONS, ApiKey.SASL_HANDSHAKE, ApiKey.SASL_AUTHENTICATE)
 
 
@@ -86,7 +85,7 @@ class Answer(NamedTuple):
 async def answer(services: Services, request: KafkaRequest, connection: Connection) -> Answer:
     """The response to a request. Raises BadRequestError where Kafka closes the connection."""
     frame = request.frame
-    is_large_request.set(len(frame) > AT_ONCE_BYTES_MAX)
+    is_large_request.set(len(frame) > SMALL_REQUEST_BYTES_MAX)
     header, position = request_header(frame)
     key, version = ApiKey(header.request_api_key), header.request_api_version
     requester = Requester(
@@ -151,10 +150,10 @@ async def decode_body(services: Services, frame: bytes, position: int, key: ApiK
             check_body(body, version)
         return body
 
-    return await _aside(decode)
+    return await _in_thread_if_large(decode)
 
 
-async def _aside(run: Callable[[], T]) -> T:
+async def _in_thread_if_large(run: Callable[[], T]) -> T:
     """Call `run` here for a small request, in the worker thread for large ones."""
     return await LARGE_REQUESTS.run(run) if is_large_request.get() else run()
 
@@ -192,7 +191,7 @@ async def answer_decoded(context: RequestContext, correlation_id: int, body: Any
         code = ErrorCode.UNKNOWN_SERVER_ERROR
         refused = RequestError(code, None)
     if refused is not None:
-        response = await _aside(partial(place_error, context, body, refused))
+        response = await _in_thread_if_large(partial(place_error, context, body, refused))
     version = context.api_version
     if context.api_key is ApiKey.API_VERSIONS and body is None:
         version = 0
@@ -206,7 +205,7 @@ async def answer_decoded(context: RequestContext, correlation_id: int, body: Any
             shorten_error_messages(response)
             return encode_response(context.api_key, version, correlation_id, response)
 
-    return Answer(response, await _aside(encode), code)
+    return Answer(response, await _in_thread_if_large(encode), code)
 
 
 def _asked_for(error: ErrorCode) -> str:

@@ -54,7 +54,7 @@ async def _fence(writer: Writer) -> None:
         if expiry_ms is not None and expiry_ms <= now_ms:
             if await _write(writer, "maybeFenceReplicas", fence_stale_broker, runs_in_premigration=True) is not None:
                 continue
-            expiry_ms = writer.heartbeats.next_expiry_ms()
+            expiry_ms, now_ms = writer.heartbeats.next_expiry_ms(), monotonic_ms()
         wait_ms = FENCING_CHECK_INTERVAL_MS_MAX if expiry_ms is None else expiry_ms - now_ms
         await trio.sleep(max(1, min(wait_ms, FENCING_CHECK_INTERVAL_MS_MAX)) / 1000)
 

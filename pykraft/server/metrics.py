@@ -63,7 +63,7 @@ class Metrics(Collector):
         """Take what a commit changed (a publisher of the writer)."""
         self._image = image
 
-    def answered(self, frame: bytes, duration_s: float) -> None:
+    def record_request(self, frame: bytes, duration_s: float) -> None:
         """Count a request that took so long to answer."""
         header = decode_request_header(frame)[0]
         name, form = api_name(header.request_api_key), request_class(header.request_api_key)

@@ -1,4 +1,4 @@
-"""A controller node: storage, quorum, writer, listener and timers, joined and run together."""
+"""A controller node: `Node` assembles its parts, and `run_node` runs it on real files and sockets."""
 
 from __future__ import annotations
 
@@ -7,12 +7,10 @@ import socket
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import ExitStack, asynccontextmanager, closing
 from functools import partial
-from pathlib import Path
 from random import Random
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-import msgspec
 import trio
 from msgspec.structs import replace
 
@@ -24,7 +22,7 @@ from pykraft.controller.mutation_quotas import ControllerMutationQuotas
 from pykraft.errors import require_extra
 from pykraft.gate import Gate
 from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import Endpoint
+from pykraft.image.model import ControllerRegistration, Endpoint
 from pykraft.log.metadata_log import MetadataLog
 from pykraft.log.quorum_state import read_quorum_state
 from pykraft.protocol.uuids import random_uuid
@@ -35,17 +33,19 @@ from pykraft.raft.voter_set import ReplicaKey, VoterNode
 from pykraft.security.settings import SecurityError, SecurityProtocol
 from pykraft.server.announcer import Announcer
 from pykraft.server.clock import wall_clock
+from pykraft.server.diagnostics import diagnostic, run_diagnostic
 from pykraft.server.events import Emit, with_ready
 from pykraft.server.gated_disk import gated_disk
 from pykraft.server.maintenance import run_maintenance
 from pykraft.server.network.connection_limits import ConnectionLimits
-from pykraft.server.network.listener import Door, Listener, bind
+from pykraft.server.network.listener import BoundListener, Listener, bind
 from pykraft.server.quorum.driver import QuorumDriver
 from pykraft.server.quorum.leadership import FollowsImage, LeadershipTask
 from pykraft.server.quorum.recorded_quorum import recorded_voters
 from pykraft.server.refusals import Refusals
 from pykraft.server.registry import handler
 from pykraft.server.services import FinalizedFeatures, Services
+from pykraft.server.settings import WILDCARD_HOSTS, FurtherListener, NodeSettings
 from pykraft.server.snapshots import Snapshots
 from pykraft.server.storage import GrownImage, Storage, open_storage, replay
 from pykraft.server.unsent import UnsentAnswers
@@ -56,44 +56,12 @@ if TYPE_CHECKING:
     from pykraft.server.metrics import Metrics
     from pykraft.server.migration.session import Migration, ZooKeeperClient, ZooKeeperSession
     from pykraft.server.network.listener_security import ListenerSecurity
-    from pykraft.server.quorum.standby import Standby
     from pykraft.server.quorum.voter_connections import VoterConnections
 
 log = logging.getLogger(__name__)
 
 SHUTDOWN_MS_MAX: Final = 5_000
 LEADER_CHANGES_MAX: Final = 1_000
-
-
-class FurtherListener(msgspec.Struct, frozen=True):
-    """One of `controller.listener.names` after the first. `advertised` is where others reach it, as in NodeSettings."""
-
-    name: str
-    host: str
-    port: int
-    advertised: tuple[str, int] | None = None
-
-
-class NodeSettings(msgspec.Struct, frozen=True):
-    """The settings of a node besides Kafka's configuration.
-
-    With `cluster_id` None it is that of the data directory, or a random one. `port` 0 is any free port. `advertised` is
-    where brokers reach the node; None is the address listened on, with this machine's name for all addresses. With
-    `truncate_damaged`, a damaged log ends before the damage. `zookeeper` makes the client of a migrating node; None is
-    one for `zookeeper.connect`. `metrics` is where Prometheus may ask; port 0 is any free port. `further` are listeners
-    besides the one that brokers and other controllers use.
-    """
-
-    data_directory: Path
-    host: str = "127.0.0.1"
-    port: int = 9093
-    advertised: tuple[str, int] | None = None
-    cluster_id: str | None = None
-    seed: int | None = None
-    truncate_damaged: bool = False
-    zookeeper: Callable[[], ZooKeeperClient] | None = None
-    metrics: tuple[str, int] | None = None
-    further: tuple[FurtherListener, ...] = ()
 
 
 class FeatureLevels(NamedTuple):
@@ -103,13 +71,66 @@ class FeatureLevels(NamedTuple):
     offset: int
 
 
-class Node(msgspec.Struct, frozen=True):
-    """A running controller."""
+class Node:
+    """A controller, assembled around a log, a quorum, a clock and the migration's connections.
 
-    services: Services
-    writer: Writer
-    log: MetadataLog
-    migration: Migration | None
+    The node itself opens no file and no socket, so the server (`run_node`) and the simulator run the same wiring.
+    `endpoints` are the advertised listeners, the one for brokers first. `now_ms` is the wall clock, in ms since 1970.
+    """
+
+    def __init__(
+        self,
+        config: ControllerConfig,
+        *,
+        cluster_id: str,
+        log: MetadataLog,
+        quorum: QuorumDriver,
+        now_ms: Callable[[], int],
+        endpoints: Sequence[Endpoint],
+        migration: Callable[[Services, Random, Emit], Migration] | None,
+        rng: Random,
+        emit: Emit,
+        gate: Gate,
+        unsent: UnsentAnswers,
+    ) -> None:
+        self.log = log
+        self._quorum = quorum
+        self._endpoints = endpoints
+        self._emit = emit = diagnostic("reporting an event", emit)
+        self.writer = Writer(
+            config=config, cluster_id=cluster_id, rng=rng, log=quorum, reload=self._load, now_ms=now_ms
+        )
+        endpoint = endpoints[0]
+        self.refusals = Refusals(config.node_id, cluster_id, f"{endpoint.host}:{endpoint.port}", emit)
+        self.services = services = Services(
+            config=config,
+            cluster_id=cluster_id,
+            endpoint=endpoint,
+            apis=config.release.apis,
+            handler=handler,
+            writer=self.writer,
+            quorum=quorum,
+            log=log,
+            features=FinalizedFeatures(),
+            authorizer=Authorizer(config),
+            mutation_quotas=ControllerMutationQuotas(
+                config.controller_quota_window_num, config.controller_quota_window_size_seconds * 1000
+            ),
+            now_ms=now_ms,
+            refusals=self.refusals,
+            unsent=unsent,
+            gate=gate,
+        )
+        self._followers: list[FollowsImage] = []
+        self.add_followers(services.features, services.authorizer)
+        if config.release.has_mutation_quotas:
+            self.add_followers(services.mutation_quotas)
+        self.writer.subscribe(Announcer(emit))
+        self.writer.subscribe(GrownImage())
+        self.migration = None if migration is None else migration(services, rng, emit)
+        if self.migration is not None:
+            self.writer.subscribe(self.migration.runner.publish)
+        self._incarnation_id = random_uuid(rng)
 
     @property
     def cluster_id(self) -> str:
@@ -131,6 +152,77 @@ class Node(msgspec.Struct, frozen=True):
         """The finalized features at this moment."""
         return FeatureLevels(self.services.features.levels, self.services.features.offset)
 
+    def add_followers(self, *followers: FollowsImage) -> None:
+        """Keep state that is derived from the image up to date. Call this before `run`."""
+        self._followers += followers
+        for follower in followers:
+            self.writer.subscribe(follower.update)
+
+    async def run(
+        self,
+        nursery: trio.Nursery,
+        leader_changes: trio.MemoryReceiveChannel[LeaderChanged],
+        *,
+        task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
+    ) -> None:
+        """Run until cancelled; reports started once the node is the active controller or knows the leader.
+
+        The node's tasks run in `nursery`. A listener in the same nursery sends no response after a task has failed.
+        """
+        config, is_alone = self.services.config, not self._quorum.has_others
+
+        def on_ready() -> None:
+            log.info("Kafka Server started: node %d of cluster %s at %s", config.node_id, self.cluster_id, self.address)
+            self._emit("ready", node_id=config.node_id, cluster_id=self.cluster_id, listener=self.address)
+            if is_alone:  # The only voter leads at once: a NoOp record must not overtake the records of its activation.
+                nursery.start_soon(run_maintenance, self.writer, config)
+
+        leadership = LeadershipTask(
+            node_id=config.node_id,
+            incarnation_id=self._incarnation_id,
+            endpoints=self._endpoints,
+            data_directory=self.log.directory.parent,
+            opened=self.log,
+            load=self._load,
+            writer=self.writer,
+            followers=self._followers,
+            report_ready=on_ready,
+            on_change=(lambda *_: None) if self.migration is None else self.migration.runner.leader_changed,
+            emit=self._emit,
+        )
+        await nursery.start(self.writer.run)
+        if self.migration is not None:
+            await nursery.start(self.migration.channels.run)
+            nursery.start_soon(self.migration.run)
+        nursery.start_soon(self._run_standby)
+        if not is_alone:
+            nursery.start_soon(run_maintenance, self.writer, config)
+        await leadership.run(leader_changes, task_status=task_status)
+
+    async def _run_standby(self) -> None:
+        if not self._quorum.has_others:
+            await self._quorum.has_grown.wait()
+        from pykraft.server.quorum.standby import Standby  # The only voter needs none.
+
+        await Standby(
+            opened=self.log,
+            quorum=self._quorum,
+            writer=self.writer,
+            load=self._load,
+            followers=self._followers,
+            missing_registration=self._missing_registration,
+        ).run()
+
+    def _missing_registration(self, image: MetadataImage) -> ControllerRegistration | None:
+        config = self.services.config
+        is_voter = self._quorum.is_voter or config.joins_quorum
+        return missing_registration(image, config, self._incarnation_id, self._endpoints, is_voter=is_voter)
+
+    def _load(self, delta_from: int | None = None, end_offset: int | None = None) -> MetadataImage:
+        image = replay(self.log, delta_from, end_offset=end_offset)
+        drop_unsupported_configs(image, self.services.config.release)
+        return image
+
 
 async def run_node(
     config: ControllerConfig,
@@ -140,18 +232,16 @@ async def run_node(
     *,
     task_status: trio.TaskStatus[Node] = trio.TASK_STATUS_IGNORED,
 ) -> None:
-    """Start a node, report ready, serve until cancelled, then stop cleanly; reports started with the running node.
+    """Open the storage and the listeners, run a node until cancelled, and shut it down; reports started with the node.
 
-    All its messages pass `gate`.
-
-    Raises SecurityError, LogError, StorageError, ListenError, ReplayError, ActivationError or OSError when it cannot
-    start; WriterStoppedError, LogError or OSError when the disk fails it later (inside an ExceptionGroup, as a nursery
-    gives it).
+    Every message of the node passes `gate`. Raises SecurityError, LogError, StorageError, ListenError, ReplayError,
+    ActivationError or OSError when the node cannot start, and WriterStoppedError, LogError or OSError when the disk
+    fails later; the errors may be inside an ExceptionGroup.
     """
     gate, rng = gate or Gate(), Random(settings.seed)
     # Settings that cannot be used are reported before anything is opened.
     securities = {name: _security(config, name) for name in config.controller_listener_names}
-    async with _zookeeper(config, gate, settings.zookeeper) as zookeeper:
+    async with _zookeeper(config, settings.zookeeper) as zookeeper:
         cluster_id = settings.cluster_id
         if zookeeper is not None:
             cluster_id = await zookeeper.cluster_id(settings.data_directory, cluster_id)
@@ -159,22 +249,82 @@ async def run_node(
             settings.data_directory, config, cluster_id, rng, truncate_damaged=settings.truncate_damaged
         )
         storage.log.disk = gated_disk(gate)
-        with closing(storage.log), ExitStack() as bound:
+        with closing(storage.log), ExitStack() as sockets:
             own = FurtherListener(
                 config.controller_listener_names[0], settings.host, settings.port, settings.advertised
             )
-            doors = [await _open_door(config, each, securities[each.name], bound) for each in (own, *settings.further)]
-            measured = [] if settings.metrics is None else await _bind(*settings.metrics, bound)
+            bound = [await _listen(config, each, securities[each.name], sockets) for each in (own, *settings.further)]
+            metrics_sockets = []
             if settings.metrics is not None:
-                port = measured[0].socket.getsockname()[1]
-                emit = with_ready(emit, metrics=f"{settings.metrics[0]}:{port}")
-            config = replace(config, properties=_own_properties(config, settings, doors))
-            parts = _assemble(config, storage, doors, gate, rng, emit, zookeeper, bool(measured))
-            await _serve(parts, measured, task_status)
+                metrics_sockets = await _bind(*settings.metrics, sockets)
+                emit = with_ready(emit, metrics=f"{settings.metrics[0]}:{metrics_sockets[0].socket.getsockname()[1]}")
+            endpoints = [each.endpoint for each in bound]
+            config = replace(config, properties=_own_properties(config, settings, endpoints))
+            now_ms, unsent = wall_clock(), UnsentAnswers()
+            send, leader_changes = trio.open_memory_channel[LeaderChanged](LEADER_CHANGES_MAX)
+            quorum = _quorum(config, storage, endpoints[0], gate, rng, now_ms, send.send_nowait, unsent)
+            node = Node(
+                config,
+                cluster_id=storage.cluster_id,
+                log=storage.log,
+                quorum=quorum,
+                now_ms=now_ms,
+                endpoints=endpoints,
+                migration=None if zookeeper is None else zookeeper.migration,
+                rng=rng,
+                emit=emit,
+                gate=gate,
+                unsent=unsent,
+            )
+            await _serve(node, quorum, leader_changes, bound, metrics_sockets, task_status)
+
+
+async def _serve(
+    node: Node,
+    quorum: QuorumDriver,
+    leader_changes: trio.MemoryReceiveChannel[LeaderChanged],
+    bound: Sequence[BoundListener],
+    metrics_sockets: list[trio.SocketListener],
+    task_status: trio.TaskStatus[Node],
+) -> None:
+    """Run a node together with the parts that use files and sockets: quorum, listener, snapshots and diagnostics."""
+    config = node.services.config
+    snapshots = Snapshots(node.writer, node.log, config, node.services.now_ms, quorum.control_records)
+    limits = ConnectionLimits(config)
+    node.add_followers(limits, *(each.security for each in bound if each.security is not None))
+    metrics = _metrics(node, quorum) if metrics_sockets else None
+    on_response = None if metrics is None else diagnostic("the metrics", metrics.record_request)
+    listener = Listener(node.services, bound, limits, on_response)
+    async with trio.open_nursery() as base:
+        try:
+            await base.start(quorum.run)
+            async with trio.open_nursery() as nursery:
+                if metrics is not None:
+                    nursery.start_soon(run_diagnostic, "the metrics server", metrics.serve, metrics_sockets)
+                is_alone = not quorum.has_others
+                if not is_alone:
+                    nursery.start_soon(listener.serve)  # An election needs the listener.
+                await nursery.start(node.run, nursery, leader_changes)
+                if is_alone:
+                    nursery.start_soon(listener.serve)
+                nursery.start_soon(
+                    run_diagnostic,
+                    "the report of rejected brokers",
+                    node.refusals.run,
+                    partial(_unregistered, node.writer),
+                )
+                nursery.start_soon(snapshots.run)
+                task_status.started(node)
+        finally:
+            with trio.move_on_after(SHUTDOWN_MS_MAX / 1000, shield=True):
+                await quorum.shut_down()
+            quorum.stop()
+            log.info("Shut down completed")
+            base.cancel_scope.cancel()
 
 
 def _security(config: ControllerConfig, listener: str) -> ListenerSecurity | None:
-    """What the peers of a listener must prove; None for PLAINTEXT. Raises SecurityError."""
+    """Return the TLS and SASL of a listener; None for PLAINTEXT. Raises SecurityError."""
     if config.protocol_of(listener) is SecurityProtocol.PLAINTEXT:
         return None
     from pykraft.server.network.listener_security import ListenerSecurity  # most controllers of tests need none
@@ -184,141 +334,29 @@ def _security(config: ControllerConfig, listener: str) -> ListenerSecurity | Non
 
 @asynccontextmanager
 async def _zookeeper(
-    config: ControllerConfig, gate: Gate, client: Callable[[], ZooKeeperClient] | None
+    config: ControllerConfig, client: Callable[[], ZooKeeperClient] | None
 ) -> AsyncIterator[ZooKeeperSession | None]:
     if not config.zookeeper_metadata_migration_enable:
         yield None
         return
     from pykraft.server.migration.session import open_session  # only a migrating node needs kazoo
 
-    async with open_session(config, gate, client) as session:
+    async with open_session(config, client) as session:
         yield session
 
 
-class _Parts(msgspec.Struct, frozen=True):
-    """The parts of a node, before they run."""
-
-    node: Node
-    quorum: QuorumDriver
-    snapshots: Snapshots
-    leadership: LeadershipTask
-    leader_changes: trio.MemoryReceiveChannel[LeaderChanged]
-    migration: Migration | None
-    standby: Callable[[], Standby]
-    limits: ConnectionLimits
-    doors: Sequence[Door]
-    metrics: Metrics | None
-
-
-def _assemble(
-    config: ControllerConfig,
-    storage: Storage,
-    doors: Sequence[Door],
-    gate: Gate,
-    rng: Random,
-    emit: Emit,
-    zookeeper: ZooKeeperSession | None,
-    is_measured: bool,
-) -> _Parts:
-    endpoints = [door.endpoint for door in doors]
-    endpoint = endpoints[0]
-    now_ms = wall_clock()
-    send, receive = trio.open_memory_channel[LeaderChanged](LEADER_CHANGES_MAX)
-    unsent = UnsentAnswers()
-
-    def load(delta_from: int | None = None, end_offset: int | None = None) -> MetadataImage:
-        image = replay(storage.log, delta_from, end_offset=end_offset)
-        drop_unsupported_configs(image, config.release)
-        return image
-
-    quorum = _quorum(config, storage, endpoint, gate, rng, now_ms, send.send_nowait, unsent)
-    writer = Writer(
-        config=config,
-        cluster_id=storage.cluster_id,
-        rng=rng,
-        log=quorum,
-        reload=load,
-        now_ms=now_ms,
-    )
-    snapshots = Snapshots(writer, storage.log, config, now_ms, quorum.control_records)
-    services = Services(
-        config=config,
-        cluster_id=storage.cluster_id,
-        endpoint=endpoint,
-        apis=config.release.apis,
-        handler=handler,
-        writer=writer,
-        quorum=quorum,
-        log=storage.log,
-        features=FinalizedFeatures(),
-        authorizer=Authorizer(config),
-        mutation_quotas=ControllerMutationQuotas(
-            config.controller_quota_window_num, config.controller_quota_window_size_seconds * 1000
-        ),
-        now_ms=now_ms,
-        refusals=Refusals(config.node_id, storage.cluster_id, f"{endpoint.host}:{endpoint.port}", emit),
-        unsent=unsent,
-        gate=gate,
-    )
-    limits = ConnectionLimits(config)
-    followers: list[FollowsImage] = [services.features, services.authorizer, limits]
-    followers += [door.security for door in doors if door.security is not None]
-    if config.release.has_mutation_quotas:
-        followers.append(services.mutation_quotas)
-    for follower in followers:
-        writer.subscribe(follower.update)
-    writer.subscribe(Announcer(emit))
-    writer.subscribe(GrownImage())
-    migration = None if zookeeper is None else zookeeper.migration(services, rng, emit)
-    if migration is not None:
-        writer.subscribe(migration.publish)
-    metrics = _metrics(quorum, migration) if is_measured else None
-    if metrics is not None:
-        followers.append(metrics)
-        writer.subscribe(metrics.update)
-    node = Node(services, writer, storage.log, migration)
-    incarnation_id = random_uuid(rng)
-    leadership = LeadershipTask(
-        node_id=config.node_id,
-        incarnation_id=incarnation_id,
-        endpoints=endpoints,
-        data_directory=storage.log.directory.parent,
-        opened=storage.log,
-        load=load,
-        writer=writer,
-        followers=followers,
-        report_ready=lambda: _report_ready(node, emit),
-        on_change=_ignore if migration is None else migration.leader_changed,
-        emit=emit,
-    )
-
-    def standby() -> Standby:
-        from pykraft.server.quorum.standby import Standby  # only where there are several
-
-        return Standby(
-            opened=storage.log,
-            quorum=quorum,
-            writer=writer,
-            load=load,
-            followers=followers,
-            missing_registration=lambda image: missing_registration(
-                image, config, incarnation_id, endpoints, is_voter=quorum.is_voter or config.joins_quorum
-            ),
-        )
-
-    return _Parts(node, quorum, snapshots, leadership, receive, migration, standby, limits, doors, metrics)
-
-
-def _metrics(quorum: QuorumDriver, migration: Migration | None) -> Metrics:
-    """Raises SecurityError without prometheus-client."""
+def _metrics(node: Node, quorum: QuorumDriver) -> Metrics:
+    """Raises MissingExtraError without prometheus-client."""
     require_extra("prometheus_client", "metrics", "--metrics")
     from pykraft.server.metrics import Metrics  # most controllers of tests need none
 
-    return Metrics(quorum, migration)
+    metrics = Metrics(quorum, node.migration)
+    node.add_followers(metrics)
+    return metrics
 
 
 def _own_security(config: ControllerConfig, listener: str) -> ClientSecurity | None:
-    """How this node reaches the other controllers of the quorum. Raises SecurityError."""
+    """Return the TLS and SASL for connections to the other controllers. Raises SecurityError."""
     from pykraft.security.client import ClientSecurity  # only where there are several
 
     mechanism_key = "sasl.mechanism.controller.protocol"
@@ -331,51 +369,6 @@ def _own_security(config: ControllerConfig, listener: str) -> ClientSecurity | N
     return security
 
 
-async def _serve(
-    parts: _Parts,
-    measured: list[trio.SocketListener],
-    task_status: trio.TaskStatus[Node],
-) -> None:
-    node, services, metrics = parts.node, parts.node.services, parts.metrics
-    on_answer = None if metrics is None else metrics.answered
-    listener = Listener(services, parts.doors, parts.limits, on_answer)
-    async with trio.open_nursery() as base:
-        try:
-            await base.start(parts.quorum.run)
-            await base.start(node.writer.run)
-            async with trio.open_nursery() as nursery:
-                if metrics is not None:
-                    nursery.start_soon(metrics.serve, measured)
-                if parts.migration is not None:
-                    nursery.start_soon(parts.migration.run)
-                is_alone = not parts.quorum.has_others
-                if not is_alone:
-                    # The other voters have to reach this one before there can be a leader.
-                    nursery.start_soon(listener.serve)
-                    nursery.start_soon(parts.standby().run)
-                await nursery.start(parts.leadership.run, parts.leader_changes)
-                if is_alone:
-                    nursery.start_soon(listener.serve)
-                    nursery.start_soon(_stand_by_later, parts)
-                nursery.start_soon(run_maintenance, node.writer, services.config)
-                if services.refusals is not None:
-                    nursery.start_soon(services.refusals.run, partial(_unregistered, node.writer))
-                nursery.start_soon(parts.snapshots.run)
-                task_status.started(node)
-        finally:
-            with trio.move_on_after(SHUTDOWN_MS_MAX / 1000, shield=True):
-                await parts.quorum.shut_down()
-            parts.quorum.stop()
-            log.info("Shut down completed")
-            base.cancel_scope.cancel()
-
-
-async def _stand_by_later(parts: _Parts) -> None:
-    """What the only voter does once it has got others."""
-    await parts.quorum.has_grown.wait()
-    await parts.standby().run()
-
-
 async def _unregistered(writer: Writer, nodes: frozenset[int]) -> frozenset[int]:
     def absent(image: MetadataImage) -> frozenset[int]:
         return nodes - image.brokers.keys() - image.controllers.keys()
@@ -383,39 +376,30 @@ async def _unregistered(writer: Writer, nodes: frozenset[int]) -> frozenset[int]
     return await writer.read(absent)
 
 
-def _report_ready(node: Node, emit: Emit) -> None:
-    node_id = node.services.config.node_id
-    log.info("Kafka Server started: node %d of cluster %s at %s", node_id, node.cluster_id, node.address)
-    emit("ready", node_id=node_id, cluster_id=node.cluster_id, listener=node.address)
-
-
-def _ignore(leader_id: int | None, epoch: int) -> None:
-    """For a node without migration, where nothing else depends on the leader."""
-
-
-async def _bind(host: str, port: int, bound: ExitStack) -> list[trio.SocketListener]:
-    """Listen on an address until the end of `bound`. Raises ListenError."""
+async def _bind(host: str, port: int, stack: ExitStack) -> list[trio.SocketListener]:
+    """Listen on an address until `stack` closes. Raises ListenError."""
     listeners = await bind(host, port)
     for each in listeners:
-        bound.callback(each.socket.close)
+        stack.callback(each.socket.close)
     return listeners
 
 
-async def _open_door(
-    config: ControllerConfig, wanted: FurtherListener, security: ListenerSecurity | None, bound: ExitStack
-) -> Door:
+async def _listen(
+    config: ControllerConfig, wanted: FurtherListener, security: ListenerSecurity | None, stack: ExitStack
+) -> BoundListener:
     """Raises ListenError."""
-    sockets = await _bind(wanted.host, wanted.port, bound)
+    sockets = await _bind(wanted.host, wanted.port, stack)
     host, port = wanted.advertised or (wanted.host, sockets[0].socket.getsockname()[1])
-    if host in ("", "0.0.0.0", "::"):
+    if host in WILDCARD_HOSTS:
         host = socket.getfqdn()
-    return Door(sockets, Endpoint(wanted.name, host, port, config.protocol_of(wanted.name)), security)
+    return BoundListener(sockets, Endpoint(wanted.name, host, port, config.protocol_of(wanted.name)), security)
 
 
-def _own_properties(config: ControllerConfig, settings: NodeSettings, doors: Sequence[Door]) -> Mapping[str, str]:
-    """The configured properties, and those that the file of a Kafka controller would have for this node."""
-    addresses = {door.endpoint.name: f"{door.endpoint.host}:{door.endpoint.port}" for door in doors}
-    address = addresses[config.controller_listener_names[0]]
+def _own_properties(
+    config: ControllerConfig, settings: NodeSettings, endpoints: Sequence[Endpoint]
+) -> Mapping[str, str]:
+    """Return the configured properties, and those that the file of a Kafka controller would have for this node."""
+    addresses = {each.name: f"{each.host}:{each.port}" for each in endpoints}
     own = {
         "process.roles": "controller",
         "node.id": str(config.node_id),
@@ -424,7 +408,7 @@ def _own_properties(config: ControllerConfig, settings: NodeSettings, doors: Seq
         "log.dirs": str(settings.data_directory),
     }
     if not config.has_dynamic_quorum:
-        own["controller.quorum.voters"] = f"{config.node_id}@{address}"
+        own["controller.quorum.voters"] = f"{config.node_id}@{addresses[endpoints[0].name]}"
     return MappingProxyType(own | dict(config.properties))
 
 

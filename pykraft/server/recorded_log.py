@@ -40,8 +40,9 @@ from pykraft.security.settings import SecurityProtocol
 from pykraft.server.clock import wall_clock
 from pykraft.server.events import Emit
 from pykraft.server.network.connection_limits import ConnectionLimits
-from pykraft.server.network.listener import Door, Listener, bind
+from pykraft.server.network.listener import BoundListener, Listener, bind
 from pykraft.server.registry import handler, top_level_code
+from pykraft.server.scheduler import Scheduling
 from pykraft.server.services import (
     FinalizedFeatures,
     Handler,
@@ -211,8 +212,8 @@ class RecordedMetadata:
     def __init__(self, image: MetadataImage) -> None:
         self._image = image
 
-    async def read(self, fn: ReadImage[T], /, *, after_replies: bool = False, aside: bool = False) -> T:
-        return await trio.to_thread.run_sync(fn, self._image) if aside else fn(self._image)
+    async def read(self, fn: ReadImage[T], /, scheduling: Scheduling = Scheduling.INLINE) -> T:
+        return await trio.to_thread.run_sync(fn, self._image) if scheduling is Scheduling.THREAD else fn(self._image)
 
     async def write(self, op: Operation[T], /, **options: object) -> T:
         raise _no_changes()
@@ -273,7 +274,7 @@ class ReplayServer:
         quorum = ServedQuorum(self._log, leader, settings.cluster_id)
         endpoint = Endpoint(settings.listener_name, settings.host, port, SecurityProtocol.PLAINTEXT)
         services = self._services(quorum, endpoint)
-        listener = Listener(services, [Door(sockets, endpoint)], ConnectionLimits(services.config))
+        listener = Listener(services, [BoundListener(sockets, endpoint)], ConnectionLimits(services.config))
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._show, quorum)
             nursery.start_soon(listener.serve)

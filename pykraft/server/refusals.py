@@ -85,19 +85,21 @@ class Refusals:
         while True:
             await trio.sleep(CHECK_INTERVAL_MS / 1000)
             before_ms = monotonic_ms() - REGISTRATION_MS_MAX
-            due = {node: host for node, (since_ms, host) in self._readers.items() if since_ms <= before_ms}
+            due = {node: reader for node, reader in self._readers.items() if reader[0] <= before_ms}
             if not due:
                 continue
             try:
                 missing = await unregistered(frozenset(due))
             except ApiError:
                 continue
-            for node, host in due.items():
+            for node, reader in due.items():
+                if self._readers.get(node) is not reader:
+                    continue  # Its registration arrived while `unregistered` waited for the writer.
                 del self._readers[node]
                 if node in missing:
                     self.report(
                         node,
-                        host,
+                        reader[1],
                         "it reads the metadata log but does not register; there, set"
                         f" controller.quorum.voters={self._node_id}@{self._address}",
                     )

@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from contextvars import ContextVar
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeAlias, TypeVar
 
 import msgspec
 
@@ -28,6 +27,7 @@ from pykraft.protocol.messages.update_raft_voter_request import UpdateRaftVoterR
 from pykraft.raft import voter_set
 from pykraft.raft.events import RaftRequest, RaftResponse
 from pykraft.server.refusals import Refusals
+from pykraft.server.scheduler import Scheduling
 from pykraft.server.unsent import UnsentAnswers
 
 if TYPE_CHECKING:
@@ -35,9 +35,6 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 T_co = TypeVar("T_co", covariant=True)
-
-is_large_request: Final[ContextVar[bool]] = ContextVar("is_large_request", default=False)
-"""Whether the request that the current task answers is so large that work on it is done in a worker thread."""
 
 
 class Operation(Protocol[T_co]):
@@ -53,9 +50,8 @@ class ReadImage(Protocol[T_co]):
 class MetadataWriter(Protocol):
     """The only access to the cluster's metadata (pykraft.server.writer)."""
 
-    async def read(self, fn: ReadImage[T], /, *, after_replies: bool = False, aside: bool = False) -> T:
-        """The result of `fn` on the committed image; `after_replies` lets ready replies go first, `aside` runs it in a
-        worker thread. Raises ApiError NOT_CONTROLLER."""
+    async def read(self, fn: ReadImage[T], /, scheduling: Scheduling = Scheduling.INLINE) -> T:
+        """Return the result of `fn` on the committed image. Raises ApiError NOT_CONTROLLER."""
 
     async def write(
         self,
@@ -67,10 +63,9 @@ class MetadataWriter(Protocol):
         timeout_ms: int | None = None,
         on_timeout: Callable[[OperationContext], SessionChange] | None = None,
         raises: tuple[type[Exception], ...] = (),
-        at_once: Callable[[OperationContext], bool] | None = None,
+        inline_if: Callable[[OperationContext], bool] | None = None,
     ) -> T:
-        """Run an operation and return its response once its records are committed; where `at_once` gives True, one that
-        changes nothing does not wait for others. Raises ApiError, and the errors in `raises` unchanged."""
+        """Run an operation and return its response once its records are committed, as `Writer.write`."""
 
 
 class Quorum(Protocol):

@@ -12,34 +12,28 @@ from typing import Any, ClassVar, Final, Protocol, cast
 import trio
 
 from pykraft.controller.configs.controller_config import ConfiguredVoter, ControllerConfig
-from pykraft.controller.controller_registration import missing_registration
+from pykraft.gate import Gate
 from pykraft.image.metadata_version import MetadataVersion
 from pykraft.image.model import Endpoint
 from pykraft.log.batch import Batch, decode_batch, encode_control_batch
 from pykraft.log.metadata_log import MetadataLog
-from pykraft.migration.propagator import Propagator
 from pykraft.protocol.message import Message
-from pykraft.protocol.uuids import random_uuid
 from pykraft.raft.events import Effect, HighWatermarkAdvanced, LeaderChanged
 from pykraft.raft.roles import Role
-from pykraft.server.maintenance import run_maintenance
-from pykraft.server.migration.broker_channels import Asks, BrokerChannels
-from pykraft.server.migration.runner import MigrationRunner
-from pykraft.server.quorum.leadership import LeadershipTask
-from pykraft.server.quorum.standby import Standby
-from pykraft.server.storage import replay
-from pykraft.server.writer import LeadershipLostError, Writer
+from pykraft.server.migration.broker_channels import BrokerConnection
+from pykraft.server.migration.session import Migration
+from pykraft.server.node import LEADER_CHANGES_MAX, Node
+from pykraft.server.quorum.driver import QuorumDriver
+from pykraft.server.unsent import UnsentAnswers
+from pykraft.server.writer import LeadershipLostError
 from pykraft.simulator.disk import Disk, Record
 from pykraft.simulator.invariants import InvariantError, Invariants
 from pykraft.simulator.process import ClientWrites, Process, Waits, World
-from pykraft.zookeeper.port import ZooKeeperPort
+from pykraft.zookeeper.gated_port import BreakablePort
 
 CLUSTER_ID: Final = "X-9PC9aZTaKjyjLnbX3gmA"
 SESSION_TIMEOUT_MS: Final = 3_000
-LEADER_CHANGES_MAX: Final = 1_000
 LEADER_CHANGE: Final = 2
-NOWHERE: Final = Path("/nonexistent")
-"""The data directory: no log begins with a checkpoint there."""
 
 
 class MigrationWorld(World, Protocol):
@@ -57,16 +51,18 @@ class MigrationWorld(World, Protocol):
     async def ask(self, voter_id: int, request: Message) -> Any:
         """The answer of another controller. Raises VoterUnreachableError."""
 
-    def zookeeper(self, node_id: int) -> ZooKeeperPort:
+    def zookeeper(self, node_id: int) -> BreakablePort:
         """A session."""
 
-    def connect(self, host: str, port: int, *details: object) -> AbstractAsyncContextManager[Asks]:
+    def connect(self, host: str, port: int, *details: object) -> AbstractAsyncContextManager[BrokerConnection]:
         """A connection to a broker."""
 
 
 class SimulatedLog:
     """What a simulated disk holds, as the controller's code reads it."""
 
+    directory: ClassVar = Path("/nonexistent/log")
+    """No bootstrap checkpoint is found there."""
     start_offset: ClassVar = 0
     latest_snapshot: ClassVar = None
 
@@ -93,9 +89,12 @@ class SimulatedLog:
 
 
 class Controller(Process):
-    """One life of a controller. `serve` runs it until it is `killed`."""
+    """One incarnation of a controller: a server's `Node` on the simulated quorum, which this class provides."""
 
     kraft_version: ClassVar = 0
+    is_voter: ClassVar = True
+    has_others: ClassVar = True
+    """Even the only voter runs as one of several, since it starts before its election."""
 
     def __init__(
         self,
@@ -122,63 +121,28 @@ class Controller(Process):
             broker_session_timeout_ms=SESSION_TIMEOUT_MS,
         )
         rng = random.Random(world.new_value())
-        log = cast("MetadataLog", SimulatedLog(disk, world.batches))
-        self.writer = Writer(
-            config=config,
+        # The casts hold because no request is handled here: a node then uses only the members that these classes have.
+        self._node = Node(
+            config,
             cluster_id=CLUSTER_ID,
-            rng=rng,
-            log=self,
-            reload=lambda offset, end_offset: replay(log, offset, end_offset=end_offset),
+            log=cast("MetadataLog", SimulatedLog(disk, world.batches)),
+            quorum=cast("QuorumDriver", self),
             now_ms=world.wall_ms,
-        )
-        self._channels = BrokerChannels(
-            Propagator(node_id, config.inter_broker_listener_name), self.writer, connect=world.connect
-        )
-        self.migration = MigrationRunner(
-            port=world.zookeeper(node_id),
-            writer=self.writer,
-            channels=self._channels,
-            config=config,
-            voter_ids=frozenset(voters),
+            endpoints=[Endpoint("CONTROLLER", "controller", node_id, 0)],
+            migration=partial(Migration, port=world.zookeeper(node_id), connect=world.connect),
             rng=rng,
             emit=self._emit,
-            now_ms=world.wall_ms,
+            gate=Gate(),
+            unsent=UnsentAnswers(),
         )
-        self.writer.subscribe(self.migration.publish)
-        endpoint, incarnation_id = Endpoint("CONTROLLER", "controller", node_id, 0), random_uuid(rng)
-        self._leadership = LeadershipTask(
-            node_id=node_id,
-            incarnation_id=incarnation_id,
-            endpoints=[endpoint],
-            data_directory=NOWHERE,
-            opened=log,
-            load=partial(replay, log),
-            writer=self.writer,
-            followers=(),
-            report_ready=lambda: None,
-            on_change=self.migration.leader_changed,
-            emit=self._emit,
-        )
-        self._standby = Standby(
-            opened=log,
-            quorum=self,
-            writer=self.writer,
-            load=partial(replay, log),
-            followers=(),
-            missing_registration=lambda image: missing_registration(image, config, incarnation_id, [endpoint]),
-        )
-        self._config = config
+        assert self._node.migration is not None
+        self.writer, self.migration = self._node.writer, self._node.migration.runner
 
     async def serve(self) -> None:
-        """Run until it is killed."""
+        """Run until `killed` is cancelled."""
         with self.killed:
             async with trio.open_nursery() as nursery:
-                await nursery.start(self.writer.run)
-                await nursery.start(self._channels.run)
-                nursery.start_soon(self.migration.run)
-                nursery.start_soon(self._standby.run)
-                nursery.start_soon(run_maintenance, self.writer, self._config)
-                await self._leadership.run(self._changes)
+                await self._node.run(nursery, self._changes)
 
     def _emit(self, event: str, **fields: object) -> None:
         match event:

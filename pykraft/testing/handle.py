@@ -11,7 +11,6 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Literal, TypeVar, cast
 
-from pykraft.testing.below_the_wire import FaultsBelowTheWire
 from pykraft.testing.broker_properties import BrokerProperties, broker_properties
 from pykraft.testing.errors import ControllerError
 from pykraft.testing.migration_control import MigrationControl
@@ -20,24 +19,26 @@ if TYPE_CHECKING:
     import trio
 
     from pykraft.controller.configs.controller_config import ControllerConfig
-    from pykraft.faults.interceptors import FaultGate
+    from pykraft.faults.crash import CrashRule
+    from pykraft.faults.disk import DiskRule
     from pykraft.faults.requests import Change, RequestRule, Respond, When
-    from pykraft.gate import Gate
+    from pykraft.faults.rule import Rules
+    from pykraft.faults.zookeeper import ZooKeeperRule
     from pykraft.image.metadata_image import MetadataImage
     from pykraft.journal.journal import Journal
     from pykraft.journal.request import Request
     from pykraft.server.node import Node
+    from pykraft.server.settings import NodeSettings
     from pykraft.ui.present import Look, Present
 
 START_TIMEOUT_S: Final = 30.0
 STOP_TIMEOUT_S: Final = 30.0
-EVENTS_KEPT_MAX: Final = 10_000
 SEEN_SHOWN_MAX: Final = 20
 
 T = TypeVar("T")
 
 
-class Controller(FaultsBelowTheWire):
+class Controller:
     """A running controller. Its methods may be called from any thread but the controller's own.
 
     `address` is `host:port` for `controller.quorum.voters` or `bootstrap.controllers`; `events` are the events so far,
@@ -45,37 +46,29 @@ class Controller(FaultsBelowTheWire):
     `migration` holds the migration from ZooKeeper where a test wants it.
     """
 
-    def __init__(self, settings: dict[str, Any], config: ControllerConfig) -> None:
-        from pykraft.faults.migration import MigrationHold
+    def __init__(self, settings: NodeSettings, config: ControllerConfig) -> None:
         from pykraft.faults.rule import Rules
         from pykraft.journal.journal import Journal
-        from pykraft.server.fenced import FencedBrokers
+        from pykraft.server.control.runs import NodeRunner
 
         self.node_id = config.node_id
         self.broker_session_timeout_ms = config.broker_session_timeout_ms
-        self.data_directory: Path = settings["data_directory"]
+        self.data_directory: Path = settings.data_directory
         self.address = ""
         self.cluster_id = ""
-        self.events: list[dict[str, object]] = []
-        self.rules = Rules(settings["seed"])
+        self.rules: Rules = Rules(settings.seed)
         self._changed = threading.Condition()
         self._changes = 0
         self.journal: Journal = Journal(self._notify)
-        self._hold = MigrationHold()
-        self.migration = MigrationControl(self._hold, self._run_in_controller, self._wait_for)
-        self._settings = settings
-        self._config = config
-        self._node: Node | None = None
-        self._gate: FaultGate | None = None
+        self._runner = NodeRunner(config, settings, self.rules, self.journal)
+        self.events: list[dict[str, object]] = self._runner.events
+        self.migration = MigrationControl(self._runner.hold, self._run_in_controller, self._wait_for)
         self._token: trio.lowlevel.TrioToken | None = None
         self._scope: trio.CancelScope | None = None
-        self._committed: trio.Event | None = None
         self._error: BaseException | None = None
-        self._was_ended = False
-        """By a rule of the test."""
+        self._ended_on_purpose = False
         self._thread: threading.Thread | None = None
         self._brokers: tempfile.TemporaryDirectory[str] | None = None
-        self._fenced = FencedBrokers(self.rules)
 
     def on(
         self,
@@ -130,6 +123,123 @@ class Controller(FaultsBelowTheWire):
             "corrupt": corrupt, "respond": respond, "change": change, "change_request": change_request,
         }  # fmt: skip
         return request_rule(self.rules, api, optional=optional, **options, **fields)
+
+    def on_zookeeper(
+        self,
+        op: str | None = None,
+        path: str = "*",
+        *,
+        error: str | None = None,
+        applied: bool = False,
+        stale: bool = False,
+        delay_s: float = 0.0,
+        hold: bool = False,
+        times: int | None = 1,
+        nth: int | None = None,
+        every: int | None = None,
+        probability: float | None = None,
+        optional: bool = False,
+    ) -> ZooKeeperRule:
+        """Do something else than usual to requests of the migration to ZooKeeper, once unless `times` says more.
+
+        Which: those with an operation `op` (`get`, `children`, `acl`, `create`, `set`, `delete`, `check`; `multi` for
+        any transaction; None for any request) on a znode like `path`, in which `*` stands for any text.
+
+        What: fail with an `error`, as ZooKeeper names it. `ConnectionLoss` and `SessionExpired` break the connection
+        before the request is sent or, with `applied`, after it was applied. Another error, such as `BadVersion` or
+        `NoAuth`, is that of the operation; with `op="multi"` of the one in the middle of the transaction, of which
+        nothing is applied then. With `stale`, a read is answered as it was the last time. `delay_s` and `hold` come
+        first.
+
+        Raises FaultError, a ValueError, for what is unknown or makes no sense.
+
+        >>> c.on_zookeeper("set", "/brokers/topics/*", error="ConnectionLoss", applied=True)
+        """
+        from pykraft.faults.zookeeper import zookeeper_rule
+
+        options: dict[str, Any] = {"times": times, "nth": nth, "every": every, "probability": probability}
+        return zookeeper_rule(
+            self.rules,
+            op,
+            path,
+            error=error,
+            applied=applied,
+            stale=stale,
+            delay_s=delay_s,
+            hold=hold,
+            optional=optional,
+            **options,
+        )
+
+    def on_disk(
+        self,
+        op: Literal["append", "fsync", "replace", "snapshot", "delete"] | None = None,
+        path: str = "*",
+        *,
+        error: str | None = None,
+        delay_s: float = 0.0,
+        hold: bool = False,
+        times: int | None = 1,
+        nth: int | None = None,
+        every: int | None = None,
+        probability: float | None = None,
+        optional: bool = False,
+    ) -> DiskRule:
+        """Let the disk fail with an `error` of the system, such as `EIO` or `ENOSPC`, or be slow, once unless `times`
+        says more.
+
+        `append` writes records to the log and `fsync` makes them durable; `replace` gives a small file new content,
+        such as `*/quorum-state`; `snapshot` writes part of one, `delete` removes old ones. `path` is that of the file,
+        in which `*` stands for any text.
+
+        A controller that cannot write its log ends: `wait_end()` waits for that, and `restart()` starts it again.
+        Raises FaultError, a ValueError, for what is unknown or makes no sense.
+
+        >>> c.on_disk("fsync", error="EIO")
+        """
+        from pykraft.faults.disk import disk_rule
+
+        options: dict[str, Any] = {"times": times, "nth": nth, "every": every, "probability": probability}
+        return disk_rule(self.rules, op, path, error=error, delay_s=delay_s, hold=hold, optional=optional, **options)
+
+    def crash(
+        self,
+        at: Literal["append", "fsync", "commit", "reply", "zookeeper-write"],
+        *,
+        before: bool = False,
+        api: str | None = None,
+        broker: int | None = None,
+        version: int | None = None,
+        client_id: str | None = None,
+        when: When | None = None,
+        path: str | None = None,
+        nth: int | None = None,
+        probability: float | None = None,
+        optional: bool = False,
+        **fields: object,
+    ) -> CrashRule:
+        """End the controller after a step of its work, or `before` it, as if its process were killed there.
+
+        Nothing more is written, answered or sent. `wait_end()` waits for it, `restart()` starts it again on the same
+        port and data.
+
+        A change goes through `append` (its records are written), `fsync` (they are durable), `commit` (they count) and
+        `reply`; the latter can be that to certain requests, with the options that `on` has to choose them. The
+        migration then does a `zookeeper-write`, which can be one to a znode like `path`.
+
+        Raises FaultError, a ValueError, for what is unknown or makes no sense.
+
+        >>> c.crash(at="fsync", before=True)
+        """
+        from pykraft.faults.crash import crash_rule
+
+        options: dict[str, Any] = {
+            "api": api, "broker": broker, "version": version, "client_id": client_id, "when": when, "path": path,
+            "nth": nth, "probability": probability,
+        }  # fmt: skip
+        chosen: dict[str, Any] = {name: value for name, value in options.items() if value is not None}
+        chosen.update(fields)
+        return crash_rule(self.rules, at, before=before, optional=optional, **chosen)
 
     def requests(
         self,
@@ -217,16 +327,13 @@ class Controller(FaultsBelowTheWire):
         import trio
 
         async def until_true() -> T | None:
-            assert self._node is not None
             with trio.move_on_after(timeout_s):
                 while True:
-                    if self._committed is None:
-                        self._committed = trio.Event()
-                    committed = self._committed
+                    changed = self._runner.changes.next()
                     result = await self._node.writer.read(condition)
                     if result:
                         return result
-                    await committed.wait()
+                    await changed.wait()
             return None
 
         result: T | None = self._run_in_controller(until_true)
@@ -236,12 +343,7 @@ class Controller(FaultsBelowTheWire):
 
     def read(self, fn: Callable[[MetadataImage], T]) -> T:
         """The result of `fn`, called with the committed image in the controller's thread."""
-
-        async def read() -> T:
-            assert self._node is not None
-            return await self._node.writer.read(fn)
-
-        result: T = self._run_in_controller(read)
+        result: T = self._run_in_controller(partial(self._node.writer.read, fn))
         return result
 
     def fence(self, broker: int, *, hold: bool = False) -> None:
@@ -250,16 +352,11 @@ class Controller(FaultsBelowTheWire):
         Its next heartbeat brings it back; with `hold`, only one after `unfence`. Raises FaultError for a broker that is
         not registered.
         """
-
-        async def fence() -> None:
-            assert self._node is not None
-            await self._fenced.fence(self._node.writer, broker, hold=hold)
-
-        self._run_in_controller(fence)
+        self._run_in_controller(partial(self._runner.fenced.fence, self._node.writer, broker, hold=hold))
 
     def unfence(self, broker: int) -> None:
         """Let a broker that `fence(…, hold=True)` keeps out come back with its next heartbeat. Raises FaultError."""
-        self._fenced.unfence(broker)
+        self._runner.fenced.unfence(broker)
 
     def broker_properties(
         self, node_id: int, *, mode: Literal["kraft", "zk"] = "kraft", **overrides: object
@@ -271,7 +368,6 @@ class Controller(FaultsBelowTheWire):
         """
         if self._brokers is None:
             self._brokers = tempfile.TemporaryDirectory(prefix="pykraft-brokers-", ignore_cleanup_errors=True)
-        assert self._node is not None
         folder = Path(self._brokers.name) / str(node_id)
         return broker_properties(self._node.services, folder, node_id, mode, overrides)
 
@@ -287,7 +383,6 @@ class Controller(FaultsBelowTheWire):
         from pykraft.ui.serve import Place, open_in_browser
 
         def ask(look: Look) -> Present:
-            assert self._node is not None
             return cast("Present", self._run_in_controller(partial(look, self._node)))
 
         place: Place = self._run_in_controller(partial(Place.at, "127.0.0.1", 0))
@@ -299,12 +394,12 @@ class Controller(FaultsBelowTheWire):
     @property
     def is_active(self) -> bool:
         """Whether it is the active controller: among several of a quorum, one is."""
-        return self.is_running and self._node is not None and self._node.writer.is_active
+        return self.is_running and self._runner.node is not None and self._node.writer.is_active
 
     @property
     def leader_epoch(self) -> int:
         """The latest leader epoch that it knows."""
-        return 0 if self._node is None else self._node.services.quorum.epoch
+        return 0 if self._runner.node is None else self._node.services.quorum.epoch
 
     @property
     def is_running(self) -> bool:
@@ -337,9 +432,9 @@ class Controller(FaultsBelowTheWire):
 
     def kill(self) -> None:
         """End it as SIGKILL would; what it acknowledged is in `data_directory`, and `start` goes on from there."""
-        if self._gate is not None:
-            self._gate.kill()
-            self._was_ended = True
+        if self._runner.gate is not None:
+            self._runner.gate.kill()
+            self._ended_on_purpose = True
             self._stop()
 
     def stop(self) -> None:
@@ -353,7 +448,7 @@ class Controller(FaultsBelowTheWire):
 
     def start(self) -> None:
         """Run it in a thread and wait until it is ready. Raises ControllerError."""
-        self._error, self._was_ended = None, False
+        self._error, self._ended_on_purpose = None, False
         self.migration.state = "UNINITIALIZED"
         started = threading.Event()
         self._thread = threading.Thread(target=self._run, args=(started,), name="pykraft controller", daemon=True)
@@ -374,7 +469,7 @@ class Controller(FaultsBelowTheWire):
         thread.join(STOP_TIMEOUT_S)
         if thread.is_alive():
             raise ControllerError(f"the controller at {self.address} has not stopped within {STOP_TIMEOUT_S} s")
-        if not self._was_ended:
+        if not self._ended_on_purpose:
             self.check()
 
     def _run(self, started: threading.Event) -> None:
@@ -385,7 +480,7 @@ class Controller(FaultsBelowTheWire):
         except BaseException as error:
             from pykraft.faults.interceptors import ends_by_rule
 
-            self._error, self._was_ended = error, ends_by_rule(error, self.rules)
+            self._error, self._ended_on_purpose = error, ends_by_rule(error, self.rules)
         finally:
             started.set()
             self._notify()
@@ -393,23 +488,18 @@ class Controller(FaultsBelowTheWire):
     async def _main(self, started: threading.Event) -> None:
         import trio
 
-        from pykraft.faults.interceptors import FaultGate
-
-        self._token = trio.lowlevel.current_trio_token()
-        async with trio.open_nursery() as nursery:
-            self._scope = nursery.cancel_scope
-            gate = self._gate = FaultGate(self.rules, self.journal, self._hold)
-            node = self._node = await start_node(nursery, self._settings, self._config, self._emit, gate)
-            node.writer.subscribe(lambda *_: self._wake())
+        def on_start(node: Node) -> None:
             self.address, self.cluster_id = node.address, node.cluster_id
-            self._settings = {**self._settings, "port": int(self.address.rpartition(":")[2])}
             started.set()
 
-    def _wake(self) -> None:
-        """Something was committed."""
-        committed, self._committed = self._committed, None
-        if committed is not None:
-            committed.set()
+        self._token = trio.lowlevel.current_trio_token()
+        with trio.CancelScope() as self._scope:
+            await self._runner.run(self._emit, on_start)
+
+    @property
+    def _node(self) -> Node:
+        assert self._runner.node is not None, "start() comes first"
+        return self._runner.node
 
     def _run_in_controller(self, function: Callable[[], Any]) -> Any:
         import trio
@@ -453,25 +543,9 @@ class Controller(FaultsBelowTheWire):
     def _emit(self, event: str, **fields: object) -> None:
         if event == "migration_state":
             self.migration.state = str(fields["state"])
-        self.events.append({"event": event, **fields})
-        del self.events[:-EVENTS_KEPT_MAX]
         self._notify()
 
     def _notify(self) -> None:
         with self._changed:
             self._changes += 1
             self._changed.notify_all()
-
-
-async def start_node(
-    nursery: trio.Nursery,
-    settings: dict[str, Any],
-    config: ControllerConfig,
-    emit: Callable[..., None],
-    gate: Gate | None = None,
-) -> Node:
-    """Start a node in `nursery`; returns it when it is ready."""
-    from pykraft.server.node import NodeSettings, run_node
-
-    node: Node = await nursery.start(run_node, config, NodeSettings(**settings), emit, gate)
-    return node

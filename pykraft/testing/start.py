@@ -10,10 +10,10 @@ import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 from weakref import WeakSet
 
-from pykraft.testing.handle import Controller, start_node
+from pykraft.testing.handle import Controller
 
 if TYPE_CHECKING:
     import trio
@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from pykraft.controller.configs.controller_config import ControllerConfig
     from pykraft.fakes.zookeeper.fake import FakeZooKeeper
     from pykraft.server.node import Node
+    from pykraft.server.settings import NodeSettings
 
 started: Final[WeakSet[Controller]] = WeakSet()
 """All that were started and are not forgotten: for the report of a failed test."""
@@ -82,13 +83,14 @@ async def serve_controller(
     """`controller` for a trio test: starts the node in `nursery` and returns it when ready; cancelling stops it."""
     import trio
 
+    from pykraft.server.node import run_node
+
     config = _config(release, node_id, zookeeper, overrides)
 
     async def serve(task_status: trio.TaskStatus[Node] = trio.TASK_STATUS_IGNORED) -> None:
         with _directory(data_directory) as directory:
             settings = _settings(directory, host, port, cluster_id, seed, zookeeper)
-            async with trio.open_nursery() as inner:
-                task_status.started(await start_node(inner, settings, config, emit))
+            await run_node(config, settings, emit, task_status=task_status)
 
     node: Node = await nursery.start(serve)
     return node
@@ -101,10 +103,12 @@ def _settings(
     cluster_id: str | None,
     seed: int | None,
     zookeeper: str | FakeZooKeeper | None,
-) -> dict[str, Any]:
-    settings = {"data_directory": directory, "host": host, "port": port, "cluster_id": cluster_id, "seed": seed}
-    client = getattr(zookeeper, "client", None)
-    return settings if client is None else {**settings, "zookeeper": client}
+) -> NodeSettings:
+    from pykraft.server.settings import NodeSettings
+
+    return NodeSettings(
+        directory, host, port, cluster_id=cluster_id, seed=seed, zookeeper=getattr(zookeeper, "client", None)
+    )
 
 
 def _config(

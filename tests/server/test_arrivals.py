@@ -43,7 +43,7 @@ async def test_a_connection_that_outlives_the_serving_ends_without_an_error(arri
     ours, theirs = trio.socket.socketpair()
     with ours, theirs:
         async with trio.open_nursery() as waiting:
-            waiting.start_soon(arrivals.heard, ours)
+            waiting.start_soon(arrivals.wait_readable, ours)
             async with trio.open_nursery() as serving:
                 serving.start_soon(arrivals.run)
                 await trio.testing.wait_all_tasks_blocked()
@@ -58,7 +58,7 @@ async def test_only_some_go_on_in_one_turn_of_the_loop(arrivals: Arrivals, nurse
 
     async def wait(connection: socket.socket) -> None:
         nonlocal gone_on
-        await arrivals.heard(trio.socket.from_stdlib_socket(connection))
+        await arrivals.wait_readable(trio.socket.from_stdlib_socket(connection))
         gone_on += 1
 
     with ExitStack() as stack:

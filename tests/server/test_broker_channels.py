@@ -145,6 +145,23 @@ async def test_c6_a_broker_first_gets_everything_and_then_each_change() -> None:
         )
 
 
+async def test_full_metadata_that_a_new_claim_has_replaced_is_never_sent(monkeypatch):
+    read = RecordedMetadata.read
+    claims = [7]
+
+    async def read_then_claim(self, *arguments):
+        result = await read(self, *arguments)
+        if claims:
+            cluster.channels.publish_full(cluster.image, claims.pop())
+        return result
+
+    monkeypatch.setattr(RecordedMetadata, "read", read_then_claim)
+    async with running() as cluster:
+        cluster.channels.publish_full(cluster.image, 6)
+        await cluster.broker.wait_for(lambda: len(cluster.broker.received) == 2)
+        assert [body.controller_epoch for _, body in cluster.broker.received] == [7, 7]
+
+
 async def test_an_unanswered_request_is_sent_again_on_a_new_connection() -> None:
     async with running() as cluster:
         cluster.channels.publish_full(cluster.image, 6)

@@ -13,10 +13,9 @@ from pykraft.cli.faults import ask
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.fakes.broker.broker import SimulatedBroker
 from pykraft.fakes.zookeeper.fake import FakeZooKeeper
-from pykraft.faults.rule import Rules
 from pykraft.journal.journal import Journal
 from pykraft.server.control.serve import ControlSettings, run_controlled_node
-from pykraft.server.node import NodeSettings
+from pykraft.server.settings import NodeSettings
 from tests.faults.migrating_cluster import fake_zookeeper
 
 HOST = "127.0.0.1"
@@ -45,7 +44,7 @@ class Controlled:
             properties |= {"zookeeper.connect": "in-memory", "zookeeper.metadata.migration.enable": "true"}
         config = ControllerConfig.from_properties(properties, None)
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(run_controlled_node, config, self.settings, self.emit, control, Rules(), Journal())
+            nursery.start_soon(run_controlled_node, config, self.settings, control, None, Journal(), self.emit)
             await self.ready.wait()
             task_status.started()
 

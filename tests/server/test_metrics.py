@@ -16,8 +16,8 @@ from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.fakes.zookeeper.fake import FakeZooKeeper
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData
-from pykraft.server.node import Node
-from pykraft.testing.handle import start_node
+from pykraft.server.node import Node, run_node
+from pykraft.server.settings import NodeSettings
 from tests.server.client import connected, register
 
 DASHBOARD: Final = Path(__file__).parents[2] / "docs/examples/grafana-dashboard.json"
@@ -35,14 +35,8 @@ async def measured(nursery: trio.Nursery, folder: Path, **properties: str) -> tu
 
     config = ControllerConfig.from_properties(properties)
     zookeeper = FakeZooKeeper().client if properties else None
-    settings = {
-        "data_directory": folder,
-        "port": 0,
-        "cluster_id": CLUSTER_ID,
-        "metrics": ("127.0.0.1", 0),
-        "zookeeper": zookeeper,
-    }
-    node = await start_node(nursery, settings, config, emit)
+    settings = NodeSettings(folder, port=0, cluster_id=CLUSTER_ID, metrics=("127.0.0.1", 0), zookeeper=zookeeper)
+    node = await nursery.start(run_node, config, settings, emit)
     return node, ready["metrics"]
 
 

@@ -59,6 +59,25 @@ async def test_a_broker_that_reads_and_does_not_register(
         assert len(events) == reported
 
 
+async def test_a_broker_that_registers_during_the_check_is_not_reported(autojump_clock, nursery):
+    """The check waits for the writer, and so for the disk."""
+
+    async def unregistered(nodes):
+        refusals.note_registration(
+            encode_request(header(ApiKey.BROKER_REGISTRATION, 0), BrokerRegistrationRequestData(broker_id=5))
+        )
+        await trio.sleep(1)
+        return nodes
+
+    events = Events()
+    refusals = Refusals(NODE_ID, "c", "k:9093", events)
+    nursery.start_soon(refusals.run, unregistered)
+    for node in (5, 6):
+        read(refusals, node)
+    await trio.sleep(REGISTRATION_MS_MAX / 1000 + 5)
+    assert [event["broker_id"] for event in events] == [6]
+
+
 async def test_a_broker_whose_registration_is_kept_back(nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch) -> None:
     """It has found the controller: nothing is wrong with its controller.quorum.voters."""
     monkeypatch.setattr(module, "REGISTRATION_MS_MAX", 0)

@@ -26,9 +26,9 @@ from pykraft.protocol.records.end_transaction_record import EndTransactionRecord
 from pykraft.protocol.records.unregister_broker_record import UnregisterBrokerRecord
 from pykraft.protocol.records.zk_migration_state_record import ZkMigrationStateRecord
 from pykraft.server import writer as writer_module
-from pykraft.server.services import is_large_request
+from pykraft.server.scheduler import SLICES_IN_A_ROW_MAX, Scheduling, is_large_request
 from pykraft.server.storage import replay
-from pykraft.server.writer import PARTS_IN_A_ROW_MAX, LeadershipLostError, WriterStoppedError
+from pykraft.server.writer import LeadershipLostError, WriterStoppedError
 from tests.server.writer_harness import TOPIC, Harness, config, configs, writes
 
 
@@ -274,7 +274,7 @@ async def test_replies_that_are_ready_go_out_before_what_takes_long(harness: Har
 
     async def follow() -> None:
         await changed.wait()
-        await writer.read(lambda image: seen.append("long work"), after_replies=True)
+        await writer.read(lambda image: seen.append("long work"), Scheduling.LOW_PRIORITY)
 
     async with trio.open_nursery() as clients:
         clients.start_soon(follow)
@@ -369,7 +369,7 @@ async def test_some_parts_of_long_work_go_before_what_can_wait(harness: Harness,
         return ControllerResult(None, [config("more")], rest=part if len(order) < 20 else None)
 
     async def step() -> None:
-        await writer.read(lambda image: order.append("step"), after_replies=True)
+        await writer.read(lambda image: order.append("step"), Scheduling.LOW_PRIORITY)
 
     async with trio.open_nursery() as clients:
         clients.start_soon(writer.write, part)
@@ -377,7 +377,7 @@ async def test_some_parts_of_long_work_go_before_what_can_wait(harness: Harness,
         for _ in range(2):
             clients.start_soon(step)
     first, second = [number for number, what in enumerate(order) if what == "step"]
-    assert second - first == PARTS_IN_A_ROW_MAX + 1
+    assert second - first == SLICES_IN_A_ROW_MAX + 1
     assert second < 20
 
 
@@ -392,6 +392,27 @@ async def test_long_work_ends_when_leadership_is_lost(harness: Harness, nursery:
     with pytest.raises(ApiError) as refused:
         await writer.write(for_ever)
     assert refused.value.code is ErrorCode.NOT_CONTROLLER
+
+
+async def test_a_later_epoch_does_not_finish_an_operation_whose_records_were_lost(harness, nursery):
+    writer = await harness.start(nursery)
+
+    def time_slice(ctx):
+        if ctx.next_offset == 1:  # This slice is not committed, and the node is elected again before the next one.
+            harness.gate = trio.Event()
+            harness.failure = LeadershipLostError("another node leads")
+            nursery.start_soon(writer.lead, MetadataImage(), 2, 1)
+            nursery.start_soon(open_gate)
+            return ControllerResult(None, [config("lost")], rest=lambda _: ControllerResult("success"))
+        return ControllerResult(None, [config("first")], rest=time_slice)
+
+    async def open_gate():
+        await trio.testing.wait_all_tasks_blocked()
+        harness.gate.set()
+
+    with pytest.raises(ApiError) as rejected:
+        await writer.write(time_slice)
+    assert rejected.value.code is ErrorCode.NOT_CONTROLLER
 
 
 def names(image: MetadataImage) -> list[str]:
@@ -422,7 +443,7 @@ async def test_others_are_served_while_a_large_request_is_worked_out(harness: Ha
         clients.start_soon(change)
         await trio.testing.wait_all_tasks_blocked()
         assert await writer.read(names) == ["a"]
-        assert await writer.write(lambda ctx: ControllerResult(names(ctx.image)), at_once=lambda _: True) == ["a"]
+        assert await writer.write(lambda ctx: ControllerResult(names(ctx.image)), inline_if=lambda _: True) == ["a"]
         others_served.set()
 
 
@@ -453,7 +474,7 @@ async def test_others_are_served_during_a_long_read(harness: Harness, nursery: t
     others_served = threading.Event()
 
     async def read_much() -> None:
-        assert await writer.read(lambda image: others_served.wait(10), aside=True)
+        assert await writer.read(lambda image: others_served.wait(10), Scheduling.THREAD)
 
     async with trio.open_nursery() as clients:
         clients.start_soon(read_much)
@@ -479,15 +500,15 @@ async def test_what_changes_nothing_need_not_wait(harness: Harness, nursery: tri
     async with trio.open_nursery() as clients:
         clients.start_soon(writer.write, writes(config("a")))
         await trio.testing.wait_all_tasks_blocked()
-        clients.start_soon(partial(writer.write, look, at_once=lambda ctx: "a" not in names(ctx.image)))
+        clients.start_soon(partial(writer.write, look, inline_if=lambda ctx: "a" not in names(ctx.image)))
         await trio.testing.wait_all_tasks_blocked()
         assert calls == []
-        await writer.write(look, at_once=lambda _: True)
+        await writer.write(look, inline_if=lambda _: True)
         assert calls == [["a"]]
         harness.gate.set()
     assert calls == [["a"]] * 2
     assert writer.heartbeats.session(7) is not None
-    assert await writer.write(change, at_once=lambda _: True) == ["a"]
+    assert await writer.write(change, inline_if=lambda _: True) == ["a"]
     assert calls == [["a"]] * 4
     assert harness.log.end_offset == 2
 
@@ -508,11 +529,11 @@ async def test_only_what_may_take_long_leaves_the_event_loop(
     async with trio.open_nursery() as clients:
         clients.start_soon(writer.write, writes(config("a")))
         await trio.testing.wait_all_tasks_blocked()
-        clients.start_soon(partial(writer.write, partial(operation, "short"), at_once=lambda _: True))
-        clients.start_soon(partial(writer.write, partial(operation, "long"), at_once=lambda _: False))
+        clients.start_soon(partial(writer.write, partial(operation, "short"), inline_if=lambda _: True))
+        clients.start_soon(partial(writer.write, partial(operation, "long"), inline_if=lambda _: False))
         await trio.testing.wait_all_tasks_blocked()
         harness.gate.set()
-    await writer.write(partial(operation, "long"), at_once=lambda _: False)
+    await writer.write(partial(operation, "long"), inline_if=lambda _: False)
     assert ran["short"] == [threading.current_thread()]
     assert len(ran["long"]) == 2
     assert threading.current_thread() not in ran["long"]

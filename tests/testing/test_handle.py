@@ -18,7 +18,7 @@ from pykraft.faults.errors import FaultError
 from pykraft.image.metadata_version import MetadataVersion
 from pykraft.protocol.uuids import uuid_from_text
 from pykraft.server import maintenance
-from pykraft.server.writer import Writer
+from pykraft.server.scheduler import Scheduler
 from pykraft.testing import ControllerError
 
 
@@ -101,11 +101,11 @@ def test_the_reason_for_a_failed_start_is_reported(tmp_path: Path) -> None:
 
 
 def test_the_reason_for_a_failure_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
-    def refuse(self: Writer, waiting: list[object]) -> None:
+    def refuse(self: Scheduler, waiting: list[object]) -> None:
         raise RuntimeError("refused")
 
     with pykraft.testing.controller() as c:
-        monkeypatch.setattr(Writer, "_drain", refuse)
+        monkeypatch.setattr(Scheduler, "next_group", refuse)
         with running([broker_of(c)]), pytest.raises(ControllerError, match="failed: refused"):
             c.wait_event("broker_registered", timeout_s=5)
         with pytest.raises(ControllerError, match="failed: refused"):

@@ -14,7 +14,7 @@ import trio
 from pykraft.controller.errors import ApiError
 from pykraft.faults.errors import FaultError, unknown
 from pykraft.faults.kinds import KINDS, Form, Kind, Word, Words, call, match_from_text, value_from_text
-from pykraft.faults.migration import STATES, MigrationHold, state_named
+from pykraft.faults.migration import STATES, state_named
 from pykraft.faults.requests import Match
 from pykraft.faults.rule import Rule, Rules
 from pykraft.image.metadata_image import MetadataImage
@@ -24,8 +24,7 @@ from pykraft.journal.text import as_json
 from pykraft.migration.states import MigrationDriverState
 from pykraft.protocol.errors import ProtocolError
 from pykraft.replay.image_json import broker_to_json, topic_to_json
-from pykraft.server.control.runs import Changes, Runs
-from pykraft.server.fenced import FencedBrokers
+from pykraft.server.control.runs import NodeRunner
 from pykraft.server.http import HttpError, HttpRequest
 
 Json: TypeAlias = dict[str, Any]
@@ -51,16 +50,16 @@ class Route(NamedTuple):
 class Control:
     """Answers the requests of the control interface of a node."""
 
-    def __init__(self, runs: Runs, rules: Rules, journal: Journal, hold: MigrationHold, changes: Changes) -> None:
-        self._runs = runs
+    def __init__(self, runner: NodeRunner, rules: Rules, journal: Journal) -> None:
+        self._runner = runner
         self._rules = rules
-        self._hold = hold
+        self._hold = runner.hold
         self._journal = journal
-        self._changes = changes
-        self._fenced = FencedBrokers(rules)
+        self._changes = runner.changes
+        self._fenced = runner.fenced
         self._searches = trio.CapacityLimiter(1)
 
-    async def answer(self, request: HttpRequest) -> object:
+    async def respond(self, request: HttpRequest) -> object:
         """What a request asks for. Raises HttpError."""
         numbers = [int(part) for part in request.path if _is_number(part)]
         path = "/" + "/".join("N" if _is_number(part) else part for part in request.path)
@@ -80,15 +79,15 @@ class Control:
             raise HttpError(HTTPStatus.SERVICE_UNAVAILABLE, f"the controller does not lead: {error}") from None
 
     async def node(self, options: Options) -> Json:
-        node = await self._runs.running()
+        node = await self._runner.running()
         return {"node_id": node.services.config.node_id, "cluster_id": node.cluster_id, "listener": node.address}
 
     async def restart(self, options: Options) -> Json:
-        await self._runs.restart()
+        await self._runner.restart()
         return await self.node(options)
 
     async def fence(self, options: Options) -> None:
-        node = await self._runs.running()
+        node = await self._runner.running()
         await call(partial(self._fenced.fence, node.writer), FENCE, options)
 
     async def unfence(self, options: Options) -> None:
@@ -101,7 +100,7 @@ class Control:
         await call(hold, BEFORE, options)
 
     async def step_migration(self, options: Options) -> None:
-        states = [str(each["state"]) for each in self._runs.events if each["event"] == "migration_state"]
+        states = [str(each["state"]) for each in self._runner.events if each["event"] == "migration_state"]
         if not states or state_named(states[-1]) not in self._hold.before:
             raise FaultError(f"the migration is not held: it is in {states[-1] if states else 'no state'}")
         await self._hold_before(frozenset(STATES.values()) - {state_named(states[-1])})
@@ -135,7 +134,7 @@ class Control:
         return select(map(rule_to_json, self._rules), options)
 
     async def events(self, options: Options) -> object:
-        return select(self._runs.events, options, are_alike=False)
+        return select(self._runner.events, options, are_alike=False)
 
     async def requests(self, options: Options) -> object:
         match = match_from_text(options)
@@ -168,7 +167,7 @@ class Control:
         return select(await self._read(read), options)
 
     async def _read(self, read: Callable[[MetadataImage], list[Json]]) -> list[Json]:
-        node = await self._runs.running()
+        node = await self._runner.running()
         try:
             return await node.writer.read(read)
         except ApiError:  # It stops.

@@ -1,38 +1,48 @@
-"""Runs a node, and again after each `restart`: what is known of its requests and events stays."""
+"""Runs a node behind a gate with fault rules, for the test handle and for the command alike."""
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any, Final
 
 import trio
 from msgspec.structs import replace
 
 from pykraft.controller.configs.controller_config import ControllerConfig
-from pykraft.gate import Gate
+from pykraft.faults.interceptors import FaultGate
+from pykraft.faults.migration import MigrationHold
+from pykraft.faults.rule import Rules
+from pykraft.journal.journal import Journal
+from pykraft.server.diagnostics import diagnostic, diagnostic_interceptor
 from pykraft.server.events import Emit
-from pykraft.server.node import Node, NodeSettings, run_node
+from pykraft.server.fenced import FencedBrokers
+from pykraft.server.node import Node, run_node
+from pykraft.server.settings import NodeSettings
 
 EVENTS_KEPT_MAX: Final = 10_000
 
 
 class Changes:
-    """Wakes who waits for something to be different. `notify` may be called from any thread."""
+    """Wakes the tasks that wait for a change. `notify` may be called from any thread."""
 
     def __init__(self) -> None:
         self._next: trio.Event | None = None
-        self._token = trio.lowlevel.current_trio_token()
+        self._token: trio.lowlevel.TrioToken | None = None
 
     def next(self) -> trio.Event:
-        """Set by the next change."""
-        if self._next is None:
+        """Return an event that the next change sets."""
+        token = trio.lowlevel.current_trio_token()
+        if self._next is None or token is not self._token:
+            self._token = token
             self._next = trio.Event()
         return self._next
 
     def notify(self) -> None:
-        if self._next is not None:
-            self._token.run_sync_soon(self._wake, idempotent=True)
+        """Report a change."""
+        if self._next is not None and self._token is not None:
+            with suppress(trio.RunFinishedError):  # A test handle has a new event loop for each run.
+                self._token.run_sync_soon(self._wake, idempotent=True)
 
     def _wake(self) -> None:
         event, self._next = self._next, None
@@ -40,54 +50,55 @@ class Changes:
             event.set()
 
 
-class Runs:
-    """The runs of a node. `node` is the running one, None while there is none; `events` are the latest events.
-    `on_start` gets the node of each run."""
+class NodeRunner:
+    """Runs a node, and restarts it on the same port and data. Rules, journal, events and holds outlast a restart.
 
-    def __init__(
-        self,
-        config: ControllerConfig,
-        settings: NodeSettings,
-        emit: Emit,
-        changes: Changes,
-        on_start: Callable[[Node], None],
-    ) -> None:
+    `node` and `gate` belong to the latest run. `changes` is notified of each start, event and commit in that run.
+    """
+
+    def __init__(self, config: ControllerConfig, settings: NodeSettings, rules: Rules, journal: Journal) -> None:
+        self.events: list[dict[str, Any]] = []
+        self.hold = MigrationHold()
+        self.fenced = FencedBrokers(rules)
+        self.changes = Changes()
         self.node: Node | None = None
-        self.events: deque[dict[str, Any]] = deque(maxlen=EVENTS_KEPT_MAX)
+        self.gate: FaultGate | None = None
         self._config = config
         self._settings = settings
-        self._emit = emit
-        self._changes = changes
-        self._on_start = on_start
+        self._rules = rules
+        self._journal = diagnostic_interceptor("the journal", journal)
+        self._is_ready = False
         self._run = trio.CancelScope()
 
-    async def run(self, gate: Callable[[], Gate]) -> None:
-        """Run it until cancelled. Raises what `run_node` raises."""
+    async def run(self, emit: Emit, on_start: Callable[[Node], None]) -> None:
+        """Run until cancelled, and call `on_start` each time the node is ready. Raises the errors of `run_node`."""
+
+        def report(event: str, **fields: object) -> None:
+            self.events.append({"event": event, **fields})
+            del self.events[:-EVENTS_KEPT_MAX]
+            self.changes.notify()
+            emit(event, **fields)
+
         while True:
             with trio.CancelScope() as self._run:
                 async with trio.open_nursery() as nursery:
-                    node: Node = await nursery.start(run_node, self._config, self._settings, self._report, gate())
-                    node.writer.subscribe(lambda *_: self._changes.notify())
+                    self.gate = FaultGate(self._rules, self._journal, self.hold)
+                    node: Node = await nursery.start(run_node, self._config, self._settings, report, self.gate)
+                    node.writer.subscribe(lambda *_: self.changes.notify())
                     if not self._settings.port and self._settings.advertised is None:
                         self._settings = replace(self._settings, port=node.services.endpoint.port)
-                    self.node = node
-                    self._on_start(node)
-                    self._changes.notify()
-            self.node = None
+                    self.node, self._is_ready = node, not self._run.cancel_called
+                    diagnostic("the start callback", on_start)(node)
+                    self.changes.notify()
 
     async def restart(self) -> Node:
-        """Stop the node in order and start it again on the same port and data; gives the one that runs then."""
-        self.node = None
+        """Shut the node down cleanly, start it again, and return the new node."""
+        self._is_ready = False
         self._run.cancel()
         return await self.running()
 
     async def running(self) -> Node:
-        """The node, once it runs."""
-        while self.node is None:
-            await self._changes.next().wait()
+        """Return the node once it is ready."""
+        while self.node is None or not self._is_ready:
+            await self.changes.next().wait()
         return self.node
-
-    def _report(self, event: str, **fields: object) -> None:
-        self.events.append({"event": event, **fields})
-        self._emit(event, **fields)
-        self._changes.notify()

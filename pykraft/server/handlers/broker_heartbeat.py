@@ -27,5 +27,5 @@ async def handle(context: RequestContext, request: BrokerHeartbeatRequestData) -
         runs_in_premigration=True,
         timeout_ms=context.services.config.broker_heartbeat_interval_ms // 2,
         on_timeout=lambda ctx: renew_session(ctx, request),
-        at_once=lambda ctx: is_renewal(ctx, request),
+        inline_if=lambda ctx: is_renewal(ctx, request),
     )

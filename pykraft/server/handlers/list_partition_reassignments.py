@@ -16,6 +16,7 @@ from pykraft.protocol.messages.list_partition_reassignments_response import (
     OngoingTopicReassignment,
 )
 from pykraft.server.registry import handles
+from pykraft.server.scheduler import Scheduling
 from pykraft.server.services import RequestContext, RequestError
 
 
@@ -36,4 +37,6 @@ def _place_error(
 async def handle(
     context: RequestContext, request: ListPartitionReassignmentsRequestData
 ) -> ListPartitionReassignmentsResponseData:
-    return await context.services.writer.read(lambda image: list_partition_reassignments(image, request), aside=True)
+    return await context.services.writer.read(
+        lambda image: list_partition_reassignments(image, request), Scheduling.THREAD
+    )

@@ -29,7 +29,6 @@ from pykraft.migration.propagator import (
     STOP_REPLICA_VERSION,
     UPDATE_METADATA_VERSION,
     ControlRequest,
-    ControlRequests,
     Propagator,
 )
 from pykraft.protocol.errors import ProtocolError, error_name
@@ -43,6 +42,7 @@ from pykraft.protocol.messages.update_metadata_response import UpdateMetadataRes
 from pykraft.protocol.uuids import Uuid
 from pykraft.security.client import ClientSecurity
 from pykraft.security.settings import SecurityProtocol
+from pykraft.server.scheduler import Scheduling
 from pykraft.server.services import MetadataWriter
 from pykraft.transport import FrameError, connect
 
@@ -65,11 +65,15 @@ ControlResponse: TypeAlias = LeaderAndIsrResponseData | UpdateMetadataResponseDa
 ResponseT = TypeVar("ResponseT", bound=Message)
 
 
-class Asks(Protocol):
+class BrokerConnection(Protocol):
     """A connection to a broker."""
 
     async def ask(self, request: Message, version: int, response: type[ResponseT]) -> ResponseT:
         """As `pykraft.transport.Connection.ask`."""
+
+
+Connect: TypeAlias = Callable[..., AbstractAsyncContextManager[BrokerConnection]]
+"""Opens a connection, as `pykraft.transport.connect`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,7 +125,7 @@ class BrokerChannels:
         request_timeout_ms: int = 30_000,
         gate: Gate | None = None,
         security: ClientSecurity | None = None,
-        connect: Callable[..., AbstractAsyncContextManager[Asks]] = connect,
+        connect: Connect = connect,
     ) -> None:
         self._security = security
         self._protocol = SecurityProtocol.PLAINTEXT if security is None else security.protocol
@@ -179,7 +183,7 @@ class BrokerChannels:
             await self._more.wait()
             self._more = trio.Event()
             while self._unsent:
-                await self._writer.read(self._send_next, after_replies=True)
+                await self._writer.read(self._send_next, Scheduling.LOW_PRIORITY)
 
     def stop_all(self) -> None:
         """Close every channel: this node is not the controller any more."""
@@ -279,7 +283,7 @@ class BrokerChannels:
                     channel.connected = False
                 await trio.sleep(RETRY_PAUSE_MS / 1000)
 
-    async def _serve(self, channel: _Channel, connection: Asks) -> None:
+    async def _serve(self, channel: _Channel, connection: BrokerConnection) -> None:
         """Send the queued requests, one at a time; a request leaves the queue only once it is answered."""
         while True:
             if channel.needs_full:
@@ -299,21 +303,20 @@ class BrokerChannels:
                 channel.wake = trio.Event()
 
     async def _fill(self, channel: _Channel) -> None:
-        def everything(image: MetadataImage) -> ControlRequests:
-            broker = image.brokers.get(channel.broker_id)
+        # The requests are queued in the same step that reads the image. After the await, `resend_everything` may have
+        # cleared the queue again, and they would then overwrite newer metadata at the broker.
+        def queue_everything(image: MetadataImage) -> None:
+            broker_id, epoch = channel.broker_id, self._zk_controller_epoch
+            broker = image.brokers.get(broker_id)
             if broker is None or broker.epoch != channel.epoch:
-                return {}
+                return
             channel.needs_full = False
-            epoch, targets = self._zk_controller_epoch, [channel.broker_id]
-            missed = MetadataDelta(topics=self._unanswered_deletions.get(channel.broker_id, {}))
-            first = self._propagator.delta(image, missed, targets, epoch)
-            return {
-                id_: [*first.get(id_, []), *requests]
-                for id_, requests in self._propagator.full(image, targets, epoch).items()
-            }
+            missed = MetadataDelta(topics=self._unanswered_deletions.get(broker_id, {}))
+            deletions = self._propagator.delta(image, missed, [broker_id], epoch).get(broker_id, [])
+            if full := self._propagator.full(image, [broker_id], epoch).get(broker_id):
+                channel.queue.extend([*deletions, *full])
 
-        requests = await self._writer.read(everything, after_replies=True)
-        channel.queue.extendleft(reversed(requests.get(channel.broker_id, [])))
+        await self._writer.read(queue_everything, Scheduling.LOW_PRIORITY)
         if channel.needs_full:
             await trio.sleep(RETRY_PAUSE_MS / 1000)
 

@@ -31,6 +31,7 @@ from pykraft.protocol.errors import ErrorCode
 from pykraft.server.events import Emit
 from pykraft.server.migration.fenced_writes import FencedError, MigrationZooKeeper
 from pykraft.server.migration.jobs import copy_metadata, reconcile
+from pykraft.server.scheduler import Scheduling
 from pykraft.server.services import MetadataWriter
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.errors import (
@@ -202,7 +203,7 @@ class MigrationRunner:
         while True:
             await self._changed.wait()
             self._changed = trio.Event()
-            await self._writer.read(partial(self._step_with_changes, None), after_replies=True)
+            await self._writer.read(partial(self._step_with_changes, None), Scheduling.LOW_PRIORITY)
 
     async def _watch_leader(self) -> None:
         while True:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
 from random import Random
@@ -11,10 +11,9 @@ from typing import Protocol
 
 import trio
 
+from pykraft import transport
 from pykraft.controller.configs.controller_config import ControllerConfig
-from pykraft.gate import Gate, is_killed
-from pykraft.image.delta import MetadataDelta
-from pykraft.image.metadata_image import MetadataImage
+from pykraft.gate import is_killed
 from pykraft.log.meta_properties import read_meta_properties
 from pykraft.migration.passwords import password_encoder
 from pykraft.migration.propagator import Propagator
@@ -22,7 +21,7 @@ from pykraft.migration.zk_contents import PasswordEncoder, PlainPasswords
 from pykraft.security.client import ClientSecurity
 from pykraft.security.zookeeper import ZooKeeperSecurity
 from pykraft.server.events import Emit
-from pykraft.server.migration.broker_channels import BrokerChannels
+from pykraft.server.migration.broker_channels import BrokerChannels, Connect
 from pykraft.server.migration.runner import MigrationMetrics, MigrationRunner
 from pykraft.server.services import Services
 from pykraft.server.storage import StorageError
@@ -31,7 +30,6 @@ from pykraft.zookeeper.errors import ZooKeeperError
 from pykraft.zookeeper.gated_port import BreakablePort, GatedPort
 from pykraft.zookeeper.kazoo_port import KazooPort, ZooKeeperConfig
 from pykraft.zookeeper.ops import get_data
-from pykraft.zookeeper.port import ZooKeeperPort
 from pykraft.zookeeper.znodes import decode_cluster_id
 
 log = logging.getLogger(__name__)
@@ -52,10 +50,9 @@ class ZooKeeperClient(BreakablePort, Protocol):
 class ZooKeeperSession:
     """The session of a migrating node."""
 
-    def __init__(self, config: ControllerConfig, port: ZooKeeperClient, gate: Gate) -> None:
+    def __init__(self, config: ControllerConfig, port: ZooKeeperClient) -> None:
         self._config = config
         self._port = port
-        self._gate = gate
 
     async def cluster_id(self, directory: Path, wanted: str | None) -> str:
         """The cluster id of this node: that of a formatted data directory, else that in ZooKeeper, which it waits for
@@ -106,33 +103,7 @@ class ZooKeeperSession:
 
     def migration(self, services: Services, rng: Random, emit: Emit) -> Migration:
         """The migration that this session is for."""
-        config = services.config
-        channels = BrokerChannels(
-            Propagator(config.node_id, config.inter_broker_listener_name),
-            services.writer,
-            config.request_timeout_ms,
-            gate=self._gate,
-            security=ClientSecurity.of_node(
-                config.properties,
-                config.inter_broker_listener_name,
-                config.inter_broker_protocol,
-                "sasl.mechanism.inter.broker.protocol",
-            ),
-        )
-        passwords = password_encoder(config.password_encoder_secret) or PlainPasswords()
-        runner = MigrationRunner(
-            port=GatedPort(self._port, self._gate),
-            writer=services.writer,
-            channels=channels,
-            config=config,
-            voter_ids=frozenset(config.voter_ids),
-            rng=rng,
-            emit=emit,
-            passwords=passwords,
-            now_ms=services.now_ms,
-            gate=self._gate,
-        )
-        return Migration(self, services.cluster_id, channels, runner, self._port, passwords)
+        return Migration(services, rng, emit, port=self._port, check_cluster=self.connect)
 
     async def _read_cluster_id(self) -> str | None:
         while True:
@@ -145,54 +116,68 @@ class ZooKeeperSession:
 
 
 class Migration:
-    """The migration of one node: its channels to brokers, and its runner, which starts once ZooKeeper is connected.
+    """The migration of one node: the channels to ZooKeeper-mode brokers, and the runner of the driver.
 
-    Who only looks at ZooKeeper can do so through `port`, with `passwords`: that passes no gate.
+    `check_cluster` waits for ZooKeeper and verifies its cluster id; `connect` opens connections to brokers. Diagnostics
+    read ZooKeeper through `port`, with `passwords`: their requests bypass the gate.
     """
 
     def __init__(
         self,
-        session: ZooKeeperSession,
-        cluster_id: str,
-        channels: BrokerChannels,
-        runner: MigrationRunner,
-        port: ZooKeeperPort,
-        passwords: PasswordEncoder,
+        services: Services,
+        rng: Random,
+        emit: Emit,
+        *,
+        port: BreakablePort,
+        check_cluster: Callable[[str], Awaitable[object]] | None = None,
+        connect: Connect = transport.connect,
     ) -> None:
+        config, listener = services.config, services.config.inter_broker_listener_name
         self.port = port
-        self.passwords = passwords
-        self._session = session
-        self._cluster_id = cluster_id
-        self._channels = channels
-        self._runner = runner
+        self.passwords: PasswordEncoder = password_encoder(config.password_encoder_secret) or PlainPasswords()
+        self._check_cluster = check_cluster
+        self._cluster_id = services.cluster_id
+        self.channels = BrokerChannels(
+            Propagator(config.node_id, listener),
+            services.writer,
+            config.request_timeout_ms,
+            gate=services.gate,
+            security=ClientSecurity.of_node(
+                config.properties, listener, config.inter_broker_protocol, "sasl.mechanism.inter.broker.protocol"
+            ),
+            connect=connect,
+        )
+        self.runner = MigrationRunner(
+            port=GatedPort(port, services.gate),
+            writer=services.writer,
+            channels=self.channels,
+            config=config,
+            voter_ids=frozenset(config.voter_ids),
+            rng=rng,
+            emit=emit,
+            passwords=self.passwords,
+            now_ms=services.now_ms,
+            gate=services.gate,
+        )
 
     @property
     def metrics(self) -> MigrationMetrics:
-        """What Kafka measures of a migration."""
-        return self._runner.metrics
-
-    def publish(self, image: MetadataImage, delta: MetadataDelta) -> None:
-        """The writer's publisher."""
-        self._runner.publish(image, delta)
-
-    def leader_changed(self, leader_id: int | None, epoch: int) -> None:
-        """Sets the leader of the quorum (None: there is none); this node only once its activation is committed."""
-        self._runner.leader_changed(leader_id, epoch)
+        """Kafka's gauges of a migration."""
+        return self.runner.metrics
 
     async def run(self) -> None:
-        """Run until cancelled; waits while ZooKeeper is unavailable.
+        """Migrate until cancelled, once ZooKeeper is available. `channels` must be running.
 
-        Raises StorageError when ZooKeeper is that of another cluster.
+        Raises StorageError when ZooKeeper belongs to another cluster.
         """
-        async with trio.open_nursery() as nursery:
-            await nursery.start(self._channels.run)
-            await self._session.connect(self._cluster_id)
-            await self._runner.run()
+        if self._check_cluster is not None:
+            await self._check_cluster(self._cluster_id)
+        await self.runner.run()
 
 
 @asynccontextmanager
 async def open_session(
-    config: ControllerConfig, gate: Gate, client: Callable[[], ZooKeeperClient] | None = None
+    config: ControllerConfig, client: Callable[[], ZooKeeperClient] | None = None
 ) -> AsyncIterator[ZooKeeperSession]:
     """A session until the end of the block, through `client()` or, without it, that of `config`; does not wait for
     ZooKeeper."""
@@ -200,7 +185,7 @@ async def open_session(
     async with trio.open_nursery() as nursery:
         nursery.start_soon(port.run)
         try:
-            yield ZooKeeperSession(config, port, gate)
+            yield ZooKeeperSession(config, port)
         except BaseException as error:
             if is_killed(error):
                 port.abandon()

@@ -26,17 +26,17 @@ class Arrivals:
         self._at_once = at_once
         self._selector = DefaultSelector()
 
-    async def heard(self, connection: trio.socket.SocketType) -> None:
+    async def wait_readable(self, connection: trio.socket.SocketType) -> None:
         """Return when there is something to read, or the end of it. Needs `run`."""
-        heard = trio.Event()
-        self._selector.register(connection, EVENT_READ, heard)
+        readable = trio.Event()
+        self._selector.register(connection, EVENT_READ, readable)
         try:
-            await heard.wait()
+            await readable.wait()
         finally:
             self._selector.unregister(connection)
 
     async def run(self) -> None:
-        """Serve `heard` until cancelled."""
+        """Serve `wait_readable` until cancelled."""
         while True:
             await trio.lowlevel.wait_readable(self._selector.fileno())
             for number, (key, _) in enumerate(self._selector.select(0), 1):
@@ -47,5 +47,5 @@ class Arrivals:
             await trio.lowlevel.checkpoint()
 
     def close(self) -> None:
-        """Give the descriptor back, once nobody waits in `heard` any more."""
+        """Give the descriptor back, once nobody waits in `wait_readable` any more."""
         self._selector.close()

@@ -25,6 +25,7 @@ from pykraft.gate import KilledError, UnansweredError
 from pykraft.image.model import Endpoint
 from pykraft.protocol.api import ApiKey
 from pykraft.security.settings import HandshakeError
+from pykraft.server.diagnostics import diagnostic
 from pykraft.server.dispatch import BadRequestError, Connection, answer
 from pykraft.server.network.arrivals import ARRIVALS_AT_ONCE, HANDSHAKES_AT_ONCE, Arrivals
 from pykraft.server.network.connection_limits import ConnectionLimits, ListenError
@@ -53,7 +54,7 @@ _Waiting: TypeAlias = OrderedDict[trio.CancelScope, tuple[str, float]]
 """Connections that wait for their peers, and since when, in seconds of trio's clock; the first one first."""
 
 
-class Door(NamedTuple):
+class BoundListener(NamedTuple):
     """One of Kafka's listeners: where it is bound, where others reach it, and what peers must prove, if anything."""
 
     sockets: list[trio.SocketListener]
@@ -67,19 +68,21 @@ class Listener:
     def __init__(
         self,
         services: Services,
-        doors: Sequence[Door],
+        bound: Sequence[BoundListener],
         limits: ConnectionLimits,
-        on_answer: Callable[[bytes, float], None] | None = None,
+        on_response: Callable[[bytes, float], None] | None = None,
     ) -> None:
-        """`on_answer` is called with each request that was answered, and how long that took, in seconds."""
+        """`on_response` is called with each request that was answered, and how long that took, in seconds."""
         self._services = services
         self._config = services.config
-        self._doors = doors
+        self._bound = bound
         self._connections = 0
         self._by_host: Counter[str] = Counter()
         self._limits = limits
-        self._on_answer = on_answer
-        self._arrivals = Arrivals(HANDSHAKES_AT_ONCE) if any(door.security for door in doors) else Arrivals()
+        self._on_response = on_response
+        refusals = services.refusals
+        self._note_registration = refusals and diagnostic("the report of rejected brokers", refusals.note_registration)
+        self._arrivals = Arrivals(HANDSHAKES_AT_ONCE) if any(listener.security for listener in bound) else Arrivals()
         self._silent: _Waiting = OrderedDict()
         """Connections that have not sent a request yet."""
         self._idle: _Waiting = OrderedDict()
@@ -96,18 +99,18 @@ class Listener:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._arrivals.run)
                 nursery.start_soon(self._limits.run)
-                for door in self._doors:
-                    if door.security is not None:
-                        nursery.start_soon(door.security.run)
-                    nursery.start_soon(trio.serve_listeners, partial(self._connect, door), door.sockets)
+                for listener in self._bound:
+                    if listener.security is not None:
+                        nursery.start_soon(listener.security.run)
+                    nursery.start_soon(trio.serve_listeners, partial(self._connect, listener), listener.sockets)
 
-    async def _connect(self, door: Door, stream: trio.SocketStream) -> None:
+    async def _connect(self, listener: BoundListener, stream: trio.SocketStream) -> None:
         async with stream:
             try:
                 host, port = stream.socket.getpeername()[:2]
             except OSError:
                 return
-            connection = Connection(f"{host}:{port}", host, door.endpoint.name)
+            connection = Connection(f"{host}:{port}", host, listener.endpoint.name)
             host_max = self._limits.of_host(host)
             if self._by_host[host] >= host_max:
                 log.warning(
@@ -123,7 +126,7 @@ class Listener:
             self._connections += 1
             self._by_host[host] += 1
             try:
-                await self._serve(stream, connection, door.security)
+                await self._serve(stream, connection, listener.security)
             except (BadRequestError, FrameError, HandshakeError) as error:
                 log.warning("%s: connection closed: %s", connection.peer, error)
             except (OSError, trio.BrokenResourceError) as error:
@@ -181,8 +184,8 @@ class Listener:
             nonlocal throttle_time_ms
             begun_s = trio.current_time()
             answered = await answer(self._services, request, connection)
-            if self._on_answer is not None:
-                self._on_answer(request.frame, trio.current_time() - begun_s)
+            if self._on_response is not None:
+                self._on_response(request.frame, trio.current_time() - begun_s)
             throttle_time_ms = answered.throttle_time_ms
             return answered.frame
 
@@ -195,12 +198,12 @@ class Listener:
             idle.deadline = trio.current_time() + idle_s_max
             can_wait = False
             try:
-                await self._arrivals.heard(stream.socket)
+                await self._arrivals.wait_readable(stream.socket)
                 frames = await self._open(stream, connection, security)
                 while True:
                     idle.deadline = trio.current_time() + (LOGIN_S_MAX if connection.must_log_in else idle_s_max)
                     if can_wait and self._connections > ARRIVALS_AT_ONCE and not frames.has_more:
-                        await self._arrivals.heard(stream.socket)
+                        await self._arrivals.wait_readable(stream.socket)
                     frame = await frames.read()
                     waiting.pop(idle, None)
                     waiting = self._idle
@@ -208,8 +211,8 @@ class Listener:
                         return
                     idle.deadline = float("inf")
                     can_wait = security is None and frame.startswith(_FETCH)  # TLS may have read it already
-                    if self._services.refusals is not None and frame.startswith(_REGISTRATION):
-                        self._services.refusals.note_registration(frame)
+                    if self._note_registration is not None and frame.startswith(_REGISTRATION):
+                        self._note_registration(frame)
                     request = KafkaRequest(frame, connection.peer, is_incoming=True)
                     try:
                         response = await self._services.gate.pass_on(request, respond, is_incoming=True)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Mapping, Sequence
 from functools import partial
-from typing import Any, Final, NamedTuple
+from typing import Any, NamedTuple
 
 import trio
 from msgspec.structs import replace
@@ -26,11 +26,10 @@ from pykraft.security.client import ClientSecurity
 from pykraft.server.dispatch import BadRequestError, refusal
 from pykraft.server.network.listener import bind
 from pykraft.server.proxy.controller_addresses import Address, ControllerAddresses
+from pykraft.server.settings import WILDCARD_HOSTS
 from pykraft.transport import FrameError, FrameStream, KafkaRequest, broker_of, open_stream
 
 log = logging.getLogger(__name__)
-
-WILDCARDS: Final = ("", "0.0.0.0", "::")
 
 
 class Route(NamedTuple):
@@ -104,7 +103,7 @@ class _Proxy:
         if own_host not in self._addresses:
             self._addresses[own_host] = ControllerAddresses(
                 {
-                    controller: (own_host if host in WILDCARDS else host, port)
+                    controller: (own_host if host in WILDCARD_HOSTS else host, port)
                     for controller, (host, port) in self._reached.items()
                 }
             )

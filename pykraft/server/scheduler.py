@@ -1,0 +1,150 @@
+"""Decides when and in which thread the writer runs each read and operation, so that none delays the others for long.
+
+`Scheduling` names the choices. An operation that changes much also splits itself into time slices
+(pykraft.controller.parts); queued work runs between the slices.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from contextvars import ContextVar
+from enum import Enum, auto
+from typing import Any, Final, Generic, TypeVar, cast
+
+import msgspec
+import trio
+
+from pykraft.controller.errors import ApiError
+from pykraft.controller.heartbeats import SessionChange
+from pykraft.controller.result import ControllerResult, OperationContext
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.protocol.errors import ErrorCode
+
+T = TypeVar("T")
+
+QUEUED_OPERATIONS_MAX: Final = 10_000
+GROUP_OPERATIONS_MAX: Final = 1_000
+SLICES_IN_A_ROW_MAX: Final = 4
+"""How many time slices of operations run before a waiting LOW_PRIORITY read."""
+SMALL_REQUEST_BYTES_MAX: Final = 32 * 1024
+"""A larger request is decoded, handled and encoded in worker threads."""
+SMALL_IMAGE_PARTITIONS_MAX: Final = 10_000
+"""With more partitions an operation may take long whatever the size of its request, so it runs in a worker thread."""
+
+is_large_request: Final[ContextVar[bool]] = ContextVar("is_large_request", default=False)
+"""Whether the request that the current task handles exceeds SMALL_REQUEST_BYTES_MAX."""
+
+
+class Scheduling(Enum):
+    """When and where a read or an operation runs."""
+
+    INLINE = auto()
+    """In the caller's task, without waiting. Falls back to QUEUED for a read while records are uncommitted, and for an
+    operation that turns out to write records."""
+    QUEUED = auto()
+    """In the writer's task, in order of arrival, in a group that shares one append and fsync."""
+    THREAD = auto()
+    """Queued, then computed in a worker thread on the committed image, while INLINE work goes on."""
+    LOW_PRIORITY = auto()
+    """A long read that cannot run in a thread. One runs after each group, behind the pending time slices."""
+
+
+class Task(msgspec.Struct, Generic[T], eq=False):
+    """An operation or, with `read`, a read of the image, and later its outcome."""
+
+    name: str
+    scheduling: Scheduling
+    operation: Callable[[OperationContext], ControllerResult[T]] | None = None
+    read: Callable[[MetadataImage], T] | None = None
+    runs_in_premigration: bool = False
+    deadline_s: float | None = None
+    on_timeout: Callable[[OperationContext], SessionChange] | None = None
+    raises: tuple[type[Exception], ...] = ()
+    inline_if: Callable[[OperationContext], bool] | None = None
+    response: T | None = None
+    error: Exception | None = None
+    records: list[tuple[int, int]] = msgspec.field(default_factory=list)
+    """The first and the last offset that each time slice wrote."""
+    done: trio.Event = msgspec.field(default_factory=trio.Event)
+
+    def result(self) -> T:
+        """Return the response, or raise the error."""
+        if self.error is not None:
+            raise self.error
+        return cast("T", self.response)
+
+    def reject(self) -> None:
+        """Complete the task with NOT_CONTROLLER, unless it is complete."""
+        if not self.done.is_set():
+            self.response, self.error = None, not_controller()
+            self.done.set()
+
+
+class Scheduler:
+    """The queues of the writer: new tasks, operations with more time slices, and LOW_PRIORITY reads."""
+
+    def __init__(self) -> None:
+        self._send, self._receive = trio.open_memory_channel[Task[Any]](QUEUED_OPERATIONS_MAX)
+        self._unfinished: deque[Task[Any]] = deque()
+        self._low_priority: deque[Task[Any]] = deque()
+        self._slices_in_a_row = 0
+
+    async def submit(self, task: Task[T]) -> T:
+        """Queue a task and return its result. Raises the task's error, or NOT_CONTROLLER after `close`."""
+        try:
+            await self._send.send(task)
+        except trio.BrokenResourceError:
+            raise not_controller() from None
+        await task.done.wait()
+        return task.result()
+
+    async def wait(self) -> list[Task[Any]]:
+        """Wait until there is work. Returns the new task that ended the wait, if any."""
+        return [] if self._unfinished or self._low_priority else [await self._receive.receive()]
+
+    def next_group(self, first: list[Task[Any]]) -> list[Task[Any]]:
+        """Return `first` and the tasks that have arrived since, without the LOW_PRIORITY reads."""
+        tasks = self._drain(first)
+        self._low_priority.extend(task for task in tasks if task.scheduling is Scheduling.LOW_PRIORITY)
+        return [task for task in tasks if task.scheduling is not Scheduling.LOW_PRIORITY]
+
+    def next_deferred(self) -> list[Task[Any]]:
+        """Return the next time slice of an operation or the next LOW_PRIORITY read, if there is one."""
+        if self._unfinished and (self._slices_in_a_row < SLICES_IN_A_ROW_MAX or not self._low_priority):
+            self._slices_in_a_row += 1
+            return [self._unfinished.popleft()]
+        self._slices_in_a_row = 0
+        return [self._low_priority.popleft()] if self._low_priority else []
+
+    def defer(self, task: Task[Any]) -> None:
+        """Schedule the next time slice of an operation."""
+        self._unfinished.append(task)
+
+    def reject_unfinished(self) -> None:
+        """Fail the operations that have more time slices. A later epoch must not continue them: the records of their
+        earlier slices may be lost."""
+        while self._unfinished:
+            self._unfinished.popleft().reject()
+
+    def close(self, running: list[Task[Any]]) -> None:
+        """Fail `running`, all queued tasks and all later ones with NOT_CONTROLLER."""
+        with self._receive:
+            for task in (*running, *self._unfinished, *self._low_priority):
+                task.reject()
+            while tasks := self._drain([]):
+                for task in tasks:
+                    task.reject()
+
+    def _drain(self, tasks: list[Task[Any]]) -> list[Task[Any]]:
+        try:
+            while len(tasks) < GROUP_OPERATIONS_MAX:
+                tasks.append(self._receive.receive_nowait())
+        except trio.WouldBlock:
+            pass
+        return tasks
+
+
+def not_controller() -> ApiError:
+    """Return the error of a node that is not the active controller."""
+    return ApiError(ErrorCode.NOT_CONTROLLER, "No controller appears to be active.")

@@ -1,0 +1,93 @@
+"""A diagnostic that fails is logged with its traceback, and the node goes on serving."""
+
+import pytest
+import trio
+
+from pykraft.controller.configs.controller_config import ControllerConfig
+from pykraft.gate import KilledError
+from pykraft.journal.journal import Journal
+from pykraft.server.announcer import Announcer
+from pykraft.server.control.serve import ControlSettings, run_controlled_node
+from pykraft.server.diagnostics import diagnostic_interceptor
+from pykraft.server.http import HttpServer
+from pykraft.server.metrics import Metrics
+from pykraft.server.refusals import Refusals
+from pykraft.server.settings import NodeSettings
+from tests.server.client import DEADLINE_S, connected, registration
+
+HOST = "127.0.0.1"
+
+
+def fail(*arguments, **keywords):
+    raise RuntimeError("a bug in a diagnostic")
+
+
+async def fail_later(*arguments):
+    async with trio.open_nursery():
+        fail()
+
+
+async def fail_to_accept(self, listeners):
+    async with listeners[0]:
+        fail()
+
+
+@pytest.mark.parametrize(
+    ("owner", "name", "broken"),
+    [
+        (Refusals, "run", fail_later),
+        (Refusals, "note_registration", fail),
+        (Announcer, "__call__", fail),
+        (Metrics, "serve", fail_to_accept),
+        (Metrics, "record_request", fail),
+        (Metrics, "update", fail),
+        (HttpServer, "serve", fail_to_accept),
+        (Journal, "_keep", fail),
+        (Journal, "_end", fail),
+        (None, "emit", fail),
+        (None, "on_start", fail),
+    ],
+)
+async def test_the_node_outlives(owner, name, broken, tmp_path, nursery, monkeypatch, caplog):
+    send, started = trio.open_memory_channel(1)
+
+    def on_start(node):
+        send.send_nowait(node)
+        if name == "on_start":
+            broken()
+
+    if owner is not None:
+        monkeypatch.setattr(owner, name, broken)
+    emit = broken if name == "emit" else lambda event, **fields: None
+    settings, control = NodeSettings(tmp_path, port=0, metrics=(HOST, 0)), ControlSettings(HOST, 0)
+    nursery.start_soon(run_controlled_node, ControllerConfig(), settings, control, None, Journal(), emit, on_start)
+    with trio.fail_after(DEADLINE_S):
+        node = await started.receive()
+        async with connected(node) as client:
+            for broker_id in (7, 8):
+                assert (await client.ask(registration(node, broker_id))).error_code == 0
+    assert "Traceback" in caplog.text
+    assert "RuntimeError: a bug in a diagnostic" in caplog.text
+
+
+@pytest.mark.parametrize("error", [OSError("the connection broke"), KilledError()])
+@pytest.mark.parametrize("is_broken", [False, True])
+async def test_an_error_of_the_delivery_passes_an_observer_unchanged(error, is_broken, caplog):
+    delivered = []
+
+    async def deliver(message):
+        delivered.append(message)
+        raise error
+
+    async def observe(message, deliver):
+        try:
+            return await deliver(message)
+        finally:
+            if is_broken:
+                fail()
+
+    with pytest.raises(type(error)) as raised:
+        await diagnostic_interceptor("an observer", observe)("request", deliver)
+    assert raised.value is error
+    assert delivered == ["request"]
+    assert ("Unexpected error in an observer" in caplog.text) == is_broken
