@@ -28,7 +28,7 @@ from pykraft.log.quorum_state import read_quorum_state
 from pykraft.protocol.uuids import random_uuid
 from pykraft.raft.config import QuorumConfig
 from pykraft.raft.events import LeaderChanged
-from pykraft.raft.voter import Voter
+from pykraft.raft.node import RaftNode
 from pykraft.raft.voter_set import ReplicaKey, VoterNode
 from pykraft.security.settings import SecurityError, SecurityProtocol
 from pykraft.server.announcer import Announcer
@@ -449,7 +449,7 @@ def _quorum(
         bootstrap=config.bootstrap_addresses if config.joins_quorum else (),
     )
     return QuorumDriver(
-        Voter(quorum_config, storage.log, read_quorum_state(storage.log.directory), rng),
+        RaftNode(quorum_config, storage.log, read_quorum_state(storage.log.directory), rng),
         storage.log,
         now_ms=now_ms,
         on_leader_change=on_leader_change,

@@ -30,10 +30,10 @@ from pykraft.protocol.messages.broker_registration_request import BrokerRegistra
 from pykraft.protocol.messages.broker_registration_response import BrokerRegistrationResponseData
 from pykraft.protocol.messages.fetch_request import FetchRequestData
 from pykraft.protocol.messages.fetch_response import FetchResponseData
-from pykraft.raft import answers, voter_set
+from pykraft.raft import responses, voter_set
 from pykraft.raft.divergence import Valid, Verdict, fetch_verdict
 from pykraft.raft.events import RaftRequest, RaftResponse
-from pykraft.raft.quorum import FETCH_BYTES_MAX
+from pykraft.raft.requests import FETCH_BYTES_MAX
 from pykraft.replay.edit import Editor, Edits
 from pykraft.replay.recorded import RecordedLog
 from pykraft.security.settings import SecurityProtocol
@@ -143,7 +143,7 @@ class ServedQuorum:
     kraft_version = 0
     leads = True
 
-    def __init__(self, served: ServedLog, leader: answers.Leader, cluster_id: str) -> None:
+    def __init__(self, served: ServedLog, leader: responses.Leader, cluster_id: str) -> None:
         self._log = served
         self._leader = leader
         self._cluster_id = cluster_id
@@ -174,7 +174,7 @@ class ServedQuorum:
         assert isinstance(request, FetchRequestData)
         if request.cluster_id is not None and request.cluster_id != self._cluster_id:
             return FetchResponseData(error_code=ErrorCode.INCONSISTENT_CLUSTER_ID)
-        if not answers.fetches_metadata_partition(request):
+        if not responses.fetches_metadata_partition(request):
             return FetchResponseData(error_code=ErrorCode.INVALID_REQUEST)
         asked = request.topics[0].partitions[0]
         if asked.current_leader_epoch != self.epoch:
@@ -201,7 +201,7 @@ class ServedQuorum:
 
     def _answer(self, api_version: int, error: ErrorCode, verdict: Verdict | None = None) -> FetchResponseData:
         leader = self._leader if api_version >= 17 else msgspec.structs.replace(self._leader, endpoint=None)
-        return answers.fetch(
+        return responses.fetch(
             leader, error, log_start_offset=self._log.start_offset, high_watermark=self._log.end_offset, verdict=verdict
         )
 
@@ -270,7 +270,7 @@ class ReplayServer:
         sockets = await bind(settings.host, settings.port)
         port = sockets[0].socket.getsockname()[1]
         self.address = f"{settings.host}:{port}"
-        leader = answers.Leader(settings.leader_id, self._log.last_epoch, (settings.host, port))
+        leader = responses.Leader(settings.leader_id, self._log.last_epoch, (settings.host, port))
         quorum = ServedQuorum(self._log, leader, settings.cluster_id)
         endpoint = Endpoint(settings.listener_name, settings.host, port, SecurityProtocol.PLAINTEXT)
         services = self._services(quorum, endpoint)

@@ -37,8 +37,8 @@ from pykraft.raft.events import (
     StoreSnapshot,
     TruncateLog,
 )
+from pykraft.raft.node import RaftNode
 from pykraft.raft.roles import Role
-from pykraft.raft.voter import Voter
 from pykraft.raft.voter_changes import VoterChangeError
 from pykraft.raft.voter_set import KRAFT_VOTERS, RecordedVoters, ReplicaKey, VoterNode, VoterSet
 from pykraft.simulator.disk import Disk, Record, decode, encode
@@ -143,7 +143,7 @@ class Process:
         )
         self.node_id = node_id
         self.disk = disk
-        self.quorum = Voter(config, disk, disk.quorum_state, random.Random(world.new_value()))
+        self.quorum = RaftNode(config, disk, disk.quorum_state, random.Random(world.new_value()))
         self.leads = False
         self._world = world
         self._invariants = invariants
@@ -175,7 +175,7 @@ class Process:
                 event = yield from self._write(event.value)
             elif isinstance(event, ChangesVoters):
                 event = yield from self._change_voters(event.node_id)
-            # What an effect leads to comes before everything else, as `Voter` wants it.
+            # What an effect leads to comes before everything else, as `RaftNode` requires.
             while event is not None:
                 self._world.note(self.node_id, event)
                 effects = self.quorum.step(event, self._world.now_ms)

@@ -1,6 +1,6 @@
 """DescribeQuorum (55): v0–2. Leader, epoch, high watermark, and the log ends of voters and observers.
 
-- Answered by the quorum node, see pykraft.raft.quorum. v1 adds the replicas' times, v2 directory ids and endpoints.
+- Handled by `pykraft.raft.node`. v1 adds the replicas' times, v2 directory ids and endpoints.
 - Needs DESCRIBE on the cluster.
 """
 

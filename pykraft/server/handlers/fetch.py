@@ -19,7 +19,7 @@ from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.fetch_request import FetchRequestData
 from pykraft.protocol.messages.fetch_response import FetchableTopicResponse, FetchResponseData, PartitionData
-from pykraft.raft import answers
+from pykraft.raft import responses
 from pykraft.raft.events import RaftResponse
 from pykraft.server.registry import handles
 from pykraft.server.services import RequestContext, RequestError, Services
@@ -34,17 +34,17 @@ _OF_THE_PARTITION: Final = frozenset(
 )
 
 
-def _leader(services: Services | None) -> answers.Leader:
+def _leader(services: Services | None) -> responses.Leader:
     """Unknown to a proxy, which has no services."""
     if services is None:
-        return answers.Leader(-1, -1)
+        return responses.Leader(-1, -1)
     quorum = services.quorum
-    return answers.Leader(-1 if quorum.leader_id is None else quorum.leader_id, quorum.epoch)
+    return responses.Leader(-1 if quorum.leader_id is None else quorum.leader_id, quorum.epoch)
 
 
 def _place_error(context: RequestContext, request: FetchRequestData, error: RequestError) -> RaftResponse:
     if error.code in _OF_THE_PARTITION:
-        return answers.fetch(_leader(context.services), error.code, log_start_offset=-1)
+        return responses.fetch(_leader(context.services), error.code, log_start_offset=-1)
     topics = (
         []
         if context.api_version >= 13

@@ -23,8 +23,8 @@ from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import fetch_snapshot_request as requests
 from pykraft.protocol.messages import fetch_snapshot_response as responses
 from pykraft.protocol.metadata_topic import METADATA_PARTITION, METADATA_TOPIC
-from pykraft.raft.answers import Leader, node_endpoints
 from pykraft.raft.divergence import BOOTSTRAP_SNAPSHOT
+from pykraft.raft.responses import Leader, node_endpoints
 from pykraft.server.registry import handles
 from pykraft.server.services import RequestContext
 

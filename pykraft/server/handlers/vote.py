@@ -1,6 +1,6 @@
 """Vote (52): v0–2. A candidate asks for our vote; from v2 on also for a pre-vote, which is not binding.
 
-- Answered by the quorum node, see pykraft.raft.quorum; errors of the partition name the leader and its epoch.
+- Handled by `pykraft.raft.node`; errors of the partition name the leader and its epoch.
 - The only voter of a quorum gives no vote to a candidate of a later epoch, and leads on. Kafka 3.9 and later step down.
 - Needs CLUSTER_ACTION on the cluster.
 """

@@ -80,8 +80,9 @@ class Listener:
         self._by_host: Counter[str] = Counter()
         self._limits = limits
         self._on_response = on_response
-        refusals = services.refusals
-        self._note_registration = refusals and diagnostic("the report of rejected brokers", refusals.note_registration)
+        self._note_registration = None
+        if services.refusals is not None:
+            self._note_registration = diagnostic("the report of rejected brokers", services.refusals.note_registration)
         self._arrivals = Arrivals(HANDSHAKES_AT_ONCE) if any(listener.security for listener in bound) else Arrivals()
         self._silent: _Waiting = OrderedDict()
         """Connections that have not sent a request yet."""
