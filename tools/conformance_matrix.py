@@ -1,8 +1,8 @@
-"""Judges controllers and brokers of Kafka's releases, and pykraft's, and writes the results to docs/conformance/.
+"""Tests the controllers and brokers of Kafka's releases, and pykraft, and writes the results to docs/conformance/.
 
-Each is started for it, alone. Reports are kept in `.conformance/` under a digest of the code that they depend on: a run
-that was stopped goes on, and one after a change begins anew. Brokers are judged in several parts, each in a minute or
-two.
+Each target is started on its own. Reports are kept in `.conformance/` under a digest of the code that they depend on,
+so an interrupted run resumes, and a run after a code change starts over. Brokers are tested in several parts of a
+minute or two each.
 """
 
 from __future__ import annotations
@@ -25,6 +25,7 @@ from typing import Final, NamedTuple
 import msgspec
 
 from pykraft.conformance.case import Option
+from pykraft.conformance.catalog import all_groups
 from pykraft.conformance.matrix import Matrix
 from pykraft.conformance.report import Report, load, summary
 from pykraft.lab import jars
@@ -54,22 +55,22 @@ class Column(NamedTuple):
 
 
 class Table(NamedTuple):
-    """What is compared, by the cases of a package. `judged` runs it, and gives the end of the judging command."""
+    """The targets that one package of cases compares. `started` runs a target and yields its command arguments."""
 
     title: str
     about: str
     cases: str
     parts: Sequence[Sequence[str]]
-    """The groups of cases that are judged at once; () is all."""
+    """The groups of cases of each run; () is all groups."""
     columns: Sequence[Column]
-    judged: Callable[[Column, Path], AbstractContextManager[list[str]]]
+    started: Callable[[Column, Path], AbstractContextManager[list[str]]]
 
 
 @contextmanager
-def _controller(column: Column, folder: Path) -> Iterator[list[str]]:
+def _controller(column: Column, directory: Path) -> Iterator[list[str]]:
     """A controller that writes snapshots and is in its second epoch."""
     cluster_id = new_cluster_id()
-    with Lab(folder, column.version) as lab:
+    with Lab(directory, column.version) as lab:
 
         def start(snapshot_bytes: int = SNAPSHOT_BYTES) -> Node:
             extra = {"metadata.log.max.record.bytes.between.snapshots": snapshot_bytes}
@@ -79,7 +80,9 @@ def _controller(column: Column, folder: Path) -> Iterator[list[str]]:
 
         # Kafka tells where an epoch ended only if its oldest snapshot is not of a later one: else C-FET-20 is skipped.
         first = start(snapshot_bytes=1)
-        first.process.wait_for(lambda: any(first.folder.rglob("*[1-9]*.checkpoint")), "written a snapshot", START_S_MAX)
+        first.process.wait_for(
+            lambda: any(first.folder.rglob("*[1-9]*.checkpoint")), "written a snapshot", START_S_MAX
+        )
         options = ["--bootstrap-controller", start().address, "--cluster-id", cluster_id, "--disruptive"]
         if not column.is_kafka:
             options += ["--known-failures", "/dev/null"]  # Those of Apache Kafka excuse nothing here.
@@ -87,13 +90,13 @@ def _controller(column: Column, folder: Path) -> Iterator[list[str]]:
 
 
 @contextmanager
-def _broker(column: Column, folder: Path, *, has_zookeeper: bool = False) -> Iterator[list[str]]:
+def _broker(column: Column, directory: Path, *, has_zookeeper: bool = False) -> Iterator[list[str]]:
     """A command that starts brokers, and a ZooKeeper for those that need one."""
-    command = jvm_command(column.version, folder, "kafka.Kafka", [], class_path=jars.class_path(column.version))
-    start = folder / START
+    command = jvm_command(column.version, directory, "kafka.Kafka", [], class_path=jars.class_path(column.version))
+    start = directory / START
     start.write_text(f'#!/bin/sh\nexec {shlex.join(command)} "$@"\n')
     start.chmod(0o755)
-    with Lab(folder, column.version) as lab:
+    with Lab(directory, column.version) as lab:
         options = ["--mode", "zk", "--zookeeper", lab.zookeeper().address] if has_zookeeper else ["--slow"]
         yield ["broker", *options, "--", START, "{properties}"]
 
@@ -113,7 +116,7 @@ TABLES: Final[Mapping[str, Table]] = {
     ),
     "brokers": Table(
         "Brokers",
-        "pykraft is their controller.",
+        "pykraft acts as the controller.",
         "broker",
         [
             ("B-REG", "B-HB"),
@@ -129,48 +132,53 @@ TABLES: Final[Mapping[str, Table]] = {
     ),
     "zk-brokers": Table(
         "Brokers in ZooKeeper mode",
-        "They migrate to pykraft's controller.",
+        "Each broker is migrated to a pykraft controller during the run.",
         "zk_broker",
         [()],
         [Column(f"kafka-{each}", each) for each in KAFKA if not jars.has_no_zookeeper(each)],
         partial(_broker, has_zookeeper=True),
     ),
 }
-PAGE: Final = """# Results
+PAGE: Final = """# Conformance results
 
-Apache Kafka's releases, and pykraft in place of two of its controllers, as [`pykraft conformance`](../conformance.md)
-judges them. `tools/conformance` writes this page: do not change it by hand. Listed are the cases that did not pass
-everywhere; a group's line says how many of its cases passed.
+The results of [`pykraft conformance`](../conformance.md) for Apache Kafka's releases, and for pykraft as a replacement
+for two of them. The row of a group shows the passed cases out of those that ran. Below it are the cases that did not
+pass everywhere. `tools/conformance` generates this page: do not edit it.
 
 {tables}
-## What was said
+## Requests and responses
+
+This command writes the whole table as HTML, with a page for each case. A case that did not pass everywhere has all its
+requests and responses there.
 
 ```sh
 pykraft conformance matrix docs/conformance/controllers/*.json.gz --html pages
 ```
 
-writes the whole table, and a page for each case; where not all passed, with every request and answer.
-
-## The runs
+## Runs
 
 {runs}
 """
 
 
 def main() -> int:
-    """Judge what has no report yet, and publish the results."""
-    names = [f"{folder}/{column.name}" for folder, table in TABLES.items() for column in table.columns]
+    """Test the targets that have no report yet, and publish the results."""
+    names = [f"{directory}/{column.name}" for directory, table in TABLES.items() for column in table.columns]
     parser = argparse.ArgumentParser(
         prog="tools/conformance",
         description=(__doc__ or "").partition("\n")[0],
         epilog="example: tools/conformance --only brokers/kafka-3.9.1",
     )
-    parser.add_argument("--only", metavar="NAME", choices=names, help=f"judge one; the others stay: {', '.join(names)}")
+    parser.add_argument("--only", metavar="NAME", choices=names, help=f"test only this target: {', '.join(names)}")
     parser.add_argument(
-        "--repeat", type=int, metavar="N", help="publish nothing: judge N times, and end with 1 unless every verdict"
+        "--repeat", type=int, metavar="N", help="publish nothing: test N times, and exit with 1 unless every verdict"
         " is the published one each time",
     )  # fmt: skip
+    parser.add_argument("--page-only", action="store_true", help="test nothing: write the page from the stored reports")
     args = parser.parse_args()
+    if args.page_only:
+        _write_page()
+        return 0
     differing = 0
     for number, name in enumerate(names, 1):
         if args.only in (None, name):
@@ -181,7 +189,7 @@ def main() -> int:
                 differing += _repeat(table, column, load(PUBLISHED / f"{name}.json.gz"), args.repeat)
                 continue
             for groups, report in zip(table.parts, _reports(table, column), strict=True):
-                _judge(table, column, groups, report)
+                _write_report(table, column, groups, report)
     if not args.repeat:
         _publish()
     return 1 if differing else 0
@@ -192,10 +200,10 @@ def _repeat(table: Table, column: Column, published: Report, times: int) -> int:
     verdicts = {each.id: each.verdict for each in published.cases}
     differing = 0
     REPORTS.mkdir(exist_ok=True)
-    with _judging(table, column, without=Option.SLOW) as judge:
+    with _started(table, column, without=Option.SLOW) as run_suite:
         for number in range(1, times + 1):
             path = REPORTS / f"{table.cases}-{column.name}-{os.getpid()}-{number}.json"
-            judge((), path)
+            run_suite((), path)
             report = load(path)
             other = [
                 each.id for each in report.cases if each.reason != Option.SLOW and each.verdict != verdicts.get(each.id)
@@ -210,43 +218,42 @@ def _repeat(table: Table, column: Column, published: Report, times: int) -> int:
     return differing
 
 
-def _judge(table: Table, column: Column, groups: Sequence[str], report: Path) -> None:
+def _write_report(table: Table, column: Column, groups: Sequence[str], report: Path) -> None:
     """Write the report of some groups, unless there is one."""
     if report.exists():
-        _say(f"  judged before: {report}")
+        _say(f"  tested before: {report}")
         return
     report.parent.mkdir(parents=True, exist_ok=True)
     unfinished = report.with_suffix(".unfinished")
-    with _judging(table, column) as judge:
-        judge(groups, unfinished)
+    with _started(table, column) as run_suite:
+        run_suite(groups, unfinished)
     unfinished.rename(report)
 
 
 @contextmanager
-def _judging(
+def _started(
     table: Table, column: Column, without: Option | None = None
 ) -> Iterator[Callable[[Sequence[str], Path], None]]:
-    """Starts what is judged. Gives what writes the report of some groups, or ends the program if it cannot."""
+    """Start the target. Yields a function that writes the report of some groups, or exits if it cannot."""
     if column.is_kafka:
         prepare(column.version, _say)
-    with TemporaryDirectory(prefix="pykraft-") as folder, table.judged(column, Path(folder)) as (kind, *options):
+    with TemporaryDirectory(prefix="pykraft-") as directory, table.started(column, Path(directory)) as (kind, *options):
 
-        def judge(groups: Sequence[str], report: Path) -> None:
-            command = [sys.executable, "-m", "pykraft", "conformance", kind, "--like-kafka", column.version]
-            command += [word for group in groups for word in ("--run", group)]
+        def run_suite(groups: Sequence[str], report: Path) -> None:
+            command = [sys.executable, "-m", "pykraft", "conformance", kind, "--release", column.version]
+            command += [word for group in groups for word in ("--case", group)]
             command += ["--report", str(report), *(word for word in options if word != without)]
             environment = os.environ | {"PYTHONPATH": str(ROOT)}
-            if subprocess.run(command, cwd=folder, env=environment, check=False).returncode not in (0, 1):
-                raise SystemExit(f"{column.name} could not be judged: see above")
+            if subprocess.run(command, cwd=directory, env=environment, check=False).returncode not in (0, 1):
+                raise SystemExit(f"{column.name} could not be tested: see above")
 
-        yield judge
+        yield run_suite
 
 
 def _publish() -> None:
-    """Write the page and the reports, these without what was said where all passed: nobody looks for that."""
-    tables, runs = [], []
-    for folder, table in TABLES.items():
-        latest = {column.name: _latest(folder, table, column) for column in table.columns}
+    """Write the reports and the page. To save space, cases that passed everywhere lose their recorded frames."""
+    for directory, table in TABLES.items():
+        latest = {column.name: _latest(directory, table, column) for column in table.columns}
         found = {name: report for name, report in latest.items() if report is not None}
         if not found:
             continue
@@ -254,15 +261,28 @@ def _publish() -> None:
         for result in (each for rows in matrix.groups.values() for row in rows if row.is_same for each in row.results):
             if result is not None:
                 result.wire = []
-        (PUBLISHED / folder).mkdir(parents=True, exist_ok=True)
+        (PUBLISHED / directory).mkdir(parents=True, exist_ok=True)
         for name, report in found.items():
             # Without the time, the same report has the same bytes.
             data = gzip.compress(msgspec.json.encode(report), mtime=0)
-            (PUBLISHED / folder / f"{name}.json.gz").write_bytes(data)
-            runs.append(_run(f"{folder}/{name}", report))
-        tables.append(f"## {table.title}\n\n{table.about}\n\n{matrix.markdown()}")
-    (PUBLISHED / "README.md").write_text(PAGE.format(tables="\n".join(tables), runs="\n".join(runs)), "utf-8")
+            (PUBLISHED / directory / f"{name}.json.gz").write_bytes(data)
+    _write_page()
+
+
+def _write_page() -> None:
+    (PUBLISHED / "README.md").write_text(page(), "utf-8")
     _say(f"written: {PUBLISHED / 'README.md'}")
+
+
+def page() -> str:
+    """Return the page for the published reports, with the current titles of the cases."""
+    tables, runs = [], []
+    for directory, table in TABLES.items():
+        paths = {column.name: PUBLISHED / directory / f"{column.name}.json.gz" for column in table.columns}
+        if reports := {name: load(path) for name, path in paths.items() if path.exists()}:
+            tables.append(f"## {table.title}\n\n{table.about}\n\n{Matrix(reports, all_groups()).markdown()}")
+            runs += [_run(f"{directory}/{name}", report) for name, report in reports.items()]
+    return PAGE.format(tables="\n".join(tables), runs="\n".join(runs))
 
 
 def _run(name: str, report: Report) -> str:
@@ -270,23 +290,23 @@ def _run(name: str, report: Report) -> str:
     return f"- {name}: {about}\n  `{report.command}`"
 
 
-def _latest(folder: str, table: Table, column: Column) -> Report | None:
+def _latest(directory: str, table: Table, column: Column) -> Report | None:
     """The report of all cases, with a command that runs them: a new one, or the one that was published before."""
     parts = _reports(table, column)
     if not all(each.exists() for each in parts):
-        published = PUBLISHED / folder / f"{column.name}.json.gz"
+        published = PUBLISHED / directory / f"{column.name}.json.gz"
         return load(published) if published.exists() else None
     whole, *others = map(load, parts)
     for each in others:
         whole.cases += each.cases
         whole.seconds += each.seconds
     whole.summary = summary(whole.cases)
-    whole.command = re.sub(r" --run \S+", "", whole.command)
+    whole.command = re.sub(r" --case \S+", "", whole.command)
     return whole
 
 
 def _reports(table: Table, column: Column) -> list[Path]:
-    """Where those of each part are kept, under a digest of all code but the cases of other tables."""
+    """Return the path of each part's report, under a digest of all code but the cases of other tables."""
     others = {ROOT / "pykraft" / "conformance" / each.cases for each in TABLES.values()}
     if table.cases == "zk_broker":
         others.discard(ROOT / "pykraft" / "conformance" / "broker")  # It has some of these cases.
@@ -295,8 +315,8 @@ def _reports(table: Table, column: Column) -> list[Path]:
     for path in sorted((ROOT / "pykraft").rglob("*.py")):
         if others.isdisjoint(path.parents):
             found.update(path.read_bytes())
-    folder = REPORTS / found.hexdigest()[:12]
-    return [folder / f"{column.name}-{number}.json" for number in range(1, len(table.parts) + 1)]
+    directory = REPORTS / found.hexdigest()[:12]
+    return [directory / f"{column.name}-{number}.json" for number in range(1, len(table.parts) + 1)]
 
 
 def _say(text: str) -> None:

@@ -1,1 +1,1 @@
-"""Conformance: cases that judge any KRaft controller over the wire, and any broker by what it does."""
+"""Conformance tests for any KRaft controller, over the wire, and for any broker, by its requests and responses."""

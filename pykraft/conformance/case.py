@@ -1,4 +1,4 @@
-"""Cases: what a controller or a broker is judged by, each beside its source."""
+"""Test cases, their groups, and the checks that cases use."""
 
 from __future__ import annotations
 
@@ -6,6 +6,8 @@ from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Any, Final, Generic, TypeAlias, TypeVar
+
+import trio
 
 from pykraft.controller.releases import Release
 from pykraft.errors import PykraftError
@@ -16,45 +18,45 @@ from pykraft.protocol.message import AnyStruct
 T = TypeVar("T")
 Check: TypeAlias = Callable[[T], Awaitable[None]]
 Mutant: TypeAlias = Mapping[str, object]
-"""A small change with which the case must fail: a rule in the words of `pykraft.faults.kinds.ON`, or KEEPS_OPEN."""
+"""A small fault with which the case must fail: the options of a rule (`pykraft.faults.kinds.ON`), or KEEPS_OPEN."""
 
 KEEPS_OPEN: Final[Mutant] = {"keeps_open": True}
-"""The connection stays open where the target closes it."""
+"""The mutant that keeps a connection open when the target closes it."""
 
 
 class Level(StrEnum):
-    """What it means when a case fails."""
+    """How serious a failure of a case is."""
 
     MUST = "MUST"
-    """Some broker or client breaks, or loses data."""
+    """A broker or client breaks, or loses data."""
     SHOULD = "SHOULD"
-    """A careful implementation does it; its absence is a warning."""
+    """Recommended behaviour. A failure is a warning."""
     KAFKA = "KAFKA"
-    """Only what stands in for a release of Apache Kafka does it: needs --like-kafka."""
+    """Required only of an exact replacement for an Apache Kafka release. Needs --release."""
 
 
 class Option(StrEnum):
-    """What a run must allow for some cases."""
+    """A flag that some cases need."""
 
     DISRUPTIVE = "--disruptive"
-    """It deposes the leader of the quorum."""
+    """The case forces a new quorum election."""
     HOSTILE = "--hostile"
-    """It may end the process."""
+    """The case may crash the target's process."""
     SLOW = "--slow"
-    """It waits a minute until the target gives up."""
+    """The case waits a minute for a timeout of the target."""
     ZOOKEEPER = "--zookeeper"
-    """It migrates from an empty ZooKeeper, which it fills."""
+    """The case fills an empty ZooKeeper and migrates from it."""
     RESTART_COMMAND = "--restart-command"
-    """It ends the process with this command, which starts it again."""
+    """The case kills and restarts the target with this command."""
 
     @property
     def has_value(self) -> bool:
-        """Whether the option needs one."""
+        """Whether the flag takes a value."""
         return self in (Option.ZOOKEEPER, Option.RESTART_COMMAND)
 
 
 class FailedError(PykraftError):
-    """The target did something else than the case expects. Both are values, or fields by Kafka's names."""
+    """The target did not do what the case expects. `expected` and `got` are values, or fields by Kafka's names."""
 
     def __init__(self, expected: object, got: object) -> None:
         super().__init__(f"expected {expected}, got {got}")
@@ -63,14 +65,14 @@ class FailedError(PykraftError):
 
 
 class SkippedError(PykraftError):
-    """The case cannot be run here; the text says what is missing."""
+    """The case cannot run against this target. The message says what is missing."""
 
 
 @dataclass(frozen=True, slots=True)
 class Case(Generic[T]):
-    """One thing to check. `source` is where Kafka does or tests it: a class and its function, or a KIP.
+    """One test case. `source` names the class and method of Kafka, or the KIP, that has or tests the behaviour.
 
-    It applies to releases from `since` to `until`. Its id is never used again for anything else.
+    The case applies to the releases from `since` to `until`. An id is never reused for another case.
     """
 
     id: str
@@ -84,13 +86,13 @@ class Case(Generic[T]):
     needs: Option | None
 
     def applies_to(self, release: Release) -> bool:
-        """Whether a controller or a broker of this release is judged by it."""
+        """Return whether the case applies to a controller or broker of this release."""
         return self.since <= release and (self.until is None or release <= self.until)
 
 
 @dataclass(frozen=True)
 class Group(Generic[T]):
-    """Cases with one subject, in the order in which they run. The ids of its cases begin with `id`."""
+    """Cases with one subject, in the order of execution. The ids of the cases begin with `id`."""
 
     id: str
     title: str
@@ -101,7 +103,7 @@ class Group(Generic[T]):
 
     def case(
         self,
-        id: str,  # noqa: A002 - what it is called in reports
+        id: str,  # noqa: A002 - the key in reports
         level: Level,
         title: str,
         *,
@@ -111,7 +113,7 @@ class Group(Generic[T]):
         until: str | None = None,
         needs: Option | None = None,
     ) -> Callable[[Check[T]], Check[T]]:
-        """Add the function below as a case. Raises ValueError for an id that is taken or of another group."""
+        """Add the decorated function as a case. Raises ValueError for an id that is taken or of another group."""
         if not id.startswith(f"{self.id}-") or any(each.id == id for each in self.cases):
             raise ValueError(f"{id} cannot be a new case of {self.id}")
         releases = Release.from_text(since), None if until is None else Release.from_text(until)
@@ -123,13 +125,13 @@ class Group(Generic[T]):
         return add
 
 
-def on(api: str, **words: object) -> Mutant:
-    """A mutant: what a fault rule for this API does to every request, such as `change={"error_code": "NONE"}`."""
-    return {"api": api, "times": None, **words}
+def on(api: str, **options: object) -> Mutant:
+    """Return a mutant that applies a fault rule to every request of an API, such as `change={"error_code": "NONE"}`."""
+    return {"api": api, "times": None, **options}
 
 
 class OneOf(tuple[object, ...]):
-    """Values that are all right."""
+    """Several acceptable values."""
 
     __slots__ = ()
 
@@ -138,17 +140,17 @@ class OneOf(tuple[object, ...]):
 
 
 def one_of(*values: object) -> OneOf:
-    """For `expect`: any of these."""
+    """Return a value for `expect` that matches any of `values`."""
     return OneOf(values)
 
 
-def expect(answer: AnyStruct, **wanted: object) -> None:
-    """Compare fields of an answer, or of a struct in it. Raises FailedError with all of these fields."""
-    found = {name: getattr(answer, name) for name in wanted}
+def expect(response: AnyStruct, **wanted: object) -> None:
+    """Compare fields of a response, or of a struct in it. Raises FailedError with all of these fields."""
+    found = {name: getattr(response, name) for name in wanted}
     if not all(
         found[name] in value if isinstance(value, OneOf) else found[name] == value for name, value in wanted.items()
     ):
-        names = {each.attr: each.name for each in layout(type(answer))}
+        names = {each.attr: each.name for each in layout(type(response))}
         raise FailedError(*({names[name]: value for name, value in fields.items()} for fields in (wanted, found)))
 
 
@@ -159,9 +161,9 @@ def require(condition: object, expected: object, got: object) -> None:
 
 
 def expect_errors(wanted: Mapping[str, object], found: Mapping[str, int]) -> None:
-    """Compare the error codes of several answers, by what was asked. Raises FailedError with all of them."""
-    if not all(found.get(what) in (code if isinstance(code, OneOf) else (code,)) for what, code in wanted.items()):
-        raise FailedError(*({what: _error_names(code) for what, code in codes.items()} for codes in (wanted, found)))
+    """Compare error codes, keyed by a label for each request. Raises FailedError with all of them."""
+    if not all(found.get(label) in (code if isinstance(code, OneOf) else (code,)) for label, code in wanted.items()):
+        raise FailedError(*({label: _error_names(code) for label, code in codes.items()} for codes in (wanted, found)))
 
 
 def _error_names(code: Any) -> str:
@@ -169,7 +171,23 @@ def _error_names(code: Any) -> str:
     return " or ".join(f"{int(each)} {error_name(each)}" for each in codes)
 
 
+async def concurrently(*tasks: Callable[[], Awaitable[T]]) -> list[T]:
+    """Run the tasks concurrently and return their results in order. Raises the FailedError of a task that fails."""
+    results: dict[int, T] = {}
+
+    async def run(index: int) -> None:
+        results[index] = await tasks[index]()
+
+    try:
+        async with trio.open_nursery() as nursery:
+            for index in range(len(tasks)):
+                nursery.start_soon(run, index)
+    except* FailedError as failures:
+        raise failures.exceptions[0] from None
+    return [results[index] for index in range(len(tasks))]
+
+
 def only(entries: Sequence[T]) -> T:
-    """The entry of an answer about one thing. Raises FailedError when there are none or several."""
-    require(len(entries) == 1, "an answer with one entry", f"{len(entries)} entries")
+    """Return the single entry of a list in a response. Raises FailedError when there are none or several."""
+    require(len(entries) == 1, "a response with one entry", f"{len(entries)} entries")
     return entries[0]

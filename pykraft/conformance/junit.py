@@ -1,4 +1,4 @@
-"""A report as JUnit XML, which CI systems show."""
+"""Writes a report as JUnit XML, for CI systems."""
 
 from __future__ import annotations
 
@@ -8,14 +8,14 @@ from itertools import groupby
 from typing import Final
 from xml.etree import ElementTree as ET
 
-from pykraft.conformance.report import Report, Result, Verdict, text
+from pykraft.conformance.report import Report, Result, Verdict, reason, text
 from pykraft.conformance.transcript import text_lines
 
 _NOT_IN_XML: Final = re.compile("[^\t\n\r\x20-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
 
 
 def junit_xml(report: Report) -> bytes:
-    """A `testsuite` for each group and a `testcase` for each case; warnings are its `system-out`."""
+    """Return a `testsuite` for each group with a `testcase` for each case. Warnings go to `system-out`."""
     root = ET.Element("testsuites", {"name": f"pykraft conformance {report.target.kind}", **_totals(report.cases)})
     for group, results in groupby(report.cases, key=lambda each: each.group):
         found = list(results)
@@ -45,24 +45,24 @@ def _totals(results: Iterable[Result]) -> dict[str, str]:
 
 
 def _add_outcome(case: ET.Element, result: Result) -> None:
-    said = f"expected {text(result.expected)}\ngot {text(result.got)}\n{result.source} (Kafka)"
+    comparison = f"expected {text(result.expected)}\ngot {text(result.got)}\n{result.source} (Kafka)"
     match result.verdict:
         case Verdict.FAIL:
             message = result.reason or f"{text(result.got)} instead of {text(result.expected)}"
             failure = ET.SubElement(case, "failure", type=result.level, message=clean(message))
-            failure.text = clean("\n".join([said, *text_lines(result.wire)]))
+            failure.text = clean("\n".join([comparison, *text_lines(result.wire)]))
         case Verdict.ERROR:
-            ET.SubElement(case, "error", message="the suite could not judge").text = clean(result.reason)
+            ET.SubElement(case, "error", message="error in the conformance suite").text = clean(result.reason)
         case Verdict.SKIP:
-            ET.SubElement(case, "skipped", message=clean(result.reason))
+            ET.SubElement(case, "skipped", message=clean(reason(result)))
         case Verdict.KNOWN:
-            ET.SubElement(case, "skipped", message=clean(f"known failure: {result.reason or said}"))
+            ET.SubElement(case, "skipped", message=clean(f"known failure: {result.reason or comparison}"))
         case Verdict.WARN:
-            ET.SubElement(case, "system-out").text = clean(f"warning: {said}")
+            ET.SubElement(case, "system-out").text = clean(f"warning: {comparison}")
         case Verdict.PASS:
             pass
 
 
 def clean(value: str | None) -> str:
-    """Text without the characters that XML and HTML cannot have."""
+    """Replace the characters that XML and HTML do not allow."""
     return _NOT_IN_XML.sub("\N{REPLACEMENT CHARACTER}", value or "")

@@ -1,69 +1,81 @@
-"""Known failures: cases that are expected to fail, so that a run says only what is new.
+"""Known failures: cases that are expected to fail, so that a run reports only new failures.
 
-A file has the id of a case a line; behind # it says why. Those of Apache Kafka are in `known/`.
+A file has one case id per line, with an optional note after #. Apache Kafka's files are in `known/`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator
+import re
+from collections.abc import Collection
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, Self
 
 from pykraft.conformance.report import Result, Target, Verdict, text
+from pykraft.errors import PykraftError
+from pykraft.formats import check_format_version
 
 KNOWN: Final = Path(__file__).with_name("known")
-_NOTE: Final = "  # "
+FORMAT: Final = 1
+HEADER: Final = "# pykraft known failures, format"
+"""Begins the line with the format version. It is a comment, so that releases that know no version skip it."""
+
+
+class KnownFailuresError(PykraftError, ValueError):
+    """A known-failures file cannot be read. The message names the file."""
 
 
 @dataclass
 class KnownFailures:
-    """`listed` has a note for each id. Where the list `must_hold`, a listed case that passes is a failure, too: a list
-    of your own stays true that way. Kafka's lists only excuse, as they are for all releases, and for look-alikes."""
+    """`listed` has the note of each case id."""
 
     listed: dict[str, str] = field(default_factory=dict)
-    must_hold: bool = False
-    learns: bool = False
-    """Every failure is taken as known, for the list to be written anew."""
+    is_strict: bool = False
+    """Whether a listed case that passes is a failure, which keeps a user's list current. Kafka's lists are not strict:
+    they cover all releases, and implementations that only look like Kafka."""
+    accepts_new_failures: bool = False
+    """Whether every failure counts as known, so that the list can be rewritten."""
 
     @classmethod
     def of_kafka(cls, target: Target) -> Self:
-        """Those of Apache Kafka for a target that looks like one of its releases; none for others."""
+        """Return Apache Kafka's known failures for a target that looks like Kafka, and none for other targets."""
         path = KNOWN / f"{target.kind}.txt"
         return cls(_read(path) if target.name == "kafka" and path.exists() else {})
 
     @classmethod
-    def of_file(cls, path: Path, *, learns: bool = False) -> Self:
-        """Those of a file, which need not exist if the list `learns`. Raises OSError."""
-        return cls({} if learns and not path.exists() else _read(path), must_hold=not learns, learns=learns)
+    def of_file(cls, path: Path, *, rewrite: bool = False) -> Self:
+        """Read a file, which need not exist for a `rewrite`. Raises OSError, KnownFailuresError, FormatVersionError."""
+        listed = {} if rewrite and not path.exists() else _read(path)
+        return cls(listed, is_strict=not rewrite, accepts_new_failures=rewrite)
 
     def apply(self, result: Result) -> None:
-        """Change the verdict of a failure that is known, and of a listed case that passes."""
+        """Change the verdict of a known failure, and of a listed case that passes."""
         is_listed = result.id in self.listed
-        if result.verdict is Verdict.FAIL and (is_listed or self.learns):
+        if result.verdict is Verdict.FAIL and (is_listed or self.accepts_new_failures):
             result.verdict, result.reason = Verdict.KNOWN, self.listed.get(result.id) or None
-        elif result.verdict is Verdict.PASS and is_listed and self.must_hold:
+        elif result.verdict is Verdict.PASS and is_listed and self.is_strict:
             result.verdict = Verdict.FAIL
-            result.reason = "it passes, but is listed as a known failure: remove it from the list, or --rewrite-known"
+            result.reason = "the case passes, but is a known failure: remove it from the list, or use --rewrite-known"
 
     def write(self, path: Path, results: Collection[Result]) -> None:
-        """Write the list as this run has it; cases that were not judged stay. Raises OSError."""
-        judged = {each.id for each in results if each.verdict not in (Verdict.SKIP, Verdict.ERROR)}
-        kept = {id_: note for id_, note in self.listed.items() if id_ not in judged}
-        failed = {
-            each.id: each.reason or f"expected {text(each.expected)}, got {text(each.got)}"
-            for each in results
-            if each.verdict is Verdict.KNOWN
-        }
-        path.write_text("".join(_lines(sorted((kept | failed).items()))), "utf-8")
-
-
-def _lines(listed: Iterable[tuple[str, str]]) -> Iterator[str]:
-    for id_, note in listed:
-        yield f"{id_}{_NOTE}{note}\n" if note else f"{id_}\n"
+        """Write the failures of this run, and keep the entries of cases that did not run. Raises OSError."""
+        tested = {each.id for each in results if each.verdict not in (Verdict.SKIP, Verdict.ERROR)}
+        notes = {id_: note for id_, note in self.listed.items() if id_ not in tested}
+        for each in results:
+            if each.verdict is Verdict.KNOWN:
+                note = each.reason or f"expected {text(each.expected)}, got {text(each.got)}"
+                notes[each.id] = " ".join(note.splitlines())
+        lines = [f"{id_}  # {note}" if note else id_ for id_, note in sorted(notes.items())]
+        path.write_text("\n".join([f"{HEADER} {FORMAT}", *lines, ""]), "utf-8")
 
 
 def _read(path: Path) -> dict[str, str]:
-    """The ids in a file, each with its note."""
-    lines = (line.partition("#") for line in path.read_text("utf-8").splitlines())
+    """Return the note of each case id in a file."""
+    try:
+        content = path.read_text("utf-8-sig")
+    except UnicodeDecodeError as error:
+        raise KnownFailuresError(f"{path} is not UTF-8 text with one case id per line: {error}") from error
+    if header := re.search(rf"^{HEADER} (?:(\d{{1,9}})\s*$|(.*))", content, re.MULTILINE):
+        check_format_version(int(header[1]) if header[1] else header[2], FORMAT, str(path))
+    lines = (line.partition("#") for line in content.splitlines())
     return {id_.strip(): note.strip() for id_, _, note in lines if id_.strip()}

@@ -1,12 +1,15 @@
-"""Reports side by side: a row a case, a column a report."""
+"""Several reports as one table, with a row for each case and a column for each report."""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
-from pykraft.conformance.report import Report, Result, Verdict, applicable, text
+from msgspec.structs import replace
+
+from pykraft.conformance.case import Group
+from pykraft.conformance.report import Report, Result, Verdict, applicable, reason, text
 
 SYMBOLS: Final[Mapping[Verdict, str]] = {
     Verdict.PASS: "✔",
@@ -17,38 +20,43 @@ SYMBOLS: Final[Mapping[Verdict, str]] = {
     Verdict.ERROR: "!",
 }
 LEGEND: Final = (
-    "✔ passed, ~ a missed SHOULD, ✘ failed, k a known failure, - skipped, ! not judged,"
-    " blank: not of that release, or not run"
+    "✔ passed, ~ warning (a failed SHOULD), ✘ failed, k known failure, - skipped, ! error in the suite,"
+    " blank: not run, or does not apply to the release"
 )
 _MARKUP: Final = re.compile(r"([\\`*_<>|\[\]])")
 
 
 class Row(NamedTuple):
-    """A case, and how it ended in each report: None where it is not of the release, or of that version of the suite."""
+    """A case and its result in each report: None where the case did not run or does not apply to the release."""
 
     case: Result
     results: Sequence[Result | None]
 
     @property
     def is_same(self) -> bool:
-        """Whether it passed wherever it was judged."""
+        """Whether the case passed wherever it ran."""
         return all(each is None or each.verdict in (Verdict.PASS, Verdict.SKIP) for each in self.results)
 
 
 class Matrix:
-    """Reports by their names."""
+    """Reports by name. Cases and groups have their titles from `current`, by id: a report may have older titles."""
 
-    def __init__(self, reports: Mapping[str, Report]) -> None:
+    def __init__(self, reports: Mapping[str, Report], current: Sequence[Group[Any]] = ()) -> None:
         self.reports = reports
-        self.titles = {group: title for report in reports.values() for group, title in report.groups.items()}
-        cases = {case.id: case for report in reports.values() for case in report.cases}
-        found = [{case.id: case for case in report.cases if not _is_of_other(case)} for report in reports.values()]
+        titles = {each.id: each.title for group in current for each in (group, *group)}
+        groups = (each for report in reports.values() for each in report.groups.items())
+        self.titles = {group: titles.get(group, title) for group, title in groups}
+        results = (case for report in reports.values() for case in report.cases)
+        cases = {case.id: replace(case, title=titles.get(case.id, case.title)) for case in results}
+        found = [
+            {case.id: case for case in report.cases if not _is_for_other_release(case)} for report in reports.values()
+        ]
         rows = [Row(cases[id_], [each.get(id_) for each in found]) for id_ in sorted(cases)]
         self.groups = {group: [row for row in rows if row.case.group == group] for group in self.titles}
         """The rows of each group."""
 
     def markdown(self) -> str:
-        """A table of all groups with the cases that did not pass everywhere, and what these have answered."""
+        """Return a table of all groups with the cases that did not pass everywhere, followed by their outcomes."""
         lines = [f"| | {' | '.join(map(_plain, self.reports))} |", "|---" + "|:-:" * len(self.reports) + "|"]
         rows = {group: [row for row in found if not row.is_same] for group, found in self.groups.items() if found}
         for group, differing in rows.items():
@@ -59,36 +67,42 @@ class Matrix:
                 lines.append(f"| {case.id} {_plain(case.title)} | {' | '.join(cells)} |")
         lines += ["", f"{LEGEND}."]
         for row in (row for differing in rows.values() for row in differing):
-            lines += ["", f"**{row.case.id}** ({row.case.level}) {_plain(row.case.title)}", *self._answers(row)]
+            lines += ["", f"**{row.case.id}** ({row.case.level}) {_plain(row.case.title)}", *self._outcomes(row)]
         return "\n".join(lines) + "\n"
 
-    def _answers(self, row: Row) -> Iterator[str]:
-        """What was expected and got; reports with the same answer share a line."""
+    def verdicts(self) -> Iterator[dict[str, object]]:
+        """Yield each case with its verdict by report, which is None where the matrix is blank."""
+        for case, results in (row for rows in self.groups.values() for row in rows):
+            verdicts = {name: each and each.verdict for name, each in zip(self.reports, results, strict=True)}
+            yield {"id": case.id, "level": case.level, "title": case.title, "verdicts": verdicts}
+
+    def _outcomes(self, row: Row) -> Iterator[str]:
+        """Yield the expected and actual values. Reports with the same outcome share a line."""
         names: dict[str, list[str]] = {}
         for name, result in zip(self.reports, row.results, strict=True):
             if result is not None and result.verdict not in (Verdict.PASS, Verdict.SKIP):
                 names.setdefault(outcome(result), []).append(name)
-        for said, found in names.items():
-            yield f"- {', '.join(found)}: {_plain(said)}"
+        for description, found in names.items():
+            yield f"- {', '.join(found)}: {_plain(description)}"
 
 
 def outcome(result: Result) -> str:
-    """What a case expected and got, or why it was not judged, in a line."""
+    """Return the actual and expected values of a case in one line, or the reason why the case has none."""
     if (result.expected, result.got) == (None, None):
-        return " ".join((result.reason or "").split())
+        return " ".join(reason(result).split())
     return f"{text(result.got)} instead of {text(result.expected)}"
 
 
 def share(results: Sequence[Result | None]) -> str:
-    """`12/13`: so many passed of those that were judged."""
-    judged = [each.verdict for each in results if each is not None and each.verdict is not Verdict.SKIP]
-    return f"{judged.count(Verdict.PASS)}/{len(judged)}" if judged else ""
+    """Return `12/13`: the cases that passed, out of those that ran."""
+    tested = [each.verdict for each in results if each is not None and each.verdict is not Verdict.SKIP]
+    return f"{tested.count(Verdict.PASS)}/{len(tested)}" if tested else ""
 
 
-def _is_of_other(case: Result) -> bool:
+def _is_for_other_release(case: Result) -> bool:
     return case.verdict is Verdict.SKIP and case.reason == applicable(case.since, case.until)
 
 
 def _plain(words: str) -> str:
-    """Text that Markdown shows as it is."""
+    """Escape Markdown."""
     return _MARKUP.sub(r"\\\1", words)

@@ -1,16 +1,16 @@
-"""Sends again what a report says was sent in a case, at the same times, and compares the answers."""
+"""Sends the recorded requests of a case again, with the same timing, and compares the responses."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import AsyncExitStack
-from typing import Final
 
 import trio
 
 from pykraft.conformance.case import FailedError
-from pykraft.conformance.report import Exchange
-from pykraft.conformance.wire import Evidence, WireConnection, connected, framed
+from pykraft.conformance.controller.target import Controller, Settings
+from pykraft.conformance.report import Exchange, Report, ReportError
+from pykraft.conformance.wire import Traffic, WireConnection, connected, framed
 from pykraft.journal.compare import comparable, differences
 from pykraft.journal.replay import Substitutes
 from pykraft.journal.request import Request, decode_answer
@@ -19,59 +19,70 @@ from pykraft.protocol.frame import encode_request
 from pykraft.security.client import ClientSecurity
 from pykraft.transport import KafkaRequest
 
-SILENCE_S: Final = 0.3
-"""How long nothing has to come where nothing came."""
+
+async def replay_case(
+    report: Report,
+    case_id: str,
+    show: Callable[[str, list[str]], None],
+    address: str | None = None,
+    security: ClientSecurity | None = None,
+) -> None:
+    """Replay a case against the report's controller, or the one at `address`. Raises ReportError, OSError."""
+    if report.target.kind != "controller":
+        raise ReportError("only controller cases can be replayed: run a broker case again with --case")
+    result = next((each for each in report.cases if each.id == case_id.upper()), None)
+    if result is None or not result.wire:
+        raise ReportError(f"the report has no recorded requests of case {case_id}")
+    target = await Controller.find(Settings([address or report.target.address], security=security))
+    substitutes = Substitutes((await target.facts()).cluster_id, report.target.cluster_id)
+    await CaseReplay(target.address, target.settings, substitutes, show).run(result.wire)
 
 
 class CaseReplay:
-    """Connections to a controller, one for each in the report.
+    """Replays a case against a controller, with one connection for each recorded connection.
 
-    Broker epochs and the ids of topics are replaced by those of the new answers. `show` gets what was asked or awaited,
-    and how the answer differs by the rules of `pykraft journal diff`.
+    Broker epochs and topic ids are replaced by those in the new responses. `show` gets a label for each response, and
+    its differences by the rules of `pykraft journal diff`.
     """
 
     def __init__(
-        self,
-        address: str,
-        substitutes: Substitutes,
-        patience_s: float,
-        show: Callable[[str, list[str]], None],
-        security: ClientSecurity | None = None,
+        self, address: str, settings: Settings, substitutes: Substitutes, show: Callable[[str, list[str]], None]
     ) -> None:
         self._address = address
         self._substitutes = substitutes
-        self._patience_s = patience_s
+        self._settings = settings
         self._show = show
-        self._security = security
-        self._evidence = Evidence()
+        self._traffic = Traffic()
         self._connections: dict[int, WireConnection] = {}
-        self._asked: dict[int, list[Request]] = {}
-        """By connection, what has no answer yet."""
+        self._pending: dict[int, list[Request]] = {}
+        """The requests without a response so far, by connection."""
 
     async def run(self, wire: list[Exchange]) -> None:
-        """Send it all. Raises OSError when nobody is there."""
+        """Send all requests. Raises OSError when the controller cannot be reached."""
         begun_s = trio.current_time()
         async with AsyncExitStack() as exits:
             for exchange in wire:
                 number, data = exchange.connection, bytes.fromhex(exchange.hex)
                 if number not in self._connections:
-                    connecting = connected(self._address, self._evidence, self._patience_s, self._security)
+                    connecting = connected(
+                        self._address, self._traffic, self._settings.timeout_s, self._settings.security
+                    )
                     self._connections[number] = await exits.enter_async_context(connecting)
                 if exchange.to == "target":
                     await trio.sleep_until(begun_s + exchange.t)
-                    await self._connections[number].send(self._adapted(number, data))
+                    await self._connections[number].send_bytes(self._adapted(number, data))
                 else:
                     await self._compare(number, data)
-            for number, asked in self._asked.items():
-                if asked and self._connections[number].is_usable:
-                    await self._require_silence(number, asked)
+            for number, pending in self._pending.items():
+                if pending and self._connections[number].is_usable:
+                    await self._expect_no_response(number, pending)
 
     def _adapted(self, number: int, data: bytes) -> bytes:
-        """What was sent, with the values of the new answers. Odd bytes stay as they are."""
+        """Return a recorded frame with the ids and epochs of the new responses. Malformed frames stay as they are."""
         request = Request(KafkaRequest(data[4:], "", is_incoming=True), 0)
         if not request.is_readable:
             return data
-        self._asked.setdefault(number, []).append(request)
+        self._pending.setdefault(number, []).append(request)
         try:
             if framed(encode_request(request.header, request.message)) != data:
                 return data
@@ -81,35 +92,35 @@ class CaseReplay:
             return data
 
     async def _compare(self, number: int, recorded: bytes) -> None:
-        connection, asked = self._connections[number], self._asked.get(number)
-        request = asked.pop(0) if asked else None
-        what = "the connection" if request is None else f"{request.api} v{request.version}"
+        connection, pending = self._connections[number], self._pending.get(number)
+        request = pending.pop(0) if pending else None
+        label = "the connection" if request is None else f"{request.api} v{request.version}"
         try:
             if not recorded:
                 await connection.closes()
-                self._show(what, [])
+                self._show(label, [])
                 return
             frame = await connection.frame()
         except FailedError as failure:
-            self._show(what, [f"{failure.got} instead of {failure.expected}"])
+            self._show(label, [f"{failure.got} instead of {failure.expected}"])
             return
-        self._show(what, self._differences(request, recorded[4:], frame))
+        self._show(label, self._differences(request, recorded[4:], frame))
 
-    def _differences(self, request: Request | None, recorded: bytes, answered: bytes) -> list[str]:
+    def _differences(self, request: Request | None, recorded: bytes, received: bytes) -> list[str]:
         if request is None:
-            return [] if recorded == answered else ["other bytes"]
+            return [] if recorded == received else ["different bytes"]
         try:
-            old, new = (decode_answer(request.header, each) for each in (recorded, answered))
+            old, new = (decode_answer(request.header, each) for each in (recorded, received))
         except ProtocolError as error:
-            return [] if recorded == answered else [f"an answer that cannot be decoded: {error}"]
+            return [] if recorded == received else [f"a response that cannot be decoded: {error}"]
         self._substitutes.learn(old, new)
         return list(differences(*(comparable(each, request.version) for each in (old, new))))
 
-    async def _require_silence(self, number: int, asked: list[Request]) -> None:
-        what = f"{asked[0].api} v{asked[0].version}"
+    async def _expect_no_response(self, number: int, pending: list[Request]) -> None:
+        label = f"{pending[0].api} v{pending[0].version}"
         try:
-            await self._connections[number].frame(SILENCE_S)
+            await self._connections[number].frame(self._settings.quiet_s)
         except FailedError:
-            self._show(what, [])
+            self._show(label, [])
         else:
-            self._show(what, ["an answer instead of none"])
+            self._show(label, ["a response instead of none"])

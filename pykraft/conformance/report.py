@@ -1,51 +1,57 @@
-"""The results of a run. Other programs read their JSON: no field ever changes its meaning, new ones may come."""
+"""The results of a run. Other programs read the JSON: no field ever changes its meaning, and new ones may be added."""
 
 from __future__ import annotations
 
 import gzip
 import math
+import re
 import zlib
 from collections import Counter
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from enum import StrEnum
 from pathlib import Path
-from typing import Any, Final
+from typing import Annotated, Any, Final
 
 import msgspec
 
 from pykraft.conformance.case import Case
 from pykraft.conformance.wire import Sent, frames
 from pykraft.errors import PykraftError
+from pykraft.formats import check_format_version
 from pykraft.journal.request import Request
 from pykraft.protocol.errors import ProtocolError, error_name
 from pykraft.transport import KafkaRequest
 
 SUITE: Final = "1"
-"""The version of the suite: it changes when a case judges something else than before."""
+"""The version of the cases. It changes when a case checks something else than before."""
+FORMAT: Final = 1
+"""The version of the JSON. It changes only when older readers would misread a report."""
 
 
 class Verdict(StrEnum):
-    """How a case ended."""
+    """The outcome of a case."""
 
     PASS = "pass"
     WARN = "warn"
-    """A SHOULD that is not so."""
+    """A case of level SHOULD has failed."""
     FAIL = "fail"
     KNOWN = "known"
-    """A failure that was expected."""
+    """A case has failed that is listed as a known failure."""
     SKIP = "skip"
     ERROR = "error"
-    """The suite could not judge: a defect of its own, or no connection."""
+    """The suite itself has failed, so the case says nothing about the target."""
 
 
 class ReportError(PykraftError, ValueError):
-    """A file is no report; the message names it."""
+    """A file is not a report, or a report lacks what a command needs."""
 
 
 class Exchange(msgspec.Struct, omit_defaults=True):
-    """A frame that was sent: `to` is `target` or `suite`, `t` are seconds since the case began. An empty one means that
-    the connection was closed."""
+    """One frame, sent `to` the `target` or the `suite`, `t` seconds after the case began.
+
+    An empty `hex` means that the sender closed the connection.
+    """
 
     t: float
     connection: int
@@ -56,9 +62,9 @@ class Exchange(msgspec.Struct, omit_defaults=True):
 
 
 class Result(msgspec.Struct):
-    """A case and how it ended. `expected` and `got` are texts, or fields by Kafka's names."""
+    """A case and its verdict. `expected` and `got` are texts, or fields by Kafka's names."""
 
-    id: str
+    id: Annotated[str, msgspec.Meta(pattern=r"^[\w-]+$")]  # It becomes the file name of a page.
     group: str
     level: str
     title: str
@@ -74,8 +80,7 @@ class Result(msgspec.Struct):
 
 
 class Target(msgspec.Struct):
-    """What was judged: a `controller` or a `broker`. `name` and `version` are what it looks like, `kafka` and `3.9`, as
-    it does not say what it is."""
+    """The `controller` or `broker` under test. `name` and `version`, such as `kafka` and `3.9`, are inferred."""
 
     kind: str
     node_id: int | None
@@ -88,7 +93,7 @@ class Target(msgspec.Struct):
 
 
 class Report(msgspec.Struct):
-    """A whole run. `command` is how to run it again, `time` when it began (ISO 8601, UTC)."""
+    """A whole run. `command` repeats the run, and `time` is its start (ISO 8601, UTC)."""
 
     suite: str
     time: str
@@ -98,26 +103,46 @@ class Report(msgspec.Struct):
     seconds: float
     summary: Mapping[str, int]
     groups: Mapping[str, str]
-    """Their titles."""
+    """The title of each group."""
     cases: list[Result]
+    format: int = FORMAT
+
+
+class _Header(msgspec.Struct):
+    format: Any = None
 
 
 def load(path: Path) -> Report:
-    """A report that was written to a file, `.gz` or not. Raises OSError, ReportError."""
+    """Read a report, which may be compressed (`.gz`). Raises OSError, ReportError, FormatVersionError."""
     data = path.read_bytes()
     try:
-        return msgspec.json.decode(gzip.decompress(data) if path.suffix == ".gz" else data, type=Report)
+        data = gzip.decompress(data) if path.suffix == ".gz" else data
+        check_format_version(msgspec.json.decode(data, type=_Header).format, FORMAT, str(path))
+        return msgspec.json.decode(data, type=Report)
     except (msgspec.MsgspecError, gzip.BadGzipFile, zlib.error, EOFError) as error:
-        raise ReportError(f"{path} is no report of `pykraft conformance … --report`: {error}") from error
+        raise ReportError(f"{path} is not a report of `pykraft conformance … --report`: {error}") from error
 
 
 def applicable(since: object, until: object) -> str:
-    """For which releases a case is."""
+    """Return the stored reason for skipping a case of other releases. Readers of reports compare this text."""
     return f"since {since}" if until is None else f"of {since} to {until}"
 
 
+def reason(result: Result) -> str:
+    """Return `result.reason` for display. Reports store the reasons for skipped cases in a short, stable form."""
+    stored = result.reason or ""
+    if stored == applicable(result.since, result.until):
+        return f"only for {releases(result)}"
+    return f"needs {stored.replace('--like-kafka', '--release')}" if re.fullmatch(r"--[\w-]+", stored) else stored
+
+
+def releases(result: Result) -> str:
+    """Return the releases that a case applies to."""
+    return f"Kafka {result.since} {'and later' if result.until is None else f'to {result.until}'}"
+
+
 def result(case: Case[Any], verdict: Verdict, **fields: Any) -> Result:
-    """The result of a case."""
+    """Build the result of a case."""
     return Result(
         id=case.id, group=case.id.rpartition("-")[0], level=case.level, title=case.title, source=case.source,
         since=str(case.since), until=None if case.until is None else str(case.until), verdict=verdict, **fields,
@@ -125,15 +150,17 @@ def result(case: Case[Any], verdict: Verdict, **fields: Any) -> Result:
 
 
 def summary(results: Iterable[Result]) -> dict[str, int]:
-    """How many cases ended in which way."""
+    """Count the cases by verdict."""
     counted = Counter(each.verdict for each in results)
     return {verdict.value: counted[verdict] for verdict in Verdict}
 
 
 def text(value: object) -> str:
-    """What was expected or got, in a line: an error code has its name."""
+    """Format an expected or actual value in one line, with the names of error codes."""
     if isinstance(value, Mapping):
-        return ", ".join(f"{name} {_field(str(name), each)}" for name, each in value.items())
+        return ", ".join(
+            f"{name}{':' * isinstance(each, str)} {_field(str(name), each)}" for name, each in value.items()
+        )
     return "nothing" if value is None else str(value)
 
 
@@ -144,8 +171,8 @@ def _field(name: str, value: object) -> str:
     return str(value)
 
 
-def conversation(sent: Iterable[Sent], bytes_max: float = math.inf) -> list[Exchange]:
-    """What was said, with the API of each request; only what comes before there are more bytes than that."""
+def exchanges(sent: Iterable[Sent], bytes_max: float = math.inf) -> list[Exchange]:
+    """Return the frames in order of time, with the API of each request, up to a total of `bytes_max` bytes."""
     found, size = [], 0
     for each in sorted(frames(list(sent)), key=lambda each: each.time_s):
         size += len(each.data)
@@ -156,7 +183,7 @@ def conversation(sent: Iterable[Sent], bytes_max: float = math.inf) -> list[Exch
         )
         if each.is_request and each.data:
             request = Request(KafkaRequest(each.data[4:], "", is_incoming=True), 0)
-            with suppress(ProtocolError):  # Not everything is meant to be a request.
+            with suppress(ProtocolError):  # Some cases send malformed requests on purpose.
                 exchange.api, exchange.version = request.api, request.version
         found.append(exchange)
     return found

@@ -1,4 +1,4 @@
-"""A run as text: a line for each group, failures in full, a summary."""
+"""Prints a run: a line for each group, the details of each failure, and a summary."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Final, TextIO
 
 from pykraft.conformance.case import Case, Group
-from pykraft.conformance.report import Report, Result, Target, Verdict, text
+from pykraft.conformance.report import Report, Result, Target, Verdict, reason, text
 from pykraft.conformance.runner import Watcher
 from pykraft.conformance.transcript import text_lines
 from pykraft.image.metadata_version import MetadataVersion
@@ -19,16 +19,16 @@ _SHOWN: Final[Mapping[Verdict, str]] = {
     Verdict.FAIL: "failed",
     Verdict.KNOWN: "known failures",
     Verdict.SKIP: "skipped",
-    Verdict.ERROR: "not judged",
+    Verdict.ERROR: "suite errors",
 }
 _IN_FULL: Final = (Verdict.WARN, Verdict.FAIL, Verdict.ERROR)
 _LABEL_WIDTH: Final = 10
 REASONS_MAX: Final = 4
-"""Reasons for skipped cases in the last line; those of the fewest cases are left out."""
+"""The number of skip reasons in the summary. The rarest reasons are left out."""
 
 
-class Screen(Watcher):
-    """Prints a run as it goes on. `again` gives the command that runs a case alone."""
+class TerminalReporter(Watcher):
+    """Prints the progress and results of a run. `again` returns the command that runs one case alone."""
 
     def __init__(self, out: TextIO, again: Callable[[str], str], *, verbose: bool = False) -> None:
         self._out = out
@@ -54,7 +54,7 @@ class Screen(Watcher):
                 self._print(brief(result))
 
     def target(self, target: Target) -> None:
-        """Says what is judged."""
+        """Print a description of the target."""
         known = {
             "of cluster ": target.cluster_id,
             "at ": target.address,
@@ -65,9 +65,9 @@ class Screen(Watcher):
         self._print(f"{name} {', '.join(f'{label}{value}' for label, value in known.items() if value is not None)}")
 
     def summary(self, report: Report) -> None:
-        """The last line."""
-        reasons = Counter(each.reason or "" for each in report.cases if each.verdict is Verdict.SKIP)
-        shown = [f"{count} {reason}" for reason, count in reasons.most_common(REASONS_MAX)]
+        """Print the summary."""
+        reasons = Counter(reason(each) for each in report.cases if each.verdict is Verdict.SKIP)
+        shown = [f"{count} {why}" for why, count in reasons.most_common(REASONS_MAX)]
         shown += ["…"] * (len(reasons) > REASONS_MAX)
         why = f" ({', '.join(shown)})" if shown else ""
         self._print(f"{len(report.cases)} cases: {counts(report.cases)}{why}   {report.seconds:.0f} s")
@@ -78,7 +78,7 @@ class Screen(Watcher):
 
 
 def _level(metadata_version: int | None) -> str | None:
-    """A metadata.version as Kafka writes it; its number when a newer release has it."""
+    """Format a metadata.version as Kafka does, or as a number if it is newer than pykraft."""
     try:
         return None if metadata_version is None else MetadataVersion(metadata_version).text
     except ValueError:
@@ -86,27 +86,27 @@ def _level(metadata_version: int | None) -> str | None:
 
 
 def counts(results: Sequence[Result]) -> str:
-    """`16 passed, 1 failed`; what was skipped comes last."""
+    """Return the counts by verdict, such as `16 passed, 1 failed`."""
     counted = Counter(each.verdict for each in results)
     return ", ".join(f"{counted[verdict]} {word}" for verdict, word in _SHOWN.items() if counted[verdict])
 
 
 def brief(result: Result) -> str:
-    """A case that needs no attention, in a line."""
-    reason = f" ({result.reason})" if result.reason else ""
-    return f"  {result.id:<9} {_SHOWN[result.verdict].removesuffix('s')}: {result.title}{reason}"
+    """Return one line for a case that needs no attention."""
+    why = f" ({reason(result)})" if result.reason else ""
+    return f"  {result.id:<9} {_SHOWN[result.verdict].removesuffix('s')}: {result.title}{why}"
 
 
 def details(result: Result, again: str) -> Iterator[str]:
-    """What a case expected and got; `again` is the command that runs it alone."""
+    """Yield the expected and actual values of a case. `again` is the command that runs the case alone."""
     yield f"  {result.id}  {result.level}  {result.title}"
     is_compared = (result.expected, result.got) != (None, None)
     facts = {
         "expected": text(result.expected) if is_compared else None,
         "got": text(result.got) if is_compared else None,
         "reason": result.reason,
-        "why": f"{result.source} (Kafka)",
-        "again": again,
+        "source": f"{result.source} (Kafka)",
+        "rerun": again,
     }
     for label, fact in facts.items():
         if fact:

@@ -1,4 +1,4 @@
-"""Connections to what is judged; every byte of them is kept, so that a failure can show the conversation."""
+"""Connections to the target. Their bytes are recorded, so that a failure can show the requests and responses."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from typing import Any, Final
 
 import trio
 
+from pykraft.address import HostPort
 from pykraft.conformance.case import FailedError
 from pykraft.protocol.api import ApiKey, response_class
 from pykraft.protocol.errors import ProtocolError
@@ -23,34 +24,34 @@ from pykraft.transport import FrameError, FrameStream, secured
 CLIENT_ID: Final = "pykraft-conformance"
 CONNECT_TIMEOUT_S: Final = 10.0
 CLOSED_WITHIN_S: Final = 1.0
-"""How soon a connection has to end that must be closed."""
+"""How soon the target must close a connection when a case expects that."""
 NO_TAGS: Final = b"\0"
 KEPT_BYTES_MAX: Final = 1 << 20
-"""Of the bytes of a case; what comes later is only counted."""
+"""The most bytes that are recorded for one case."""
 
 
 @dataclass(frozen=True, slots=True)
 class Sent:
-    """Bytes that went one way on a connection: `time_s` after the case began, to the target or from it.
+    """Bytes sent in one direction on a connection, `time_s` after the case began.
 
-    Without any bytes, that side has closed the connection. With `target_asks` the target has opened it, and sends the
-    requests.
+    Empty `data` means that the sender closed the connection. With `target_is_client`, the target opened the connection
+    and sends the requests.
     """
 
     time_s: float
     connection: int
     to_target: bool
     data: bytes
-    target_asks: bool = False
+    target_is_client: bool = False
 
     @property
     def is_request(self) -> bool:
-        """Whether a frame of this connection is a request when it goes this way."""
-        return self.to_target != self.target_asks
+        """Whether frames in this direction are requests."""
+        return self.to_target != self.target_is_client
 
 
-class Evidence:
-    """What was said in a case, on all of its connections."""
+class Traffic:
+    """The recorded bytes of a case, on all of its connections."""
 
     def __init__(self) -> None:
         self._begun_s = trio.current_time()
@@ -62,32 +63,32 @@ class Evidence:
         return iter(self._kept)
 
     def include(self, earlier: Iterable[Sent]) -> None:
-        """Begin with what was said before the case, if that is what it judges."""
+        """Prepend traffic from before the case, because the case checks it."""
         self._kept[:0] = earlier
 
     def connection(self) -> int:
-        """The number of a new connection."""
+        """Return the number for a new connection."""
         self._connections += 1
         return self._connections
 
     def add(self, connection: int, data: bytes, *, to_target: bool) -> None:
-        """Keep these bytes, unless there are KEPT_BYTES_MAX already."""
+        """Record these bytes, unless the total exceeds KEPT_BYTES_MAX."""
         self._size += len(data)
         if self._size <= KEPT_BYTES_MAX:
             self._kept.append(Sent(trio.current_time() - self._begun_s, connection, to_target, data))
 
 
 class RecordedStream(trio.abc.Stream):
-    """A stream whose bytes are kept, as they are inside of TLS; `socket_stream` is below TLS."""
+    """A stream that records its bytes, as plaintext if there is TLS. `socket_stream` is the stream below TLS."""
 
-    def __init__(self, stream: trio.abc.Stream, socket_stream: trio.SocketStream, evidence: Evidence) -> None:
+    def __init__(self, stream: trio.abc.Stream, socket_stream: trio.SocketStream, traffic: Traffic) -> None:
         self._stream = stream
         self._socket = socket_stream
-        self._evidence = evidence
-        self._number = evidence.connection()
+        self._traffic = traffic
+        self._number = traffic.connection()
 
     async def send_all(self, data: bytes | bytearray | memoryview) -> None:
-        self._evidence.add(self._number, bytes(data), to_target=True)
+        self._traffic.add(self._number, bytes(data), to_target=True)
         await self._stream.send_all(data)
 
     async def wait_send_all_might_not_block(self) -> None:
@@ -95,15 +96,15 @@ class RecordedStream(trio.abc.Stream):
 
     async def receive_some(self, max_bytes: int | None = None) -> bytes:
         data = bytes(await self._stream.receive_some(max_bytes))
-        self._evidence.add(self._number, data, to_target=False)
+        self._traffic.add(self._number, data, to_target=False)
         return data
 
     def reset(self) -> None:
-        """Have the connection reset, not closed in order, when it is closed."""
+        """Make `aclose` send a TCP reset."""
         self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
 
     async def send_eof(self) -> None:
-        """Say that nothing more comes; the other way stays open."""
+        """Half-close the connection: the target can still send."""
         await self._socket.send_eof()
 
     async def aclose(self) -> None:
@@ -111,95 +112,95 @@ class RecordedStream(trio.abc.Stream):
 
 
 class WireConnection:
-    """A connection to the target, for requests and for any other bytes. What does not come in `patience_s`, fails."""
+    """A connection to the target, for requests and for raw bytes. `timeout_s` is the response timeout."""
 
-    def __init__(self, stream: RecordedStream, patience_s: float, client_id: str = CLIENT_ID) -> None:
+    def __init__(self, stream: RecordedStream, timeout_s: float, client_id: str = CLIENT_ID) -> None:
         self.stream = stream
         self.is_usable = True
         self._frames = FrameStream(stream)
-        self._patience_s = patience_s
+        self._timeout_s = timeout_s
         self._client_id = client_id
         self._correlation_id = 0
 
-    def request(self, request: Message, version: int) -> bytes:
-        """The frame of a request, without its length."""
+    def encode(self, request: Message, version: int) -> bytes:
+        """Return the frame of a request, without its size prefix."""
         self._correlation_id += 1
         header = RequestHeaderData(request.API_KEY, version, self._correlation_id, self._client_id)
         return encode_request(header, request)
 
-    async def ask(self, request: Message, version: int, patience_s: float | None = None) -> Any:
-        """The response to a request. Raises FailedError when none comes that can be decoded without a byte left."""
-        await self.send(framed(self.request(request, version)))
-        return await self.response(ApiKey(request.API_KEY), version, self._correlation_id, patience_s)
+    async def send(self, request: Message, version: int, timeout_s: float | None = None) -> Any:
+        """Send a request and return the response. Raises FailedError for a missing, malformed or too long response."""
+        await self.send_bytes(framed(self.encode(request, version)))
+        return await self.response(ApiKey(request.API_KEY), version, self._correlation_id, timeout_s)
 
     async def response(
-        self, key: ApiKey, version: int, correlation_id: int | None = None, patience_s: float | None = None
+        self, key: ApiKey, version: int, correlation_id: int | None = None, timeout_s: float | None = None
     ) -> Any:
-        """The next response, to a request of that API and version. Raises FailedError."""
-        frame = await self.frame(patience_s)
+        """Read the next response, to a request of this API and version. Raises FailedError."""
+        frame = await self.frame(timeout_s)
         name = response_class(key).__name__.removesuffix("Data")
         try:
             header, _, body = decode_response(frame, key, version)
         except ProtocolError as error:
-            raise FailedError(f"{name} v{version}", f"{len(frame)} bytes that are none: {error}") from error
+            raise FailedError(f"{name} v{version}", f"{len(frame)} bytes that cannot be decoded: {error}") from error
         if correlation_id is not None and header.correlation_id != correlation_id:
             self.is_usable = False
             raise FailedError(f"correlation id {correlation_id}", f"correlation id {header.correlation_id}")
         return body
 
-    async def send(self, data: bytes) -> None:
-        """Send any bytes; a connection that is closed already is noticed when something is received."""
+    async def send_bytes(self, data: bytes) -> None:
+        """Send raw bytes. A closed connection shows at the next read."""
         try:
             await self.stream.send_all(data)
         except trio.BrokenResourceError:
             self.is_usable = False
 
-    async def frame(self, patience_s: float | None = None) -> bytes:
-        """The next frame that comes. Raises FailedError when the connection ends, or nothing comes in time."""
-        patience_s = self._patience_s if patience_s is None else patience_s
-        got = f"nothing within {patience_s:g} s"
-        with trio.move_on_after(patience_s):
+    async def frame(self, timeout_s: float | None = None) -> bytes:
+        """Read the next frame. Raises FailedError when the connection closes or the timeout passes."""
+        timeout_s = self._timeout_s if timeout_s is None else timeout_s
+        got = f"no response within {timeout_s:g} s"
+        with trio.move_on_after(timeout_s):
             try:
                 frame = await self._frames.read()
                 if frame is not None:
                     return frame
-                got = "the connection was closed"
+                got = "a closed connection"
             except (FrameError, trio.BrokenResourceError) as error:
-                got = str(error) or "the connection was reset"
+                got = str(error) or "a connection reset"
         self.is_usable = False
-        raise FailedError("an answer", got)
+        raise FailedError("a response", got)
 
     async def closes(self) -> None:
-        """Wait until the target closes the connection. Raises FailedError when it sends something or does not."""
+        """Wait until the target closes the connection. Raises FailedError when it responds or keeps it open."""
         self.is_usable = False
-        within_s = min(CLOSED_WITHIN_S, self._patience_s)
-        got: object = f"it is open after {within_s:g} s"
+        within_s = min(CLOSED_WITHIN_S, self._timeout_s)
+        got: object = f"an open connection after {within_s:g} s"
         with trio.move_on_after(within_s):
             try:
                 data = await self.stream.receive_some()
                 if not data:
                     return
-                got = f"an answer: {data[:32].hex()}"
+                got = f"a response: {data[:32].hex()}"
             except trio.BrokenResourceError:
                 return
-        raise FailedError("the connection is closed", got)
+        raise FailedError("a closed connection", got)
 
 
 @asynccontextmanager
 async def connected(
-    address: str, evidence: Evidence, patience_s: float, security: ClientSecurity | None = None
+    address: str, traffic: Traffic, timeout_s: float, security: ClientSecurity | None = None
 ) -> AsyncIterator[WireConnection]:
-    """A connection to `host:port`, whose bytes are kept. Raises OSError."""
-    host, _, port = address.rpartition(":")
+    """Open a recorded connection to HOST:PORT. Raises OSError, AddressError."""
+    host, port = HostPort.parse(address)
     try:
         with trio.fail_after(CONNECT_TIMEOUT_S):
-            stream = await trio.open_tcp_stream(host.strip("[]"), int(port))
+            stream = await trio.open_tcp_stream(host, port)
     except trio.TooSlowError:
-        raise TimeoutError(f"{address} took no connection within {CONNECT_TIMEOUT_S:g} s") from None
+        raise TimeoutError(f"{address} accepted no connection within {CONNECT_TIMEOUT_S:g} s") from None
     async with stream:
-        inside = await secured(stream, host.strip("[]"), security)
-        async with RecordedStream(inside, stream, evidence) as recorded:
-            yield WireConnection(recorded, patience_s)
+        inside = await secured(stream, host, security)
+        async with RecordedStream(inside, stream, traffic) as recorded:
+            yield WireConnection(recorded, timeout_s)
 
 
 def raw_request(
@@ -211,21 +212,21 @@ def raw_request(
     client_id: bytes | None = CLIENT_ID.encode(),
     tags: bytes = b"",
 ) -> bytes:
-    """The frame of a request whose bytes are free to choose, without its length.
+    """Build the frame of a request from raw parts, without its size prefix.
 
-    `tags` are those of the header: none before the first flexible version, then a block that is `NO_TAGS` when empty.
+    `tags` are the header's tagged fields: absent before the first flexible version, and `NO_TAGS` when empty.
     """
     size = -1 if client_id is None else len(client_id)
     return struct.pack(">hhih", key, version, correlation_id, size) + (client_id or b"") + tags + body
 
 
 def framed(frame: bytes) -> bytes:
-    """A frame with its length in front."""
+    """Return the frame with its size prefix."""
     return struct.pack(">i", len(frame)) + frame
 
 
 def frames(sent: Sequence[Sent]) -> Iterator[Sent]:
-    """What was said, a frame each as far as it is framed: one that came in pieces has the time of its last one."""
+    """Reassemble the recorded bytes into frames, as far as possible. A frame has the time of its last bytes."""
     unfinished: dict[tuple[int, bool], bytes] = {}
     last: dict[tuple[int, bool], Sent] = {}
     for each in sent:

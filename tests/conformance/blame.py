@@ -11,7 +11,7 @@ from pykraft.conformance.runner import Watcher
 
 FAILED = (Verdict.FAIL, Verdict.ERROR)
 OBSERVED_IN = dict.fromkeys(("C-TIM-02", "C-TIM-03", "C-TIM-07"), "C-TIM-01")
-"""Cases that say nothing themselves: they judge what was seen in another one."""
+"""Cases that say nothing themselves: they check what was seen in another one."""
 
 
 class Changes(Watcher):
@@ -25,9 +25,9 @@ class Changes(Watcher):
         self._begun.append((case.id, self._count()))
 
     def wrongly_blamed(self, results: Iterable[Result], api: object = None, *, lasts: bool = False) -> list[str]:
-        """The cases that have failed though the mutant has changed nothing that they judge.
+        """The cases that have failed though the mutant has changed nothing that they check.
 
-        That is what is said in them, and earlier requests of the mutant's `api` that they quote. What `lasts` concerns
+        That is their traffic, and earlier requests of the mutant's `api` that they quote. What `lasts` concerns
         every later case.
         """
         ends = [count for _, count in self._begun[1:]] + [self._count()]

@@ -24,7 +24,7 @@ class Nothing:
 
     def __init__(self, name: str = "kafka") -> None:
         self.name = name
-        self.judged: list[str] = []
+        self.tested: list[str] = []
         self.leader_epoch = 1
         self.session_s = 9.0
 
@@ -36,14 +36,16 @@ class Nothing:
         return Target("controller", 1, "127.0.0.1:9093", "cluster", self.name, "3.9", 21, {18: (0, 4)})
 
 
-def _add(id_: str, level: Level = Level.MUST, since: str = "3.4", needs: Option | None = None, **what: object) -> None:
+def _add(
+    id_: str, level: Level = Level.MUST, since: str = "3.4", needs: Option | None = None, **outcome: object
+) -> None:
     @GROUP.case(f"C-MUP-{id_}", level, f"it {MARKUP}", source="Source.java", mutant=MUTANT, since=since, needs=needs)
     async def check(target: Nothing) -> None:
-        target.judged.append(id_)
-        if "error" in what:
-            raise what["error"]  # type: ignore[misc]  # this entry is an exception
-        if "code" in what:
-            expect(BrokerHeartbeatResponseData(error_code=ErrorCode.NOT_CONTROLLER), error_code=what["code"])
+        target.tested.append(id_)
+        if "error" in outcome:
+            raise outcome["error"]  # type: ignore[misc]  # this entry is an exception
+        if "code" in outcome:
+            expect(BrokerHeartbeatResponseData(error_code=ErrorCode.NOT_CONTROLLER), error_code=outcome["code"])
 
 
 _add("01")

@@ -1,4 +1,4 @@
-"""Nightly: the whole suite, once for each mutant. No case fails unless it judges what the mutant has changed."""
+"""Nightly: the whole suite, once for each mutant. No case fails unless it checks what the mutant has changed."""
 
 from __future__ import annotations
 
@@ -13,20 +13,22 @@ import pykraft.testing
 from pykraft.conformance.case import KEEPS_OPEN, Case, Option
 from pykraft.conformance.controller import groups
 from pykraft.conformance.controller.target import Controller, Settings
-from pykraft.conformance.runner import Choice, run
+from pykraft.conformance.runner import Selection, run
+from pykraft.controller.releases import Release
 from pykraft.faults.kinds import ON
-from tests.conformance import test_broker_cases as brokers
+from tests.conformance import broker_runs as brokers
 from tests.conformance.blame import Changes
-from tests.conformance.test_controller_cases import CASES, RELEASE
 
-PATIENCE_S: Final = 0.5
+CASES: Final = [case for group in groups() for case in group if case.needs is not Option.ZOOKEEPER]
+RELEASE: Final = Release(3, 9)
+RESPONSE_TIMEOUT_S: Final = 0.5
 SESSION_MS: Final = 3000
 OPTIONS: Final[dict[str, Any]] = {
     "authorizer_class_name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     "allow_everyone_if_no_acl_found": True,
     "metadata_log_max_record_bytes_between_snapshots": 5000,
     "broker_session_timeout_ms": SESSION_MS,
-    "metadata_max_idle_interval_ms": 200,  # A NoOpRecord comes within PATIENCE_S.
+    "metadata_max_idle_interval_ms": 200,  # A NoOpRecord comes within RESPONSE_TIMEOUT_S.
 }
 
 pytestmark = pytest.mark.skipif(
@@ -38,12 +40,14 @@ async def failures(case: Case[Controller]) -> list[str]:
     """What fails though the mutant of this case has changed nothing there."""
     async with pykraft.testing.async_controller(release=str(RELEASE), seed=1, **OPTIONS) as c:
         await c.restart()
-        settings = Settings([c.address], like_kafka=RELEASE, seed=1, patience_s=PATIENCE_S, session_s=SESSION_MS / 1000)
+        settings = Settings(
+            [c.address], like_kafka=RELEASE, seed=1, timeout_s=RESPONSE_TIMEOUT_S, session_s=SESSION_MS / 1000
+        )
         target = await Controller.find(settings)
         rule = ON.make(c.sync.rules, {**case.mutant, "optional": True})
         changes = Changes(lambda: rule.applied)
-        choice = Choice(like_kafka=RELEASE, strict=True, allowed=[Option.DISRUPTIVE])
-        return changes.wrongly_blamed(await run(groups(), target, choice, watcher=changes))
+        selection = Selection(like_kafka=RELEASE, strict=True, allowed=[Option.DISRUPTIVE])
+        return changes.wrongly_blamed(await run(groups(), target, selection, watcher=changes))
 
 
 @pytest.mark.parametrize(
@@ -58,8 +62,8 @@ def test_controllers(case: Case[Controller]) -> None:
 @pytest.mark.parametrize("case", brokers.CASES, ids=lambda case: case.id)
 def test_brokers(tmp_path: Path, case: Case[Any]) -> None:
     all_groups = f"{case.id[0]}-*"
-    for pace in brokers.PACES:  # On a loaded machine a good broker is too slow for the first.
-        blamed = trio.run(brokers.judged, tmp_path / str(pace[0]), all_groups, case.mutant, *pace).wrongly_blamed
+    for timing in brokers.TIMINGS:  # On a loaded machine a good broker is too slow for the first.
+        blamed = trio.run(brokers.run_cases, tmp_path / str(timing[0]), all_groups, case.mutant, *timing).wrongly_blamed
         unrelated = [each for each in blamed if not each.startswith(f"{case.id}:")]
         if not unrelated:
             break

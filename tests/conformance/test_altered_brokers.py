@@ -11,7 +11,7 @@ import trio
 
 from pykraft.conformance.case import Mutant, on
 from pykraft.conformance.report import Verdict
-from tests.conformance.test_broker_cases import QUICK, judged
+from tests.conformance.broker_runs import QUICK, run_cases
 
 ALTERED: Final[dict[str, Mutant]] = {
     "B-HB-05": on("BrokerHeartbeat", every=5, change_request={"broker_epoch": 3}),
@@ -28,7 +28,7 @@ pytestmark = pytest.mark.skipif(
 
 @pytest.mark.parametrize("case", ALTERED)
 def test_the_right_case_finds_it(tmp_path: Path, case: str) -> None:
-    results = trio.run(judged, tmp_path, "B-*", ALTERED[case], *QUICK).results
+    results = trio.run(run_cases, tmp_path, "B-*", ALTERED[case], *QUICK).results
     failed = [each.id for each in results if each.verdict is not Verdict.PASS]
     assert case in failed
     # What an epoch is for is seen after a change of the controller, too.

@@ -1,4 +1,4 @@
-"""A controller that somebody else has changed: a proxy alters what it says, in ways that no case was written for.
+"""A controller that somebody else has changed: a proxy alters its responses, in ways that no case was written for.
 
 The cases whose titles say what is wrong fail, and those about something else do not.
 """
@@ -16,7 +16,7 @@ import pykraft.testing
 from pykraft.conformance.controller import groups
 from pykraft.conformance.controller.target import Controller, Settings
 from pykraft.conformance.report import Verdict
-from pykraft.conformance.runner import Choice, run
+from pykraft.conformance.runner import Selection, run
 from pykraft.faults.requests import RequestFaults, request_rule
 from pykraft.faults.rule import Rules
 from pykraft.gate import Gate
@@ -28,14 +28,16 @@ from pykraft.protocol.records.partition_change_record import PartitionChangeReco
 from pykraft.server.proxy.relay import Route, run_proxy
 from tests.waiting import until
 
-PATIENCE_S: Final = 2.0
+RESPONSE_TIMEOUT_S: Final = 2.0
+
+pytestmark = pytest.mark.integration
 
 
 def in_partitions(alter: Callable[[Any], None]) -> Callable[[object, Any], None]:
-    """Alters each partition of an answer."""
+    """Alters each partition of a response."""
 
-    def change(_: object, answer: Any) -> None:
-        for topic in answer.responses if isinstance(answer, FetchResponseData) else answer.topics:
+    def change(_: object, response: Any) -> None:
+        for topic in response.responses if isinstance(response, FetchResponseData) else response.topics:
             for partition in topic.partitions:
                 alter(partition)
 
@@ -86,20 +88,20 @@ def fenced_brokers_in_the_isr(partition: Any) -> None:
     partition.records = data
 
 
-def earlier_broker_epoch(_: object, answer: Any) -> None:
-    answer.broker_epoch -= answer.broker_epoch > 0
+def earlier_broker_epoch(_: object, response: Any) -> None:
+    response.broker_epoch -= response.broker_epoch > 0
 
 
-def never_stops(_: object, answer: Any) -> None:
-    answer.should_shut_down = False
+def never_stops(_: object, response: Any) -> None:
+    response.should_shut_down = False
 
 
-def stops_at_once(_: object, answer: Any) -> None:
-    answer.should_shut_down = True
+def stops_at_once(_: object, response: Any) -> None:
+    response.should_shut_down = True
 
 
-def other_topic_id(_: object, answer: Any) -> None:
-    for topic in answer.topics:
+def other_topic_id(_: object, response: Any) -> None:
+    for topic in response.topics:
         topic.topic_id = topic.topic_id[::-1]
 
 
@@ -163,8 +165,8 @@ async def failed(address: str, rules: Rules, chosen: Sequence[str]) -> set[str]:
     async with trio.open_nursery() as nursery:
         route = Route(("127.0.0.1", 0), (host, int(port)))
         ((_, reached),) = await nursery.start(run_proxy, [route], Gate(RequestFaults(rules)))
-        target = await Controller.find(Settings([f"127.0.0.1:{reached}"], seed=1, patience_s=PATIENCE_S))
-        results = await run(groups(), target, Choice(run=chosen))
+        target = await Controller.find(Settings([f"127.0.0.1:{reached}"], seed=1, timeout_s=RESPONSE_TIMEOUT_S))
+        results = await run(groups(), target, Selection(run=chosen))
         nursery.cancel_scope.cancel()
     return {each.id for each in results if each.verdict not in (Verdict.PASS, Verdict.SKIP)}
 
@@ -203,7 +205,7 @@ async def test_an_honest_proxy_changes_nothing(controller: pykraft.testing.Contr
 
 
 async def test_what_can_be_removed_is_removed(controller: pykraft.testing.Controller) -> None:
-    target = await Controller.find(Settings([controller.address], seed=1, patience_s=PATIENCE_S))
+    target = await Controller.find(Settings([controller.address], seed=1, timeout_s=RESPONSE_TIMEOUT_S))
     lost = await trio.to_thread.run_sync(partial(controller.on, "DeleteTopics", close=True))
     async with target.case():
         (broker,) = await target.live_brokers(1)

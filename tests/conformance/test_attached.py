@@ -6,14 +6,15 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
 import trio
 
 from pykraft.conformance.broker import groups
 from pykraft.conformance.broker.process import AttachedProcess
 from pykraft.conformance.broker.target import Broker, Settings
 from pykraft.conformance.report import Verdict
-from pykraft.conformance.runner import Choice, run
-from tests.conformance.test_broker_cases import RELEASE
+from pykraft.conformance.runner import Selection, run
+from tests.conformance.broker_runs import RELEASE
 
 
 class Person:
@@ -31,16 +32,17 @@ class Person:
         elif "SIGKILL" in text:
             self.brokers[-1].kill()
 
-    async def answer(self) -> None:
+    async def confirm(self) -> None:
         await trio.to_thread.run_sync(self.brokers[-1].wait)
 
 
+@pytest.mark.integration
 async def test_a_broker_that_somebody_starts(tmp_path: Path) -> None:
     person = Person()
-    settings = Settings(AttachedProcess(person.hear, person.answer), tmp_path, RELEASE)
+    settings = Settings(AttachedProcess(person.hear, person.confirm), tmp_path, RELEASE)
     async with Broker.started(settings) as broker:
         chosen = ["B-REG-01", "B-REG-08", "B-HB-03", "B-CON-01", "B-SHD-03"]
-        results = await run(groups(), broker, Choice(run=chosen, like_kafka=RELEASE))
+        results = await run(groups(), broker, Selection(run=chosen, like_kafka=RELEASE))
     assert {each.id: each.verdict for each in results} == dict.fromkeys(chosen, Verdict.PASS) | {
         "B-REG-08": Verdict.SKIP
     }

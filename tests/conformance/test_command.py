@@ -25,35 +25,35 @@ def conformance(*arguments: str) -> int:
     return main.main(["conformance", *arguments])
 
 
-def accept(_: object, answer: BrokerRegistrationResponseData) -> None:
-    answer.error_code = ErrorCode.NONE
+def accept(_: object, response: BrokerRegistrationResponseData) -> None:
+    response.error_code = ErrorCode.NONE
 
 
 def test_exit_codes(controller: pykraft.testing.Controller, capsys: pytest.CaptureFixture[str]) -> None:
-    judge = "controller", "--bootstrap-controller", controller.address, "--run"
-    assert conformance(*judge, "C-REG") == 0
+    command_line = "controller", "--bootstrap-controller", controller.address, "--case"
+    assert conformance(*command_line, "C-REG") == 0
     rule = controller.on("BrokerRegistration", nth=2, change=accept)
-    assert conformance(*judge, "C-REG-07") == 1
+    assert conformance(*command_line, "C-REG-07") == 1
     assert rule.applied == 1
-    assert conformance(*judge, "C-RGE-07") == 2
+    assert conformance(*command_line, "C-RGE-07") == 2
     assert "did you mean C-REG-07?" in capsys.readouterr().err
     assert conformance("controller", "--bootstrap-controller", "127.0.0.1:1") == 2
-    assert conformance(*judge, "C-REG", "--rewrite-known") == 2
+    assert conformance(*command_line, "C-REG", "--rewrite-known") == 2
 
 
-def test_what_was_said_is_sent_again(
+def test_replay_sends_the_requests_again(
     controller: pykraft.testing.Controller, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     path = str(tmp_path / "report.json")
-    judge = "controller", "--bootstrap-controller", controller.address, "--report", path, "--run"
-    assert conformance(*judge, "C-REG-07") == 0
+    command_line = "controller", "--bootstrap-controller", controller.address, "--report", path, "--case"
+    assert conformance(*command_line, "C-REG-07") == 0
     capsys.readouterr()
     assert conformance("replay", path, "--case", "C-REG-07") == 0
     assert capsys.readouterr().out.count("as before") == 5
     controller.on("BrokerHeartbeat", nth=2, error="NOT_CONTROLLER")
     assert conformance("replay", path, "--case", "C-REG-07", "--json") == 1
-    answers = [json.loads(line) for line in capsys.readouterr().out.splitlines()]
-    assert [each["request"] for each in answers if each["differences"]] == ["BrokerHeartbeat v1"]
+    responses = [json.loads(line) for line in capsys.readouterr().out.splitlines()]
+    assert [each["request"] for each in responses if each["differences"]] == ["BrokerHeartbeat v1"]
     assert conformance("replay", path, "--case", "C-REG-99") == 2
 
 
@@ -61,21 +61,25 @@ def test_reports_become_a_table_or_pages(
     controller: pykraft.testing.Controller, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     path = str(tmp_path / "mine.json")
-    judge = "controller", "--bootstrap-controller", controller.address
-    assert conformance(*judge, "--report", path, "--run", "C-REG-01") == 0
+    command_line = "controller", "--bootstrap-controller", controller.address
+    assert conformance(*command_line, "--report", path, "--case", "C-REG-01") == 0
     capsys.readouterr()
     assert conformance("matrix", path) == 0
     assert capsys.readouterr().out.startswith("| | mine |\n")
     assert conformance("matrix", path, "--html", str(tmp_path / "pages")) == 0
     assert (tmp_path / "pages" / "C-REG-01.html").exists()
+    capsys.readouterr()
+    assert conformance("matrix", path, "--json") == 0
+    assert json.loads(capsys.readouterr().out)["verdicts"] == {"mine": "pass"}
     assert conformance("matrix", path, path) == 2
 
 
+@pytest.mark.integration
 def test_a_broker_is_started_as_a_process(capsys: pytest.CaptureFixture[str]) -> None:
     program = str(Path(__file__).with_name("broker_process.py"))
     command = "--", sys.executable, program, "{properties}"
-    cases = "--run", "B-REG-01", "--run", "B-SHD-03", "--run", "B-FET-01"
-    assert conformance("broker", *cases, "--like-kafka", "3.9", "--json", *command) == 0
+    cases = "--case", "B-REG-01", "--case", "B-SHD-03", "--case", "B-FET-01"
+    assert conformance("broker", *cases, "--release", "3.9", "--json", *command) == 0
     report = json.loads(capsys.readouterr().out)
     assert report["target"] | {"address": "", "cluster_id": ""} == {
         "kind": "broker", "node_id": 101, "address": "", "cluster_id": "", "name": "kafka", "version": "3.9",
@@ -85,6 +89,7 @@ def test_a_broker_is_started_as_a_process(capsys: pytest.CaptureFixture[str]) ->
     assert "BrokerRegistration" in {each.get("api") for each in report["cases"][0]["wire"]}
 
 
+@pytest.mark.integration
 def test_a_broker_that_does_not_start(capsys: pytest.CaptureFixture[str]) -> None:
     assert conformance("broker", "--", sys.executable, "-c", "raise SystemExit('no {properties}')") == 2
     message = capsys.readouterr().err
@@ -93,3 +98,17 @@ def test_a_broker_that_does_not_start(capsys: pytest.CaptureFixture[str]) -> Non
     assert conformance("broker", "--", "false") == 2
     assert "{properties}" in capsys.readouterr().err
     assert conformance("broker", "--attach", "--", "{properties}") == 2
+
+
+@pytest.mark.parametrize("command", ["controller --bootstrap-controller 127.0.0.1:9093", "broker --folder data"])
+def test_the_released_flags_are_aliases(command):
+    old = f"conformance {command} --run A --case B --like-kafka 3.9 --patience 7 --silence 2"
+    options = main.parse(old.split())
+    assert (options.case, options.release, options.timeout, options.quiet_period) == (["A", "B"], "3.9", 7, 2)
+
+
+@pytest.mark.parametrize("value", ["-1", "nan", "inf", "soon"])
+def test_a_timeout_must_be_a_duration(value, capsys):
+    with pytest.raises(SystemExit, match="2"):
+        main.parse(["conformance", "broker", f"--timeout={value}"])
+    assert "argument --timeout" in capsys.readouterr().err

@@ -1,4 +1,4 @@
-"""Every case for controllers passes on pykraft, and fails when its mutant changes an answer.
+"""Every case for controllers passes on pykraft, and fails when its mutant changes a response.
 
 As the release 3.9, or the first that a case applies to; with PYKRAFT_PROFILE=nightly as every release.
 """
@@ -18,9 +18,9 @@ import trio
 import pykraft.testing
 from pykraft.conformance.case import KEEPS_OPEN, Case, Mutant, Option
 from pykraft.conformance.controller import groups
-from pykraft.conformance.controller.target import PATIENCE_S, Controller, Settings
+from pykraft.conformance.controller.target import RESPONSE_TIMEOUT_S, Controller, Settings
 from pykraft.conformance.report import Result, Verdict
-from pykraft.conformance.runner import Choice, run
+from pykraft.conformance.runner import Selection, run
 from pykraft.conformance.terminal import details
 from pykraft.controller.releases import RELEASES, Release
 from pykraft.faults.kinds import ON
@@ -31,7 +31,7 @@ from tests.waiting import until
 Controllers: TypeAlias = Callable[[Release, Case[Controller]], Sequence[pykraft.testing.Controller]]
 CASES: Final = [case for group in groups() for case in group if case.needs is not Option.ZOOKEEPER]
 """Those about the migration from ZooKeeper need a cluster of their own: test_migration_cases.py."""
-MUTANT_PATIENCE_S: Final = 0.2
+MUTANT_TIMEOUT_S: Final = 0.2
 RELEASE: Final = Release(3, 9)
 NIGHTLY: Final = os.environ.get("PYKRAFT_PROFILE") == "nightly"
 SNAPSHOTS: Final = "C-SNP"
@@ -54,7 +54,11 @@ def releases(case: Case[Controller]) -> list[Release]:
 
 each_case: Final = pytest.mark.parametrize(
     ("case", "release"),
-    [pytest.param(case, release, id=f"{case.id}-{release}") for case in CASES for release in releases(case)],
+    [
+        pytest.param(case, release, id=f"{case.id}-{release}", marks=[pytest.mark.integration] * ("-TIM-" in case.id))
+        for case in CASES
+        for release in releases(case)
+    ],
 )
 
 
@@ -96,19 +100,19 @@ class UnchangedError(AssertionError):
     """The mutant changed nothing."""
 
 
-def judged(
+def run_case(
     nodes: Sequence[pykraft.testing.Controller],
     release: Release,
     case: Case[Controller],
     mutant: Mutant | None = None,
-    patience_s: float = PATIENCE_S,
+    timeout_s: float = RESPONSE_TIMEOUT_S,
 ) -> Result:
     """The result of one case, where the last of the nodes does what its mutant says if there is one.
 
     Raises UnchangedError.
     """
 
-    async def judge() -> Result:
+    async def run_it() -> Result:
         async with AsyncExitStack() as exits:
             addresses = [each.address for each in nodes]
             if mutant is KEEPS_OPEN:
@@ -118,14 +122,14 @@ def judged(
                 restart=partial(trio.to_thread.run_sync, nodes[0].restart),
             )  # fmt: skip
             target = await Controller.find(settings)
-            target.settings = replace(settings, patience_s=patience_s)
+            target.settings = replace(settings, timeout_s=timeout_s)
             if mutant is not None and mutant is not KEEPS_OPEN:
                 exits.enter_context(changed(nodes[-1], mutant))
-            choice = Choice(run=[case.id], like_kafka=release, strict=True, allowed=list(Option))
-            (result,) = await run(groups(), target, choice)
+            selection = Selection(run=[case.id], like_kafka=release, strict=True, allowed=list(Option))
+            (result,) = await run(groups(), target, selection)
             return result
 
-    return trio.run(judge)
+    return trio.run(run_it)
 
 
 @contextmanager
@@ -143,15 +147,16 @@ def changed(controller: pykraft.testing.Controller, mutant: Mutant) -> Iterator[
 
 @each_case
 def test_pykraft_passes(controllers: Controllers, case: Case[Controller], release: Release) -> None:
-    result = judged(controllers(release, case), release, case)
+    result = run_case(controllers(release, case), release, case)
     assert result.verdict in (Verdict.PASS, Verdict.SKIP), "\n".join(details(result, ""))
 
 
+@pytest.mark.integration
 @each_case
 def test_the_mutant_is_found(controllers: Controllers, case: Case[Controller], release: Release) -> None:
     nodes = controllers(release, case)
     try:
-        result = judged(nodes, release, case, case.mutant, MUTANT_PATIENCE_S)
-    except UnchangedError:  # On a loaded machine the case may have failed before the mutant was asked.
-        result = judged(nodes, release, case, case.mutant)
+        result = run_case(nodes, release, case, case.mutant, MUTANT_TIMEOUT_S)
+    except UnchangedError:  # On a loaded machine the case may have failed before the mutant applied.
+        result = run_case(nodes, release, case, case.mutant)
     assert result.verdict is Verdict.FAIL, "\n".join(details(result, ""))

@@ -8,32 +8,38 @@ from pathlib import Path
 import pytest
 
 from pykraft.conformance import controller, known
-from pykraft.conformance.judge import Output, judge
-from pykraft.conformance.known import KnownFailures
+from pykraft.conformance.known import KnownFailures, KnownFailuresError
 from pykraft.conformance.report import Verdict, load, result
-from pykraft.conformance.runner import Choice, ChoiceError
+from pykraft.conformance.runner import Selection, SelectionError
+from pykraft.conformance.suite import Output, run_suite
+from pykraft.formats import FormatVersionError
 from tests.conformance.made_up import GROUP, Nothing
 
 
-async def judged(folder: Path, name: str = "kafka", **output: object) -> tuple[int, Mapping[str, tuple[Verdict, str]]]:
+async def run_cases(
+    folder: Path, name: str = "kafka", **output: object
+) -> tuple[int, Mapping[str, tuple[Verdict, str]]]:
     """The exit code, and how the first two cases ended: one passes, one fails."""
     report = folder / "report.json"
     wanted = Output(report=report, **output)  # type: ignore[arg-type]
-    code = await judge([GROUP], Nothing(name), Choice(run=["C-MUP-0[12]"]), wanted, [])
+    code = await run_suite([GROUP], Nothing(name), Selection(run=["C-MUP-0[12]"]), wanted, [])
     return code, {each.id[-2:]: (each.verdict, each.reason or "") for each in load(report).cases}
 
 
 async def test_a_known_failure_is_none(tmp_path: Path) -> None:
-    assert (await judged(tmp_path))[0] == 1
+    assert (await run_cases(tmp_path))[0] == 1
     path = tmp_path / "known.txt"
     path.write_text("# ours\n\nC-MUP-02  # why\n")
-    assert await judged(tmp_path, known_failures=path) == (0, {"01": (Verdict.PASS, ""), "02": (Verdict.KNOWN, "why")})
+    assert await run_cases(tmp_path, known_failures=path) == (
+        0,
+        {"01": (Verdict.PASS, ""), "02": (Verdict.KNOWN, "why")},
+    )
 
 
 async def test_a_listed_case_that_passes_is_a_failure(tmp_path: Path) -> None:
     path = tmp_path / "known.txt"
     path.write_text("C-MUP-01\nC-MUP-02\n")
-    code, results = await judged(tmp_path, known_failures=path)
+    code, results = await run_cases(tmp_path, known_failures=path)
     assert (code, results["01"][0], results["02"][0]) == (1, Verdict.FAIL, Verdict.KNOWN)
     assert "remove it from the list" in results["01"][1]
 
@@ -41,38 +47,69 @@ async def test_a_listed_case_that_passes_is_a_failure(tmp_path: Path) -> None:
 async def test_an_unknown_id_in_the_list_is_an_error(tmp_path: Path) -> None:
     path = tmp_path / "known.txt"
     path.write_text("C-MUP-22\n")
-    with pytest.raises(ChoiceError, match="did you mean C-MUP-02"):
-        await judged(tmp_path, known_failures=path)
+    with pytest.raises(SelectionError, match="did you mean C-MUP-02"):
+        await run_cases(tmp_path, known_failures=path)
 
 
 async def test_the_list_is_written_anew(tmp_path: Path) -> None:
     path = tmp_path / "known.txt"
-    assert (await judged(tmp_path, known_failures=path, rewrite_known=True))[0] == 0
-    written = "C-MUP-02  # expected errorCode 0 NONE, got errorCode 41 NOT_CONTROLLER\n"
+    assert (await run_cases(tmp_path, known_failures=path, rewrite_known=True))[0] == 0
+    written = (
+        "# pykraft known failures, format 1\nC-MUP-02  # expected errorCode 0 NONE, got errorCode 41 NOT_CONTROLLER\n"
+    )
     assert path.read_text() == written
     path.write_text("C-MUP-01\nC-MUP-02  # my own words\nC-MUP-07\n")
-    assert (await judged(tmp_path, known_failures=path, rewrite_known=True))[0] == 0
-    assert path.read_text() == "C-MUP-02  # my own words\nC-MUP-07\n", "what did not run stays"
+    assert (await run_cases(tmp_path, known_failures=path, rewrite_known=True))[0] == 0
+    assert path.read_text() == f"{known.HEADER} 1\nC-MUP-02  # my own words\nC-MUP-07\n", "what did not run stays"
 
 
 async def test_the_list_of_kafka_only_excuses(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(known, "KNOWN", tmp_path)
     (tmp_path / "controller.txt").write_text("C-MUP-01\nC-MUP-02\n")
-    code, results = await judged(tmp_path)
+    code, results = await run_cases(tmp_path)
     assert (code, results["01"][0], results["02"][0]) == (0, Verdict.PASS, Verdict.KNOWN)
-    assert (await judged(tmp_path, name="acme"))[0] == 1, "nobody else is excused"
+    assert (await run_cases(tmp_path, name="acme"))[0] == 1, "nobody else is excused"
     nothing = tmp_path / "nothing.txt"
     nothing.touch()
-    assert (await judged(tmp_path, known_failures=nothing))[0] == 1, "a list of your own takes their place"
+    assert (await run_cases(tmp_path, known_failures=nothing))[0] == 1, "a list of your own takes their place"
 
 
 def test_the_list_that_comes_with_the_suite_names_cases() -> None:
-    Choice().require(controller.groups(), KnownFailures.of_file(known.KNOWN / "controller.txt").listed)
+    Selection().require(controller.groups(), KnownFailures.of_file(known.KNOWN / "controller.txt").listed)
 
 
-def test_a_case_that_could_not_be_judged_stays_in_the_list(tmp_path: Path) -> None:
+def test_a_case_with_an_error_stays_in_the_list(tmp_path: Path) -> None:
     path = tmp_path / "known.txt"
     path.write_text("C-MUP-01  # why\n")
-    known_failures = KnownFailures.of_file(path, learns=True)
+    known_failures = KnownFailures.of_file(path, rewrite=True)
     known_failures.write(path, [result(GROUP.cases[0], Verdict.ERROR, reason="a defect of the suite")])
-    assert path.read_text() == "C-MUP-01  # why\n"
+    assert path.read_text() == f"{known.HEADER} 1\nC-MUP-01  # why\n"
+
+
+@pytest.mark.parametrize("header", ["", "# format 2: a comment of the user's\n", f"{known.HEADER} 1\r\n", "\ufeff"])
+def test_a_file_without_a_version_has_version_1(tmp_path, header):
+    path = tmp_path / "known.txt"
+    path.write_text(f"{header}C-MUP-02  # why\n", "utf-8")
+    assert KnownFailures.of_file(path).listed == {"C-MUP-02": "why"}
+
+
+@pytest.mark.parametrize(
+    ("content", "error", "message"),
+    [
+        (f"{known.HEADER} 2\n[C-MUP-02]\n".encode(), FormatVersionError, "has format version 2.*upgrade pykraft"),
+        (f"{known.HEADER} two\n".encode(), FormatVersionError, "has the format version 'two'"),
+        ("C-MUP-02".encode("utf-16"), KnownFailuresError, "is not UTF-8"),
+    ],
+)
+async def test_an_unreadable_file_is_refused_and_not_rewritten(tmp_path, content, error, message):
+    path = tmp_path / "known.txt"
+    path.write_bytes(content)
+    with pytest.raises(error, match=f"known.txt {message}"):
+        await run_cases(tmp_path, known_failures=path, rewrite_known=True)
+    assert path.read_bytes() == content
+
+
+def test_a_note_of_several_lines_is_written_as_one(tmp_path):
+    path = tmp_path / "known.txt"
+    KnownFailures().write(path, [result(GROUP.cases[0], Verdict.KNOWN, expected="a request", got="an exit:\nits log")])
+    assert KnownFailures.of_file(path).listed == {"C-MUP-01": "expected a request, got an exit: its log"}

@@ -15,7 +15,7 @@ from pykraft.conformance.case import Case, Option
 from pykraft.conformance.controller.migration import GROUP
 from pykraft.conformance.controller.target import Controller, Settings
 from pykraft.conformance.report import Result, Verdict
-from pykraft.conformance.runner import Choice, run
+from pykraft.conformance.runner import Selection, run
 from pykraft.conformance.terminal import details
 from pykraft.controller.releases import Release
 from pykraft.fakes.zookeeper.fake import FakeZooKeeper
@@ -24,8 +24,10 @@ from pykraft.zookeeper.port import Create, ZooKeeperPort
 
 CLUSTER_ID: Final = "X-9PC9aZTaKjyjLnbX3gmA"
 RELEASE: Final = Release(3, 9)
-PATIENCE_S: Final = 5.0
-MUTANT_PATIENCE_S: Final = 0.2
+RESPONSE_TIMEOUT_S: Final = 5.0
+MUTANT_TIMEOUT_S: Final = 0.2
+
+pytestmark = pytest.mark.integration
 
 
 @contextmanager
@@ -41,12 +43,12 @@ def migrating(zookeeper: FakeZooKeeper, release: Release) -> Iterator[pykraft.te
         yield c
 
 
-def judged(
+def run_cases(
     c: pykraft.testing.Controller,
     zookeeper: FakeZooKeeper,
     release: Release,
     chosen: Sequence[str],
-    patience_s: float,
+    timeout_s: float,
 ) -> list[Result]:
     """The results of some cases."""
 
@@ -54,22 +56,22 @@ def judged(
     async def connected() -> AsyncIterator[ZooKeeperPort]:
         yield zookeeper.connect()
 
-    async def judge() -> list[Result]:
+    async def run_them() -> list[Result]:
         settings = Settings(
-            [c.address], cluster_id=c.cluster_id, like_kafka=release, seed=1, patience_s=patience_s, silence_s=0.1,
+            [c.address], cluster_id=c.cluster_id, like_kafka=release, seed=1, timeout_s=timeout_s, quiet_s=0.1,
             zookeeper=connected,
         )  # fmt: skip
-        choice = Choice(run=chosen, like_kafka=release, strict=True, allowed=[Option.ZOOKEEPER])
-        return await run([GROUP], await Controller.find(settings), choice)
+        selection = Selection(run=chosen, like_kafka=release, strict=True, allowed=[Option.ZOOKEEPER])
+        return await run([GROUP], await Controller.find(settings), selection)
 
-    return trio.run(judge)
+    return trio.run(run_them)
 
 
 @pytest.mark.parametrize("release", [RELEASE, Release(3, 4)], ids=str)
 def test_pykraft_passes(release: Release) -> None:
     zookeeper = FakeZooKeeper()
     with migrating(zookeeper, release) as c:
-        results = judged(c, zookeeper, release, ["C-MIG"], PATIENCE_S)
+        results = run_cases(c, zookeeper, release, ["C-MIG"], RESPONSE_TIMEOUT_S)
     wrong = [line for each in results if each.verdict not in (Verdict.PASS, Verdict.SKIP) for line in details(each, "")]
     assert not wrong, "\n".join(wrong)
     assert any(each.verdict is Verdict.PASS for each in results)
@@ -80,5 +82,5 @@ def test_the_mutant_is_found(case: Case[Controller]) -> None:
     zookeeper = FakeZooKeeper()
     with migrating(zookeeper, RELEASE) as c:
         ON.make(c.rules, {**case.mutant, "optional": True})
-        (result,) = judged(c, zookeeper, RELEASE, [case.id], MUTANT_PATIENCE_S)
+        (result,) = run_cases(c, zookeeper, RELEASE, [case.id], MUTANT_TIMEOUT_S)
     assert result.verdict is Verdict.FAIL, "\n".join(details(result, ""))

@@ -4,26 +4,31 @@ from __future__ import annotations
 
 import gzip
 import io
+import json
 from html.parser import HTMLParser
 from pathlib import Path
 from xml.etree import ElementTree as ET
 
 import pytest
 
-from pykraft.conformance.judge import Output, judge
 from pykraft.conformance.matrix import Matrix
 from pykraft.conformance.pages import write_pages
 from pykraft.conformance.report import ReportError, load
-from pykraft.conformance.runner import Choice
+from pykraft.conformance.runner import Selection
+from pykraft.conformance.suite import Output, run_suite
+from pykraft.formats import FormatVersionError
 from tests.conformance.made_up import GROUP, MARKUP, Nothing
 
-SUMMARY = "7 cases: 1 passed, 1 warnings, 1 failed, 4 skipped (1 --like-kafka, 1 not here, 1 since 4.0, 1 --disruptive)"
+SUMMARY = (
+    "7 cases: 1 passed, 1 warnings, 1 failed, 4 skipped"
+    " (1 needs --release, 1 not here, 1 only for Kafka 4.0 and later, 1 needs --disruptive)"
+)
 
 
-async def report_to(folder: Path, choice: Choice | None = None, **output: object) -> Path:
+async def report_to(folder: Path, selection: Selection | None = None, **output: object) -> Path:
     path = folder / "report.json"
     wanted = Output(report=path, **output)  # type: ignore[arg-type]
-    await judge([GROUP], Nothing(), choice or Choice(), wanted, ["--bootstrap-controller", "127.0.0.1:9093"])
+    await run_suite([GROUP], Nothing(), selection or Selection(), wanted, ["--bootstrap-controller", "127.0.0.1:9093"])
     return path
 
 
@@ -37,21 +42,21 @@ async def test_the_terminal_has_failures_in_full_and_passed_cases_on_demand(
     assert lines[-1].startswith(SUMMARY)
     assert "      expected  errorCode 0 NONE" in lines
     assert "      got       errorCode 41 NOT_CONTROLLER" in lines
-    again = "pykraft conformance controller --run C-MUP-02 -v --bootstrap-controller 127.0.0.1:9093"
-    assert f"      again     {again}" in lines
+    again = "pykraft conformance controller --case C-MUP-02 -v --bootstrap-controller 127.0.0.1:9093"
+    assert f"      rerun     {again}" in lines
     assert not any("C-MUP-01" in line or "\r" in line for line in lines)
     await report_to(tmp_path, verbose=True)
     lines = capsys.readouterr().out.splitlines()
     assert any(line.startswith("  C-MUP-01  passed: ") for line in lines)
-    assert any("→ 5 bytes 0000000178" in line for line in lines), "a failure shows what was said"
+    assert any("→ 5 bytes 0000000178" in line for line in lines), "a failure shows its frames"
 
 
 async def test_a_terminal_shows_which_case_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    screen = io.StringIO()
-    monkeypatch.setattr(screen, "isatty", lambda: True)
-    monkeypatch.setattr("sys.stdout", screen)
+    terminal = io.StringIO()
+    monkeypatch.setattr(terminal, "isatty", lambda: True)
+    monkeypatch.setattr("sys.stdout", terminal)
     await report_to(tmp_path)
-    assert "2 of 7: C-MUP-02\x1b[K" in screen.getvalue()
+    assert "2 of 7: C-MUP-02\x1b[K" in terminal.getvalue()
 
 
 async def test_json_is_alone_on_stdout(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -77,12 +82,12 @@ async def test_junit_xml_has_the_right_element_for_each_ending(tmp_path: Path) -
     assert [[each.tag for each in case] for case in suite] == [[], ["failure"], ["system-out"], *[["skipped"]] * 4]
     assert str(suite[0].get("name")) == f"C-MUP-01 it {MARKUP}".replace("\0", "\ufffd")
     assert str(suite[1][0].get("message")).startswith("errorCode 41 NOT_CONTROLLER instead of errorCode 0")
-    assert "→ 5 bytes 0000000178" in str(suite[1][0].text), "what was said"
+    assert "→ 5 bytes 0000000178" in str(suite[1][0].text), "the frames"
 
 
 async def test_reports_stand_side_by_side(tmp_path: Path) -> None:
     one = load(await report_to(tmp_path))
-    other = load(await report_to(tmp_path, Choice(run=["C-MUP-01", "C-MUP-02"])))
+    other = load(await report_to(tmp_path, Selection(run=["C-MUP-01", "C-MUP-02"])))
     text = Matrix({"one": one, "other": other}).markdown()
     lines = text.splitlines()
     assert lines[0] == "| | one | other |"
@@ -128,7 +133,7 @@ async def test_a_report_can_be_compressed_and_has_to_be_one(tmp_path: Path) -> N
     compressed.write_bytes(gzip.compress(path.read_bytes()))
     assert load(compressed) == load(path)
     path.write_text("{}")
-    with pytest.raises(ReportError, match="is no report of"):
+    with pytest.raises(ReportError, match="is not a report of"):
         load(path)
 
 
@@ -137,5 +142,35 @@ async def test_a_damaged_report_is_named(tmp_path: Path) -> None:
     data[20:40] = bytes(20)
     path = tmp_path / "damaged.json.gz"
     path.write_bytes(data)
-    with pytest.raises(ReportError, match=r"damaged\.json\.gz is no report of"):
+    with pytest.raises(ReportError, match=r"damaged\.json\.gz is not a report of"):
         load(path)
+
+
+@pytest.mark.parametrize(("name", "pack"), [("r.json", bytes), ("r.json.gz", gzip.compress)])
+async def test_a_report_has_a_format_version(tmp_path, name, pack):
+    written = json.loads((await report_to(tmp_path)).read_bytes())
+    assert written.pop("format") == 1
+    path = tmp_path / name
+    path.write_bytes(pack(json.dumps(written).encode()))
+    assert load(path) == load(tmp_path / "report.json"), "no version means 1"
+    path.write_bytes(pack(b'{"format": 2, "cases": "of another type"}'))
+    with pytest.raises(FormatVersionError, match=f"{name} has format version 2.*upgrade pykraft"):
+        load(path)
+
+
+async def test_a_case_id_that_is_no_file_name_is_refused(tmp_path):
+    path = await report_to(tmp_path)
+    path.write_text(path.read_text().replace("C-MUP-01", "pages/C-MUP-01"))
+    with pytest.raises(ReportError, match=r"cases\[0\].id"):
+        load(path)
+
+
+async def test_the_matrix_has_the_current_titles_by_id(tmp_path):
+    report = load(await report_to(tmp_path))
+    report.groups = {"C-MUP": "an old group title"}
+    report.cases[1].title = "an old title"
+    report.cases[2].id, report.cases[2].title = "C-MUP-99", "a case of another release"
+    assert "an old title" in Matrix({"old": report}).markdown()
+    text = Matrix({"old": report}, [GROUP]).markdown()
+    assert "an old" not in text
+    assert "C-MUP-99 a case of another release" in text

@@ -1,4 +1,4 @@
-"""How cases are chosen, run and judged."""
+"""How cases are chosen, run and given a verdict."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from pykraft.conformance import runner
 from pykraft.conformance.case import FailedError, Group, Level, Option
 from pykraft.conformance.known import KnownFailures
 from pykraft.conformance.report import Result, Verdict
-from pykraft.conformance.runner import GONE, STALL_S, Choice, ChoiceError, run
+from pykraft.conformance.runner import NO_CONNECTION, STALL_S, Selection, SelectionError, run
 from pykraft.controller.releases import Release
 from tests.conformance.blame import Changes
 from tests.conformance.made_up import GROUP, MUTANT, Nothing
@@ -21,74 +21,74 @@ from tests.conformance.made_up import GROUP, MUTANT, Nothing
 LIKE_KAFKA = Release(3, 9)
 
 
-async def verdicts(choice: Choice, known: KnownFailures | None = None) -> dict[str, Verdict]:
-    return {each.id[-2:]: each.verdict for each in await run([GROUP], Nothing(), choice, known)}
+async def verdicts(selection: Selection, known: KnownFailures | None = None) -> dict[str, Verdict]:
+    return {each.id[-2:]: each.verdict for each in await run([GROUP], Nothing(), selection, known)}
 
 
 async def test_a_case_ends_as_its_level_and_the_options_have_it() -> None:
     passed, failed, skipped = Verdict.PASS, Verdict.FAIL, Verdict.SKIP
     usual = {"01": passed, "02": failed, "03": Verdict.WARN, "04": skipped, "05": skipped, "06": skipped, "07": skipped}
-    assert await verdicts(Choice()) == usual
-    more = Choice(strict=True, like_kafka=LIKE_KAFKA, allowed=[Option.DISRUPTIVE])
+    assert await verdicts(Selection()) == usual
+    more = Selection(strict=True, like_kafka=LIKE_KAFKA, allowed=[Option.DISRUPTIVE])
     assert await verdicts(more) == usual | {"03": failed, "04": passed, "07": passed}
 
 
 async def test_skipped_cases_say_why() -> None:
-    reasons = [each.reason for each in await run([GROUP], Nothing(), Choice()) if each.verdict is Verdict.SKIP]
+    reasons = [each.reason for each in await run([GROUP], Nothing(), Selection()) if each.verdict is Verdict.SKIP]
     assert reasons == ["--like-kafka", "not here", "since 4.0", "--disruptive"]
 
 
 @pytest.mark.parametrize(
-    ("choice", "chosen"),
+    ("selection", "chosen"),
     [
-        (Choice(run=["C-MUP-02", "c-mup-01"]), ["01", "02"]),
-        (Choice(run=["C-MUP"], skip=["*-0[2-9]"]), ["01"]),
-        (Choice(skip=["C-MUP-0[1-6]"]), ["07"]),
+        (Selection(run=["C-MUP-02", "c-mup-01"]), ["01", "02"]),
+        (Selection(run=["C-MUP"], skip=["*-0[2-9]"]), ["01"]),
+        (Selection(skip=["C-MUP-0[1-6]"]), ["07"]),
     ],
 )
-async def test_run_and_skip_take_ids_groups_and_patterns(choice: Choice, chosen: list[str]) -> None:
-    choice.require([GROUP])
-    assert list(await verdicts(choice)) == chosen
+async def test_run_and_skip_take_ids_groups_and_patterns(selection: Selection, chosen: list[str]) -> None:
+    selection.require([GROUP])
+    assert list(await verdicts(selection)) == chosen
 
 
 @pytest.mark.parametrize(
-    ("choice", "message"),
+    ("selection", "message"),
     [
-        (Choice(run=["C-MUP-11"]), "there is no case C-MUP-11: did you mean C-MUP-01?"),
-        (Choice(skip=["X-*"]), "there is no case X-*"),
-        (Choice(skip=["C-MUP"]), "--skip leaves no case"),
+        (Selection(run=["C-MUP-11"]), "there is no case C-MUP-11: did you mean C-MUP-01?"),
+        (Selection(skip=["X-*"]), "there is no case X-*"),
+        (Selection(skip=["C-MUP"]), "--skip leaves no case"),
     ],
 )
-def test_an_unknown_id_is_an_error_with_the_nearest(choice: Choice, message: str) -> None:
-    with pytest.raises(ChoiceError, match=re.escape(message)):
-        choice.require([GROUP])
+def test_an_unknown_id_is_an_error_with_the_nearest(selection: Selection, message: str) -> None:
+    with pytest.raises(SelectionError, match=re.escape(message)):
+        selection.require([GROUP])
 
 
-def test_a_choice_is_repeated_by_its_words() -> None:
-    choice = Choice(["C-MUP"], ["C-MUP-01"], LIKE_KAFKA, strict=True, allowed=[Option.HOSTILE])
-    words = ["--run", "C-MUP", "--skip", "C-MUP-01", "--like-kafka", "3.9", "--strict", "--hostile"]
-    assert list(choice.words()) == words
+def test_a_selection_is_repeated_by_its_arguments() -> None:
+    selection = Selection(["C-MUP"], ["C-MUP-01"], LIKE_KAFKA, strict=True, allowed=[Option.HOSTILE])
+    words = ["--case", "C-MUP", "--skip", "C-MUP-01", "--release", "3.9", "--strict", "--hostile"]
+    assert list(selection.arguments()) == words
 
 
-async def judged(*failures: Exception | None, stall_s: float = 0.0) -> list[Result]:
+async def run_cases(*failures: Exception | None, stall_s: float = 0.0) -> list[Result]:
     """The results of a case for each failure; the first time, it stands still for `stall_s`."""
     group = Group[Nothing]("C-TMP", "of a test")
     for number, failure in enumerate(failures):
 
         @group.case(f"C-TMP-{number}", Level.MUST, "it works", source="", mutant=MUTANT)
         async def check(target: Nothing, failure: Exception | None = failure) -> None:
-            target.judged.append("")
-            if stall_s and len(target.judged) == 1:
+            target.tested.append("")
+            if stall_s and len(target.tested) == 1:
                 time.sleep(stall_s)  # noqa: ASYNC251 - as a busy machine does
-                raise FailedError("an answer", "nothing")
+                raise FailedError("a response", "nothing")
             if failure is not None:
                 raise failure
 
-    return await run([group], Nothing(), Choice())
+    return await run([group], Nothing(), Selection())
 
 
 async def test_a_failure_while_the_machine_stands_still_does_not_count() -> None:
-    assert [each.verdict for each in await judged(None, stall_s=2 * STALL_S)] == [Verdict.PASS]
+    assert [each.verdict for each in await run_cases(None, stall_s=2 * STALL_S)] == [Verdict.PASS]
 
 
 async def test_a_failure_while_the_leader_changes_does_not_count() -> None:
@@ -97,13 +97,13 @@ async def test_a_failure_while_the_leader_changes_does_not_count() -> None:
 
     @group.case("C-TMP-01", Level.MUST, "it works", source="", mutant=MUTANT)
     async def elects(target: Nothing) -> None:
-        target.judged.append("")
-        if len(target.judged) == 1:
+        target.tested.append("")
+        if len(target.tested) == 1:
             target.leader_epoch += 1
-            raise FailedError("an answer", "NOT_CONTROLLER")
+            raise FailedError("a response", "NOT_CONTROLLER")
 
-    (result,) = await run([group], target, Choice())
-    assert (result.verdict, len(target.judged)) == (Verdict.PASS, 2)
+    (result,) = await run([group], target, Selection())
+    assert (result.verdict, len(target.tested)) == (Verdict.PASS, 2)
 
 
 async def test_a_failure_after_the_session_of_its_brokers_does_not_count(
@@ -113,39 +113,39 @@ async def test_a_failure_after_the_session_of_its_brokers_does_not_count(
 
     @group.case("C-TMP-01", Level.MUST, "it works", source="", mutant=MUTANT)
     async def creates(target: Nothing) -> None:
-        target.judged.append("")
-        if len(target.judged) == 1:
+        target.tested.append("")
+        if len(target.tested) == 1:
             await trio.sleep(target.session_s + 1)
             raise FailedError("a topic", "INVALID_REPLICA_ASSIGNMENT")
 
     target = Nothing()
-    (result,) = await run([group], target, Choice())
-    assert (result.verdict, len(target.judged)) == (Verdict.PASS, 2)
+    (result,) = await run([group], target, Selection())
+    assert (result.verdict, len(target.tested)) == (Verdict.PASS, 2)
 
 
 async def test_a_defect_of_the_suite_is_no_failure_of_the_target() -> None:
-    (result,) = await judged(ZeroDivisionError("oh"))
+    (result,) = await run_cases(ZeroDivisionError("oh"))
     assert result.verdict is Verdict.ERROR
     assert "ZeroDivisionError: oh" in str(result.reason)
 
 
 async def test_of_a_case_that_passes_only_the_beginning_is_kept(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(runner, "PASSED_BYTES_MAX", 4)
-    passed, failed = await judged(None, FailedError("this", "that"))
+    passed, failed = await run_cases(None, FailedError("this", "that"))
     assert (len(passed.wire), len(failed.wire)) == (0, 2)
 
 
 async def test_nothing_is_asked_of_a_target_that_is_gone() -> None:
-    results = await judged(None, ConnectionRefusedError("refused"), None)
+    results = await run_cases(None, ConnectionRefusedError("refused"), None)
     assert [each.verdict for each in results] == [Verdict.PASS, Verdict.FAIL, Verdict.SKIP]
-    assert results[2].reason == GONE
+    assert results[2].reason == NO_CONNECTION
 
 
 async def test_a_failure_is_not_blamed_on_a_mutant_that_has_changed_nothing() -> None:
     target = Nothing()
-    changes = Changes(lambda: "01" in target.judged)  # It changes something in the first case.
-    results = await run([GROUP], target, Choice(strict=True), watcher=changes)
+    changes = Changes(lambda: "01" in target.tested)  # It changes something in the first case.
+    results = await run([GROUP], target, Selection(strict=True), watcher=changes)
     assert [each.partition(":")[0] for each in changes.wrongly_blamed(results)] == ["C-MUP-02", "C-MUP-03"]
-    changes = Changes(lambda: len(target.judged))
-    results = await run([GROUP], target, Choice(strict=True), watcher=changes)
+    changes = Changes(lambda: len(target.tested))
+    results = await run([GROUP], target, Selection(strict=True), watcher=changes)
     assert changes.wrongly_blamed(results) == []

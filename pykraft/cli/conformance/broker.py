@@ -1,105 +1,89 @@
-"""`pykraft conformance broker`: judges a broker of any make, whose controller pykraft is."""
+"""`pykraft conformance broker`: tests a broker, with pykraft as its controller."""
 
 from __future__ import annotations
 
 import argparse
 import sys
-import tempfile
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Sequence
+from contextlib import nullcontext
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from tempfile import TemporaryDirectory
+from typing import TypeVar
 
-from pykraft.cli.common import UsageError, in_trio, say
-from pykraft.cli.conformance.common import EXIT_CODES, chosen, output, run_options
+import trio
 
-if TYPE_CHECKING:
-    from pykraft.conformance.broker.process import BrokerProcess
-    from pykraft.conformance.case import Group
+from pykraft.cli.common import UsageError, alias, in_trio, say
+from pykraft.cli.conformance.common import EXIT_CODES, add_run_options, given, output, selection
+from pykraft.conformance import broker, zk_broker
+from pykraft.conformance.broker.process import NAMES, AttachedProcess, BrokerProcess, CommandProcess
+from pykraft.conformance.broker.target import QUIET_PERIOD_S, RESPONSE_TIMEOUT_S, Broker, Settings
+from pykraft.conformance.case import Group
+from pykraft.conformance.suite import run_suite
+from pykraft.conformance.zk_broker.target import ZkBroker
+from pykraft.fakes.broker.mode import BROKER_MODES, is_zookeeper_mode
 
-PATIENCE_S: Final = 10.0
-SILENCE_S: Final = 1.0
+B = TypeVar("B", bound=Broker)
 
 
 def add_broker(parser: argparse.ArgumentParser) -> None:
-    """Arguments of `broker`."""
+    """Add the arguments of `broker`."""
     parser.description = (
-        "Judge a broker. pykraft is its controller, starts it again and again with COMMAND, and sees how it takes what"
-        " happens. In COMMAND, {properties} becomes the path of a server.properties; {node_id}, {port}, {data},"
-        f" {{cluster_id}}, {{voters}} and {{host}} are what it says. {EXIT_CODES}"
+        "Test a broker. pykraft acts as the controller, starts and restarts the broker with COMMAND, injects faults and"
+        " checks the broker's requests and responses. In COMMAND, {properties} becomes the path of a generated"
+        " server.properties, and {node_id}, {host}, {port}, {data}, {cluster_id} and {voters} become single values of"
+        f" that configuration. {EXIT_CODES}"
     )
-    parser.epilog = "example: pykraft conformance broker --run B-REG -- bin/kafka-server-start.sh {properties}"
+    parser.epilog = "example: pykraft conformance broker --case B-REG -- bin/kafka-server-start.sh {properties}"
     option = parser.add_argument
-    option("command", nargs="*", metavar="COMMAND", help="starts the broker, and runs as long as it does")
-    option("--mode", choices=("kraft", "zk"), default="kraft",
-           help="zk: a broker of 3.4 to 3.9 in ZooKeeper mode, which migrates (default: %(default)s)")  # fmt: skip
-    option("--zookeeper", metavar="HOST:PORT", help="for --mode zk: each run makes a znode there, /pykraft-…")
-    option("--attach", action="store_true", help="somebody else starts and ends the broker, when asked to")
-    option("--slow", action="store_true", help="run cases that wait a minute until the broker gives up, too")
+    option("command", nargs="*", metavar="COMMAND", help="the command that runs the broker in the foreground")
+    option("--mode", choices=BROKER_MODES, default="kraft",
+           help="zk or zookeeper: migrate and test a ZooKeeper-mode broker of 3.4 to 3.9 (default: kraft)")  # fmt: skip
+    option("--zookeeper", metavar="HOST:PORT", help="the ZooKeeper for --mode zk; each run leaves a chroot /pykraft-…")
+    option("--attach", action="store_true", help="no COMMAND: you start and stop the broker when prompted")
+    option("--slow", action="store_true", help="also run the cases that wait a minute for a timeout of the broker")
     option("--stop-command", metavar="COMMAND",
-           help="ends the broker in order where SIGTERM does not reach it: 'docker stop my-broker'")  # fmt: skip
-    option("--folder", type=Path, metavar="DIR", help="directory for its log and data (default: a new temporary one)")
-    run_options(parser, PATIENCE_S, SILENCE_S)
-    parser.set_defaults(func=in_trio(judge_broker))
+           help="shuts the broker down where SIGTERM does not reach it, such as 'docker stop my-broker'")  # fmt: skip
+    option("--data", type=Path, metavar="DIR", help="directory for the broker's output and data (default: temporary)")
+    alias(parser, "--data", "--folder")
+    add_run_options(parser, "B-REG", RESPONSE_TIMEOUT_S, QUIET_PERIOD_S)
+    parser.set_defaults(func=in_trio(_test_broker))
 
 
-async def judge_broker(options: argparse.Namespace) -> int:
-    """Run the cases for brokers."""
-    from pykraft.conformance import broker, zk_broker
-    from pykraft.conformance.broker.target import Broker, Settings
-    from pykraft.conformance.judge import judge
-    from pykraft.conformance.zk_broker.target import ZkBroker
+async def _test_broker(options: argparse.Namespace) -> int:
+    if is_zookeeper_mode(options.mode) != (options.zookeeper is not None):
+        raise UsageError("--mode zk and --zookeeper HOST:PORT must be given together")
+    if is_zookeeper_mode(options.mode):
+        return await _run(options, ZkBroker, zk_broker.groups(), given(options, "--mode", "--zookeeper"))
+    return await _run(options, Broker, broker.groups(), [])
 
-    if (options.mode == "zk") != (options.zookeeper is not None):
-        raise UsageError("--mode zk and --zookeeper HOST:PORT go together")
-    cases: list[Group[Any]] = broker.groups() if options.mode == "kraft" else zk_broker.groups()
-    kind: type[Broker] = Broker if options.mode == "kraft" else ZkBroker
-    choice = chosen(options, cases)
-    with _folder(options.folder) as folder:
+
+async def _run(options: argparse.Namespace, kind: type[B], groups: Sequence[Group[B]], mode: list[str]) -> int:
+    selected = selection(options, groups)
+    start = ["--attach"] if options.attach else ["--", *options.command]
+    with nullcontext(options.data) if options.data else TemporaryDirectory(prefix="pykraft-broker-") as name:
+        directory = Path(name)
+        await trio.Path(directory).mkdir(parents=True, exist_ok=True)
         settings = Settings(
-            _process(options, folder),
-            folder,
-            like_kafka=choice.like_kafka,
-            patience_s=options.patience,
-            silence_s=options.silence,
+            _process(options, directory), directory, selected.like_kafka, options.timeout, options.quiet_period,
             zookeeper=options.zookeeper,
-        )
-        words = ["--attach"] if options.attach else ["--", *options.command]
-        if options.stop_command is not None:
-            words = ["--stop-command", options.stop_command, *words]
-        if options.mode == "zk":
-            words = ["--mode", "zk", "--zookeeper", options.zookeeper, *words]
+        )  # fmt: skip
         async with kind.started(settings) as target:
-            return await judge(cases, target, choice, output(options), words)
+            arguments = [*mode, *given(options, "--stop-command"), *start]
+            return await run_suite(groups, target, selected, output(options), arguments)
 
 
-def _process(options: argparse.Namespace, folder: Path) -> BrokerProcess:
-    """Raises UsageError for a command that cannot know what it is to start."""
-    from pykraft.conformance.broker.process import NAMES, AttachedProcess, CommandProcess
-
+def _process(options: argparse.Namespace, directory: Path) -> BrokerProcess:
+    """Raises UsageError for a command without any placeholder, which could not find the controller."""
     if options.attach:
         if options.command or options.stop_command:
-            raise UsageError("--attach takes no command: somebody else starts and ends the broker")
-        return AttachedProcess(say, _enter)
+            raise UsageError("--attach takes neither COMMAND nor --stop-command: you start and stop the broker")
+        return AttachedProcess(say, _wait_for_enter)
     if not any(f"{{{name}}}" in word for name in NAMES for word in options.command):
         raise UsageError("give the command that starts the broker, such as: -- bin/kafka-server-start.sh {properties}")
-    say(f"starting the broker, which logs to {folder / 'broker.log'}")
-    return CommandProcess(options.command, folder, options.stop_command)
+    say(f"starting the broker, which logs to {directory / 'broker.log'}")
+    return CommandProcess(options.command, directory, options.stop_command)
 
 
-async def _enter() -> None:
-    """Wait until somebody presses Enter. Raises UsageError where nobody can."""
-    import trio
-
+async def _wait_for_enter() -> None:
     if not await trio.to_thread.run_sync(sys.stdin.readline, abandon_on_cancel=True):
-        raise UsageError("--attach needs somebody who answers at stdin")
-
-
-@contextmanager
-def _folder(given: Path | None) -> Iterator[Path]:
-    if given is not None:
-        given.mkdir(parents=True, exist_ok=True)
-        yield given
-        return
-    with tempfile.TemporaryDirectory(prefix="pykraft-broker-") as temporary:
-        yield Path(temporary)
+        raise UsageError("--attach waits for Enter, but stdin is closed: run it in a terminal")

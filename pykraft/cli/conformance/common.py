@@ -1,68 +1,81 @@
-"""Shared by the commands that judge: which cases run, and what becomes of their results."""
+"""The arguments that `conformance controller` and `conformance broker` share."""
 
 from __future__ import annotations
 
 import argparse
+import math
 from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Final
 
-from pykraft.cli.common import UsageError, json_option
+from pykraft.cli.common import UsageError, alias, json_option
+from pykraft.conformance.case import Group, Option
+from pykraft.conformance.runner import Selection, T
+from pykraft.conformance.suite import Output
+from pykraft.controller.releases import Release
 
-if TYPE_CHECKING:
-    from pykraft.conformance.case import Group
-    from pykraft.conformance.judge import Output
-    from pykraft.conformance.runner import Choice
-
-EXIT_CODES = "Exit code: 0 when no case failed, 1 when one did, 2 when it could not be judged."
+EXIT_CODES: Final = "Exit code: 0 when no case failed, 1 when a case failed, 2 when the tests could not run."
 
 
-def run_options(parser: argparse.ArgumentParser, patience_s: float, silence_s: float) -> None:
-    """The options that all judging commands have, with the defaults of two of them."""
+def add_run_options(parser: argparse.ArgumentParser, group: str, timeout_s: float, quiet_s: float) -> None:
+    """Add the shared arguments. `group` is the id of a group for the examples, and the times are the defaults."""
     option = parser.add_argument
-    option("--run", action="append", default=[], metavar="CASE",
-           help="only this case, such as C-REG-07, or group, such as C-REG; can be repeated")  # fmt: skip
-    option("--skip", action="append", default=[], metavar="CASE", help="not this case or group; can be repeated")
-    option("--like-kafka", metavar="RELEASE", help="it has to be like this release of Apache Kafka, such as 3.9")
-    option("--strict", action="store_true", help="a missed SHOULD is a failure, not a warning")
-    option("--patience", type=float, default=patience_s, metavar="S",
-           help="within this time comes what must (default: %(default)g)")  # fmt: skip
-    option("--silence", type=float, default=silence_s, metavar="S",
-           help="nothing came if it did not within this time (default: %(default)g)")  # fmt: skip
+    option("--case", action="append", default=[], metavar="CASE",
+           help=f"run only this case, such as {group}-07, or group, such as {group}; can be repeated")  # fmt: skip
+    option("--skip", action="append", default=[], metavar="CASE", help="skip this case or group; can be repeated")
+    option("--release", metavar="RELEASE",
+           help="the Kafka release to match exactly, such as 3.9; adds the cases of level KAFKA")  # fmt: skip
+    option("--strict", action="store_true", help="count a failed case of level SHOULD as a failure, not a warning")
+    option("--timeout", type=seconds, default=timeout_s, metavar="SECONDS",
+           help="response timeout: the longest wait for an expected message (default: %(default)g)")  # fmt: skip
+    option("--quiet-period", type=seconds, default=quiet_s, metavar="SECONDS",
+           help="how long a case waits to confirm that nothing is sent (default: %(default)g)")  # fmt: skip
     option("--known-failures", type=Path, metavar="FILE",
-           help="ids of cases that are expected to fail; one that passes is a failure. Default: those of Apache"
-           " Kafka if it looks like one of its releases, where one that passes is fine")  # fmt: skip
+           help="ids of the cases that are expected to fail, one per line; a listed case that passes is a failure"
+           " (default: for a target that looks like Apache Kafka, Kafka's list, whose cases may pass)")  # fmt: skip
     option("--rewrite-known", action="store_true", help="write the failures of this run to --known-failures")
-    option("-v", "--verbose", action="store_true", help="print cases that passed or were skipped, too")
-    option("--report", type=Path, metavar="FILE", help="write what --json prints, for `pykraft conformance matrix`")
-    option("--junit-xml", type=Path, metavar="FILE", help="write a report for CI systems")
-    json_option(parser, "print the report as one JSON object; all else goes to stderr")
+    option("-v", "--verbose", action="store_true",
+           help="also print passed and skipped cases, and the requests and responses of failed cases")  # fmt: skip
+    option("--report", type=Path, metavar="FILE", help="write the JSON report, for the commands matrix and replay")
+    option("--junit-xml", type=Path, metavar="FILE", help="write a JUnit XML report, for CI systems")
+    json_option(parser, "print the report as one JSON object; all other output goes to stderr")
+    alias(parser, "--case", "--run")
+    alias(parser, "--release", "--like-kafka")
+    alias(parser, "--timeout", "--patience")
+    alias(parser, "--quiet-period", "--silence")
 
 
-def chosen(options: argparse.Namespace, groups: Sequence[Group[Any]]) -> Choice:
-    """The cases that the options ask for. Raises ChoiceError, UsageError and UnknownMetadataVersionError."""
-    from pykraft.conformance.case import Option
-    from pykraft.conformance.runner import Choice
-    from pykraft.controller.releases import Release
+def seconds(text: str) -> float:
+    """Parse a duration argument."""
+    if not 0 <= (value := float(text)) < math.inf:
+        raise argparse.ArgumentTypeError(f"{text!r} is not a number of seconds from 0, such as 2.5")
+    return value
 
+
+def selection(options: argparse.Namespace, groups: Sequence[Group[T]]) -> Selection:
+    """Return the selected cases. Raises SelectionError, UsageError and UnknownMetadataVersionError."""
     if options.rewrite_known and options.known_failures is None:
         raise UsageError("--rewrite-known needs --known-failures FILE")
-    choice = Choice(
-        run=options.run,
+    selected = Selection(
+        run=options.case,
         skip=options.skip,
-        like_kafka=None if options.like_kafka is None else Release.from_text(options.like_kafka),
+        like_kafka=None if options.release is None else Release.from_text(options.release),
         strict=options.strict,
         allowed=[each for each in Option if getattr(options, each.name.lower(), None)],
     )
-    choice.require(groups)
-    return choice
+    selected.require(groups)
+    return selected
 
 
 def output(options: argparse.Namespace) -> Output:
-    """What becomes of the results."""
-    from pykraft.conformance.judge import Output
-
+    """Return where the results go."""
     return Output(
         verbose=options.verbose, json=options.json, junit_xml=options.junit_xml, report=options.report,
         known_failures=options.known_failures, rewrite_known=options.rewrite_known,
     )  # fmt: skip
+
+
+def given(options: argparse.Namespace, *flags: str) -> list[str]:
+    """Return each of these flags that has a value, with the value, for the command that repeats a run."""
+    values = {flag: getattr(options, flag.removeprefix("--").replace("-", "_")) for flag in flags}
+    return [word for flag, value in values.items() if value is not None for word in (flag, str(value))]

@@ -1,4 +1,4 @@
-"""The cases for brokers, one module a group, and the broker as they see it."""
+"""The test cases for brokers, one module for each group."""
 
 from __future__ import annotations
 
@@ -16,17 +16,17 @@ MODULES: Final = (
     "replicas",
     "forwarding",
     "producer_ids",
-    "controllers",
-    "lost_answers",
+    "failover",
+    "unreliable_connection",
     "connections",
     "transactions",
     "snapshots",
     "directories",
     "shutdown",
 )
-"""In the order in which they run: a case goes on where the one before it has left the broker, if it can."""
+"""The order of execution. A case reuses the broker process of the previous case if possible."""
 
 
 def groups() -> list[Group[Broker]]:
-    """All groups of cases."""
+    """Return all groups of cases."""
     return [import_module(f"{__name__}.{module}").GROUP for module in MODULES]

@@ -1,4 +1,4 @@
-"""B-CON: how a broker finds its controller and agrees with it on versions."""
+"""B-CON: controller discovery and API version negotiation."""
 
 from __future__ import annotations
 
@@ -16,23 +16,26 @@ from pykraft.protocol.api import ApiKey, api_name
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.api_versions_response import ApiVersion, ApiVersionsResponseData
 
-GROUP: Final = Group[Broker]("B-CON", "finding the controller")
+GROUP: Final = Group[Broker]("B-CON", "controller discovery and ApiVersions")
 
-CUT: Final = 10
-LATER: Final = 99
+CLOSED_CONNECTIONS: Final = 10
+FUTURE_VERSION: Final = 99
 UNKNOWN: Final = 999
-"""The number of an API, and of a field."""
-NOBODY: Final = 2
+"""An API key and a field tag that no release has."""
+OFFLINE_VOTER: Final = 2
 """The id of a voter that does not run."""
 KNOWN: Final = 2
-"""The latest version of ApiVersions that the controller knows, in a case."""
+"""The highest version of ApiVersions that the controller supports in B-CON-03."""
 OLDER: Final = ApiKey.ALTER_PARTITION
-"""Brokers of today cannot do with older versions of others: these do not say where the leader is, which kraft.version a
-broker supports, and which of its log directories are cordoned."""
+"""The API that B-CON-04 downgrades.
+
+Current brokers need the latest versions of the other APIs, which carry the leader endpoint, the supported kraft.version
+and the cordoned log directories.
+"""
 
 
 def offer(key: ApiKey, more: int) -> Any:
-    """For the `change` of a rule for ApiVersions: another highest version of an API."""
+    """Return a `change` for an ApiVersions rule that adds `more` to the MaxVersion of an API."""
 
     def change(_: Request, response: Any) -> None:
         for each in response.api_keys:
@@ -43,28 +46,28 @@ def offer(key: ApiKey, more: int) -> Any:
 
 
 @GROUP.case(
-    "B-CON-01", Level.MUST, "it finds a controller that was not there when it started",
+    "B-CON-01", Level.MUST, "the broker retries a controller that is unavailable at startup",
     source="NetworkClient; KafkaNetworkChannel", mutant=gives_up("ApiVersions", ""),
 )  # fmt: skip
 async def late_controller(broker: Broker) -> None:
-    rule = broker.on("ApiVersions", close=True, times=CUT)
+    rule = broker.on("ApiVersions", close=True, times=CLOSED_CONNECTIONS)
     await broker.restart()
-    await broker.met(rule, CUT)
+    await broker.fired(rule, CLOSED_CONNECTIONS)
 
 
 async def connects_again(broker: Broker) -> Request:
-    """Close its connection for heartbeats; the first one on the next. Raises FailedError."""
-    lost = await broker.met(broker.on("BrokerHeartbeat", close=True))
+    """Close the broker's heartbeat connection and return the first heartbeat on the next one. Raises FailedError."""
+    lost = await broker.fired(broker.on("BrokerHeartbeat", close=True))
     return await broker.next("BrokerHeartbeat", lost)
 
 
 def on_connection(broker: Broker, heartbeat: Request) -> list[Request]:
-    """All that was asked on the connection of a heartbeat."""
+    """Return all requests on the connection of a heartbeat."""
     return [each for each in broker.controller.journal if each.sent.peer == heartbeat.sent.peer]
 
 
 @GROUP.case(
-    "B-CON-02", Level.SHOULD, "it begins a connection with ApiVersions",
+    "B-CON-02", Level.SHOULD, "the first request on a connection is ApiVersions",
     source="NetworkClient.handleInitiateApiVersionRequests", mutant=on("ApiVersions", drop=True),
 )  # fmt: skip
 async def begins(broker: Broker) -> None:
@@ -74,24 +77,24 @@ async def begins(broker: Broker) -> None:
 
 
 @GROUP.case(
-    "B-CON-03", Level.MUST, "it asks for the versions again when the controller does not know its ApiVersions",
+    "B-CON-03", Level.MUST, "the broker retries ApiVersions with a lower version after UNSUPPORTED_VERSION",
     source="NetworkClient.handleApiVersionsResponse; KIP-511", mutant=on("ApiVersions", version=KNOWN, drop=True),
 )  # fmt: skip
 async def unknown_api_versions(broker: Broker) -> None:
     own = ApiVersion(ApiKey.API_VERSIONS, 0, KNOWN)
 
-    def refuse(_: Request) -> ApiVersionsResponseData:
+    def reject(_: Request) -> ApiVersionsResponseData:
         return ApiVersionsResponseData(error_code=ErrorCode.UNSUPPORTED_VERSION, api_keys=[own])
 
     await broker.serving()
-    broker.on("ApiVersions", when=lambda request: request.version > KNOWN, respond=refuse, times=None)
-    asked = on_connection(broker, await connects_again(broker))
-    versions = [each.version for each in asked if each.api == "ApiVersions"]
+    broker.on("ApiVersions", when=lambda request: request.version > KNOWN, respond=reject, times=None)
+    requested = on_connection(broker, await connects_again(broker))
+    versions = [each.version for each in requested if each.api == "ApiVersions"]
     require(len(versions) > 1, f"ApiVersions v{KNOWN} on the same connection", f"only v{versions}")
 
 
 @GROUP.case(
-    "B-CON-04", Level.MUST, "it uses no version that the controller does not offer",
+    "B-CON-04", Level.MUST, "the broker uses no API version above the controller's MaxVersion",
     source="NodeApiVersions.latestUsableVersion", mutant=on("ApiVersions", change=offer(OLDER, 1)),
 )  # fmt: skip
 async def older_controller(broker: Broker) -> None:
@@ -100,12 +103,12 @@ async def older_controller(broker: Broker) -> None:
     broker.on("ApiVersions", change=offer(OLDER, -1), times=None)
     closed = broker.on("AlterPartition", close=True)
     await catching_up(broker)
-    version = (await broker.next("AlterPartition", await broker.met(closed))).version
+    version = (await broker.next("AlterPartition", await broker.fired(closed))).version
     require(version <= highest, f"{api_name(OLDER)} v{highest} at most", f"v{version}")
 
 
 @GROUP.case(
-    "B-CON-06", Level.MUST, "it ignores APIs and fields that it does not know",
+    "B-CON-06", Level.MUST, "the broker ignores unknown API keys and tagged fields in the ApiVersions response",
     source="KIP-482", mutant=on("ApiVersions", change={"api_keys": []}),
 )  # fmt: skip
 async def unknown_apis(broker: Broker) -> None:
@@ -129,27 +132,27 @@ def _versions(key: ApiKey, lowest: int, highest: int) -> Any:
 
 
 @GROUP.case(
-    "B-CON-05", Level.SHOULD, "it does not register with a controller that no longer has its versions, and lives on",
+    "B-CON-05", Level.SHOULD, "without a common BrokerRegistration version the broker neither registers nor exits",
     source="BrokerLifecycleManager (versionMismatch)",
-    mutant=on("ApiVersions", change=_versions(ApiKey.BROKER_REGISTRATION, 0, LATER)),
+    mutant=on("ApiVersions", change=_versions(ApiKey.BROKER_REGISTRATION, 0, FUTURE_VERSION)),
 )  # fmt: skip
 async def later_controller(broker: Broker) -> None:
-    broker.on("ApiVersions", change=_versions(ApiKey.BROKER_REGISTRATION, LATER, LATER), times=None)
+    broker.on("ApiVersions", change=_versions(ApiKey.BROKER_REGISTRATION, FUTURE_VERSION, FUTURE_VERSION), times=None)
     await broker.start()
     await broker.next("Fetch", within_s=broker.settings.start_timeout_s)
-    await trio.sleep(2 * broker.settings.silence_s)
-    sent = [each.version for each in broker.sent("BrokerRegistration")]
-    require(not sent, f"no BrokerRegistration, as the controller has v{LATER}", f"v{sent}")
-    require(broker.settings.process.ended is None, "it waits", broker.settings.process.ended)
-    await broker.end()  # It would go on with these versions.
+    await trio.sleep(2 * broker.settings.quiet_s)
+    sent = [each.version for each in broker.requests.sent("BrokerRegistration")]
+    require(not sent, f"no BrokerRegistration, as the controller supports only v{FUTURE_VERSION}", f"v{sent}")
+    require(broker.settings.process.ended is None, "a running broker", broker.settings.process.ended)
+    await broker.kill()  # The broker has cached these versions.
 
 
 @GROUP.case(
-    "B-CON-07", Level.MUST, "it finds the controller when another voter is down",
+    "B-CON-07", Level.MUST, "the broker finds the leader while another voter is down",
     source="KafkaRaftClient.pollUnattachedAsObserver", mutant=on("Fetch", drop=True),
 )  # fmt: skip
 async def voter_down(broker: Broker) -> None:
-    voters = f"{NOBODY}@127.0.0.1:{free_port()},{broker.controller.node_id}@{broker.controller.address}"
+    voters = f"{OFFLINE_VOTER}@127.0.0.1:{free_port()},{broker.controller.node_id}@{broker.controller.address}"
     await broker.restart(controller_quorum_voters=voters, log_dirs=broker.new_directory())
     await broker.serving()
-    await broker.end()  # Its data names these voters.
+    await broker.kill()  # The broker's quorum state names these voters.

@@ -6,19 +6,19 @@ import shutil
 from typing import Final
 
 from pykraft.conformance.broker.mutants import gives_up
-from pykraft.conformance.broker.target import Broker, Stage
+from pykraft.conformance.broker.target import Broker, BrokerStage
 from pykraft.conformance.broker.topic import Topic
 from pykraft.conformance.case import Group, Level, SkippedError, expect, on, require
 from pykraft.protocol.uuids import Uuid, uuid_to_text
 
-GROUP: Final = Group[Broker]("B-DIR", "several log directories")
+GROUP: Final = Group[Broker]("B-DIR", "multiple log directories (JBOD)")
 
 DIRECTORIES: Final = 2
 
 
-async def with_two(broker: Broker) -> list[Uuid]:
-    """Have it serve with two log directories; their ids. Raises FailedError."""
-    if broker.stage is not Stage.SERVING or len(_directories(broker)) != DIRECTORIES:
+async def serve_with_two_dirs(broker: Broker) -> list[Uuid]:
+    """Bring the broker to SERVING with two log directories, and return their ids. Raises FailedError."""
+    if broker.stage is not BrokerStage.SERVING or len(_directories(broker)) != DIRECTORIES:
         await broker.restart(log_dirs=",".join(str(broker.new_directory()) for _ in range(DIRECTORIES)))
     await broker.serving()
     ids = _directories(broker)
@@ -27,12 +27,12 @@ async def with_two(broker: Broker) -> list[Uuid]:
 
 
 def _directories(broker: Broker) -> list[Uuid]:
-    found: list[Uuid] = broker.sent("BrokerRegistration")[-1].message.log_dirs
+    found: list[Uuid] = broker.requests.sent("BrokerRegistration")[-1].message.log_dirs
     return found
 
 
 async def is_assigned(broker: Broker, topic: Topic, ids: list[Uuid]) -> None:
-    """Wait until the controller knows in which of these the topic is. Raises FailedError."""
+    """Wait until the metadata assigns the topic's replica to one of the directories `ids`. Raises FailedError."""
 
     async def check() -> None:
         found = await broker.controller.read(lambda image: image.topics_by_id[topic.id].partitions[0].directories)
@@ -42,13 +42,13 @@ async def is_assigned(broker: Broker, topic: Topic, ids: list[Uuid]) -> None:
 
 
 @GROUP.case(
-    "B-DIR-01", Level.MUST, "it says in which directory a new partition is",
+    "B-DIR-01", Level.MUST, "the broker sends AssignReplicasToDirs for a new replica",
     source="AssignmentsManager; KIP-858", since="3.7",
     mutant=on("AssignReplicasToDirs", change_request={"directories": {"id": "AAAAAAAAAAAAAAAAAAAAAg"}}),
 )  # fmt: skip
-async def says_where(broker: Broker) -> None:
-    ids = await with_two(broker)
-    latest = broker.latest
+async def assigns_replica(broker: Broker) -> None:
+    ids = await serve_with_two_dirs(broker)
+    latest = broker.requests.latest
     topic = await Topic.create(broker)
     request = await broker.next("AssignReplicasToDirs", latest)
     expect(request.message, broker_epoch=broker.epoch)
@@ -56,37 +56,39 @@ async def says_where(broker: Broker) -> None:
 
 
 @GROUP.case(
-    "B-DIR-02", Level.MUST, "it says so again after NOT_CONTROLLER",
+    "B-DIR-02", Level.MUST, "the broker retries AssignReplicasToDirs after NOT_CONTROLLER",
     source="AssignmentsManagerTest; KIP-858", since="3.7",
     mutant=gives_up("AssignReplicasToDirs", "NOT_CONTROLLER"),
 )  # fmt: skip
 async def not_controller(broker: Broker) -> None:
-    ids = await with_two(broker)
-    refused = broker.on("AssignReplicasToDirs", error="NOT_CONTROLLER")
+    ids = await serve_with_two_dirs(broker)
+    rejected = broker.on("AssignReplicasToDirs", error="NOT_CONTROLLER")
     topic = await Topic.create(broker)
-    await broker.met(refused)
+    await broker.fired(rejected)
     await is_assigned(broker, topic, ids)
 
 
 @GROUP.case(
-    "B-DIR-03", Level.SHOULD, "it says that a directory has failed, and goes on with the other",
+    "B-DIR-03", Level.SHOULD, "the broker reports a failed directory in OfflineLogDirs and keeps using the other one",
     source="BrokerLifecycleManagerTest.testAlwaysSendsAccumulatedOfflineDirs; KIP-858", since="3.7",
     mutant=on("BrokerHeartbeat", change_request={"offline_log_dirs": []}),
 )  # fmt: skip
-async def fails(broker: Broker) -> None:
-    ids = await with_two(broker)
+async def offline_directory(broker: Broker) -> None:
+    ids = await serve_with_two_dirs(broker)
     failing = broker.log_dirs[-1]
     if not any(failing.iterdir()):
-        raise SkippedError("its log directories are on another machine")
+        raise SkippedError("the broker's log directories are on another machine")
     shutil.rmtree(failing)
-    failing.write_bytes(b"")  # Nothing can be written into it any more.
+    failing.write_bytes(b"")  # A file in place of the directory makes every write fail.
     for _ in range(DIRECTORIES):
         await Topic.create(broker)  # New partitions go to the directory that has the fewest.
 
     def reported() -> list[Uuid] | None:
-        return next((each.message.offline_log_dirs for each in broker.sent("BrokerHeartbeat")[-1:]), None) or None
+        return (
+            next((each.message.offline_log_dirs for each in broker.requests.sent("BrokerHeartbeat")[-1:]), None) or None
+        )
 
-    offline = await broker.until(reported, "a heartbeat with the directory that has failed")
+    offline = await broker.until(reported, "a heartbeat with OfflineLogDirs")
     require(len(offline) == 1 and offline[0] in ids, f"one of {list(map(uuid_to_text, ids))}", offline)
     await (await Topic.create(broker)).accepts()
-    await broker.end()
+    await broker.kill()

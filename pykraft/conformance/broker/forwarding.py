@@ -1,4 +1,4 @@
-"""B-FWD: what a broker forwards to the controller for its clients."""
+"""B-FWD: forwarding of client requests to the controller."""
 
 from __future__ import annotations
 
@@ -19,82 +19,82 @@ from pykraft.protocol.messages.describe_quorum_request import DescribeQuorumRequ
 from pykraft.protocol.messages.metadata_request import MetadataRequestData
 from pykraft.protocol.metadata_topic import METADATA_TOPIC
 
-GROUP: Final = Group[Broker]("B-FWD", "forwarding")
+GROUP: Final = Group[Broker]("B-FWD", "forwarding (Envelope)")
 
 TIMEOUT_S: Final = 60.0
-"""For so long a broker tries to forward a request. Source: BrokerServer.startup (retryTimeoutMs)."""
+"""How long a broker retries a forwarded request. Source: BrokerServer.startup (retryTimeoutMs)."""
 
 
 async def create_topic(broker: Broker) -> None:
-    """Have the broker create a topic for a client. Raises FailedError unless it is created."""
+    """Send CreateTopics to the broker. Raises FailedError unless the topic is created."""
     wanted = CreatableTopic(name=Topic.new_name(), num_partitions=1, replication_factor=1)
-    answer = await broker.ask(CreateTopicsRequestData(topics=[wanted], timeout_ms=5000))
-    expect(answer.topics[0], name=wanted.name, error_code=ErrorCode.NONE)
-    broker.at_end(Topic(broker, wanted.name, answer.topics[0].topic_id).delete)
+    response = await broker.client.send(CreateTopicsRequestData(topics=[wanted], timeout_ms=5000))
+    expect(response.topics[0], name=wanted.name, error_code=ErrorCode.NONE)
+    broker.at_end(Topic(broker, wanted.name, response.topics[0].topic_id).delete)
 
 
 async def leader_of_quorum(broker: Broker) -> None:
-    """Have the broker say for a client who leads the quorum. Raises FailedError unless it does."""
+    """Send DescribeQuorum to the broker. Raises FailedError unless the response names the quorum leader."""
     topic = TopicData(topic_name=METADATA_TOPIC, partitions=[PartitionData(partition_index=0)])
-    answer: Any = await broker.ask(DescribeQuorumRequestData(topics=[topic]))
-    expect(answer.topics[0].partitions[0], error_code=ErrorCode.NONE, leader_id=broker.controller.node_id)
+    response: Any = await broker.client.send(DescribeQuorumRequestData(topics=[topic]))
+    expect(response.topics[0].partitions[0], error_code=ErrorCode.NONE, leader_id=broker.controller.node_id)
 
 
 @GROUP.case(
-    "B-FWD-01", Level.MUST, "it forwards what only the controller can do, and says for whom",
+    "B-FWD-01", Level.MUST, "the broker forwards CreateTopics in an Envelope with the client's principal and address",
     source="ForwardingManager.forwardRequest; KIP-590",
     mutant=on("Envelope", change_request={"request_principal": None}),
 )  # fmt: skip
 async def forwards(broker: Broker) -> None:
     await broker.serving()
-    latest = broker.latest
+    latest = broker.requests.latest
     await create_topic(broker)
     envelope = (await broker.next("Envelope", latest)).message
     expect(envelope, client_host_address=ip_address("127.0.0.1").packed)
-    require(envelope.request_principal, "a principal", "none")
+    require(envelope.request_principal, "a RequestPrincipal", "none")
 
 
 @GROUP.case(
-    "B-FWD-03", Level.MUST, "its client does not notice that the controller has moved",
+    "B-FWD-03", Level.MUST, "the broker retries an Envelope after NOT_CONTROLLER, transparently to the client",
     source="NodeToControllerRequestThread.handleResponse", mutant=gives_up("Envelope", "NOT_CONTROLLER"),
 )  # fmt: skip
 async def not_controller(broker: Broker) -> None:
     await broker.serving()
-    refused = broker.on("Envelope", error="NOT_CONTROLLER")
+    rejected = broker.on("Envelope", error="NOT_CONTROLLER")
     await create_topic(broker)
-    await broker.met(refused)
+    await broker.fired(rejected)
 
 
 @GROUP.case(
-    "B-FWD-05", Level.KAFKA, "its client gets UNKNOWN_SERVER_ERROR for an Envelope that is refused",
+    "B-FWD-05", Level.KAFKA, "the client gets UNKNOWN_SERVER_ERROR when the controller rejects the Envelope",
     source="ForwardingManager.forwardRequest", mutant=on("Envelope", change={"error_code": "NOT_CONTROLLER"}),
 )  # fmt: skip
-async def refused(broker: Broker) -> None:
+async def rejected(broker: Broker) -> None:
     await broker.serving()
     for error in ("PRINCIPAL_DESERIALIZATION_FAILURE", "CLUSTER_AUTHORIZATION_FAILED"):
         broker.on("Envelope", error=error)
         wanted = CreatableTopic(name=Topic.new_name(), num_partitions=1, replication_factor=1)
-        answer = await broker.ask(CreateTopicsRequestData(topics=[wanted], timeout_ms=5000))
-        expect(answer.topics[0], error_code=ErrorCode.UNKNOWN_SERVER_ERROR)
+        response = await broker.client.send(CreateTopicsRequestData(topics=[wanted], timeout_ms=5000))
+        expect(response.topics[0], error_code=ErrorCode.UNKNOWN_SERVER_ERROR)
 
 
 @GROUP.case(
-    "B-FWD-04", Level.KAFKA, "it closes the connection of a client whose version the controller does not know",
+    "B-FWD-04", Level.KAFKA, "the broker closes the client's connection when the Envelope gets UNSUPPORTED_VERSION",
     source="ForwardingManagerTest.testUnsupportedVersions",
     mutant=on("Envelope", change={"error_code": "CLUSTER_AUTHORIZATION_FAILED"}),
 )  # fmt: skip
 async def unsupported(broker: Broker) -> None:
     await broker.serving()
-    await broker.ask(MetadataRequestData())  # From now on its versions are known.
+    await broker.client.send(MetadataRequestData())  # The first request negotiates the API versions.
     broker.on("Envelope", error="UNSUPPORTED_VERSION")
     wanted = CreateTopicsRequestData(topics=[CreatableTopic(name=Topic.new_name(), num_partitions=1)])
-    connection = await broker.connect()
-    await connection.send(framed(connection.request(wanted, broker.version(wanted))))
+    connection = await broker.client.connect()
+    await connection.send_bytes(framed(connection.encode(wanted, broker.client.version(wanted))))
     await connection.closes()
 
 
 @GROUP.case(
-    "B-FWD-07", Level.SHOULD, "it offers its clients no version that the controller does not have",
+    "B-FWD-07", Level.SHOULD, "ApiVersions limits forwarded APIs to the versions that the controller supports",
     source="ApiVersionsResponse.intersectForwardableApis",
     mutant=on("ApiVersions", change=offer(ApiKey.CREATE_TOPICS, 1)),
 )  # fmt: skip
@@ -107,15 +107,15 @@ async def older_controller(broker: Broker) -> None:
     highest = broker.release.apis[ApiKey.CREATE_TOPICS][1] - 1
     rule = broker.on("ApiVersions", change=offer(ApiKey.CREATE_TOPICS, -1), times=None)
     await connects_again()
-    answer = await (await broker.connect()).ask(ApiVersionsRequestData(), 0)
-    found = next(each.max_version for each in answer.api_keys if each.api_key == ApiKey.CREATE_TOPICS)
+    response = await (await broker.client.connect()).send(ApiVersionsRequestData(), 0)
+    found = next(each.max_version for each in response.api_keys if each.api_key == ApiKey.CREATE_TOPICS)
     require(found == highest, f"CreateTopics up to v{highest}", f"up to v{found}")
     rule.remove()
-    await connects_again()  # It has the usual versions then.
+    await connects_again()  # The broker negotiates the normal versions again.
 
 
 @GROUP.case(
-    "B-FWD-08", Level.SHOULD, "it forwards DescribeQuorum, too",
+    "B-FWD-08", Level.SHOULD, "the broker forwards DescribeQuorum",
     source="KafkaApis.handle", mutant=on("Envelope", drop=True),
 )  # fmt: skip
 async def describe_quorum(broker: Broker) -> None:
@@ -124,19 +124,19 @@ async def describe_quorum(broker: Broker) -> None:
 
 
 @GROUP.case(
-    "B-FWD-06", Level.KAFKA, "its client gets REQUEST_TIMED_OUT when no controller answers, and others are served",
+    "B-FWD-06", Level.KAFKA, "an Envelope without a response gives REQUEST_TIMED_OUT and does not block other clients",
     source="ForwardingManagerTest.testForwardingTimeoutAfterRetry", needs=Option.SLOW,
     mutant=on("Envelope", error="CLUSTER_AUTHORIZATION_FAILED"),
 )  # fmt: skip
-async def never_answered(broker: Broker) -> None:
+async def no_response(broker: Broker) -> None:
     await broker.serving()
     topic = await Topic.create(broker)
     await topic.accepts()
     broker.on("Envelope", drop=True, times=None)
     wanted = CreateTopicsRequestData(topics=[CreatableTopic(Topic.new_name(), 1, 1)], timeout_ms=5000)
-    connection, version = await broker.connect(), broker.version(wanted)
-    await connection.send(framed(connection.request(wanted, version)))
+    connection, version = await broker.client.connect(), broker.client.version(wanted)
+    await connection.send_bytes(framed(connection.encode(wanted, version)))
     await topic.accepts()
-    patience_s = TIMEOUT_S + broker.settings.patience_s
-    answer = await connection.response(ApiKey.CREATE_TOPICS, version, patience_s=patience_s)
-    expect(answer.topics[0], error_code=ErrorCode.REQUEST_TIMED_OUT)
+    timeout_s = TIMEOUT_S + broker.settings.timeout_s
+    response = await connection.response(ApiKey.CREATE_TOPICS, version, timeout_s=timeout_s)
+    expect(response.topics[0], error_code=ErrorCode.REQUEST_TIMED_OUT)

@@ -14,17 +14,17 @@ from pykraft.conformance.case import FailedError, Group, Level, expect, on, requ
 from pykraft.journal.request import Request
 from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData
 
-GROUP: Final = Group[Broker]("B-HB", "heartbeats")
+GROUP: Final = Group[Broker]("B-HB", "BrokerHeartbeat")
 
 HEARTBEATS: Final = 5
 BURST_MIN: Final = 3
-"""So many more heartbeats than before, in the same time, are a burst."""
+"""The number of additional heartbeats in one quiet period that counts as a burst."""
 INTERVAL_S_MAX: Final = 3.0
 """A third of broker.session.timeout.ms."""
 
 
 @GROUP.case(
-    "B-HB-01", Level.MUST, "its first heartbeat has the epoch that it was given, and asks to stay fenced",
+    "B-HB-01", Level.MUST, "the first heartbeat has the assigned BrokerEpoch and WantFence",
     source="BrokerLifecycleManagerTest.testSuccessfulRegistration",
     mutant=on("BrokerHeartbeat", change_request={"want_fence": False}),
 )  # fmt: skip
@@ -35,22 +35,22 @@ async def first(broker: Broker) -> None:
 
 
 @GROUP.case(
-    "B-HB-02", Level.MUST, "it asks to stay fenced as long as it has not caught up",
+    "B-HB-02", Level.MUST, "heartbeats have WantFence until the broker has caught up",
     source="BrokerLifecycleManager.BrokerHeartbeatResponseEvent (STARTING)",
     mutant=on("BrokerHeartbeat", nth=3, change_request={"want_fence": False}),
 )  # fmt: skip
 async def behind(broker: Broker) -> None:
     await broker.starting()
-    await trio.sleep(broker.settings.silence_s)
+    await trio.sleep(broker.settings.quiet_s)
     latest = None
     for _ in range(HEARTBEATS):
         latest = await broker.next("BrokerHeartbeat", latest)
-    for each in broker.sent("BrokerHeartbeat"):
+    for each in broker.requests.sent("BrokerHeartbeat"):
         expect(each.message, want_fence=True)
 
 
 @GROUP.case(
-    "B-HB-04", Level.KAFKA, "it answers no client before it is unfenced",
+    "B-HB-04", Level.KAFKA, "the broker responds to no client before it is unfenced",
     source="BrokerServer.startup (enableRequestProcessing)", since="3.5",
     mutant=on("BrokerHeartbeat", change={"is_fenced": False}),
 )  # fmt: skip
@@ -64,37 +64,39 @@ async def not_unfenced(broker: Broker) -> None:
     await broker.starting()
     broker.on("BrokerHeartbeat", change=change, change_request=change_request, times=None)
     await broker.next("BrokerHeartbeat", want_fence=False, within_s=broker.settings.start_timeout_s)
-    answers = []
+    responses = []
     with suppress(FailedError):
-        answers.append(await (await broker.connect()).ask(ApiVersionsRequestData(), 0, broker.settings.silence_s))
-    require(not answers, "no answer to a client", "one")
+        responses.append(
+            await (await broker.client.connect()).send(ApiVersionsRequestData(), 0, broker.settings.quiet_s)
+        )
+    require(not responses, "no response to a client", "an ApiVersions response")
 
 
 @GROUP.case(
-    "B-HB-03", Level.MUST, "it asks to be unfenced once it has caught up, and serves clients then",
+    "B-HB-03", Level.MUST, "the broker clears WantFence once it has caught up, and then serves clients",
     source="BrokerServer.startup", mutant=on("BrokerHeartbeat", change_request={"want_fence": True}),
 )  # fmt: skip
 async def caught_up(broker: Broker) -> None:
     await broker.starting()
     await broker.serving()
-    expect(broker.sent("BrokerHeartbeat")[-1].message, want_fence=False, want_shut_down=False)
+    expect(broker.requests.sent("BrokerHeartbeat")[-1].message, want_fence=False, want_shut_down=False)
 
 
 @GROUP.case(
-    "B-HB-05", Level.MUST, "it sends heartbeats often enough to keep its session",
+    "B-HB-05", Level.MUST, "the broker sends heartbeats often enough to keep its session",
     source="BrokerLifecycleManager.scheduleNextCommunicationAfterSuccess",
     mutant=on("BrokerHeartbeat", want_fence=False, nth=2, drop=True),
 )  # fmt: skip
 async def regular(broker: Broker) -> None:
     await broker.serving()
-    latest = broker.sent("BrokerHeartbeat")[-1]
+    latest = broker.requests.sent("BrokerHeartbeat")[-1]
     for _ in range(HEARTBEATS):
-        latest = await broker.next("BrokerHeartbeat", latest, within_s=min(INTERVAL_S_MAX, broker.settings.patience_s))
+        latest = await broker.next("BrokerHeartbeat", latest, within_s=min(INTERVAL_S_MAX, broker.settings.timeout_s))
         expect(latest.message, broker_epoch=broker.epoch, want_fence=False)
 
 
 @GROUP.case(
-    "B-HB-06", Level.MUST, "it reports the metadata that it has applied, and no offset beyond",
+    "B-HB-06", Level.MUST, "CurrentMetadataOffset follows the log, never decreases and never exceeds the log end",
     source="MetadataLoader.lastAppliedOffset",
     mutant=on("BrokerHeartbeat", want_fence=False, change_request={"current_metadata_offset": 2**40}),
 )  # fmt: skip
@@ -104,16 +106,16 @@ async def metadata_offset(broker: Broker) -> None:
     offset = await broker.controller.read(lambda image: image.offset)
 
     def reported() -> list[int] | None:
-        offsets = [each.message.current_metadata_offset for each in broker.sent("BrokerHeartbeat")]
+        offsets = [each.message.current_metadata_offset for each in broker.requests.sent("BrokerHeartbeat")]
         return offsets if offsets[-1] >= offset else None
 
     offsets = await broker.until(reported, f"CurrentMetadataOffset {offset}")
     end = await broker.controller.read(lambda image: image.offset)
-    require(offsets == sorted(offsets) and offsets[-1] <= end, f"offsets that rise to {end} at most", offsets)
+    require(offsets == sorted(offsets) and offsets[-1] <= end, f"non-decreasing offsets up to {end}", offsets)
 
 
 @GROUP.case(
-    "B-HB-07", Level.KAFKA, "it goes on serving when it hears that it is fenced",
+    "B-HB-07", Level.KAFKA, "a running broker keeps serving after a heartbeat response with IsFenced",
     source="BrokerLifecycleManager.BrokerHeartbeatResponseEvent (RUNNING)",
     mutant=on("BrokerHeartbeat", want_fence=False, nth=3, change_request={"want_fence": True}),
 )  # fmt: skip
@@ -123,53 +125,56 @@ async def fenced(broker: Broker) -> None:
 
     await broker.serving()
     topic = await Topic.create(broker)
-    heard = await broker.met(broker.on("BrokerHeartbeat", times=2, change=change), 2)
-    expect((await broker.next("BrokerHeartbeat", heard)).message, want_fence=False)
+    fenced_heartbeat = await broker.fired(broker.on("BrokerHeartbeat", times=2, change=change), 2)
+    expect((await broker.next("BrokerHeartbeat", fenced_heartbeat)).message, want_fence=False)
     await topic.accepts()
 
 
 @GROUP.case(
-    "B-HB-08", Level.SHOULD, "it survives that its epoch is refused for a while",
+    "B-HB-08", Level.SHOULD, "the broker recovers after some heartbeats get STALE_BROKER_EPOCH",
     source="BrokerLifecycleManager.BrokerHeartbeatResponseEvent",
     mutant=gives_up("BrokerHeartbeat", "STALE_BROKER_EPOCH"),
 )  # fmt: skip
 async def stale_epoch(broker: Broker) -> None:
     await broker.serving()
-    await broker.met(broker.on("BrokerHeartbeat", times=3, error="STALE_BROKER_EPOCH"), 3)
-    refused = broker.sent("BrokerHeartbeat")[-1]
+    await broker.fired(broker.on("BrokerHeartbeat", times=3, error="STALE_BROKER_EPOCH"), 3)
+    rejected = broker.requests.sent("BrokerHeartbeat")[-1]
 
-    def goes_on() -> Request | None:
-        # To register anew is right, too.
-        later = [*broker.sent("BrokerHeartbeat", refused), *broker.sent("BrokerRegistration", refused)]
+    def accepted() -> Request | None:
+        # A new registration is correct, too.
+        later = [
+            *broker.requests.sent("BrokerHeartbeat", rejected),
+            *broker.requests.sent("BrokerRegistration", rejected),
+        ]
         return next((each for each in later if each.answer is not None and not each.errors), None)
 
-    await broker.until(goes_on, "a heartbeat or a registration that is accepted")
+    await broker.until(accepted, "an accepted BrokerHeartbeat or BrokerRegistration")
 
 
 @GROUP.case(
-    "B-HB-09", Level.MUST, "it sends another heartbeat when one is not answered",
+    "B-HB-09", Level.MUST, "the broker sends another heartbeat when one gets no response",
     source="BrokerServer.startup (retryTimeoutMs of the heartbeat's channel)", mutant=gives_up("BrokerHeartbeat", ""),
 )  # fmt: skip
-async def unanswered(broker: Broker) -> None:
+async def no_response(broker: Broker) -> None:
     await broker.serving()
-    dropped = await broker.met(broker.on("BrokerHeartbeat", drop=True))
+    dropped = await broker.fired(broker.on("BrokerHeartbeat", drop=True))
     await broker.next("BrokerHeartbeat", dropped)
 
 
 @GROUP.case(
-    "B-HB-10", Level.SHOULD, "it does not make up for heartbeats whose answers were late",
+    "B-HB-10", Level.SHOULD, "the broker sends no burst of heartbeats after delayed responses",
     source="BrokerLifecycleManager (communicationInFlight)",
     mutant=on("BrokerHeartbeat", want_fence=False, nth=4, drop=True),
 )  # fmt: skip
 async def no_burst(broker: Broker) -> None:
     async def count() -> int:
-        latest = broker.latest
-        await trio.sleep(broker.settings.silence_s)
-        return len(broker.sent("BrokerHeartbeat", latest))
+        latest = broker.requests.latest
+        await trio.sleep(broker.settings.quiet_s)
+        return len(broker.requests.sent("BrokerHeartbeat", latest))
 
     await broker.serving()
     usual = await count()
-    late = await broker.met(broker.on("BrokerHeartbeat", delay_s=2 * broker.settings.silence_s, times=2), 2)
+    late = await broker.fired(broker.on("BrokerHeartbeat", delay_s=2 * broker.settings.quiet_s, times=2), 2)
     await broker.next("BrokerHeartbeat", late)
     found = await count()
     require(found < 2 * usual + BURST_MIN, f"about {usual} heartbeats, as before", found)

@@ -6,7 +6,8 @@ from typing import Any, Final
 
 import trio
 
-from pykraft.conformance.broker.mutants import gives_up, hears
+from pykraft.address import HostPort
+from pykraft.conformance.broker.mutants import gives_up, misreads
 from pykraft.conformance.broker.target import Broker
 from pykraft.conformance.broker.topic import Topic
 from pykraft.conformance.case import FailedError, Group, Level, expect, on, require
@@ -22,15 +23,15 @@ GROUP: Final = Group[Broker]("B-FET", "Fetch of the metadata log")
 
 TOPIC_IDS_FROM: Final = 13
 ADDRESSES_FROM: Final = 16
-"""The version of Fetch whose answers say where the leader is. Source: FetchResponse.json."""
+"""The first version of Fetch whose responses have NodeEndpoints. Source: FetchResponse.json."""
 WAIT_MS_MAX: Final = 5_000
 CUT_BYTES: Final = 5
 OTHER_LEADER: Final = 2
-"""The id of a node that is said to lead."""
+"""The node id that a modified response names as the leader."""
 
 
 @GROUP.case(
-    "B-FET-01", Level.MUST, "it asks for the one partition of the metadata log, in its own name",
+    "B-FET-01", Level.MUST, "Fetch has the ClusterId and requests only the metadata partition, by topic id",
     source="KafkaRaftClient.buildFetchRequest", mutant=on("Fetch", change_request={"cluster_id": "another"}),
 )  # fmt: skip
 async def first(broker: Broker) -> None:
@@ -39,26 +40,26 @@ async def first(broker: Broker) -> None:
     expect(fetch.message, cluster_id=broker.controller.cluster_id)
     require(fetch.version >= TOPIC_IDS_FROM, f"a version from {TOPIC_IDS_FROM} on", fetch.version)
     require(fetch.message.max_wait_ms <= WAIT_MS_MAX, f"maxWaitMs up to {WAIT_MS_MAX}", fetch.message.max_wait_ms)
-    asked = [(topic.topic_id, part.partition) for topic in fetch.message.topics for part in topic.partitions]
-    require(asked == [(METADATA_TOPIC_ID, 0)], "partition 0 of topic id 1", asked)
+    requested = [(topic.topic_id, part.partition) for topic in fetch.message.topics for part in topic.partitions]
+    require(requested == [(METADATA_TOPIC_ID, 0)], "partition 0 of topic id 1", requested)
 
 
 @GROUP.case(
-    "B-FET-03", Level.MUST, "it asks on behind the last record that it has, with that record's epoch",
+    "B-FET-03", Level.MUST, "Fetch has the offset after the broker's last record, and its epoch as LastFetchedEpoch",
     source="KafkaRaftClientTest.testObserverReplication",
     mutant=on("Fetch", change_request={"topics": {"partitions": {"last_fetched_epoch": 0}}}),
 )  # fmt: skip
-async def goes_on(broker: Broker) -> None:
+async def fetch_position(broker: Broker) -> None:
     await broker.serving()
     await Topic.create(broker)
     offset, epoch = await broker.controller.read(lambda image: (image.offset, image.epoch))
 
     await broker.has_read(offset)
-    expect(partition_of(broker.sent("Fetch")[-1]), last_fetched_epoch=epoch)
+    expect(partition_of(broker.requests.sent("Fetch")[-1]), last_fetched_epoch=epoch)
 
 
 @GROUP.case(
-    "B-FET-04", Level.MUST, "it applies no record before the high watermark has passed it",
+    "B-FET-04", Level.MUST, "the broker applies no record until the high watermark has passed it",
     source="KafkaRaftClientTest.testHandleCommitCallbackFiresAfterFollowerHighWatermarkAdvances",
     mutant=on("Fetch", change={"responses": {"partitions": {"high_watermark": 2**40}}}),
 )  # fmt: skip
@@ -70,62 +71,66 @@ async def uncommitted(broker: Broker) -> None:
 
 
 async def not_committed(broker: Broker) -> tuple[Topic, int, AsyncRule]:
-    """A topic that the broker has read of, but not that it is committed; the high watermark as the broker has it, until
-    the rule is removed. Raises FailedError when clients see the topic."""
+    """Create a topic whose records the broker fetches, and hold the high watermark below these records.
+
+    Returns the topic, the held high watermark, and the rule that holds it until the rule is removed. Raises FailedError
+    when clients see the topic.
+    """
     seen: list[int] = []
 
     def hold_back(_: Request, response: Any) -> None:
         for partition in (each for topic in response.responses for each in topic.partitions):
             seen.append(partition.high_watermark)
-            partition.high_watermark = seen[0]  # It never falls.
+            partition.high_watermark = seen[0]  # A high watermark never decreases.
 
     rule = broker.on("Fetch", times=None, change=hold_back)
-    await broker.met(rule)
+    await broker.fired(rule)
     topic = await Topic.create(broker)
     await broker.has_read(await broker.controller.read(lambda image: image.offset))
-    await trio.sleep(broker.settings.silence_s)
+    await trio.sleep(broker.settings.quiet_s)
     expect(await topic.metadata(), error_code=ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
     return topic, seen[0], rule
 
 
-def _trusts_all(request: Request, response: Any) -> None:
-    """A broker that takes an answer of any epoch for one of the epoch that it has asked for."""
+def _trusts_any_epoch(request: Request, response: Any) -> None:
+    """Mutate the broker so that it takes a response of any leader epoch for a response of its own epoch."""
     partition = response.responses[0].partitions[0]
     epoch = max(partition.current_leader.leader_epoch, partition_of(request).current_leader_epoch)
     partition.current_leader = LeaderIdAndEpoch(partition.current_leader.leader_id, epoch)
 
 
-def names_nobody(_: Request, response: Any) -> None:
-    """A broker that does not read who leads now."""
+def ignores_new_leader(_: Request, response: Any) -> None:
+    """Mutate the broker so that it ignores CurrentLeader and NodeEndpoints."""
     partition = response.responses[0].partitions[0]
     if partition.error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER:
         partition.current_leader, response.node_endpoints = LeaderIdAndEpoch(), []
 
 
-async def goes_to(broker: Broker, address: str, journal: Journal) -> None:
-    """Answer a Fetch with another leader of the next epoch, who is at this address. Raises FailedError unless the next
-    one comes there."""
+async def expect_redirect(broker: Broker, address: HostPort, journal: Journal) -> None:
+    """Respond to a Fetch with a new leader of the next epoch at `address`.
+
+    Raises FailedError unless the broker sends a Fetch to that address.
+    """
 
     def change(request: Request, response: Any) -> None:
-        host, port = address.rsplit(":", 1)
         partition = response.responses[0].partitions[0]
         partition.error_code, partition.records = ErrorCode.NOT_LEADER_OR_FOLLOWER, b""
         partition.current_leader = LeaderIdAndEpoch(OTHER_LEADER, partition.current_leader.leader_epoch + 1)
         if request.version >= ADDRESSES_FROM:
-            response.node_endpoints = [NodeEndpoint(OTHER_LEADER, host, int(port))]
+            response.node_endpoints = [NodeEndpoint(OTHER_LEADER, address.host, address.port)]
 
-    def asked() -> bool | None:
+    def requested() -> bool | None:
         return any(each.api == "Fetch" for each in journal) or None
 
     await broker.serving()
-    await broker.met(broker.on("Fetch", change=change))
-    await broker.until(asked, f"a Fetch at {address}, where node {OTHER_LEADER} leads")
-    await broker.end()  # Its data has an epoch that the controller is not in.
+    await broker.fired(broker.on("Fetch", change=change))
+    await broker.until(requested, f"a Fetch at {address}, where node {OTHER_LEADER} leads")
+    await broker.kill()  # The broker has stored a leader epoch that the controller is not in.
 
 
 @GROUP.case(
-    "B-FET-09", Level.MUST, "it takes no records from the leader of an earlier epoch",
-    source="KafkaRaftClient.maybeHandleCommonResponse", mutant=on("Fetch", change=_trusts_all),
+    "B-FET-09", Level.MUST, "the broker discards the records of a Fetch response with a stale leader epoch",
+    source="KafkaRaftClient.maybeHandleCommonResponse", mutant=on("Fetch", change=_trusts_any_epoch),
 )  # fmt: skip
 async def earlier_epoch(broker: Broker) -> None:
     altered: list[Request] = []
@@ -138,17 +143,17 @@ async def earlier_epoch(broker: Broker) -> None:
             partition.current_leader = LeaderIdAndEpoch(leader.leader_id, leader.leader_epoch - 1)
 
     await broker.serving()
-    await broker.met(broker.on("Fetch", change=change, times=None))
+    await broker.fired(broker.on("Fetch", change=change, times=None))
     topic = await Topic.create(broker)
     await topic.shown(leader_id=broker.id)
-    asked = [each for each in broker.sent("Fetch") if each.sent is altered[0].sent]
-    found = partition_of(await broker.next("Fetch", asked[0])).fetch_offset
-    expect(partition_of(asked[0]), fetch_offset=found)
+    requested = [each for each in broker.requests.sent("Fetch") if each.sent is altered[0].sent]
+    found = partition_of(await broker.next("Fetch", requested[0])).fetch_offset
+    expect(partition_of(requested[0]), fetch_offset=found)
 
 
 @GROUP.case(
-    "B-FET-16", Level.MUST, "it takes the whole batches of an answer that ends within one, and fetches the rest",
-    source="UnifiedLog.analyzeAndValidateRecords", since="3.9", mutant=hears("TopicRecord"),
+    "B-FET-16", Level.MUST, "the broker ignores a partial batch at the end of a response and fetches it again",
+    source="UnifiedLog.analyzeAndValidateRecords", since="3.9", mutant=misreads("TopicRecord"),
 )  # fmt: skip
 async def cut_batch(broker: Broker) -> None:
     def cut(_: Request, response: Any) -> None:
@@ -159,64 +164,64 @@ async def cut_batch(broker: Broker) -> None:
 
     has_cut: list[bytes] = []
     await broker.serving()
-    await broker.met(broker.on("Fetch", change=cut, times=None))
+    await broker.fired(broker.on("Fetch", change=cut, times=None))
     has_cut.clear()
     topic = await Topic.create(broker)
     await topic.shown(leader_id=broker.id)
-    require(has_cut, "an answer with records", "none")
+    require(has_cut, "a Fetch response with records", "none")
 
 
-def _forgets(request: Request) -> None:
+def _forgets_log(request: Request) -> None:
     for partition in (each for topic in request.message.topics for each in topic.partitions):
-        if not partition.current_leader_epoch:  # It has just started.
+        if not partition.current_leader_epoch:  # The broker has just started.
             partition.fetch_offset = partition.last_fetched_epoch = 0
 
 
 @GROUP.case(
-    "B-FET-15", Level.KAFKA, "when it starts again, it goes on behind the metadata that it has",
-    source="KafkaRaftClient.initialize", mutant=on("Fetch", change_request=_forgets),
+    "B-FET-15", Level.KAFKA, "after a restart the broker resumes fetching from its local metadata log",
+    source="KafkaRaftClient.initialize", mutant=on("Fetch", change_request=_forgets_log),
 )  # fmt: skip
 async def own_log(broker: Broker) -> None:
     await broker.serving()
     await broker.restart()
     found = partition_of(await broker.next("Fetch")).fetch_offset
-    require(found > 0, "a Fetch behind offset 0", f"offset {found}")
+    require(found > 0, "a FetchOffset above 0", f"offset {found}")
 
 
 @GROUP.case(
-    "B-FET-11", Level.SHOULD, "it asks again after errors that may pass",
+    "B-FET-11", Level.SHOULD, "the broker retries a Fetch after transient errors",
     source="KafkaRaftClientTest.testObserverLeaderRediscoveryAfterBrokerNotAvailableError",
     mutant=gives_up("Fetch", "UNKNOWN_SERVER_ERROR"),
 )  # fmt: skip
 async def errors(broker: Broker) -> None:
     await broker.serving()
     for error in ("BROKER_NOT_AVAILABLE", "UNKNOWN_SERVER_ERROR"):
-        await broker.next("Fetch", await broker.met(broker.on("Fetch", error=error)))
+        await broker.next("Fetch", await broker.fired(broker.on("Fetch", error=error)))
 
 
 @GROUP.case(
-    "B-FET-13", Level.MUST, "it asks again when a Fetch is not answered",
+    "B-FET-13", Level.MUST, "the broker retries a Fetch that gets no response",
     source="KafkaRaftClientTest.testObserverSendDiscoveryFetchAfterFetchTimeout", mutant=gives_up("Fetch", ""),
 )  # fmt: skip
-async def unanswered(broker: Broker) -> None:
+async def no_response(broker: Broker) -> None:
     await broker.serving()
-    await broker.next("Fetch", await broker.met(broker.on("Fetch", drop=True)))
+    await broker.next("Fetch", await broker.fired(broker.on("Fetch", drop=True)))
     await (await Topic.create(broker)).shown(leader_id=broker.id)
 
 
 @GROUP.case(
-    "B-FET-08", Level.MUST, "it goes to another voter when that one leads now",
-    source="KafkaRaftClient.maybeHandleCommonResponse", mutant=on("Fetch", change=names_nobody),
+    "B-FET-08", Level.MUST, "the broker fetches from another voter when CurrentLeader names that voter",
+    source="KafkaRaftClient.maybeHandleCommonResponse", mutant=on("Fetch", change=ignores_new_leader),
 )  # fmt: skip
 async def another_leader(broker: Broker) -> None:
-    address, journal = await broker.second_address()
+    address, journal = await broker.cluster.second_address()
     voters = f"{broker.controller.node_id}@{broker.controller.address},{OTHER_LEADER}@{address}"
     await broker.restart(controller_quorum_voters=voters, log_dirs=broker.new_directory())
-    await goes_to(broker, address, journal)
+    await expect_redirect(broker, address, journal)
 
 
 @GROUP.case(
-    "B-FET-05", Level.MUST, "it applies nothing as long as there is no high watermark",
+    "B-FET-05", Level.MUST, "the broker applies no record while HighWatermark is -1",
     source="KafkaRaftClient.updateFollowerHighWatermark",
     mutant=on("Fetch", change={"responses": {"partitions": {"high_watermark": 2**40}}}),
 )  # fmt: skip
@@ -227,19 +232,21 @@ async def no_high_watermark(broker: Broker) -> None:
     rule = broker.on("Fetch", change=change, times=None)
     await broker.restart(log_dirs=broker.new_directory())
     await broker.starting()
-    await trio.sleep(broker.settings.silence_s)
-    applied = (await broker.next("BrokerHeartbeat", broker.latest)).message.current_metadata_offset
-    snapshots = [each.message.topics[0].partitions[0].snapshot_id.end_offset for each in broker.sent("FetchSnapshot")]
+    await trio.sleep(broker.settings.quiet_s)
+    applied = (await broker.next("BrokerHeartbeat", broker.requests.latest)).message.current_metadata_offset
+    snapshots = [
+        each.message.topics[0].partitions[0].snapshot_id.end_offset for each in broker.requests.sent("FetchSnapshot")
+    ]
     end = max(snapshots, default=0)
-    require(applied < end, f"metadata before offset {end}, where its snapshot ends", f"up to offset {applied}")
+    require(applied < end, f"metadata before offset {end}, where the snapshot ends", f"up to offset {applied}")
     rule.remove()
     await broker.serving()
 
 
 def partition_of(fetch: Request) -> FetchPartition:
-    """What it asks of the metadata log. Raises FailedError when it asks for nothing."""
+    """Return the first partition of a Fetch request. Raises FailedError when the request has none."""
     for topic in fetch.message.topics:
         for partition in topic.partitions:
             found: FetchPartition = partition
             return found
-    raise FailedError("a Fetch of a partition", "a Fetch of nothing")
+    raise FailedError("a Fetch of a partition", "a Fetch without partitions")

@@ -1,4 +1,4 @@
-"""Mutants of brokers: what makes a good one seem to do wrong, changed between it and its controller."""
+"""Broker mutants: changes between a correct broker and its controller that make the broker look faulty."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ from pykraft.protocol.records.no_op_record import NoOpRecord
 
 
 def gives_up(api: str, after: str) -> Mutant:
-    """It sends no more requests of an API once one was answered with this error, or not at all for `after` ""."""
+    """Return a mutant that stops sending an API after the error `after`, or after a lost response if `after` is ""."""
     return {"gives_up": api, "after": after}
 
 
-def hears(record: str, **fields: object) -> Mutant:
-    """It reads other values in these fields of a kind of metadata record, or misses all such records without any."""
+def misreads(record: str, **fields: object) -> Mutant:
+    """Return a mutant that reads other values in `fields` of a record type; without fields, it skips these records."""
 
     def changed(message: Message, version: int) -> bytes:
         if not fields:

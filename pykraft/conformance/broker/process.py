@@ -1,4 +1,4 @@
-"""How the broker that is judged is started and ended."""
+"""Starts and stops the broker under test."""
 
 from __future__ import annotations
 
@@ -17,46 +17,48 @@ from pykraft.lab.process import Process, is_open
 STOP_COMMAND_TIMEOUT_S: Final = 60.0
 ATTACHED_INTERVAL_S: Final = 0.2
 NAMES: Final = ("properties", "node_id", "host", "port", "data", "cluster_id", "voters")
-"""What a command can have in braces."""
+"""The placeholders that a command can have in braces."""
 
 
 class BrokerProcess(Protocol):
-    """A broker that is started again and again, with the same data. `sees_end` says whether `ended` also tells that it
-    has ended by itself."""
+    """A broker process that can be restarted with the same data.
+
+    `sees_end` says whether `ended` also reports an exit that the suite did not request.
+    """
 
     sees_end: bool
 
     async def start(self, values: Mapping[str, str]) -> None:
-        """Start it; `values` has a text for each of NAMES."""
+        """Start the broker. `values` has a text for each of NAMES."""
 
     async def stop(self) -> None:
-        """Have it end in order, as SIGTERM does; does not wait until it has."""
+        """Begin a controlled shutdown, as SIGTERM does, without waiting for the exit."""
 
     async def kill(self) -> None:
-        """End it, as SIGKILL does; returns when it is gone."""
+        """Kill the broker, as SIGKILL does, and wait for the exit."""
 
     @property
     def ended(self) -> str | None:
-        """How it ended, None while it runs."""
+        """A description of the exit, or None while the broker runs."""
 
 
 class CommandProcess:
-    """A broker that `command` starts. SIGTERM ends it, or `stop_command` where that does not reach it."""
+    """A broker that `command` starts. SIGTERM stops it, or `stop_command` where the signal does not reach it."""
 
     sees_end = True
 
-    def __init__(self, command: Sequence[str], folder: Path, stop_command: str | None = None) -> None:
+    def __init__(self, command: Sequence[str], directory: Path, stop_command: str | None = None) -> None:
         self._command = command
         self._stop_command = stop_command
-        self._folder = folder
+        self._directory = directory
         self._values: Mapping[str, str] = {}
         self._process: Process | None = None
 
     async def start(self, values: Mapping[str, str]) -> None:
-        """Raises LabError."""
+        """Run the command. Raises LabError."""
         self._values = values
         command = [filled_in(word, values) for word in self._command]
-        self._process = Process("broker", command, self._folder, directory=Path.cwd())
+        self._process = Process("broker", command, self._directory, directory=Path.cwd())
         await trio.to_thread.run_sync(self._process.start)
 
     async def stop(self) -> None:
@@ -81,7 +83,7 @@ class CommandProcess:
     def ended(self) -> str | None:
         if self._process is None or self._process.running:
             return None
-        return str(self._process.failure(f"ended with exit code {self._process.returncode}"))
+        return str(self._process.failure(f"exited with code {self._process.returncode}"))
 
     def _running(self) -> Process:
         if self._process is None:
@@ -90,24 +92,24 @@ class CommandProcess:
 
 
 def filled_in(text: str, values: Mapping[str, str]) -> str:
-    """The text with `{port}` and the other NAMES replaced."""
+    """Return the text with `{port}` and the other NAMES replaced."""
     for name in NAMES:
         text = text.replace(f"{{{name}}}", values[name])
     return text
 
 
 class AttachedProcess:
-    """A broker that somebody else starts and ends, when `say` asks for it; `answer` returns once they have answered."""
+    """A broker that the user starts and stops. `say` prints the prompts, and `confirm` waits for the user."""
 
     sees_end = False
 
-    def __init__(self, say: Callable[[str], None], answer: Callable[[], Awaitable[object]]) -> None:
+    def __init__(self, say: Callable[[str], None], confirm: Callable[[], Awaitable[object]]) -> None:
         self._say = say
-        self._answer = answer
+        self._confirm = confirm
         self._values: Mapping[str, str] | None = None
         self._ends = False
         self._has_ended = False
-        self._looked_s = -math.inf
+        self._probed_s = -math.inf
 
     async def start(self, values: Mapping[str, str]) -> None:
         self._values, self._ends, self._has_ended = values, False, False
@@ -115,23 +117,23 @@ class AttachedProcess:
 
     async def stop(self) -> None:
         self._ends = True
-        self._say("end the broker now, in order, as SIGTERM does")
+        self._say("stop the broker now, with SIGTERM or another controlled shutdown")
 
     async def kill(self) -> None:
         if self._values is None:
             return
         if not self._has_ended:
-            self._say("end the broker now, at once, as SIGKILL does, and press Enter when it is gone")
+            self._say("kill the broker now, with SIGKILL, and press Enter when it has exited")
         else:
-            self._say("the broker ends: press Enter when it is gone")
-        await self._answer()
+            self._say("the broker is shutting down: press Enter when it has exited")
+        await self._confirm()
         self._values = None
 
     @property
     def ended(self) -> str | None:
-        # One that was asked to end is gone when its port is closed, which is looked at now and then.
+        # A broker that is shutting down counts as stopped once its port is closed.
         if self._ends and not self._has_ended and self._values is not None:
             now_s = trio.current_time()
-            if now_s - self._looked_s >= ATTACHED_INTERVAL_S:
-                self._looked_s, self._has_ended = now_s, not is_open(int(self._values["port"]))
-        return "its port is closed" if self._has_ended else None
+            if now_s - self._probed_s >= ATTACHED_INTERVAL_S:
+                self._probed_s, self._has_ended = now_s, not is_open(int(self._values["port"]))
+        return "the broker's port is closed" if self._has_ended else None

@@ -1,4 +1,4 @@
-"""B-PID: the producer ids that a broker gives."""
+"""B-PID: producer id allocation."""
 
 from __future__ import annotations
 
@@ -16,23 +16,26 @@ GROUP: Final = Group[Broker]("B-PID", "producer ids")
 
 PRODUCERS: Final = 50
 BLOCK: Final = 1_000
-"""Ids in a block. Source: ProducerIdsBlock.java."""
+"""The number of ids in a block. Source: ProducerIdsBlock.java."""
 
 
 async def new_ids(broker: Broker, count: int, *expected: ErrorCode) -> list[int]:
-    """So many producer ids, asked for at once: fewer while the broker has no block, or for an `expected` error."""
+    """Send `count` pipelined InitProducerId requests and return the ids.
+
+    There are fewer ids while the broker has no block, and for each `expected` error.
+    """
     request = InitProducerIdRequestData(transactional_id=None, transaction_timeout_ms=60_000)
-    await broker.ask(request)  # From now on its versions are known.
-    connection, version = await broker.connect(), broker.version(request)
-    await connection.send(b"".join(framed(connection.request(request, version)) for _ in range(count)))
-    answers = [await connection.response(ApiKey.INIT_PRODUCER_ID, version) for _ in range(count)]
-    for each in answers:
+    await broker.client.send(request)  # The first request negotiates the API versions.
+    connection, version = await broker.client.connect(), broker.client.version(request)
+    await connection.send_bytes(b"".join(framed(connection.encode(request, version)) for _ in range(count)))
+    responses = [await connection.response(ApiKey.INIT_PRODUCER_ID, version) for _ in range(count)]
+    for each in responses:
         expect(each, error_code=one_of(ErrorCode.NONE, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, *expected))
-    return [each.producer_id for each in answers if not each.error_code]
+    return [each.producer_id for each in responses if not each.error_code]
 
 
 async def some_ids(broker: Broker) -> list[int]:
-    """Some, as soon as the broker has a block. Raises FailedError."""
+    """Return some producer ids as soon as the broker has a block. Raises FailedError."""
 
     async def check() -> list[int]:
         ids = await new_ids(broker, PRODUCERS)
@@ -43,7 +46,7 @@ async def some_ids(broker: Broker) -> list[int]:
 
 
 @GROUP.case(
-    "B-PID-01", Level.MUST, "it asks the controller for a block of ids, with its epoch",
+    "B-PID-01", Level.MUST, "the broker sends AllocateProducerIds with its BrokerEpoch",
     source="ProducerIdManager.sendRequest", mutant=on("AllocateProducerIds", change_request={"broker_epoch": 0}),
 )  # fmt: skip
 async def block(broker: Broker) -> None:
@@ -53,21 +56,21 @@ async def block(broker: Broker) -> None:
 
 
 @GROUP.case(
-    "B-PID-02", Level.MUST, "each producer gets another id, out of the blocks that the broker has",
+    "B-PID-02", Level.MUST, "InitProducerId returns unique ids from the allocated blocks",
     source="ProducerIdManager.generateProducerId",
     mutant=on("AllocateProducerIds", change={"producer_id_start": 2**40}),
 )  # fmt: skip
 async def unique(broker: Broker) -> None:
     await broker.serving()
     ids = await some_ids(broker)
-    require(len(set(ids)) == len(ids), "each id once", sorted(ids))
-    blocks = [each.response for each in broker.sent("AllocateProducerIds") if each.answer is not None]
+    require(len(set(ids)) == len(ids), "unique producer ids", sorted(ids))
+    blocks = [each.response for each in broker.requests.sent("AllocateProducerIds") if each.answer is not None]
     given = {each.producer_id_start + number for each in blocks for number in range(each.producer_id_len)}
-    require(given.issuperset(ids), "ids of its blocks", sorted(set(ids) - given))
+    require(given.issuperset(ids), "only ids of the allocated blocks", sorted(set(ids) - given))
 
 
 @GROUP.case(
-    "B-PID-03", Level.MUST, "it gives no id twice when a block overlaps the one before",
+    "B-PID-03", Level.MUST, "InitProducerId returns no id twice when a block overlaps the previous one",
     source="ProducerIdManager.handleAllocateProducerIdsResponse",
     mutant=on("AllocateProducerIds", nth=2, drop=True),
 )  # fmt: skip
@@ -78,10 +81,10 @@ async def overlapping(broker: Broker) -> None:
     await broker.serving()
     ids = await some_ids(broker)
     rule = broker.on("AllocateProducerIds", change=overlap)
-    # Brokers of 3.4 tell the client that meets such a block.
+    # A 3.4 broker returns this error to the client whose request gets the overlapping block.
     ids += await new_ids(broker, BLOCK, ErrorCode.UNKNOWN_SERVER_ERROR)
-    await broker.met(rule)
+    await broker.fired(rule)
     ids += await some_ids(broker)
     twice = {each for each in ids if ids.count(each) > 1} if len(set(ids)) < len(ids) else set()
-    require(not twice, "each id once", f"{len(twice)} of them twice")
+    require(not twice, "unique producer ids", f"{len(twice)} duplicates")
     require(max(ids) >= ids[0] + BLOCK, "ids of a later block", f"{max(ids)} at most")

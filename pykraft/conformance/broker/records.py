@@ -12,7 +12,7 @@ from pykraft.protocol.record_frame import decode_record
 
 
 def instead_of(record: str, changed: Callable[[Message, int], bytes]) -> Callable[[Request, Any], None]:
-    """For the `change` of a rule for Fetch: other records for those of a kind; `changed` gets one and its version."""
+    """Return a `change` for a Fetch rule that replaces each record of one type with `changed(record, version)`."""
 
     def change(_: Request, response: Any) -> None:
         for partition in (each for topic in response.responses for each in topic.partitions):

@@ -11,22 +11,22 @@ from pykraft.journal.request import Request
 from pykraft.protocol.messages.broker_registration_response import BrokerRegistrationResponseData
 from pykraft.protocol.uuids import ZERO_UUID, uuid_to_text
 
-GROUP: Final = Group[Broker]("B-REG", "registration")
+GROUP: Final = Group[Broker]("B-REG", "BrokerRegistration")
 
 EPOCH: Final = 2**40
 RESERVED_IDS_MAX: Final = 100
-"""The first ids of directories have a meaning of their own (DirectoryId.java)."""
+"""Lower directory ids are reserved (DirectoryId.java)."""
 
 
 @GROUP.case(
-    "B-REG-01", Level.MUST, "it names its cluster, itself, its incarnation and a range of metadata.version",
+    "B-REG-01", Level.MUST, "BrokerRegistration has ClusterId, BrokerId, IncarnationId and a metadata.version range",
     source="BrokerLifecycleManagerTest.testSuccessfulRegistration",
     mutant=on("BrokerRegistration", change_request={"cluster_id": "another"}),
 )  # fmt: skip
 async def request(broker: Broker) -> None:
     registration = (await broker.registering()).message
     expect(registration, broker_id=broker.id, cluster_id=broker.controller.cluster_id)
-    require(registration.incarnation_id != ZERO_UUID, "a random incarnation id", "none")
+    require(registration.incarnation_id != ZERO_UUID, "a random IncarnationId", "the zero UUID")
     level = await broker.controller.read(lambda image: image.metadata_version)
     ranges = [
         (each.min_supported_version, each.max_supported_version)
@@ -38,7 +38,7 @@ async def request(broker: Broker) -> None:
 
 
 @GROUP.case(
-    "B-REG-02", Level.MUST, "it has listeners for clients, and none of the controller's among them",
+    "B-REG-02", Level.MUST, "BrokerRegistration has the client listeners and no controller listener",
     source="BrokerServer.startup",
     mutant=on("BrokerRegistration", change_request={"listeners": {"name": "CONTROLLER"}}),
 )  # fmt: skip
@@ -48,41 +48,43 @@ async def listeners(broker: Broker) -> None:
 
 
 @GROUP.case(
-    "B-REG-03", Level.MUST, "it names its log directories, each once",
+    "B-REG-03", Level.MUST, "BrokerRegistration has unique, unreserved ids in LogDirs",
     source="BrokerLifecycleManagerTest.testRegistrationIncludesDirs; KIP-858", since="3.7",
     mutant=on("BrokerRegistration", change_request={"log_dirs": []}),
 )  # fmt: skip
 async def log_directories(broker: Broker) -> None:
     ids = (await broker.registering()).message.log_dirs
     are_free = all(int.from_bytes(each) >= RESERVED_IDS_MAX for each in ids)
-    require(ids and are_free and len(set(ids)) == len(ids), "random ids", list(map(uuid_to_text, ids)))
+    require(
+        ids and are_free and len(set(ids)) == len(ids), "unique, unreserved directory ids", list(map(uuid_to_text, ids))
+    )
 
 
 @GROUP.case(
-    "B-REG-06", Level.MUST, "it asks again after NOT_CONTROLLER, as the same incarnation",
+    "B-REG-06", Level.MUST, "the broker retries its registration after NOT_CONTROLLER, with the same IncarnationId",
     source="NodeToControllerRequestThread.handleResponse", mutant=on("BrokerRegistration", nth=2, drop=True),
 )  # fmt: skip
 async def not_controller(broker: Broker) -> None:
     await broker.registering()
-    refused = await broker.met(broker.on("BrokerRegistration", error="NOT_CONTROLLER"))
-    again = await broker.next("BrokerRegistration", refused)
-    expect(again.message, incarnation_id=refused.message.incarnation_id)
+    rejected = await broker.fired(broker.on("BrokerRegistration", error="NOT_CONTROLLER"))
+    again = await broker.next("BrokerRegistration", rejected)
+    expect(again.message, incarnation_id=rejected.message.incarnation_id)
 
 
 @GROUP.case(
-    "B-REG-07", Level.SHOULD, "it asks again after errors that may pass",
+    "B-REG-07", Level.SHOULD, "the broker retries its registration after transient errors",
     source="BrokerLifecycleManager.scheduleNextCommunicationAfterFailure",
     mutant=on("BrokerRegistration", nth=3, drop=True),
 )  # fmt: skip
 async def other_errors(broker: Broker) -> None:
     await broker.registering()
     for error in ("REQUEST_TIMED_OUT", "UNKNOWN_SERVER_ERROR", "COORDINATOR_LOAD_IN_PROGRESS"):
-        refused = await broker.met(broker.on("BrokerRegistration", error=error))
-        await broker.next("BrokerRegistration", refused)
+        rejected = await broker.fired(broker.on("BrokerRegistration", error=error))
+        await broker.next("BrokerRegistration", rejected)
 
 
 @GROUP.case(
-    "B-REG-09", Level.MUST, "it sends back all 64 bits of the epoch that it was given",
+    "B-REG-09", Level.MUST, "heartbeats have all 64 bits of the assigned BrokerEpoch",
     source="BrokerHeartbeatRequest.json", mutant=on("BrokerHeartbeat", change_request={"broker_epoch": 0}),
 )  # fmt: skip
 async def long_epoch(broker: Broker) -> None:
@@ -92,25 +94,25 @@ async def long_epoch(broker: Broker) -> None:
     await broker.registering()
     broker.on("BrokerRegistration", change=change)
     expect((await broker.next("BrokerHeartbeat")).message, broker_epoch=EPOCH)
-    await broker.end()  # The controller does not know it by this epoch.
+    await broker.kill()  # The controller has registered another epoch.
 
 
 @GROUP.case(
-    "B-REG-08", Level.KAFKA, "its process ends when it is not registered in time",
+    "B-REG-08", Level.KAFKA, "the broker exits after initial.broker.registration.timeout.ms without a registration",
     source="BrokerLifecycleManagerTest.testRegistrationTimeout",
     mutant=on("BrokerRegistration", change={"error_code": "NONE"}),
 )  # fmt: skip
 async def never_registered(broker: Broker) -> None:
     if not broker.settings.process.sees_end:
-        raise SkippedError("--attach: it is not seen whether the process ends")
-    patience_s = broker.settings.patience_s
-    await broker.restart(initial_broker_registration_timeout_ms=int(patience_s * 300))
+        raise SkippedError("the exit of the broker cannot be observed with --attach")
+    timeout_s = broker.settings.timeout_s
+    await broker.restart(initial_broker_registration_timeout_ms=int(timeout_s * 300))
     broker.on("BrokerRegistration", error="INCONSISTENT_CLUSTER_ID", times=None)
-    await broker.ends(patience_s)
+    await broker.exits(timeout_s)
 
 
 @GROUP.case(
-    "B-REG-04", Level.MUST, "it is another incarnation each time it is started",
+    "B-REG-04", Level.MUST, "the broker has a new IncarnationId after each restart",
     source="BrokerLifecycleManager.incarnationId",
     mutant=on("BrokerRegistration", change_request={"incarnation_id": "AAAAAAAAAAAAAAAAAAAAAQ"}),
 )  # fmt: skip
@@ -119,15 +121,15 @@ async def incarnations(broker: Broker) -> None:
     if len(broker.incarnations) == 1:
         await broker.restart()
     earlier, latest = broker.incarnations[-2:]
-    require(earlier != latest, "another incarnation id", uuid_to_text(latest))
+    require(earlier != latest, "a new IncarnationId", uuid_to_text(latest))
 
 
 @GROUP.case(
-    "B-REG-05", Level.MUST, "it waits for the end of its earlier session, and goes on",
+    "B-REG-05", Level.MUST, "the broker retries after DUPLICATE_BROKER_REGISTRATION until it is registered",
     source="BrokerLifecycleManager.BrokerRegistrationResponseEvent; KIP-631",
     mutant=on("BrokerRegistration", nth=3, drop=True),
 )  # fmt: skip
 async def duplicate(broker: Broker) -> None:
     await broker.registering()
-    await broker.met(broker.on("BrokerRegistration", error="DUPLICATE_BROKER_REGISTRATION", times=3), 3)
+    await broker.fired(broker.on("BrokerRegistration", error="DUPLICATE_BROKER_REGISTRATION", times=3), 3)
     await broker.starting()

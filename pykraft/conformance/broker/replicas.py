@@ -1,4 +1,4 @@
-"""B-ISR: what a leader asks of the controller for its followers, and when it acknowledges records."""
+"""B-ISR: the AlterPartition requests of a partition leader, and when the leader acknowledges records."""
 
 from __future__ import annotations
 
@@ -6,8 +6,9 @@ from typing import Any, Final
 
 import trio
 
-from pykraft.conformance.broker.mutants import gives_up, hears
-from pykraft.conformance.broker.target import PEER_ID, Broker
+from pykraft.conformance.broker.cluster import PEER_ID
+from pykraft.conformance.broker.mutants import gives_up, misreads
+from pykraft.conformance.broker.target import Broker
 from pykraft.conformance.broker.topic import ALL, Topic
 from pykraft.conformance.case import Group, Level, expect, on, require
 from pykraft.image.model import TopicPartition
@@ -18,72 +19,74 @@ from pykraft.protocol.messages.alter_partition_response import AlterPartitionRes
 from pykraft.protocol.messages.alter_partition_response import PartitionData as AlteredPartition
 from pykraft.protocol.messages.alter_partition_response import TopicData as AlteredTopic
 
-GROUP: Final = Group[Broker]("B-ISR", "in-sync replicas")
+GROUP: Final = Group[Broker]("B-ISR", "ISR changes (AlterPartition)")
 
 TOPIC_IDS_FROM: Final = 2
 TOPICS: Final = 3
 EPOCHS_FROM: Final = 3
-"""The versions of AlterPartition with ids of topics and epochs of brokers. Source: AlterPartitionRequest.json."""
+"""The first versions of AlterPartition with topic ids and with broker epochs. Source: AlterPartitionRequest.json."""
 
 
 def isr_of(request: Request) -> list[int]:
-    """The ISR that a request for one partition asks for, sorted."""
+    """Return the sorted new ISR of a request for one partition."""
     partition = request.message.topics[0].partitions[0]
     return sorted([*partition.new_isr, *(each.broker_id for each in partition.new_isr_with_epochs)])
 
 
-def answered(request: Request, error: ErrorCode) -> AlterPartitionResponseData:
-    """An answer to a request, of its own making: the ISR as asked for, or an error for each partition."""
+def response_to(request: Request, error: ErrorCode) -> AlterPartitionResponseData:
+    """Build a response that accepts the requested ISR, or that has `error` for each partition."""
 
-    def answer(asked: PartitionData) -> AlteredPartition:
+    def partition_response(requested: PartitionData) -> AlteredPartition:
         if error:
-            return AlteredPartition(asked.partition_index, error)
-        isr = [*asked.new_isr, *(each.broker_id for each in asked.new_isr_with_epochs)]
+            return AlteredPartition(requested.partition_index, error)
+        isr = [*requested.new_isr, *(each.broker_id for each in requested.new_isr_with_epochs)]
         return AlteredPartition(
-            asked.partition_index, ErrorCode.NONE, request.message.broker_id, asked.leader_epoch, isr,
-            partition_epoch=asked.partition_epoch + 1,
+            requested.partition_index, ErrorCode.NONE, request.message.broker_id, requested.leader_epoch, isr,
+            partition_epoch=requested.partition_epoch + 1,
         )  # fmt: skip
 
     topics = [
-        AlteredTopic(each.topic_name, each.topic_id, [answer(part) for part in each.partitions])
+        AlteredTopic(each.topic_name, each.topic_id, [partition_response(part) for part in each.partitions])
         for each in request.message.topics
     ]
     return AlterPartitionResponseData(topics=topics)
 
 
 async def followed(broker: Broker) -> tuple[Topic, Request]:
-    """A new topic that the broker leads, with the follower in its ISR; and the latest request so far."""
+    """Return a new topic that the broker leads with the peer in the ISR, and the latest request so far."""
     await broker.serving()
-    await broker.peer()
+    await broker.cluster.peer()
     topic = await Topic.create(broker, PEER_ID)
     await topic.shown(leader_id=broker.id, isr_nodes=[broker.id, PEER_ID])
     await topic.accepts(acks=ALL)
-    return topic, broker.latest
+    return topic, broker.requests.latest
 
 
 async def catching_up(broker: Broker) -> tuple[Topic, Request]:
-    """A new topic that the broker leads, with a follower outside of its ISR that begins to fetch; and the latest
-    request before."""
+    """Create a topic that the broker leads, and let the peer begin to fetch it from outside the ISR.
+
+    Returns the topic, and the latest request before the peer began to fetch.
+    """
     await broker.serving()
-    peer = await broker.peer()
+    peer = await broker.cluster.peer()
     peer.replicates = False
-    await broker.fence_peer()
+    await broker.cluster.fence_peer()
     topic = await Topic.create(broker, PEER_ID)
     await topic.shown(leader_id=broker.id, isr_nodes=[broker.id])
     await topic.accepts()
-    latest = broker.latest
-    await broker.unfence_peer()
+    latest = broker.requests.latest
+    await broker.cluster.unfence_peer()
     peer.replicates = True
     return topic, latest
 
 
 @GROUP.case(
-    "B-ISR-01", Level.MUST, "it has a follower join the ISR that has caught up",
+    "B-ISR-01", Level.MUST, "the leader sends AlterPartition to add a caught-up follower to the ISR",
     source="AlterPartitionManagerTest.testBasicWithBrokerEpoch; Partition.maybeExpandIsr",
     mutant=on("AlterPartition", change_request={"broker_epoch": 0}),
 )  # fmt: skip
 async def joins(broker: Broker) -> None:
-    request = await asks_for_follower(broker)
+    request = await expect_isr_expansion(broker)
     if request.version >= EPOCHS_FROM:
         epochs = await broker.controller.read(lambda image: {each.id: each.epoch for each in image.brokers.values()})
         isr = request.message.topics[0].partitions[0].new_isr_with_epochs
@@ -91,8 +94,8 @@ async def joins(broker: Broker) -> None:
         require(named == epochs, epochs, named)
 
 
-async def asks_for_follower(broker: Broker) -> Request:
-    """Its request to have a follower join the ISR. Raises FailedError unless that does."""
+async def expect_isr_expansion(broker: Broker) -> Request:
+    """Return the AlterPartition request that adds the peer to the ISR. Raises FailedError unless the peer joins."""
     topic, latest = await catching_up(broker)
     request = await broker.next("AlterPartition", latest)
     expect(request.message, broker_epoch=broker.epoch)
@@ -105,13 +108,13 @@ async def asks_for_follower(broker: Broker) -> Request:
 
 
 @GROUP.case(
-    "B-ISR-02", Level.MUST, "it has a follower leave the ISR that no longer fetches",
+    "B-ISR-02", Level.MUST, "the leader sends AlterPartition to remove a lagging follower from the ISR",
     source="Partition.maybeShrinkIsr", mutant=on("AlterPartition", drop=True),
 )  # fmt: skip
 async def leaves(broker: Broker) -> None:
     topic, latest = await followed(broker)
-    (await broker.peer()).replicates = False
-    await topic.accepts()  # Without this record the follower has all there is.
+    (await broker.cluster.peer()).replicates = False
+    await topic.accepts()  # Without this record the follower is caught up.
     request = await broker.next("AlterPartition", latest)
     require(isr_of(request) == [broker.id], [broker.id], isr_of(request))
     await topic.shown(isr_nodes=[broker.id])
@@ -119,14 +122,14 @@ async def leaves(broker: Broker) -> None:
 
 
 @GROUP.case(
-    "B-ISR-03", Level.MUST, "it acknowledges nothing that a replica lacks before the controller lets that one leave",
+    "B-ISR-03", Level.MUST, "acks=all waits for a lagging follower until the controller confirms the ISR shrink",
     source="Partition.maybeIncrementLeaderHW; KIP-497",
-    mutant=on("AlterPartition", respond=lambda request: answered(request, ErrorCode.NONE)),
+    mutant=on("AlterPartition", respond=lambda request: response_to(request, ErrorCode.NONE)),
 )  # fmt: skip
-async def leaves_unanswered(broker: Broker) -> None:
+async def shrink_in_flight(broker: Broker) -> None:
     topic, latest = await followed(broker)
     held = broker.on("AlterPartition", hold=True, times=None)
-    (await broker.peer()).replicates = False
+    (await broker.cluster.peer()).replicates = False
     await topic.accepts()
     await broker.next("AlterPartition", latest)
     await not_acknowledged(topic)
@@ -135,73 +138,73 @@ async def leaves_unanswered(broker: Broker) -> None:
 
 
 @GROUP.case(
-    "B-ISR-04", Level.MUST, "a replica counts from the moment that the controller is asked to let it join",
+    "B-ISR-04", Level.MUST, "acks=all waits for a joining follower as soon as the ISR expansion is requested",
     source="Partition.maybeIncrementLeaderHW; KIP-497",
-    mutant=on("AlterPartition", respond=lambda request: answered(request, ErrorCode.INELIGIBLE_REPLICA)),
+    mutant=on("AlterPartition", respond=lambda request: response_to(request, ErrorCode.INELIGIBLE_REPLICA)),
 )  # fmt: skip
-async def joins_unanswered(broker: Broker) -> None:
+async def expansion_in_flight(broker: Broker) -> None:
     held = broker.on("AlterPartition", hold=True, times=None)
     topic, latest = await catching_up(broker)
     await broker.next("AlterPartition", latest)
-    (await broker.peer()).replicates = False
+    (await broker.cluster.peer()).replicates = False
     await not_acknowledged(topic)
     held.remove()
     await topic.accepts(acks=ALL)
 
 
 async def not_acknowledged(topic: Topic) -> None:
-    """Raises FailedError when a record counts as committed that the follower does not have."""
-    timeout_ms = int(topic.broker.settings.silence_s * 1000)
+    """Raises FailedError when the broker acknowledges an acks=all record that the follower does not have."""
+    timeout_ms = int(topic.broker.settings.quiet_s * 1000)
     expect(await topic.produce(acks=ALL, timeout_ms=timeout_ms), error_code=ErrorCode.REQUEST_TIMED_OUT)
 
 
 @GROUP.case(
-    "B-ISR-06", Level.MUST, "it asks again after NOT_CONTROLLER",
+    "B-ISR-06", Level.MUST, "the leader retries AlterPartition after NOT_CONTROLLER",
     source="NodeToControllerRequestThread.handleResponse", mutant=gives_up("AlterPartition", "NOT_CONTROLLER"),
 )  # fmt: skip
 async def not_controller(broker: Broker) -> None:
-    refused = broker.on("AlterPartition", error="NOT_CONTROLLER")
+    rejected = broker.on("AlterPartition", error="NOT_CONTROLLER")
     topic, _ = await catching_up(broker)
-    await broker.next("AlterPartition", await broker.met(refused))
+    await broker.next("AlterPartition", await broker.fired(rejected))
     await topic.shown(isr_nodes=[broker.id, PEER_ID])
 
 
 @GROUP.case(
-    "B-ISR-07", Level.SHOULD, "it asks again when its epoch is refused",
+    "B-ISR-07", Level.SHOULD, "the leader retries AlterPartition after STALE_BROKER_EPOCH",
     source="AlterPartitionManagerTest.testStaleBrokerEpoch", mutant=gives_up("AlterPartition", "STALE_BROKER_EPOCH"),
 )  # fmt: skip
 async def stale_epoch(broker: Broker) -> None:
-    refused = broker.on("AlterPartition", error="STALE_BROKER_EPOCH")
+    rejected = broker.on("AlterPartition", error="STALE_BROKER_EPOCH")
     topic, _ = await catching_up(broker)
-    await broker.next("AlterPartition", await broker.met(refused))
+    await broker.next("AlterPartition", await broker.fired(rejected))
     await topic.shown(isr_nodes=[broker.id, PEER_ID])
 
 
 @GROUP.case(
-    "B-ISR-08", Level.MUST, "it asks again later for a replica that was not eligible",
+    "B-ISR-08", Level.MUST, "the leader retries an ISR expansion after INELIGIBLE_REPLICA",
     source="Partition.handleAlterPartitionError; KIP-841", mutant=gives_up("AlterPartition", "INELIGIBLE_REPLICA"),
 )  # fmt: skip
 async def ineligible(broker: Broker) -> None:
     def respond(request: Request) -> Any:
-        return answered(request, ErrorCode.INELIGIBLE_REPLICA)
+        return response_to(request, ErrorCode.INELIGIBLE_REPLICA)
 
-    refused = broker.on("AlterPartition", respond=respond)
+    rejected = broker.on("AlterPartition", respond=respond)
     topic, _ = await catching_up(broker)
-    await broker.next("AlterPartition", await broker.met(refused))
+    await broker.next("AlterPartition", await broker.fired(rejected))
     await topic.shown(isr_nodes=[broker.id, PEER_ID])
 
 
 @GROUP.case(
-    "B-ISR-09", Level.SHOULD, "when another leader was elected it waits for the metadata",
+    "B-ISR-09", Level.SHOULD, "the leader does not retry AlterPartition after NEW_LEADER_ELECTED",
     source="Partition.handleAlterPartitionError",
     mutant=on("AlterPartition", change={"topics": {"partitions": {"error_code": "INELIGIBLE_REPLICA"}}}),
 )  # fmt: skip
 async def another_leader(broker: Broker) -> None:
-    refused = broker.on("AlterPartition", respond=lambda request: answered(request, ErrorCode.NEW_LEADER_ELECTED))
+    rejected = broker.on("AlterPartition", respond=lambda request: response_to(request, ErrorCode.NEW_LEADER_ELECTED))
     await catching_up(broker)
-    latest = await broker.met(refused)
-    await trio.sleep(3 * broker.settings.silence_s)
-    require(not broker.sent("AlterPartition", latest), "no other AlterPartition", "one")
+    latest = await broker.fired(rejected)
+    await trio.sleep(3 * broker.settings.quiet_s)
+    require(not broker.requests.sent("AlterPartition", latest), "no further AlterPartition", "a retry")
 
 
 def _one_topic(request: Request) -> None:
@@ -209,39 +212,39 @@ def _one_topic(request: Request) -> None:
 
 
 @GROUP.case(
-    "B-ISR-10", Level.KAFKA, "what changes while a request is not answered goes into the next one, all at once",
+    "B-ISR-10", Level.KAFKA, "ISR changes during an in-flight AlterPartition are batched into the next request",
     source="AlterPartitionManagerTest.testOneInFlight", mutant=on("AlterPartition", change_request=_one_topic),
 )  # fmt: skip
 async def together(broker: Broker) -> None:
     topics = [(await followed(broker))[0] for _ in range(TOPICS)]
-    latest = broker.latest
+    latest = broker.requests.latest
     held = broker.on("AlterPartition", hold=True)
-    (await broker.peer()).replicates = False
+    (await broker.cluster.peer()).replicates = False
     for topic in topics:
         await topic.accepts()
     await broker.next("AlterPartition", latest)
-    await trio.sleep(2 * broker.settings.silence_s)  # They all notice.
+    await trio.sleep(2 * broker.settings.quiet_s)  # Every partition notices the lag.
     held.release()
     for topic in topics:
         await topic.shown(isr_nodes=[broker.id])
-    named = [len(each.message.topics) for each in broker.sent("AlterPartition", latest)]
+    named = [len(each.message.topics) for each in broker.requests.sent("AlterPartition", latest)]
     require(len(named) <= 2, "two requests at most", f"{len(named)}, with {named} topics")
 
 
 @GROUP.case(
-    "B-ISR-11", Level.SHOULD, "it asks for no replica on a fenced broker",
+    "B-ISR-11", Level.SHOULD, "the leader does not try to add a fenced broker to the ISR",
     source="Partition.isReplicaIsrEligible; KIP-841",
-    mutant=hears("BrokerRegistrationChangeRecord", fenced=-1),
+    mutant=misreads("BrokerRegistrationChangeRecord", fenced=-1),
 )  # fmt: skip
 async def fenced(broker: Broker) -> None:
     topic, _ = await followed(broker)
-    peer = await broker.peer()
-    await broker.fence_peer()
+    peer = await broker.cluster.peer()
+    await broker.cluster.fence_peer()
     await topic.shown(isr_nodes=[broker.id])
-    latest = broker.latest
+    latest = broker.requests.latest
     offset = await topic.accepts()
     log = peer.replicas[TopicPartition(topic.id, 0)].log
-    await broker.until(lambda: True if log.end_offset > offset else None, "the fenced broker gets the record")
-    await trio.sleep(broker.settings.silence_s)
-    asked = [isr_of(each) for each in broker.sent("AlterPartition", latest)]
-    require(not asked, "no AlterPartition", f"one for the ISR {asked}")
+    await broker.until(lambda: True if log.end_offset > offset else None, "replication to the fenced broker")
+    await trio.sleep(broker.settings.quiet_s)
+    requested = [isr_of(each) for each in broker.requests.sent("AlterPartition", latest)]
+    require(not requested, "no AlterPartition", f"requests for the ISRs {requested}")

@@ -1,4 +1,4 @@
-"""B-SHD: the controlled shutdown of a broker, and what comes after it."""
+"""B-SHD: the controlled shutdown of a broker, and the restart after it."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from pykraft.conformance.broker.topic import Topic
 from pykraft.conformance.case import Group, Level, expect, on, require
 from pykraft.journal.request import Request
 
-GROUP: Final = Group[Broker]("B-SHD", "shutdown")
+GROUP: Final = Group[Broker]("B-SHD", "controlled shutdown")
 
 
 def _not_yet(_: Request, response: Any) -> None:
@@ -19,13 +19,13 @@ def _not_yet(_: Request, response: Any) -> None:
 
 
 async def stopped(broker: Broker) -> None:
-    """Have it end in order. Raises FailedError when it does not."""
+    """Shut the broker down. Raises FailedError when the process does not exit."""
     await broker.stop()
-    await broker.ends(broker.settings.patience_s)
+    await broker.exits(broker.settings.timeout_s)
 
 
 @GROUP.case(
-    "B-SHD-05", Level.MUST, "it has its records after a shutdown",
+    "B-SHD-05", Level.MUST, "produced records survive a controlled shutdown",
     source="LogManager.shutdown", mutant=on("BrokerHeartbeat", change={"should_shut_down": False}),
 )  # fmt: skip
 async def keeps_records(broker: Broker) -> None:
@@ -39,7 +39,7 @@ async def keeps_records(broker: Broker) -> None:
 
 
 @GROUP.case(
-    "B-SHD-06", Level.SHOULD, "after a shutdown it registers with its epoch before, and with none after a crash",
+    "B-SHD-06", Level.SHOULD, "PreviousBrokerEpoch is the last epoch after a clean shutdown, and -1 after a crash",
     source="CleanShutdownFileHandler; KIP-966", since="3.7",
     mutant=on("BrokerRegistration", change_request={"previous_broker_epoch": -1}),
 )  # fmt: skip
@@ -53,26 +53,26 @@ async def previous_epoch(broker: Broker) -> None:
 
 
 @GROUP.case(
-    "B-SHD-01", Level.MUST, "it asks the controller before it ends, and serves until it may",
+    "B-SHD-01", Level.MUST, "on SIGTERM the broker sends WantShutDown and serves until it gets ShouldShutDown",
     source="BrokerLifecycleManagerTest.testControlledShutdown",
     mutant=on("BrokerHeartbeat", change_request={"want_shut_down": False}),
 )  # fmt: skip
-async def asks(broker: Broker) -> None:
+async def controlled_shutdown(broker: Broker) -> None:
     await broker.serving()
     topic = await Topic.create(broker)
     await topic.accepts()
     broker.on("BrokerHeartbeat", change=_not_yet, times=None)
     await broker.stop()
     await broker.next("BrokerHeartbeat", want_shut_down=True)
-    await trio.sleep(broker.settings.silence_s)
-    require(broker.settings.process.ended is None, "it waits", "it has ended")
-    latest = await broker.next("BrokerHeartbeat", broker.latest)
+    await trio.sleep(broker.settings.quiet_s)
+    require(broker.settings.process.ended is None, "a running broker", "an exit before ShouldShutDown")
+    latest = await broker.next("BrokerHeartbeat", broker.requests.latest)
     expect(latest.message, want_shut_down=True)
     await topic.metadata()
 
 
 @GROUP.case(
-    "B-SHD-03", Level.MUST, "it ends once it may",
+    "B-SHD-03", Level.MUST, "the broker exits after ShouldShutDown",
     source="BrokerServer.shutdown", mutant=on("BrokerHeartbeat", change={"should_shut_down": False}),
 )  # fmt: skip
 async def ends(broker: Broker) -> None:

@@ -1,11 +1,12 @@
-"""B-SNP: how a new broker reads a snapshot of the metadata, where the log no longer begins at 0."""
+"""B-SNP: how a new broker fetches a metadata snapshot when the log no longer starts at offset 0."""
 
 from __future__ import annotations
 
 from typing import Any, Final
 
+from pykraft.conformance.broker.cluster import PEER_ID
 from pykraft.conformance.broker.mutants import gives_up
-from pykraft.conformance.broker.target import PEER_ID, Broker
+from pykraft.conformance.broker.target import Broker
 from pykraft.conformance.broker.topic import Topic
 from pykraft.conformance.case import Group, Level, on, require
 from pykraft.journal.request import Request
@@ -15,17 +16,19 @@ from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.fetch_response import SnapshotId
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 
-GROUP: Final = Group[Broker]("B-SNP", "snapshots of the metadata")
+GROUP: Final = Group[Broker]("B-SNP", "metadata snapshots")
 
-PIECE_BYTES: Final = 1_000
+CHUNK_BYTES: Final = 1_000
 PARTITIONS: Final = 100
-"""Enough to be more than a piece, and for a snapshot to be due."""
+"""Enough to trigger a snapshot, and for the snapshot to have several chunks."""
 
 
 async def begins_with_snapshot(broker: Broker) -> tuple[Topic, OffsetAndEpoch]:
-    """Have the controller answer as if its log began with its latest snapshot, which it sends in small pieces, until
-    the case ends; and a topic that is in it."""
-    await broker.peer()
+    """Make the controller respond as if its log began at its latest snapshot, until the case ends.
+
+    The controller sends the snapshot in small chunks. Returns a topic in the snapshot, and the snapshot id.
+    """
+    await broker.cluster.peer()
     topic = await Topic.create_on(broker, [PEER_ID], partitions=PARTITIONS)
     offset = await broker.controller.read(lambda image: image.offset)
     directory = broker.controller.data_directory / METADATA_DIRECTORY
@@ -34,28 +37,31 @@ async def begins_with_snapshot(broker: Broker) -> tuple[Topic, OffsetAndEpoch]:
         latest = max(list_checkpoints(directory), default=OffsetAndEpoch(0, 0))
         return latest if latest.offset > offset else None
 
-    snapshot = await broker.until(written, "the controller writes a snapshot", broker.settings.start_timeout_s)
+    snapshot = await broker.until(written, "a snapshot of the controller", broker.settings.start_timeout_s)
 
     def change(request: Request, response: Any) -> None:
-        asked = request.message.topics[0].partitions[0]
+        requested = request.message.topics[0].partitions[0]
         for partition in (each for topic in response.responses for each in topic.partitions):
-            if not partition.error_code and asked.fetch_offset < snapshot.offset:
+            if not partition.error_code and requested.fetch_offset < snapshot.offset:
                 partition.snapshot_id = SnapshotId(snapshot.offset, snapshot.epoch)
                 partition.records = b""
 
-    def in_pieces(request: Request) -> None:
-        request.message.max_bytes = PIECE_BYTES
+    def in_chunks(request: Request) -> None:
+        request.message.max_bytes = CHUNK_BYTES
 
     broker.on("Fetch", change=change, times=None)
-    broker.on("FetchSnapshot", change_request=in_pieces, times=None)
+    broker.on("FetchSnapshot", change_request=in_chunks, times=None)
     return topic, snapshot
 
 
 async def starts(broker: Broker, topic: Topic, snapshot: OffsetAndEpoch) -> None:
-    """Wait until a new broker has read the snapshot and goes on behind it. Raises FailedError."""
+    """Start a broker without data; wait until it has loaded the snapshot and fetches from its end.
+
+    Raises FailedError.
+    """
     await broker.restart(log_dirs=broker.new_directory())
     await broker.serving()
-    fetches = [each.message.topics[0].partitions[0] for each in broker.sent("Fetch")]
+    fetches = [each.message.topics[0].partitions[0] for each in broker.requests.sent("Fetch")]
     behind = next(each for each in fetches if each.fetch_offset >= snapshot.offset)
     found = behind.fetch_offset, behind.last_fetched_epoch
     require(found == snapshot, f"a Fetch from offset {snapshot.offset}, epoch {snapshot.epoch}", found)
@@ -63,22 +69,22 @@ async def starts(broker: Broker, topic: Topic, snapshot: OffsetAndEpoch) -> None
 
 
 @GROUP.case(
-    "B-SNP-02", Level.MUST, "it reads the snapshot piece by piece, and goes on where that ends",
+    "B-SNP-02", Level.MUST, "the broker fetches a snapshot in chunks, and then the log from the snapshot's end offset",
     source="KafkaRaftClient.handleFetchSnapshotResponse", mutant=on("FetchSnapshot", nth=2, drop=True),
 )  # fmt: skip
-async def pieces(broker: Broker) -> None:
+async def chunks(broker: Broker) -> None:
     topic, snapshot = await begins_with_snapshot(broker)
     await starts(broker, topic, snapshot)
     position = 0
-    for request in broker.sent("FetchSnapshot"):
-        asked = request.message.topics[0].partitions[0]
-        found = asked.snapshot_id.end_offset, asked.snapshot_id.epoch, asked.position
+    for request in broker.requests.sent("FetchSnapshot"):
+        requested = request.message.topics[0].partitions[0]
+        found = requested.snapshot_id.end_offset, requested.snapshot_id.epoch, requested.position
         require(found == (*snapshot, position), f"position {position} of {snapshot}", found)
         position += len(request.response.topics[0].partitions[0].unaligned_records)
 
 
 @GROUP.case(
-    "B-SNP-03", Level.MUST, "it starts over when the snapshot is gone",
+    "B-SNP-03", Level.MUST, "the broker starts over after SNAPSHOT_NOT_FOUND",
     source="KafkaRaftClientSnapshotTest.testFetchSnapshotResponseMissingSnapshot",
     mutant=gives_up("FetchSnapshot", "SNAPSHOT_NOT_FOUND"),
 )  # fmt: skip
@@ -93,7 +99,7 @@ async def gone(broker: Broker) -> None:
 
 
 @GROUP.case(
-    "B-SNP-04", Level.MUST, "it goes on when the connection is cut between two pieces",
+    "B-SNP-04", Level.MUST, "the broker completes a snapshot after the connection closes between two chunks",
     source="KafkaRaftClient.buildFetchSnapshotRequest", mutant=gives_up("FetchSnapshot", ""),
 )  # fmt: skip
 async def cut(broker: Broker) -> None:

@@ -1,4 +1,4 @@
-"""A topic of a case, as clients see it through the broker that is judged."""
+"""A topic of a case, as clients see it through the broker under test."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ from pykraft.protocol.uuids import Uuid
 
 PREFERRED: Final = 0
 ALL: Final = -1
-"""For `acks`: every replica in the ISR has the record."""
+"""The value of `acks` that waits for every replica in the ISR."""
 TIMEOUT_MS: Final = 10_000
 FETCH_BYTES: Final = 1 << 20
 _NAMES_UNTIL_PRODUCE: Final = 12
@@ -45,7 +45,7 @@ _numbers = count(1)
 
 @dataclass(frozen=True, slots=True)
 class Topic:
-    """A topic; all that is said of its partition is about the first."""
+    """A topic. Its methods deal with partition 0."""
 
     broker: Broker
     name: str
@@ -53,69 +53,69 @@ class Topic:
 
     @classmethod
     async def create(cls, broker: Broker, *others: int, name: str | None = None) -> Topic:
-        """A new topic with replicas on the broker, which leads, and on these; it is deleted when the case ends."""
+        """Create a topic that the broker leads, with followers on `others`. It is deleted when the case ends."""
         return await cls.create_on(broker, [broker.id, *others], name)
 
     @classmethod
     async def create_on(
         cls, broker: Broker, replicas: Sequence[int], name: str | None = None, partitions: int = 1
     ) -> Topic:
-        """`create` with other replicas, of which the first leads, and with more partitions."""
+        """Create a topic on `replicas`, of which the first leads. It is deleted when the case ends."""
         name = name or cls.new_name()
         assignments = [CreatableReplicaAssignment(index, list(replicas)) for index in range(partitions)]
         wanted = CreatableTopic(name=name, num_partitions=-1, replication_factor=-1, assignments=assignments)
-        answer = await broker.ask_controller(CreateTopicsRequestData(topics=[wanted]))
-        expect(answer.topics[0], error_code=ErrorCode.NONE)
-        topic = cls(broker, name, answer.topics[0].topic_id)
+        response = await broker.cluster.send(CreateTopicsRequestData(topics=[wanted]))
+        expect(response.topics[0], error_code=ErrorCode.NONE)
+        topic = cls(broker, name, response.topics[0].topic_id)
         broker.at_end(topic._end)
         return topic
 
     @staticmethod
     def new_name() -> str:
-        """A name that no topic had."""
+        """Return an unused topic name."""
         return f"topic-{next(_numbers)}"
 
     async def delete(self) -> None:
-        """Have the controller delete it, if it is there."""
+        """Delete the topic at the controller, if the topic exists."""
         topics = [DeleteTopicState(name=None, topic_id=self.id)]
-        await self.broker.ask_controller(DeleteTopicsRequestData(topics=topics, timeout_ms=TIMEOUT_MS))
+        await self.broker.cluster.send(DeleteTopicsRequestData(topics=topics, timeout_ms=TIMEOUT_MS))
 
     async def _end(self) -> None:
-        self.broker.past_topics.add(self.id)
+        self.broker.requests.past_topics.add(self.id)
         await self.delete()
 
     async def lead(self, leader: int, other: int) -> None:
-        """Have the controller make one of its two replicas the leader, and the preferred one. Raises FailedError."""
+        """Make one of the two replicas the preferred leader, and elect it. Raises FailedError."""
         partition = ReassignablePartition(partition_index=0, replicas=[leader, other])
         moved = ReassignableTopic(name=self.name, partitions=[partition])
-        await self.broker.ask_controller(AlterPartitionReassignmentsRequestData(topics=[moved]))
+        await self.broker.cluster.send(AlterPartitionReassignmentsRequestData(topics=[moved]))
         elected = ElectLeadersRequestData(
             election_type=PREFERRED, topic_partitions=[TopicPartitions(topic=self.name, partitions=[0])]
         )
 
         async def elect() -> None:
-            answer = await self.broker.ask_controller(elected)
-            expect(answer.replica_election_results[0].partition_result[0], error_code=ErrorCode.NONE)
+            response = await self.broker.cluster.send(elected)
+            expect(response.replica_election_results[0].partition_result[0], error_code=ErrorCode.NONE)
 
-        await self.broker.eventually(elect)  # It may have to join the ISR first.
+        await self.broker.eventually(elect)  # The replica may have to join the ISR first.
 
     async def metadata(self) -> MetadataResponseTopic:
-        """What Metadata says of it. Raises FailedError."""
+        """Return the topic's entry in a Metadata response. Raises FailedError."""
         topics = [MetadataRequestTopic(name=self.name)]
-        answer = await self.broker.ask(MetadataRequestData(topics=topics, allow_auto_topic_creation=False))
-        require(len(answer.topics) == 1, "one topic", f"{len(answer.topics)} topics")
-        found: MetadataResponseTopic = answer.topics[0]
+        response = await self.broker.client.send(MetadataRequestData(topics=topics, allow_auto_topic_creation=False))
+        require(len(response.topics) == 1, "one topic", f"{len(response.topics)} topics")
+        found: MetadataResponseTopic = response.topics[0]
         return found
 
     async def partition(self) -> MetadataResponsePartition:
-        """What Metadata says of its partition. Raises FailedError, also when there is none."""
+        """Return the partition's entry in a Metadata response. Raises FailedError, also when there is none."""
         topic = await self.metadata()
         expect(topic, error_code=ErrorCode.NONE, topic_id=self.id)
         require(topic.partitions, "partitions", "none")
         return min(topic.partitions, key=attrgetter("partition_index"))
 
     async def shown(self, **fields: Any) -> None:
-        """Wait until Metadata has these values for its partition. Raises FailedError."""
+        """Wait until Metadata responses have these values for the partition. Raises FailedError."""
 
         async def check() -> None:
             expect(await self.partition(), **fields)
@@ -123,42 +123,44 @@ class Topic:
         await self.broker.eventually(check)
 
     async def produce(self, value: bytes = b"value", acks: int = 1, timeout_ms: int = 5000) -> PartitionProduceResponse:
-        """What a producer of a record is answered. Raises FailedError."""
+        """Produce one record and return the partition's response. Raises FailedError."""
         records = encode_batch([value], base_offset=0, leader_epoch=-1, timestamp_ms=0)
         data = TopicProduceData(name=self.name, partition_data=[PartitionProduceData(index=0, records=records)])
         request = ProduceRequestData(acks=acks, timeout_ms=timeout_ms, topic_data=[data])
-        answer = await self.broker.ask(request, _NAMES_UNTIL_PRODUCE)
-        found: PartitionProduceResponse = answer.responses[0].partition_responses[0]
+        response = await self.broker.client.send(request, _NAMES_UNTIL_PRODUCE)
+        found: PartitionProduceResponse = response.responses[0].partition_responses[0]
         return found
 
     async def accepts(self, value: bytes = b"value", acks: int = 1) -> int:
-        """Produce a record, again until it is accepted; its offset. Raises FailedError."""
+        """Produce one record, retrying until the broker accepts it, and return its offset. Raises FailedError."""
 
         async def check() -> int:
-            answer = await self.produce(value, acks)
-            expect(answer, error_code=ErrorCode.NONE)
-            return answer.base_offset
+            response = await self.produce(value, acks)
+            expect(response, error_code=ErrorCode.NONE)
+            return response.base_offset
 
         return await self.broker.eventually(check)
 
     async def has(self, offset: int, value: bytes) -> None:
-        """Wait until a consumer gets this record. Raises FailedError."""
+        """Wait until a consumer can fetch this record. Raises FailedError."""
 
         async def check() -> None:
-            answer = await self.fetch(offset)
-            expect(answer, error_code=ErrorCode.NONE)
-            require(value in (answer.records or b""), f"a record with {value!r}", f"{len(answer.records or b'')} bytes")
+            response = await self.fetch(offset)
+            expect(response, error_code=ErrorCode.NONE)
+            require(
+                value in (response.records or b""), f"a record with {value!r}", f"{len(response.records or b'')} bytes"
+            )
 
         await self.broker.eventually(check)
 
     async def fetch(self, offset: int = 0, leader_epoch: int = -1) -> PartitionData:
-        """What a consumer gets. Raises FailedError."""
+        """Fetch as a consumer and return the partition's response. Raises FailedError."""
         wanted = FetchPartition(
             partition=0, current_leader_epoch=leader_epoch, fetch_offset=offset, partition_max_bytes=FETCH_BYTES
         )
         request = FetchRequestData(max_bytes=FETCH_BYTES, topics=[FetchTopic(topic=self.name, partitions=[wanted])])
-        answer = await self.broker.ask(request, _NAMES_UNTIL_FETCH)
-        if answer.error_code or not answer.responses:
-            raise FailedError("a partition", f"an answer with error {answer.error_code}")
-        found: PartitionData = answer.responses[0].partitions[0]
+        response = await self.broker.client.send(request, _NAMES_UNTIL_FETCH)
+        if response.error_code or not response.responses:
+            raise FailedError("a partition", f"a response with error code {response.error_code}")
+        found: PartitionData = response.responses[0].partitions[0]
         return found

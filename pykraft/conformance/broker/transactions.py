@@ -1,4 +1,4 @@
-"""B-BAT: metadata transactions, of which a broker applies all or nothing."""
+"""B-BAT: metadata transactions, which a broker applies atomically."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from typing import Final
 
 import trio
 
-from pykraft.conformance.broker.mutants import hears
+from pykraft.conformance.broker.mutants import misreads
 from pykraft.conformance.broker.records import instead_of
 from pykraft.conformance.broker.target import Broker
 from pykraft.conformance.broker.topic import Topic
@@ -21,12 +21,11 @@ from pykraft.protocol.records.end_transaction_record import EndTransactionRecord
 GROUP: Final = Group[Broker]("B-BAT", "metadata transactions")
 
 IDLE_S: Final = 2.0
-"""In this time the controller has written a NoOpRecord (metadata.max.idle.interval.ms)."""
+"""An idle controller writes a NoOpRecord within this time (metadata.max.idle.interval.ms)."""
 
 
 class Records:
-    """Has the broker read records that the controller has not written: each in place of a NoOpRecord, of which the
-    controller writes some when it is idle."""
+    """Injects records into the broker's Fetch responses, each in place of a NoOpRecord of the idle controller."""
 
     def __init__(self, broker: Broker) -> None:
         self._broker = broker
@@ -38,25 +37,25 @@ class Records:
         return encode_record(message, version) if record is None else encode_record(record, 0)
 
     async def put(self, record: Message) -> None:
-        """Wait until the broker gets it. Raises FailedError."""
+        """Inject a record and wait until the broker has fetched it. Raises FailedError."""
         self._next = record
-        within_s = self._broker.settings.patience_s + IDLE_S
+        within_s = self._broker.settings.timeout_s + IDLE_S
         await self._broker.until(lambda: True if self._next is None else None, "a Fetch of a NoOpRecord", within_s)
 
 
 async def invisible(broker: Broker, records: Records) -> Topic:
-    """A topic that is created in a transaction, which has not ended. Raises FailedError when clients see it."""
+    """Create a topic inside an open transaction. Raises FailedError when clients see the topic."""
     await records.put(BeginTransactionRecord(name="conformance"))
     topic = await Topic.create(broker)
     await broker.has_read(await broker.controller.read(lambda image: image.offset))
-    await trio.sleep(broker.settings.silence_s)
+    await trio.sleep(broker.settings.quiet_s)
     expect(await topic.metadata(), error_code=ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
     return topic
 
 
 @GROUP.case(
-    "B-BAT-07", Level.MUST, "it applies a transaction when that has ended, not before",
-    source="MetadataBatchLoader; KIP-868", since="3.6", mutant=hears("BeginTransactionRecord"),
+    "B-BAT-07", Level.MUST, "the broker applies a transaction at its EndTransactionRecord, not before",
+    source="MetadataBatchLoader; KIP-868", since="3.6", mutant=misreads("BeginTransactionRecord"),
 )  # fmt: skip
 async def ended(broker: Broker) -> None:
     await broker.serving()
@@ -67,11 +66,11 @@ async def ended(broker: Broker) -> None:
 
 
 @GROUP.case(
-    "B-BAT-08", Level.MUST, "it applies nothing of a transaction that was aborted",
-    source="MetadataBatchLoaderTest; KIP-868", since="3.6", mutant=hears("BeginTransactionRecord"),
+    "B-BAT-08", Level.MUST, "the broker discards a transaction at its AbortTransactionRecord",
+    source="MetadataBatchLoaderTest; KIP-868", since="3.6", mutant=misreads("BeginTransactionRecord"),
 )  # fmt: skip
 async def aborted(broker: Broker) -> None:
-    # Its metadata differs from the controller's from then on: this is the life of another log.
+    # The broker's metadata diverges from the controller's here, so the broker gets a log of its own.
     await broker.restart(log_dirs=broker.new_directory())
     await broker.serving()
     records = Records(broker)
@@ -79,4 +78,4 @@ async def aborted(broker: Broker) -> None:
     await records.put(AbortTransactionRecord(reason="conformance"))
     await (await Topic.create(broker)).shown(leader_id=broker.id)
     expect(await topic.metadata(), error_code=ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
-    await broker.end()
+    await broker.kill()

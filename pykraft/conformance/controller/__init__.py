@@ -1,4 +1,4 @@
-"""The cases for controllers, one module a group, and the controller as they see it."""
+"""The test cases for controllers, one module for each group."""
 
 from __future__ import annotations
 
@@ -29,13 +29,13 @@ MODULES: Final = (
     "features",
     "nodes",
     "followers",
-    "times",
+    "timeouts",
     "migration",
     "log_contents",
 )
-"""In the order in which they run."""
+"""The order of execution."""
 
 
 def groups() -> list[Group[Controller]]:
-    """All groups of cases."""
+    """Return all groups of cases."""
     return [import_module(f"{__name__}.{module}").GROUP for module in MODULES]

@@ -1,4 +1,4 @@
-"""C-ISR: AlterPartition, with which leaders change their ISR."""
+"""C-ISR: AlterPartition, with which partition leaders change the ISR."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ ACCEPTED: Final = on("AlterPartition", change={"topics": {"partitions": {"error_
 
 
 async def in_sync(controller: Controller, replicas: int) -> Partition:
-    """A partition whose replicas are all in sync."""
+    """Create a partition whose replicas are all in sync."""
     return await new_partition(controller, *await controller.live_brokers(replicas))
 
 
@@ -28,7 +28,7 @@ def _lowest_version(controller: Controller) -> int:
 
 
 async def _after_shrinking(controller: Controller) -> tuple[int, ErrorCode]:
-    """The second leader epoch of a partition whose ISR shrinks, and how a change is refused that came before."""
+    """Return the leader epoch after the first ISR shrink, and the error for a request with the epochs before it."""
     await controller.log.read()
     if controller.log.image.metadata_version.is_leader_epoch_bump_required_on_isr_shrink:
         return 1, ErrorCode.FENCED_LEADER_EPOCH
@@ -36,7 +36,7 @@ async def _after_shrinking(controller: Controller) -> tuple[int, ErrorCode]:
 
 
 @GROUP.case(
-    "C-ISR-01", Level.MUST, "a request with another broker epoch is refused as a whole",
+    "C-ISR-01", Level.MUST, "AlterPartition with a wrong BrokerEpoch gets a top-level STALE_BROKER_EPOCH",
     source="ReplicationControlManagerTest.testInvalidAlterPartitionRequests",
     mutant=on("AlterPartition", change={"error_code": "NONE"}),
 )  # fmt: skip
@@ -44,20 +44,20 @@ async def other_broker_epoch(controller: Controller) -> None:
     partition = await in_sync(controller, 2)
     leader, unknown = partition.replicas[0], await controller.broker()
     codes = {}
-    for what, broker_id, epoch in (
-        ("an old epoch", leader.id, leader.epoch - 1),
-        ("a newer epoch", leader.id, leader.epoch + 1),
-        ("no broker", unknown.id, 0),
+    for label, broker_id, epoch in (
+        ("stale BrokerEpoch", leader.id, leader.epoch - 1),
+        ("newer BrokerEpoch", leader.id, leader.epoch + 1),
+        ("unregistered broker", unknown.id, 0),
     ):
         request = partition.request(*partition.replicas)
         request.broker_id, request.broker_epoch = broker_id, epoch
-        codes[what] = (await controller.ask(request)).error_code
+        codes[label] = (await controller.send(request)).error_code
     expect_errors(dict.fromkeys(codes, ErrorCode.STALE_BROKER_EPOCH), codes)
     await partition.expect_unchanged()
 
 
 @GROUP.case(
-    "C-ISR-02", Level.MUST, "an unknown topic is refused",
+    "C-ISR-02", Level.MUST, "an unknown topic gets UNKNOWN_TOPIC_ID, or UNKNOWN_TOPIC_OR_PARTITION before v2",
     source="ReplicationControlManagerTest.testAlterPartitionHandleUnknownTopicIdOrName", mutant=ACCEPTED,
 )  # fmt: skip
 async def unknown_topic(controller: Controller) -> None:
@@ -69,22 +69,22 @@ async def unknown_topic(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-ISR-03", Level.MUST, "a leader that has seen a newer epoch has to look for a newer controller",
+    "C-ISR-03", Level.MUST, "a LeaderEpoch or PartitionEpoch above the controller's gets NOT_CONTROLLER",
     source="KAFKA-14154", mutant=ACCEPTED,
 )  # fmt: skip
-async def epochs_of_the_future(controller: Controller) -> None:
+async def newer_epochs(controller: Controller) -> None:
     partition = await in_sync(controller, 2)
     leader = partition.replicas[0]
     codes = {
-        "a newer leader epoch": (await partition.alter(leader, leader_epoch=1)).error_code,
-        "a newer partition epoch": (await partition.alter(leader, partition_epoch=1)).error_code,
+        "newer LeaderEpoch": (await partition.alter(leader, leader_epoch=1)).error_code,
+        "newer PartitionEpoch": (await partition.alter(leader, partition_epoch=1)).error_code,
     }
     expect_errors(dict.fromkeys(codes, ErrorCode.NOT_CONTROLLER), codes)
     await partition.expect_unchanged()
 
 
 @GROUP.case(
-    "C-ISR-04", Level.MUST, "a leader of an earlier epoch is refused",
+    "C-ISR-04", Level.MUST, "a stale LeaderEpoch gets FENCED_LEADER_EPOCH",
     source="ReplicationControlManager.validateAlterPartitionData", mutant=ACCEPTED,
 )  # fmt: skip
 async def old_leader_epoch(controller: Controller) -> None:
@@ -92,24 +92,24 @@ async def old_leader_epoch(controller: Controller) -> None:
     old, new = partition.replicas
     expect(await old.heartbeat(want_fence=True), is_fenced=True)
     expect(await old.heartbeat(), is_fenced=False)
-    answer = await partition.alter(old)
-    expect(answer, error_code=ErrorCode.FENCED_LEADER_EPOCH)
+    response = await partition.alter(old)
+    expect(response, error_code=ErrorCode.FENCED_LEADER_EPOCH)
     await partition.expect_state(isr=(new.id,), leader=new.id, leader_epoch=1)
 
 
 @GROUP.case(
-    "C-ISR-05", Level.MUST, "a change of an earlier state of the partition is refused",
+    "C-ISR-05", Level.MUST, "a stale PartitionEpoch gets INVALID_UPDATE_VERSION",
     source="ReplicationControlManager.validateAlterPartitionData", mutant=ACCEPTED,
 )  # fmt: skip
 async def old_partition_epoch(controller: Controller) -> None:
     partition = await in_sync(controller, 2)
-    answer = await partition.alter(partition.replicas[0], partition_epoch=-1)
-    expect(answer, error_code=ErrorCode.INVALID_UPDATE_VERSION)
+    response = await partition.alter(partition.replicas[0], partition_epoch=-1)
+    expect(response, error_code=ErrorCode.INVALID_UPDATE_VERSION)
     await partition.expect_unchanged()
 
 
 @GROUP.case(
-    "C-ISR-06", Level.MUST, "a follower cannot change the ISR",
+    "C-ISR-06", Level.MUST, "AlterPartition from a follower gets INVALID_REQUEST",
     source="ReplicationControlManagerTest.testInvalidAlterPartitionRequests", mutant=ACCEPTED,
 )  # fmt: skip
 async def by_a_follower(controller: Controller) -> None:
@@ -120,25 +120,25 @@ async def by_a_follower(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-ISR-07", Level.MUST, "an impossible ISR is refused",
+    "C-ISR-07", Level.MUST, "an ISR with a non-replica, with a duplicate or without the leader gets INVALID_REQUEST",
     source="ReplicationControlManagerTest.testInvalidAlterPartitionRequests", mutant=ACCEPTED,
 )  # fmt: skip
-async def impossible(controller: Controller) -> None:
+async def invalid_isr(controller: Controller) -> None:
     leader, follower, other = await controller.live_brokers(3)
     partition = await new_partition(controller, leader, follower)
     isrs = {
-        "no replica": (leader, follower, other),
-        "a member twice": (leader, follower, follower),
-        "without its leader": (follower,),
-        "empty": (),
+        "ISR with a non-replica": (leader, follower, other),
+        "ISR with a duplicate": (leader, follower, follower),
+        "ISR without the leader": (follower,),
+        "empty ISR": (),
     }
-    codes = {what: (await partition.alter(*isr)).error_code for what, isr in isrs.items()}
+    codes = {label: (await partition.alter(*isr)).error_code for label, isr in isrs.items()}
     expect_errors(dict.fromkeys(isrs, ErrorCode.INVALID_REQUEST), codes)
     await partition.expect_unchanged()
 
 
 @GROUP.case(
-    "C-ISR-08", Level.MUST, "a fenced broker cannot join the ISR",
+    "C-ISR-08", Level.MUST, "adding a fenced broker to the ISR gets INELIGIBLE_REPLICA",
     source="ReplicationControlManagerTest.testAlterPartitionShouldRejectFencedBrokers", mutant=ACCEPTED,
 )  # fmt: skip
 async def fenced_member(controller: Controller) -> None:
@@ -147,19 +147,19 @@ async def fenced_member(controller: Controller) -> None:
     partition = await new_partition(controller, leader, fenced)
     expect(await partition.alter(leader, fenced), error_code=ErrorCode.INELIGIBLE_REPLICA)
     if (lowest := _lowest_version(controller)) < TOPIC_IDS_SINCE_VERSION:
-        answer = await partition.alter(leader, fenced, version=lowest)
-        expect(answer, error_code=ErrorCode.OPERATION_NOT_ATTEMPTED)
+        response = await partition.alter(leader, fenced, version=lowest)
+        expect(response, error_code=ErrorCode.OPERATION_NOT_ATTEMPTED)
     await partition.expect_state(isr=(leader.id,), partition_epoch=0)
 
 
 @GROUP.case(
-    "C-ISR-09", Level.MUST, "a member that has restarted since cannot join the ISR",
+    "C-ISR-09", Level.MUST, "an ISR member with a stale broker epoch gets INELIGIBLE_REPLICA",
     source="ReplicationControlManagerTest.testAlterPartitionShouldRejectBrokersWithStaleEpoch; KIP-903",
     since="3.5", mutant=ACCEPTED,
 )  # fmt: skip
 async def restarted_member(controller: Controller) -> None:
     if controller.version(ApiKey.ALTER_PARTITION) < BROKER_EPOCHS_SINCE_VERSION:
-        raise SkippedError(f"AlterPartition v{BROKER_EPOCHS_SINCE_VERSION} is not listed")
+        raise SkippedError(f"ApiVersions does not list AlterPartition v{BROKER_EPOCHS_SINCE_VERSION}")
     partition = await in_sync(controller, 2)
     leader, follower = partition.replicas
     for epoch, code in ((follower.epoch - 1, ErrorCode.INELIGIBLE_REPLICA), (-1, ErrorCode.NONE)):
@@ -168,7 +168,7 @@ async def restarted_member(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-ISR-10", Level.SHOULD, "the ISR that there is already changes nothing",
+    "C-ISR-10", Level.SHOULD, "a request for the current ISR bumps no epoch",
     source="ReplicationControlManager.alterPartition",
     mutant=on("AlterPartition", change={"topics": {"partitions": {"partition_epoch": 1}}}),
 )  # fmt: skip
@@ -178,7 +178,7 @@ async def unchanged(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-ISR-11", Level.MUST, "a member leaves the ISR and joins it again",
+    "C-ISR-11", Level.MUST, "shrinking and expanding the ISR each bump PartitionEpoch",
     source="KAFKA-15021; PartitionChangeBuilder",
     mutant=on("AlterPartition", change={"topics": {"partitions": {"leader_epoch": 9}}}),
 )  # fmt: skip
@@ -196,23 +196,23 @@ async def leaves_and_joins(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-ISR-12", Level.MUST, "a change that was made already is refused when it comes again",
+    "C-ISR-12", Level.MUST, "a retry of an ISR change that was already applied is rejected",
     source="ReplicationControlManager.validateAlterPartitionData", mutant=ACCEPTED,
 )  # fmt: skip
-async def comes_again(controller: Controller) -> None:
+async def repeated_request(controller: Controller) -> None:
     partition = await in_sync(controller, 2)
     leader, follower = partition.replicas
-    _, refusal = await _after_shrinking(controller)
+    _, rejection = await _after_shrinking(controller)
     expect(await partition.alter(leader), error_code=ErrorCode.NONE)
     expect(await partition.alter(leader, follower), error_code=ErrorCode.NONE)
-    expect(await partition.alter(leader, leader_epoch=0, partition_epoch=0), error_code=refusal)
+    expect(await partition.alter(leader, leader_epoch=0, partition_epoch=0), error_code=rejection)
 
 
 @GROUP.case(
-    "C-ISR-13", Level.MUST, "a leader that completes a reassignment which leaves it out learns of the new leader",
+    "C-ISR-13", Level.MUST, "completing a reassignment that removes the leader gets NEW_LEADER_ELECTED",
     source="ReplicationControlManagerTest.testReassignPartitions", mutant=ACCEPTED,
 )  # fmt: skip
-async def leaves_itself_out(controller: Controller) -> None:
+async def reassignment_removes_leader(controller: Controller) -> None:
     leader, follower, added = await controller.live_brokers(3)
     partition = await new_partition(controller, leader, follower)
     expect(await partition.reassign(follower, added), error_code=ErrorCode.NONE)
@@ -222,68 +222,73 @@ async def leaves_itself_out(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-ISR-14", Level.MUST, "of two changes of the same state only one is made",
+    "C-ISR-14", Level.MUST, "of two concurrent ISR changes with the same PartitionEpoch, only one succeeds",
     source="ReplicationControlManager.validateAlterPartitionData", mutant=ACCEPTED,
 )  # fmt: skip
-async def racing(controller: Controller) -> None:
+async def concurrent(controller: Controller) -> None:
     partition = await in_sync(controller, 3)
     leader, follower, last = partition.replicas
-    answers = await controller.ask_at_once(partition.request(leader, follower), partition.request(leader, last))
-    codes = sorted(only(only(answer.topics).partitions).error_code for answer in answers)
-    _, refusal = await _after_shrinking(controller)
-    require(codes == [ErrorCode.NONE, refusal], f"errors 0 and {refusal.value}", codes)
+    responses = await controller.send_concurrently(partition.request(leader, follower), partition.request(leader, last))
+    codes = sorted(only(only(response.topics).partitions).error_code for response in responses)
+    _, rejection = await _after_shrinking(controller)
+    require(
+        codes == [ErrorCode.NONE, rejection], f"error codes 0 (NONE) and {rejection.value} ({rejection.name})", codes
+    )
 
 
 @GROUP.case(
-    "C-ISR-15", Level.MUST, "an unknown partition of a topic is refused",
+    "C-ISR-15", Level.MUST, "an unknown partition gets UNKNOWN_TOPIC_OR_PARTITION",
     source="ReplicationControlManager.validateAlterPartitionData", mutant=ACCEPTED,
 )  # fmt: skip
 async def unknown_partition(controller: Controller) -> None:
     partition = await in_sync(controller, 1)
-    answer = await partition.alter(*partition.replicas, partition_index=1)
-    expect(answer, error_code=ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+    response = await partition.alter(*partition.replicas, partition_index=1)
+    expect(response, error_code=ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
     await partition.expect_unchanged()
 
 
 @GROUP.case(
-    "C-ISR-16", Level.MUST, "a leader that has recovered does not recover again",
+    "C-ISR-16", Level.MUST, "changing LeaderRecoveryState from RECOVERED to RECOVERING gets INVALID_REQUEST",
     source="ReplicationControlManager.validateAlterPartitionData; KIP-704", mutant=ACCEPTED,
 )  # fmt: skip
 async def recovers_again(controller: Controller) -> None:
     partition = await in_sync(controller, 2)
-    answer = await partition.alter(partition.replicas[0], leader_recovery_state=1)
-    expect(answer, error_code=ErrorCode.INVALID_REQUEST)
+    response = await partition.alter(partition.replicas[0], leader_recovery_state=1)
+    expect(response, error_code=ErrorCode.INVALID_REQUEST)
     await partition.expect_unchanged()
 
 
 @GROUP.case(
-    "C-ISR-17", Level.MUST, "each partition of a request has its own answer",
+    "C-ISR-17", Level.MUST, "each partition of an AlterPartition request gets its own error code",
     source="ReplicationControlManager.alterPartition", mutant=ACCEPTED,
 )  # fmt: skip
-async def good_and_bad(controller: Controller) -> None:
+async def errors_by_partition(controller: Controller) -> None:
     good = await in_sync(controller, 2)
     leader, follower = good.replicas
     bad = await new_partition(controller, follower, leader)
     request = good.request(leader)
     request.topics += bad.request(leader, by=leader).topics
-    answer = await controller.ask(request)
-    found = {topic.topic_id: only(topic.partitions).error_code for topic in answer.topics}
+    response = await controller.send(request)
+    found = {topic.topic_id: only(topic.partitions).error_code for topic in response.topics}
     expect_errors(
-        {"led": ErrorCode.NONE, "followed": ErrorCode.INVALID_REQUEST},
-        {what: found.get(each.topic_id, ErrorCode.NONE) for what, each in (("led", good), ("followed", bad))},
+        {"as leader": ErrorCode.NONE, "as follower": ErrorCode.INVALID_REQUEST},
+        {
+            label: found.get(each.topic_id, ErrorCode.NONE)
+            for label, each in (("as leader", good), ("as follower", bad))
+        },
     )
     await good.expect_state(isr=(leader.id,))
     await bad.expect_unchanged()
 
 
 @GROUP.case(
-    "C-ISR-18", Level.MUST, "a broker that shuts down cannot join the ISR",
+    "C-ISR-18", Level.MUST, "adding a broker in controlled shutdown to the ISR gets INELIGIBLE_REPLICA",
     source="ReplicationControlManager.ineligibleReplicasForIsr; KIP-841", mutant=ACCEPTED,
 )  # fmt: skip
 async def member_shuts_down(controller: Controller) -> None:
     leader, follower, other = await controller.live_brokers(3)
     partition = await new_partition(controller, leader, follower)
-    await new_partition(controller, follower, other)  # It leads this one, which has to move before it may go.
+    await new_partition(controller, follower, other)  # The follower leads this one, which delays its shutdown.
     expect(await other.heartbeat(current_metadata_offset=0), is_fenced=False)
     expect(await follower.heartbeat(want_shut_down=True), is_fenced=False, should_shut_down=False)
     await partition.expect_state(isr=(leader.id,))

@@ -47,9 +47,9 @@ from pykraft.protocol.messages.incremental_alter_configs_request import (
 
 GROUP: Final = Group[Controller]("C-CFG", "configs, quotas, SCRAM and ACLs")
 ACCEPTED: Final = on("IncrementalAlterConfigs", change={"responses": {"error_code": "NONE"}})
-REFUSED: Final = on("IncrementalAlterConfigs", change={"responses": {"error_code": "INVALID_CONFIG"}})
+REJECTED: Final = on("IncrementalAlterConfigs", change={"responses": {"error_code": "INVALID_CONFIG"}})
 UNKNOWN: Final = 99
-"""A type of resources, and an operation, that no release has."""
+"""A resource type, operation and SCRAM mechanism that no release has."""
 SCRAM_SHA_256: Final = 1
 SCRAM_ITERATIONS: Final = 4096
 
@@ -67,32 +67,32 @@ def change(
     name: str, key: str, value: str | None, operation: int = Operation.SET, *, kind: int = ResourceType.TOPIC,
     validate_only: bool = False,
 ) -> IncrementalAlterConfigsRequestData:  # fmt: skip
-    """A change of one config, of a topic unless `kind` is another one."""
+    """Build a request that changes one config of a resource of type `kind`."""
     resource = AlterConfigsResource(kind, name, [AlterableConfig(key, operation, value)])
     return IncrementalAlterConfigsRequestData([resource], validate_only)
 
 
 async def alter(controller: Controller, request: IncrementalAlterConfigsRequestData) -> int:
-    """The error that is answered for the only resource. Raises FailedError when it is another one."""
-    found = only((await controller.ask(request)).responses)
+    """Send the request and return the error code of its only resource. Raises FailedError for another resource."""
+    found = only((await controller.send(request)).responses)
     resource = request.resources[0]
     expect(found, resource_type=resource.resource_type, resource_name=resource.resource_name)
     return int(found.error_code)
 
 
 async def new_topic(controller: Controller) -> str:
-    """A topic whose configs are the defaults."""
+    """Create a topic with default configs."""
     return (await new_partition(controller, *await controller.live_brokers(1))).topic
 
 
 async def configs(controller: Controller, topic: str) -> Mapping[str, str]:
-    """Those of a topic that the metadata log has."""
+    """Return the configs of a topic in the metadata log."""
     await controller.log.read()
     return controller.log.image.topic_configs(topic)
 
 
 @GROUP.case(
-    "C-CFG-01", Level.MUST, "a config is set, appended to and deleted",
+    "C-CFG-01", Level.MUST, "IncrementalAlterConfigs applies SET, APPEND, SUBTRACT and DELETE",
     source="ConfigurationControlManager.incrementalAlterConfigs",
     mutant=on("IncrementalAlterConfigs", change_request={"validate_only": True}),
 )  # fmt: skip
@@ -114,21 +114,21 @@ async def altered(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-CFG-02", Level.SHOULD, "a value that the config cannot have is refused",
+    "C-CFG-02", Level.SHOULD, "an unknown config or an invalid value gets INVALID_CONFIG",
     source="ConfigurationControlManagerTest", mutant=ACCEPTED,
 )  # fmt: skip
 async def wrong_values(controller: Controller) -> None:
     topic = await new_topic(controller)
     found = {
-        "a text for a number": await alter(controller, change(topic, "retention.ms", "soon")),
-        "appending to a number": await alter(controller, change(topic, "retention.ms", "1", Operation.APPEND)),
+        "non-numeric retention.ms": await alter(controller, change(topic, "retention.ms", "soon")),
+        "APPEND to retention.ms": await alter(controller, change(topic, "retention.ms", "1", Operation.APPEND)),
         "an unknown config": await alter(controller, change(topic, "no.such.config", "1")),
     }
     expect_errors(dict.fromkeys(found, ErrorCode.INVALID_CONFIG), found)
 
 
 @GROUP.case(
-    "C-CFG-03", Level.SHOULD, "configs belong to topics and brokers that there are",
+    "C-CFG-03", Level.SHOULD, "a config change for an unknown topic, broker or resource type is rejected",
     source="QuorumControllerTest.testConfigResourceExistenceChecker", mutant=ACCEPTED,
 )  # fmt: skip
 async def resources(controller: Controller) -> None:
@@ -137,35 +137,35 @@ async def resources(controller: Controller) -> None:
     requests = {
         "an unknown topic": change(controller.topic_name(), "retention.ms", "1"),
         "an unknown broker": change(str(unknown.id), key, "1000", kind=ResourceType.BROKER),
-        "a broker that is no number": change("abc", key, "1000", kind=ResourceType.BROKER),
-        "an unknown type": change(controller.prefix, key, "1000", kind=UNKNOWN),
-        "all brokers": change("", key, "1000", kind=ResourceType.BROKER, validate_only=True),
+        "a non-numeric broker id": change("abc", key, "1000", kind=ResourceType.BROKER),
+        "an unknown resource type": change(controller.prefix, key, "1000", kind=UNKNOWN),
+        "the cluster-wide default": change("", key, "1000", kind=ResourceType.BROKER, validate_only=True),
     }
     wanted = {
         "an unknown topic": ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
         "an unknown broker": ErrorCode.BROKER_ID_NOT_REGISTERED,
-        "a broker that is no number": ErrorCode.INVALID_REQUEST,
-        "an unknown type": ErrorCode.UNSUPPORTED_VERSION,
-        "all brokers": ErrorCode.NONE,
+        "a non-numeric broker id": ErrorCode.INVALID_REQUEST,
+        "an unknown resource type": ErrorCode.UNSUPPORTED_VERSION,
+        "the cluster-wide default": ErrorCode.NONE,
     }
-    expect_errors(wanted, {what: await alter(controller, request) for what, request in requests.items()})
+    expect_errors(wanted, {label: await alter(controller, request) for label, request in requests.items()})
 
 
 @GROUP.case(
-    "C-CFG-04", Level.SHOULD, "a resource that comes twice in a request is refused",
+    "C-CFG-04", Level.SHOULD, "a duplicate resource in IncrementalAlterConfigs gets INVALID_REQUEST",
     source="ControllerApisTest.testInvalidIncrementalAlterConfigsResources", mutant=ACCEPTED,
 )  # fmt: skip
 async def resource_twice(controller: Controller) -> None:
     request = change(await new_topic(controller), "retention.ms", "1")
     request.resources *= 2
-    answer = await controller.ask(request)
-    require(answer.responses, "an error for the resource", "no entry")
-    for each in answer.responses:
+    response = await controller.send(request)
+    require(response.responses, "an error for the resource", "no entry")
+    for each in response.responses:
         expect(each, error_code=ErrorCode.INVALID_REQUEST)
 
 
 @GROUP.case(
-    "C-CFG-05", Level.MUST, "an unknown operation is refused, and the leader stays",
+    "C-CFG-05", Level.MUST, "an unknown ConfigOperation is rejected, and the quorum leader does not resign",
     source="ControllerApis.handleIncrementalAlterConfigs", mutant=ACCEPTED, needs=Option.DISRUPTIVE,
 )  # fmt: skip
 async def unknown_operation(controller: Controller) -> None:
@@ -178,7 +178,7 @@ async def unknown_operation(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-CFG-06", Level.MUST, "AlterConfigs removes the configs that it does not name",
+    "C-CFG-06", Level.MUST, "AlterConfigs removes the configs that the request omits",
     source="ConfigurationControlManager.legacyAlterConfigs",
     mutant=on("AlterConfigs", change_request={"validate_only": True}),
 )  # fmt: skip
@@ -189,7 +189,7 @@ async def replaced(controller: Controller) -> None:
             ResourceType.TOPIC, topic, [legacy.AlterableConfig(key, "12345") for key in keys]
         )
         expect(
-            only((await controller.ask(legacy.AlterConfigsRequestData([resource]))).responses),
+            only((await controller.send(legacy.AlterConfigsRequestData([resource]))).responses),
             error_code=ErrorCode.NONE,
         )
         found = await configs(controller, topic)
@@ -197,34 +197,34 @@ async def replaced(controller: Controller) -> None:
 
 
 def quota(entity: Mapping[str, str | None], key: str, value: float, **fields: Any) -> AlterClientQuotasRequestData:
-    """A change of one quota."""
+    """Build a request that changes one quota."""
     entry = EntryData([EntityData(kind, name) for kind, name in entity.items()], [OpData(key, value, **fields)])
     return AlterClientQuotasRequestData([entry])
 
 
 @GROUP.case(
-    "C-CFG-07", Level.SHOULD, "quotas that make no sense are refused",
+    "C-CFG-07", Level.SHOULD, "AlterClientQuotas with an invalid entity, key or value gets INVALID_REQUEST",
     source="ClientQuotaControlManager", mutant=on("AlterClientQuotas", change={"entries": {"error_code": "NONE"}}),
 )  # fmt: skip
 async def wrong_quotas(controller: Controller) -> None:
     user = {"user": controller.prefix}
     requests = {
-        "of nobody": quota({}, "consumer_byte_rate", 1.0),
-        "of an unknown type": quota({"x": controller.prefix}, "consumer_byte_rate", 1.0),
-        "an unknown quota": quota(user, "no_such_quota", 1.0),
-        "below 0": quota(user, "consumer_byte_rate", -1.0),
-        "1.5 bytes a second": quota(user, "consumer_byte_rate", 1.5),
-        "of a user with an address": quota({**user, "ip": "127.0.0.1"}, "connection_creation_rate", 1.0),
+        "empty entity": quota({}, "consumer_byte_rate", 1.0),
+        "unknown entity type": quota({"x": controller.prefix}, "consumer_byte_rate", 1.0),
+        "unknown quota key": quota(user, "no_such_quota", 1.0),
+        "negative rate": quota(user, "consumer_byte_rate", -1.0),
+        "fractional byte rate": quota(user, "consumer_byte_rate", 1.5),
+        "entity with user and ip": quota({**user, "ip": "127.0.0.1"}, "connection_creation_rate", 1.0),
     }
     found = {}
-    for what, request in requests.items():
+    for label, request in requests.items():
         request.validate_only = True
-        found[what] = only((await controller.ask(request)).entries).error_code
+        found[label] = only((await controller.send(request)).entries).error_code
     expect_errors(dict.fromkeys(requests, ErrorCode.INVALID_REQUEST), found)
 
 
 @GROUP.case(
-    "C-CFG-08", Level.SHOULD, "a SCRAM credential needs 4096 iterations, and can be deleted once",
+    "C-CFG-08", Level.SHOULD, "a SCRAM credential with 4096 iterations can be created and deleted, one with 1 cannot",
     source="ScramControlManager", since="3.5",
     mutant=on("AlterUserScramCredentials", change={"results": {"error_code": "NONE"}}),
 )  # fmt: skip
@@ -232,31 +232,31 @@ async def scram(controller: Controller) -> None:
     user = controller.prefix
     deletion = AlterUserScramCredentialsRequestData(deletions=[ScramCredentialDeletion(user, SCRAM_SHA_256)])
 
-    async def ask(request: AlterUserScramCredentialsRequestData) -> int:
-        return int(only((await controller.ask(request)).results).error_code)
+    async def send(request: AlterUserScramCredentialsRequestData) -> int:
+        return int(only((await controller.send(request)).results).error_code)
 
     def upsertion(iterations: int) -> AlterUserScramCredentialsRequestData:
         credential = ScramCredentialUpsertion(user, SCRAM_SHA_256, iterations, b"salt", bytes(32))
         return AlterUserScramCredentialsRequestData(upsertions=[credential])
 
-    controller.ask_at_end(deletion)
+    controller.send_at_end(deletion)
     found = {
-        "1 iteration": await ask(upsertion(1)),
-        "deleting what is not there": await ask(deletion),
-        "4096 iterations": await ask(upsertion(SCRAM_ITERATIONS)),
-        "deleting it": await ask(deletion),
+        "1 iteration": await send(upsertion(1)),
+        "deleting a missing credential": await send(deletion),
+        "4096 iterations": await send(upsertion(SCRAM_ITERATIONS)),
+        "deleting the credential": await send(deletion),
     }
     wanted = {
         "1 iteration": ErrorCode.UNACCEPTABLE_CREDENTIAL,
-        "deleting what is not there": ErrorCode.RESOURCE_NOT_FOUND,
+        "deleting a missing credential": ErrorCode.RESOURCE_NOT_FOUND,
         "4096 iterations": ErrorCode.NONE,
-        "deleting it": ErrorCode.NONE,
+        "deleting the credential": ErrorCode.NONE,
     }
     expect_errors(wanted, found)
 
 
 @GROUP.case(
-    "C-CFG-09", Level.SHOULD, "an ACL that is created twice is there once, until it is deleted",
+    "C-CFG-09", Level.SHOULD, "CreateAcls is idempotent, and DeleteAcls removes the ACL",
     source="AclControlManager", mutant=on("DescribeAcls", change={"resources": []}),
 )  # fmt: skip
 async def acls(controller: Controller) -> None:
@@ -264,58 +264,58 @@ async def acls(controller: Controller) -> None:
     acl = AclCreation(
         AclResourceType.TOPIC, topic, PatternType.LITERAL, user, "*", AclOperation.READ, AclPermission.ALLOW
     )
-    any_of_it = (AclResourceType.ANY, topic, PatternType.ANY, None, None, AclOperation.ANY, AclPermission.ANY)
-    deletion = DeleteAclsRequestData([DeleteAclsFilter(*any_of_it)])
+    acl_filter = (AclResourceType.ANY, topic, PatternType.ANY, None, None, AclOperation.ANY, AclPermission.ANY)
+    deletion = DeleteAclsRequestData([DeleteAclsFilter(*acl_filter)])
     for _ in range(2):
-        result = only((await controller.ask(CreateAclsRequestData([acl]))).results)
+        result = only((await controller.send(CreateAclsRequestData([acl]))).results)
         if result.error_code == ErrorCode.SECURITY_DISABLED:
             raise SkippedError("this controller has no authorizer")
-        controller.ask_at_end(deletion)
+        controller.send_at_end(deletion)
         expect(result, error_code=ErrorCode.NONE)
-    found = only((await controller.ask(DescribeAclsRequestData(*any_of_it))).resources)
+    found = only((await controller.send(DescribeAclsRequestData(*acl_filter))).resources)
     expect(found, resource_type=AclResourceType.TOPIC, resource_name=topic, pattern_type=PatternType.LITERAL)
     expect(only(found.acls), principal=user, host="*", operation=AclOperation.READ, permission_type=AclPermission.ALLOW)
-    expect(only((await controller.ask(deletion)).filter_results), error_code=ErrorCode.NONE)
-    left = (await controller.ask(DescribeAclsRequestData(*any_of_it))).resources
+    expect(only((await controller.send(deletion)).filter_results), error_code=ErrorCode.NONE)
+    left = (await controller.send(DescribeAclsRequestData(*acl_filter))).resources
     require(not left, "no ACL", left)
 
 
 @GROUP.case(
-    "C-CFG-10", Level.MUST, "of changes at the same time none is lost",
+    "C-CFG-10", Level.MUST, "concurrent APPEND operations on one config are all applied",
     source="ConfigurationControlManager.incrementalAlterConfigs",
     mutant=on("IncrementalAlterConfigs", nth=2, change_request={"validate_only": True}),
 )  # fmt: skip
-async def racing(controller: Controller) -> None:
+async def concurrent(controller: Controller) -> None:
     topic = await new_topic(controller)
     values = [f"{partition}:1" for partition in range(5)]
     key = "leader.replication.throttled.replicas"
-    answers = await controller.ask_at_once(*(change(topic, key, value, Operation.APPEND) for value in values))
-    for answer in answers:
-        expect(only(answer.responses), error_code=ErrorCode.NONE)
+    responses = await controller.send_concurrently(*(change(topic, key, value, Operation.APPEND) for value in values))
+    for response in responses:
+        expect(only(response.responses), error_code=ErrorCode.NONE)
     found = (await configs(controller, topic)).get(key, "")
     require(sorted(found.split(",")) == values, ",".join(values), found)
 
 
 @GROUP.case(
-    "C-CFG-11", Level.MUST, "a quota is set and removed",
+    "C-CFG-11", Level.MUST, "AlterClientQuotas sets and removes a quota",
     source="ClientQuotaControlManager", mutant=on("AlterClientQuotas", change_request={"validate_only": True}),
 )  # fmt: skip
 async def quotas(controller: Controller) -> None:
     entity = {"user": controller.prefix}
     removal = quota(entity, "consumer_byte_rate", 0.0, remove=True)
-    controller.ask_at_end(removal)
+    controller.send_at_end(removal)
     for request, wanted in (
         (quota(entity, "consumer_byte_rate", 1000.0), {"consumer_byte_rate": 1000.0}),
         (removal, None),
     ):
-        expect(only((await controller.ask(request)).entries), error_code=ErrorCode.NONE)
+        expect(only((await controller.send(request)).entries), error_code=ErrorCode.NONE)
         await controller.log.read()
         found = controller.log.image.client_quotas.get((("user", controller.prefix),))
         require((found or None) == wanted, wanted or "no quota", found)
 
 
 @GROUP.case(
-    "C-CFG-12", Level.MUST, "a change that is only validated changes nothing",
+    "C-CFG-12", Level.MUST, "IncrementalAlterConfigs with ValidateOnly changes no config",
     source="ControllerApis.handleIncrementalAlterConfigs",
     mutant=on("IncrementalAlterConfigs", change_request={"validate_only": False}),
 )  # fmt: skip
@@ -328,7 +328,7 @@ async def only_validated(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-CFG-13", Level.SHOULD, "SCRAM credentials that make no sense are refused",
+    "C-CFG-13", Level.SHOULD, "AlterUserScramCredentials rejects an invalid user, mechanism or iteration count",
     source="ScramControlManager.alterCredentials", since="3.5",
     mutant=on("AlterUserScramCredentials", change={"results": {"error_code": "NONE"}}),
 )  # fmt: skip
@@ -346,19 +346,19 @@ async def wrong_scram(controller: Controller) -> None:
         return ScramCredentialUpsertion(**usual | fields)
 
     requests = {
-        "without a user": [credential(name="")],
-        "of an unknown mechanism": [credential(mechanism=UNKNOWN)],
-        "of more iterations than 16384": [credential(iterations=16_385)],
-        "twice for a user": [credential(), credential()],
+        "empty user name": [credential(name="")],
+        "unknown mechanism": [credential(mechanism=UNKNOWN)],
+        "16385 iterations": [credential(iterations=16_385)],
+        "duplicate user": [credential(), credential()],
     }
     wanted = {
-        "without a user": ErrorCode.UNACCEPTABLE_CREDENTIAL,
-        "of an unknown mechanism": ErrorCode.UNSUPPORTED_SASL_MECHANISM,
-        "of more iterations than 16384": ErrorCode.UNACCEPTABLE_CREDENTIAL,
-        "twice for a user": ErrorCode.DUPLICATE_RESOURCE,
+        "empty user name": ErrorCode.UNACCEPTABLE_CREDENTIAL,
+        "unknown mechanism": ErrorCode.UNSUPPORTED_SASL_MECHANISM,
+        "16385 iterations": ErrorCode.UNACCEPTABLE_CREDENTIAL,
+        "duplicate user": ErrorCode.DUPLICATE_RESOURCE,
     }
     found = {}
-    for what, upsertions in requests.items():
-        answer = await controller.ask(AlterUserScramCredentialsRequestData(upsertions=upsertions))
-        found[what] = only(answer.results).error_code
+    for label, upsertions in requests.items():
+        response = await controller.send(AlterUserScramCredentialsRequestData(upsertions=upsertions))
+        found[label] = only(response.results).error_code
     expect_errors(wanted, found)

@@ -22,8 +22,8 @@ GROUP: Final = Group[Controller]("C-DIR", "log directories")
 ASSIGNED: Final = on("AssignReplicasToDirs", change={"directories": {"topics": {"partitions": {"error_code": "NONE"}}}})
 
 
-async def with_two(controller: Controller) -> tuple[Broker, Uuid, Uuid]:
-    """An unfenced broker with its two directories. Raises SkippedError where the metadata.version has none."""
+async def broker_with_two_dirs(controller: Controller) -> tuple[Broker, Uuid, Uuid]:
+    """Return an unfenced broker and its two directories. Raises SkippedError before metadata.version 3.7-IV2."""
     await controller.log.read()
     version = controller.log.image.metadata_version
     if not version.is_directory_assignment_supported:
@@ -36,34 +36,37 @@ async def with_two(controller: Controller) -> tuple[Broker, Uuid, Uuid]:
 
 
 async def assign(broker: Broker, partition: Partition, directory: Uuid, index: int = 0) -> int:
-    """The broker says that its replica is in this directory. Raises FailedError for an error at the top."""
+    """Assign the broker's replica to a directory and return the error code.
+
+    Raises FailedError for a top-level error.
+    """
     topic = TopicData(partition.topic_id, [PartitionData(index)])
     request = AssignReplicasToDirsRequestData(broker.id, broker.epoch, [DirectoryData(directory, [topic])])
-    answer = await partition.controller.ask(request)
-    expect(answer, error_code=ErrorCode.NONE)
-    return int(only(only(only(answer.directories).topics).partitions).error_code)
+    response = await partition.controller.send(request)
+    expect(response, error_code=ErrorCode.NONE)
+    return int(only(only(only(response.directories).topics).partitions).error_code)
 
 
 @GROUP.case(
-    "C-DIR-01", Level.MUST, "a broker assigns its replica to a directory, also twice",
+    "C-DIR-01", Level.MUST, "AssignReplicasToDirs assigns a replica to a directory, and is idempotent",
     source="ReplicationControlManagerTest.testHandleAssignReplicasToDirs", since="3.7",
     mutant=on("AssignReplicasToDirs", change_request={"directories": []}),
 )  # fmt: skip
 async def assigned(controller: Controller) -> None:
-    broker, _, directory = await with_two(controller)
+    broker, _, directory = await broker_with_two_dirs(controller)
     partition = await new_partition(controller, broker)
     for _ in range(2):
         code = await assign(broker, partition, directory)
-        expect_errors({"its own replica": ErrorCode.NONE}, {"its own replica": code})
+        expect_errors({"the broker's own replica": ErrorCode.NONE}, {"the broker's own replica": code})
         await partition.expect_state(directories=(directory,))
 
 
 @GROUP.case(
-    "C-DIR-02", Level.SHOULD, "a broker cannot assign what it does not have",
+    "C-DIR-02", Level.SHOULD, "AssignReplicasToDirs rejects an unknown partition and another broker's replica",
     source="ReplicationControlManagerTest.testHandleAssignReplicasToDirs", since="3.7", mutant=ASSIGNED,
 )  # fmt: skip
-async def not_its_own(controller: Controller) -> None:
-    (broker, directory, _), (other, *_) = await with_two(controller), await with_two(controller)
+async def foreign_replica(controller: Controller) -> None:
+    (broker, directory, _), (other, *_) = await broker_with_two_dirs(controller), await broker_with_two_dirs(controller)
     partition = await new_partition(controller, other)
     unknown = Partition(controller, "", random_uuid(controller.random), ())
     found = {
@@ -80,49 +83,49 @@ async def not_its_own(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-DIR-03", Level.MUST, "replicas in a directory that fails leave the ISR, and others lead",
+    "C-DIR-03", Level.MUST, "a replica in one of the OfflineLogDirs leaves the ISR, and another replica leads",
     source="ReplicationControlManagerTest.testHandleDirectoriesOffline", since="3.7",
     mutant=on("BrokerHeartbeat", change_request={"offline_log_dirs": []}),
 )  # fmt: skip
-async def fails(controller: Controller) -> None:
-    (broker, failed, left), (other, *_) = await with_two(controller), await with_two(controller)
+async def offline_directory(controller: Controller) -> None:
+    (broker, failed, left), (other, *_) = await broker_with_two_dirs(controller), await broker_with_two_dirs(controller)
     partition = await new_partition(controller, broker, other)
     await assign(broker, partition, failed)
     expect(await broker.heartbeat(offline_log_dirs=[failed]), error_code=ErrorCode.NONE, is_fenced=False)
     await partition.expect_state(leader=other.id, isr=(other.id,))
     found = controller.log.image.brokers[broker.id].directories
-    require(found == (left,), "one directory left", f"{len(found)}")
+    require(found == (left,), "one directory in the registration", f"{len(found)} directories")
 
 
 @GROUP.case(
-    "C-DIR-04", Level.MUST, "a replica in a directory that the broker is not registered with leaves the ISR",
+    "C-DIR-04", Level.MUST, "a replica assigned to an unregistered directory leaves the ISR",
     source="ReplicationControlManager.handleAssignReplicasToDirs", since="3.7",
     mutant=on("AssignReplicasToDirs", change_request={"directories": []}),
 )  # fmt: skip
 async def unknown_directory(controller: Controller) -> None:
-    (broker, *_), (other, *_) = await with_two(controller), await with_two(controller)
+    (broker, *_), (other, *_) = await broker_with_two_dirs(controller), await broker_with_two_dirs(controller)
     partition = await new_partition(controller, broker, other)
     await assign(broker, partition, random_uuid(controller.random))
     await partition.expect_state(leader=other.id, isr=(other.id,))
 
 
 @GROUP.case(
-    "C-DIR-05", Level.MUST, "a broker that is not registered with this epoch assigns nothing",
+    "C-DIR-05", Level.MUST, "AssignReplicasToDirs with a wrong BrokerEpoch gets STALE_BROKER_EPOCH",
     source="ClusterControlManager.checkBrokerEpoch", since="3.7",
     mutant=on("AssignReplicasToDirs", change={"error_code": "NONE"}),
 )  # fmt: skip
 async def other_broker_epoch(controller: Controller) -> None:
-    broker, *_ = await with_two(controller)
+    broker, *_ = await broker_with_two_dirs(controller)
     request = AssignReplicasToDirsRequestData(broker.id, broker.epoch - 1, [])
-    expect(await controller.ask(request), error_code=ErrorCode.STALE_BROKER_EPOCH)
+    expect(await controller.send(request), error_code=ErrorCode.STALE_BROKER_EPOCH)
 
 
 @GROUP.case(
-    "C-DIR-06", Level.KAFKA, "the replica of a broker with one directory is in it, with two it is unassigned",
+    "C-DIR-06", Level.KAFKA, "a new replica gets the broker's only directory, or UNASSIGNED if there are several",
     source="ClusterControlManager.defaultDir", since="3.7",
     mutant=on("BrokerRegistration", change_request={"log_dirs": ["AAAAAAAAAAAAAAAAAAAAzA"]}),
 )  # fmt: skip
 async def default_directory(controller: Controller) -> None:
-    (with_several, *_), (with_one,) = await with_two(controller), await controller.live_brokers(1)
+    (with_several, *_), (with_one,) = await broker_with_two_dirs(controller), await controller.live_brokers(1)
     partition = await new_partition(controller, with_several, with_one)
     await partition.expect_state(directories=(DIRECTORY_UNASSIGNED, with_one.directory))

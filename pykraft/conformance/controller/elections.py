@@ -1,4 +1,4 @@
-"""C-ELE: elections of leaders, and reassignments."""
+"""C-ELE: leader elections and partition reassignments."""
 
 from __future__ import annotations
 
@@ -23,28 +23,31 @@ REASSIGNED: Final = on("AlterPartitionReassignments", change={"responses": {"par
 
 
 async def fenced_broker(controller: Controller) -> Broker:
-    """A broker that has registered, and waits."""
+    """Return a broker that is registered and still fenced."""
     broker = await controller.broker()
     expect(await broker.register(), error_code=ErrorCode.NONE)
     return broker
 
 
 @GROUP.case(
-    "C-ELE-01", Level.MUST, "where the preferred replica leads, there is nothing to elect",
+    "C-ELE-01", Level.MUST, "a preferred election gets ELECTION_NOT_NEEDED when the preferred replica leads",
     source="ReplicationControlManagerTest.testElectPreferredLeaders", mutant=ELECTED,
 )  # fmt: skip
 async def not_needed(controller: Controller) -> None:
     partition = await new_partition(controller, *await controller.live_brokers(2))
     found = {
-        "it leads": (await partition.elect(Election.PREFERRED)).error_code,
+        "preferred replica leads": (await partition.elect(Election.PREFERRED)).error_code,
         "an unknown partition": (await partition.elect(Election.PREFERRED, partition=1)).error_code,
     }
-    wanted = {"it leads": ErrorCode.ELECTION_NOT_NEEDED, "an unknown partition": ErrorCode.UNKNOWN_TOPIC_OR_PARTITION}
+    wanted = {
+        "preferred replica leads": ErrorCode.ELECTION_NOT_NEEDED,
+        "an unknown partition": ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
+    }
     expect_errors(wanted, found)
 
 
 @GROUP.case(
-    "C-ELE-02", Level.MUST, "the preferred replica is elected as soon as it is in sync",
+    "C-ELE-02", Level.MUST, "a preferred election elects the preferred replica once it is in the ISR",
     source="ReplicationControlManagerTest.testElectPreferredLeaders",
     mutant=on("ElectLeaders", version=2, change_request={"election_type": Election.UNCLEAN.value}),
 )  # fmt: skip
@@ -59,7 +62,7 @@ async def preferred(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-ELE-03", Level.SHOULD, "a preferred replica that is fenced is not elected",
+    "C-ELE-03", Level.SHOULD, "a fenced preferred replica gets PREFERRED_LEADER_NOT_AVAILABLE",
     source="ReplicationControlManagerTest.testElectPreferredLeaders", mutant=ELECTED,
 )  # fmt: skip
 async def preferred_is_fenced(controller: Controller) -> None:
@@ -69,50 +72,50 @@ async def preferred_is_fenced(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-ELE-04", Level.SHOULD, "an unclean election needs a partition without leader, and a replica that lives",
+    "C-ELE-04", Level.SHOULD, "an unclean election requires a leaderless partition and an unfenced replica",
     source="ReplicationControlManagerTest.testElectUncleanLeaders_WithoutElr", mutant=ELECTED,
 )  # fmt: skip
-async def nobody_to_elect(controller: Controller) -> None:
+async def unclean_election_errors(controller: Controller) -> None:
     (broker,) = await controller.live_brokers(1)
     partition = await new_partition(controller, broker)
-    found = {"it has a leader": (await partition.elect(Election.UNCLEAN)).error_code}
+    found = {"partition has a leader": (await partition.elect(Election.UNCLEAN)).error_code}
     expect(await broker.heartbeat(want_fence=True), is_fenced=True)
-    found["its replica is fenced"] = (await partition.elect(Election.UNCLEAN)).error_code
+    found["only replica is fenced"] = (await partition.elect(Election.UNCLEAN)).error_code
     wanted = {
-        "it has a leader": ErrorCode.ELECTION_NOT_NEEDED,
-        "its replica is fenced": ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE,
+        "partition has a leader": ErrorCode.ELECTION_NOT_NEEDED,
+        "only replica is fenced": ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE,
     }
     expect_errors(wanted, found)
 
 
 @GROUP.case(
-    "C-ELE-05", Level.MUST, "impossible reassignments are refused",
+    "C-ELE-05", Level.MUST, "AlterPartitionReassignments rejects an unknown partition and invalid replicas",
     source="ReplicationControlManagerTest.testReassignPartitions", mutant=REASSIGNED,
 )  # fmt: skip
-async def impossible(controller: Controller) -> None:
+async def invalid_reassignment(controller: Controller) -> None:
     (broker,), unknown = await controller.live_brokers(1), await controller.broker()
     partition = await new_partition(controller, broker)
     found = {
         "an unknown partition": await partition.reassign(broker, partition_index=1),
         "no replicas": await partition.reassign(),
         "an unknown broker": await partition.reassign(broker, unknown),
-        "a broker twice": await partition.reassign(broker, broker),
+        "a duplicate replica": await partition.reassign(broker, broker),
     }
     wanted = dict.fromkeys(found, ErrorCode.INVALID_REPLICA_ASSIGNMENT)
     wanted["an unknown partition"] = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
-    expect_errors(wanted, {what: each.error_code for what, each in found.items()})
+    expect_errors(wanted, {label: each.error_code for label, each in found.items()})
 
 
 async def reassignments(partition: Partition) -> list[OngoingPartitionReassignment]:
-    """Those of its topic that are in progress."""
+    """Return the ongoing reassignments of the partition."""
     topic = ListPartitionReassignmentsTopics(partition.topic, [0])
-    answer = await partition.controller.ask(ListPartitionReassignmentsRequestData(topics=[topic]))
-    expect(answer, error_code=ErrorCode.NONE)
-    return [each for topic in answer.topics for each in topic.partitions]
+    response = await partition.controller.send(ListPartitionReassignmentsRequestData(topics=[topic]))
+    expect(response, error_code=ErrorCode.NONE)
+    return [each for topic in response.topics for each in topic.partitions]
 
 
 @GROUP.case(
-    "C-ELE-06", Level.MUST, "a reassignment is listed until it is cancelled",
+    "C-ELE-06", Level.MUST, "ListPartitionReassignments shows a reassignment until it is cancelled",
     source="ReplicationControlManagerTest.testCancelReassignPartitions",
     mutant=on("ListPartitionReassignments", change={"topics": []}),
 )  # fmt: skip
@@ -131,7 +134,7 @@ async def cancelled(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-ELE-07", Level.SHOULD, "what is not in progress cannot be cancelled",
+    "C-ELE-07", Level.SHOULD, "cancelling without a reassignment gets NO_REASSIGNMENT_IN_PROGRESS",
     source="ReplicationControlManagerTest.testCancelReassignPartitions", mutant=REASSIGNED,
 )  # fmt: skip
 async def nothing_to_cancel(controller: Controller) -> None:
@@ -140,7 +143,7 @@ async def nothing_to_cancel(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-ELE-08", Level.MUST, "an unclean election makes a replica that lives the leader, which has to recover",
+    "C-ELE-08", Level.MUST, "an unclean election elects an unfenced replica, with LeaderRecoveryState RECOVERING",
     source="ReplicationControlManagerTest.testElectUncleanLeaders_WithoutElr; KIP-704",
     mutant=on("ElectLeaders", change_request={"election_type": Election.PREFERRED.value}),
 )  # fmt: skip
@@ -157,7 +160,7 @@ async def unclean(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-ELE-09", Level.MUST, "a reassignment ends when the new replica is in sync",
+    "C-ELE-09", Level.MUST, "a reassignment completes when the new replica joins the ISR",
     source="ReplicationControlManagerTest.testReassignPartitions",
     mutant=on("AlterPartition", respond={"topics": []}),
 )  # fmt: skip
@@ -173,7 +176,7 @@ async def reassigned(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-ELE-10", Level.MUST, "a reassignment takes the place of the one in progress",
+    "C-ELE-10", Level.MUST, "a new reassignment replaces the one in progress",
     source="ReplicationControlManager.changePartitionReassignment",
     mutant=on("AlterPartitionReassignments", nth=2, change_request={"topics": {"partitions": {"replicas": None}}}),
 )  # fmt: skip
@@ -188,7 +191,7 @@ async def replaced(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-ELE-11", Level.MUST, "another order of the same replicas needs no reassignment",
+    "C-ELE-11", Level.MUST, "a reassignment that only reorders the replicas completes at once",
     source="ReplicationControlManager.changePartitionReassignment", mutant=on(
         "AlterPartitionReassignments", change_request={"topics": []}
     ),
@@ -203,23 +206,23 @@ async def reordered(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-ELE-12", Level.SHOULD, "a reassignment that may not change the number of replicas does not",
+    "C-ELE-12", Level.SHOULD, "without AllowReplicationFactorChange, more replicas get INVALID_REPLICATION_FACTOR",
     source="ReplicationControlManager.alterPartitionReassignments; KIP-860", since="4.1", mutant=REASSIGNED,
 )  # fmt: skip
 async def same_number(controller: Controller) -> None:
     a, b = await controller.live_brokers(2)
     partition = await new_partition(controller, a)
     code = (await partition.reassign(a, b, allow_replication_factor_change=False)).error_code
-    expect_errors({"2 replicas for 1": ErrorCode.INVALID_REPLICATION_FACTOR}, {"2 replicas for 1": code})
+    expect_errors({"from 1 to 2 replicas": ErrorCode.INVALID_REPLICATION_FACTOR}, {"from 1 to 2 replicas": code})
     await partition.expect_unchanged()
 
 
 async def allows_unclean_elections(controller: Controller) -> tuple[Partition, Broker]:
-    """A partition of such a topic whose last leader is fenced, and its other replica, which lives again."""
+    """Return a leaderless partition that allows unclean elections, and its unfenced replica outside the ISR."""
     (leader,), broker = await controller.live_brokers(1), await fenced_broker(controller)
     partition = await new_partition(controller, leader, broker)
     code = await alter(controller, change(partition.topic, "unclean.leader.election.enable", "true"))
-    expect_errors({"the config": ErrorCode.NONE}, {"the config": code})
+    expect_errors({"IncrementalAlterConfigs": ErrorCode.NONE}, {"IncrementalAlterConfigs": code})
     expect(await leader.heartbeat(want_fence=True), is_fenced=True)
     await partition.expect_state(leader=NO_LEADER)
     expect(await broker.heartbeat(), is_fenced=False)
@@ -227,17 +230,17 @@ async def allows_unclean_elections(controller: Controller) -> tuple[Partition, B
 
 
 @GROUP.case(
-    "C-ELE-13", Level.MUST, "a topic that allows unclean elections gets a leader as soon as a replica lives",
+    "C-ELE-13", Level.MUST, "unclean.leader.election.enable elects a replica outside the ISR when it is unfenced",
     source="ReplicationControlManager.handleBrokerUnfenced; KAFKA-12670", since="3.9",
     mutant=on("IncrementalAlterConfigs", change_request={"validate_only": True}),
 )  # fmt: skip
-async def unclean_by_itself(controller: Controller) -> None:
+async def automatic_unclean_election(controller: Controller) -> None:
     partition, broker = await allows_unclean_elections(controller)
     await partition.expect_state(leader=broker.id, isr=(broker.id,))
 
 
 @GROUP.case(
-    "C-ELE-14", Level.MUST, "the last member of the ISR leads again as soon as it lives, and nobody else",
+    "C-ELE-14", Level.MUST, "only the last ISR member becomes the leader of a leaderless partition when unfenced",
     source="ReplicationControlManagerTest.testHandleBrokerUnfenced",
     mutant=on("BrokerHeartbeat", nth=4, change_request={"want_fence": True}),
 )  # fmt: skip
@@ -253,10 +256,10 @@ async def last_member(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-ELE-15", Level.KAFKA, "unclean.leader.election.enable changes nothing",
+    "C-ELE-15", Level.KAFKA, "unclean.leader.election.enable triggers no election before 3.9",
     source="ConfigurationControlManager.uncleanLeaderElectionEnabledForTopic; KAFKA-12670", until="3.8",
     mutant=on("BrokerHeartbeat", nth=2, change_request={"want_fence": False}),
 )  # fmt: skip
-async def no_unclean_by_itself(controller: Controller) -> None:
+async def no_automatic_unclean_election(controller: Controller) -> None:
     partition, _ = await allows_unclean_elections(controller)
     await partition.expect_state(leader=NO_LEADER)

@@ -1,6 +1,6 @@
-"""C-COD: how headers and bodies are written, and what happens to those that are not right.
+"""C-COD: the encoding of headers and bodies, and the handling of malformed requests.
 
-Most cases send a heartbeat of a broker that nobody knows: it changes nothing.
+Most cases send a heartbeat of an unregistered broker, which changes no state.
 """
 
 from __future__ import annotations
@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
+from pykraft.client.metadata_log import fetch_snapshot_request
 from pykraft.conformance.case import KEEPS_OPEN, FailedError, Group, Level, SkippedError, expect, on
-from pykraft.conformance.controller.metadata_log import snapshot_piece_request
 from pykraft.conformance.controller.quorum_requests import begin_epoch, describe_request, end_epoch, vote
 from pykraft.conformance.controller.target import BROKER_IDS, Controller
 from pykraft.conformance.wire import CLIENT_ID, NO_TAGS, WireConnection, framed, raw_request
@@ -21,7 +21,7 @@ from pykraft.protocol.messages.describe_user_scram_credentials_request import Us
 from pykraft.protocol.messages.fetch_response import SnapshotId
 from pykraft.protocol.uuids import random_uuid, uuid_to_text
 
-GROUP: Final = Group[Controller]("C-COD", "headers and bodies")
+GROUP: Final = Group[Controller]("C-COD", "header and body encoding")
 
 NOT_LISTED: Final = 999, -1
 """API keys that no release has."""
@@ -31,9 +31,9 @@ PADDING: Final = bytes(30)
 UNKNOWN_TAG: Final = b"\x01\x63\x02ab"
 """A block with one tagged field, number 99, of two bytes."""
 TAG_BEYOND_THE_FRAME: Final = b"\x01\x63\x7fab"
-UNANSWERED: Final = on("BrokerHeartbeat", close=True)
+NO_RESPONSE: Final = on("BrokerHeartbeat", close=True)
 LEFT_OUT: Final = frozenset({ApiKey.CONTROLLER_REGISTRATION})
-"""It would leave a controller behind that cannot be removed again."""
+"""ControllerRegistration would leave a registration behind that cannot be removed."""
 _EMPTY: Final[Mapping[int, Mapping[str, Any]]] = {
     ApiKey.API_VERSIONS: {"client_software_name": "pykraft", "client_software_version": "1"},
     ApiKey.DESCRIBE_ACLS: {
@@ -42,46 +42,46 @@ _EMPTY: Final[Mapping[int, Mapping[str, Any]]] = {
     ApiKey.DESCRIBE_USER_SCRAM_CREDENTIALS: {"users": [UserName("nobody")]},
     ApiKey.LIST_PARTITION_REASSIGNMENTS: {"topics": []},
 }  # fmt: skip
-"""What a request needs besides the defaults of its fields."""
+"""The fields that a valid request needs besides the defaults."""
 
 
 async def heartbeat(controller: Controller) -> tuple[WireConnection, int, bytes]:
-    """A new connection, and version and body of a heartbeat."""
+    """Return a new connection, and the version and body of a heartbeat."""
     version = controller.version(ApiKey.BROKER_HEARTBEAT)
     request = BrokerHeartbeatRequestData(broker_id=controller.random.choice(BROKER_IDS), broker_epoch=1)
     return await controller.connect(), version, request.encode(version)
 
 
-async def is_answered(controller: Controller, change: Callable[[bytes], bytes] = bytes, **header: Any) -> None:
-    """Send a heartbeat with a changed body or header, and expect the answer that it gets without the change."""
+async def expect_response(controller: Controller, change: Callable[[bytes], bytes] = bytes, **header: Any) -> None:
+    """Send a heartbeat with a changed body or header, and expect the same error code as without the change."""
     connection, version, body = await heartbeat(controller)
-    answers = []
+    responses = []
     for data, fields in (body, {}), (change(body), header):
         request = raw_request(ApiKey.BROKER_HEARTBEAT, version, data, **{"tags": NO_TAGS, **fields})
-        await connection.send(framed(request))
-        answers.append(await connection.response(ApiKey.BROKER_HEARTBEAT, version, 1))
-    usual, answer = answers
-    expect(answer, error_code=usual.error_code)
+        await connection.send_bytes(framed(request))
+        responses.append(await connection.response(ApiKey.BROKER_HEARTBEAT, version, 1))
+    usual, response = responses
+    expect(response, error_code=usual.error_code)
 
 
 async def closes(controller: Controller, key: int, version: int, body: bytes, tags: bytes = NO_TAGS) -> None:
-    """Send a request after which the connection has to end."""
+    """Send a request and expect the controller to close the connection."""
     connection = await controller.connect()
-    await connection.send(framed(raw_request(key, version, body, tags=tags)))
+    await connection.send_bytes(framed(raw_request(key, version, body, tags=tags)))
     await connection.closes()
 
 
 async def heartbeat_closes(
     controller: Controller, change: Callable[[bytes], bytes] = bytes, tags: bytes = NO_TAGS
 ) -> None:
-    """The same for a heartbeat with a changed body or header."""
+    """Send a heartbeat with a changed body or header, and expect the controller to close the connection."""
     connection, version, body = await heartbeat(controller)
-    await connection.send(framed(raw_request(ApiKey.BROKER_HEARTBEAT, version, change(body), tags=tags)))
+    await connection.send_bytes(framed(raw_request(ApiKey.BROKER_HEARTBEAT, version, change(body), tags=tags)))
     await connection.closes()
 
 
 @GROUP.case(
-    "C-COD-01", Level.MUST, "a flexible request without the tags of its header is not taken for valid",
+    "C-COD-01", Level.MUST, "a flexible request whose header lacks the tagged fields closes the connection",
     source="RequestHeader.json", mutant=KEEPS_OPEN,
 )  # fmt: skip
 async def old_header(controller: Controller) -> None:
@@ -89,35 +89,35 @@ async def old_header(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-COD-02", Level.MUST, "a client id may be null",
-    source="EdgeCaseRequestTest.testProduceRequestWithNullClientId", mutant=UNANSWERED,
+    "C-COD-02", Level.MUST, "a null ClientId is accepted",
+    source="EdgeCaseRequestTest.testProduceRequestWithNullClientId", mutant=NO_RESPONSE,
 )  # fmt: skip
 async def no_client_id(controller: Controller) -> None:
-    await is_answered(controller, client_id=None)
+    await expect_response(controller, client_id=None)
 
 
 @GROUP.case(
-    "C-COD-03", Level.KAFKA, "a client id that is no UTF-8 is accepted",
-    source="ByteBufferAccessor.readString", mutant=UNANSWERED,
+    "C-COD-03", Level.KAFKA, "a ClientId that is not valid UTF-8 is accepted",
+    source="ByteBufferAccessor.readString", mutant=NO_RESPONSE,
 )  # fmt: skip
 async def no_utf8(controller: Controller) -> None:
-    await is_answered(controller, client_id=b"\xff\xfe")
+    await expect_response(controller, client_id=b"\xff\xfe")
 
 
 @GROUP.case(
     "C-COD-04", Level.MUST, "an unknown tagged field in the header is ignored",
-    source="KIP-482", mutant=UNANSWERED,
+    source="KIP-482", mutant=NO_RESPONSE,
 )  # fmt: skip
 async def tag_in_the_header(controller: Controller) -> None:
-    await is_answered(controller, tags=UNKNOWN_TAG)
+    await expect_response(controller, tags=UNKNOWN_TAG)
 
 
 @GROUP.case(
     "C-COD-05", Level.MUST, "an unknown tagged field in the body is ignored",
-    source="KIP-482", mutant=UNANSWERED,
+    source="KIP-482", mutant=NO_RESPONSE,
 )  # fmt: skip
 async def tag_in_the_body(controller: Controller) -> None:
-    await is_answered(controller, lambda body: body.removesuffix(NO_TAGS) + UNKNOWN_TAG)
+    await expect_response(controller, lambda body: body.removesuffix(NO_TAGS) + UNKNOWN_TAG)
 
 
 @GROUP.case(
@@ -129,7 +129,7 @@ async def long_tag(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-COD-07", Level.MUST, "a body that ends too soon closes the connection",
+    "C-COD-07", Level.MUST, "a truncated request body closes the connection",
     source="RequestContext.parseRequest", mutant=KEEPS_OPEN,
 )  # fmt: skip
 async def short_body(controller: Controller) -> None:
@@ -137,11 +137,11 @@ async def short_body(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-COD-08", Level.KAFKA, "bytes after the body are ignored",
-    source="AbstractRequest.parseRequest", mutant=UNANSWERED,
+    "C-COD-08", Level.KAFKA, "trailing bytes after the request body are ignored",
+    source="AbstractRequest.parseRequest", mutant=NO_RESPONSE,
 )  # fmt: skip
 async def long_body(controller: Controller) -> None:
-    await is_answered(controller, lambda body: body + b"abc")
+    await expect_response(controller, lambda body: body + b"abc")
 
 
 @GROUP.case(
@@ -162,7 +162,7 @@ async def long_string(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-COD-11", Level.MUST, "null where a string is needed closes the connection",
+    "C-COD-11", Level.MUST, "null in a non-nullable string closes the connection",
     source="BrokerRegistrationRequest.json", mutant=KEEPS_OPEN,
 )  # fmt: skip
 async def null_string(controller: Controller) -> None:
@@ -191,7 +191,7 @@ async def unknown_api(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-COD-14", Level.KAFKA, "an API that only brokers have closes the connection",
+    "C-COD-14", Level.KAFKA, "a broker-only API, such as Metadata, closes the connection",
     source="ApiVersionManager.isApiEnabled", mutant=KEEPS_OPEN,
 )  # fmt: skip
 async def broker_api(controller: Controller) -> None:
@@ -210,19 +210,19 @@ async def unknown_version(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-COD-16", Level.MUST, "responses have tags in their header where their version is flexible, except ApiVersions",
+    "C-COD-16", Level.MUST, "flexible response versions have tagged fields in the header, except for ApiVersions",
     source="ApiKeys.responseHeaderVersion; KIP-511", mutant=on("ApiVersions", truncate=9),
 )  # fmt: skip
 async def response_headers(controller: Controller) -> None:
     connection = await controller.connect()
     for version in (0, controller.version(ApiKey.API_VERSIONS)):
-        await connection.ask(_smallest(controller, ApiKey.API_VERSIONS), version)
+        await connection.send(_smallest(controller, ApiKey.API_VERSIONS), version)
     for version in (_version_without_tags(controller), controller.version(ApiKey.DELETE_TOPICS)):
-        await connection.ask(DeleteTopicsRequestData(), version)
+        await connection.send(DeleteTopicsRequestData(), version)
 
 
 @GROUP.case(
-    "C-COD-17", Level.MUST, "every version that ApiVersions lists is answered, in that version",
+    "C-COD-17", Level.MUST, "every version that ApiVersions lists gets a response in that version",
     source="ApiVersionsResponse.json", mutant=on("DescribeQuorum", truncate=9),
 )  # fmt: skip
 async def every_version(controller: Controller) -> None:
@@ -232,50 +232,55 @@ async def every_version(controller: Controller) -> None:
             continue
         for version in range(lowest, min(highest, request_class(key).MAX_VERSION) + 1):
             try:
-                await controller.ask(_smallest(controller, key), version)
+                await controller.send(_smallest(controller, key), version)
             except FailedError as failure:
                 failures[f"{api_name(key)} v{version}"] = failure.got
     if failures:
-        raise FailedError(dict.fromkeys(failures, "an answer"), failures)
+        raise FailedError(dict.fromkeys(failures, "a response"), failures)
 
 
 @GROUP.case(
-    "C-COD-18", Level.MUST, "a client id longer than its frame closes the connection",
+    "C-COD-18", Level.MUST, "a ClientId longer than its frame closes the connection",
     source="RequestHeader.parse", mutant=KEEPS_OPEN,
 )  # fmt: skip
 async def long_client_id(controller: Controller) -> None:
     connection, version, body = await heartbeat(controller)
     request = raw_request(ApiKey.BROKER_HEARTBEAT, version, body, tags=NO_TAGS)
     size_at = request.index(CLIENT_ID.encode()) - 2
-    await connection.send(framed(request[:size_at] + b"\x7f\xff" + request[size_at + 2 :]))
+    await connection.send_bytes(framed(request[:size_at] + b"\x7f\xff" + request[size_at + 2 :]))
     await connection.closes()
 
 
 def _smallest(controller: Controller, key: int) -> Message:
-    """A valid request that changes nothing: it names nobody, or a cluster that is not this one."""
-    nobody = controller.random.choice(BROKER_IDS)
+    """Build a valid request that changes no state: it names an unknown node or another cluster."""
+    unknown_id = controller.random.choice(BROKER_IDS)
     other_cluster = uuid_to_text(random_uuid(controller.random))
     match key:
         case ApiKey.VOTE:
-            return vote(cluster_id=other_cluster, last_offset_epoch=0, candidate_epoch=1, candidate_id=nobody)
+            return vote(cluster_id=other_cluster, last_offset_epoch=0, candidate_epoch=1, candidate_id=unknown_id)
         case ApiKey.BEGIN_QUORUM_EPOCH:
-            return begin_epoch(cluster_id=other_cluster, leader_id=nobody)
+            return begin_epoch(cluster_id=other_cluster, leader_id=unknown_id)
         case ApiKey.END_QUORUM_EPOCH:
-            return end_epoch(cluster_id=other_cluster, leader_id=nobody)
+            return end_epoch(cluster_id=other_cluster, leader_id=unknown_id)
         case ApiKey.FETCH_SNAPSHOT:
-            request = snapshot_piece_request(controller.log.leader_epoch, SnapshotId(1, 1), 0)
+            request = fetch_snapshot_request(controller.log.leader_epoch, SnapshotId(1, 1), 0)
             request.cluster_id = other_cluster
             return request
         case ApiKey.DESCRIBE_QUORUM:
             return describe_request()
     fields = request_class(key).__struct_fields__
-    strangers = {"cluster_id": other_cluster, "broker_id": nobody, "controller_id": nobody, "voter_id": nobody}
-    usual = {name: value for name, value in strangers.items() if name in fields and key != ApiKey.API_VERSIONS}
+    unknown_ids = {
+        "cluster_id": other_cluster,
+        "broker_id": unknown_id,
+        "controller_id": unknown_id,
+        "voter_id": unknown_id,
+    }
+    usual = {name: value for name, value in unknown_ids.items() if name in fields and key != ApiKey.API_VERSIONS}
     return request_class(key)(**{**usual, **_EMPTY.get(key, {})})
 
 
 def _version_without_tags(controller: Controller) -> int:
-    """The lowest version of DeleteTopics. Raises SkippedError when it is flexible."""
+    """Return the lowest version of DeleteTopics. Raises SkippedError when that version is flexible."""
     lowest, _ = controller.versions[ApiKey.DELETE_TOPICS]
     if lowest >= DeleteTopicsRequestData.FLEXIBLE_FROM:
         raise SkippedError("every version of DeleteTopics is flexible")

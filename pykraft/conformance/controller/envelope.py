@@ -19,10 +19,10 @@ from pykraft.protocol.messages.envelope_response import EnvelopeResponseData
 from pykraft.protocol.messages.fetch_request import FetchRequestData
 from pykraft.protocol.messages.request_header import RequestHeaderData
 
-GROUP: Final = Group[Controller]("C-ENV", "forwarded requests")
-OPENED: Final = on("Envelope", change={"error_code": "NONE"})
+GROUP: Final = Group[Controller]("C-ENV", "Envelope (forwarding)")
+ACCEPTED: Final = on("Envelope", change={"error_code": "NONE"})
 PRINCIPAL: Final = bytes(2) + DefaultPrincipalData(type="User", name="a").encode(0)
-"""A version, and what it has (DefaultKafkaPrincipalBuilder)."""
+"""A version, followed by DefaultPrincipalData (DefaultKafkaPrincipalBuilder)."""
 ADDRESS: Final = bytes((127, 0, 0, 1))
 CORRELATION_ID: Final = 77
 UNKNOWN_VERSION: Final = 99
@@ -32,50 +32,50 @@ UNKNOWN_API: Final = 999
 def forwarded_request(
     request: bytes, principal: bytes | None = PRINCIPAL, address: bytes = ADDRESS
 ) -> EnvelopeRequestData:
-    """What a broker makes of a request that a client sent, without its length."""
+    """Wrap the frame of a client's request, without its size prefix, in an Envelope."""
     return EnvelopeRequestData(request, principal, address)
 
 
 async def forward(
     controller: Controller, request: bytes, principal: bytes | None = PRINCIPAL, address: bytes = ADDRESS
 ) -> EnvelopeResponseData:
-    """The answer to `forwarded_request`."""
-    answer: EnvelopeResponseData = await controller.ask(forwarded_request(request, principal, address))
-    return answer
+    """Send `forwarded_request` and return the response."""
+    envelope: EnvelopeResponseData = await controller.send(forwarded_request(request, principal, address))
+    return envelope
 
 
 def sent(request: Message, version: int) -> bytes:
-    """What a client sends."""
+    """Return the frame of a client's request, without its size prefix."""
     return encode_request(RequestHeaderData(request.API_KEY, version, CORRELATION_ID, "a client"), request)
 
 
 def deletion(controller: Controller, version: int) -> bytes:
-    """A client deletes a topic that does not exist."""
+    """Return the frame of a DeleteTopics request for a topic that does not exist."""
     name = controller.topic_name()
     topics = {"topics": [DeleteTopicState(name=name)]} if version >= 6 else {"topic_names": [name]}
     return sent(DeleteTopicsRequestData(timeout_ms=1000, **topics), version)
 
 
-def opened(answer: EnvelopeResponseData, key: ApiKey, version: int) -> Message:
-    """The response in it. Raises FailedError."""
-    expect(answer, error_code=ErrorCode.NONE)
+def inner_response(envelope: EnvelopeResponseData, key: ApiKey, version: int) -> Message:
+    """Return the response inside an Envelope response. Raises FailedError."""
+    expect(envelope, error_code=ErrorCode.NONE)
     try:
-        header, _, body = decode_response(answer.response_data or b"", key, version)
+        header, _, body = decode_response(envelope.response_data or b"", key, version)
     except ProtocolError as error:
-        raise FailedError(f"a response of version {version} without its length", str(error)) from error
+        raise FailedError(f"ResponseData in v{version}, without a size prefix", str(error)) from error
     expect(header, correlation_id=CORRELATION_ID)
     return body
 
 
 async def _deleted(controller: Controller, version: int) -> None:
-    answer = await forward(controller, deletion(controller, version))
-    response = opened(answer, ApiKey.DELETE_TOPICS, version)
+    envelope = await forward(controller, deletion(controller, version))
+    response = inner_response(envelope, ApiKey.DELETE_TOPICS, version)
     assert isinstance(response, DeleteTopicsResponseData)
     expect(only(response.responses), error_code=ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
 
 
 @GROUP.case(
-    "C-ENV-01", Level.MUST, "a forwarded request is answered as its client expects it",
+    "C-ENV-01", Level.MUST, "the ResponseData of an Envelope is the client's response, with its CorrelationId",
     source="EnvelopeUtils; RequestContext.buildResponseEnvelopePayload",
     mutant=on("DeleteTopics", change={"responses": {"error_code": "NONE"}}),
 )  # fmt: skip
@@ -84,19 +84,19 @@ async def forwarded(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-ENV-02", Level.SHOULD, "a principal that cannot be read is refused",
-    source="EnvelopeUtils.parseForwardedPrincipal", mutant=OPENED,
+    "C-ENV-02", Level.SHOULD, "an unreadable RequestPrincipal gets PRINCIPAL_DESERIALIZATION_FAILURE",
+    source="EnvelopeUtils.parseForwardedPrincipal", mutant=ACCEPTED,
 )  # fmt: skip
 async def principals(controller: Controller) -> None:
     request = deletion(controller, controller.version(ApiKey.DELETE_TOPICS))
-    principals = {"none": None, "a later version": b"\0\x63" + PRINCIPAL[2:], "cut": PRINCIPAL[:-3]}
-    found = {what: (await forward(controller, request, each)).error_code for what, each in principals.items()}
+    principals = {"null": None, "unknown version": b"\0\x63" + PRINCIPAL[2:], "truncated": PRINCIPAL[:-3]}
+    found = {label: (await forward(controller, request, each)).error_code for label, each in principals.items()}
     expect_errors(dict.fromkeys(principals, ErrorCode.PRINCIPAL_DESERIALIZATION_FAILURE), found)
 
 
 @GROUP.case(
-    "C-ENV-03", Level.SHOULD, "the client's address has 4 or 16 bytes",
-    source="EnvelopeUtils.parseForwardedClientAddress", mutant=OPENED,
+    "C-ENV-03", Level.SHOULD, "a ClientHostAddress that has neither 4 nor 16 bytes gets INVALID_REQUEST",
+    source="EnvelopeUtils.parseForwardedClientAddress", mutant=ACCEPTED,
 )  # fmt: skip
 async def addresses(controller: Controller) -> None:
     request = deletion(controller, controller.version(ApiKey.DELETE_TOPICS))
@@ -108,26 +108,26 @@ async def addresses(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-ENV-04", Level.MUST, "a forwarded request that cannot be read is refused, not the connection closed",
-    source="EnvelopeUtils.parseForwardedRequestHeader, parseForwardedRequest", mutant=OPENED,
+    "C-ENV-04", Level.MUST, "unparsable RequestData gets UNSUPPORTED_VERSION, and the connection stays open",
+    source="EnvelopeUtils.parseForwardedRequestHeader, parseForwardedRequest", mutant=ACCEPTED,
 )  # fmt: skip
 async def unreadable(controller: Controller) -> None:
     version = controller.version(ApiKey.DELETE_TOPICS)
     request = deletion(controller, version)
     requests = {
         "empty": b"",
-        "half a header": request[:6],
-        "half a body": request[:-5],
+        "truncated header": request[:6],
+        "truncated body": request[:-5],
         "an unknown version": request[:2] + UNKNOWN_VERSION.to_bytes(2, "big") + request[4:],
         "an unknown API": UNKNOWN_API.to_bytes(2, "big") + request[2:],
     }
-    found = {what: (await forward(controller, each)).error_code for what, each in requests.items()}
+    found = {label: (await forward(controller, each)).error_code for label, each in requests.items()}
     expect_errors(dict.fromkeys(requests, ErrorCode.UNSUPPORTED_VERSION), found)
 
 
 @GROUP.case(
-    "C-ENV-05", Level.MUST, "requests that no client may send here are not forwarded",
-    source="ApiKeys.forwardable", mutant=OPENED,
+    "C-ENV-05", Level.MUST, "an Envelope with an API that is not forwardable gets INVALID_REQUEST",
+    source="ApiKeys.forwardable", mutant=ACCEPTED,
 )  # fmt: skip
 async def not_forwardable(controller: Controller) -> None:
     requests = {
@@ -135,12 +135,12 @@ async def not_forwardable(controller: Controller) -> None:
         "ApiVersions": sent(ApiVersionsRequestData(), 0),
         "Envelope": sent(EnvelopeRequestData(client_host_address=ADDRESS), 0),
     }
-    found = {what: (await forward(controller, each)).error_code for what, each in requests.items()}
+    found = {label: (await forward(controller, each)).error_code for label, each in requests.items()}
     expect_errors(dict.fromkeys(requests, ErrorCode.INVALID_REQUEST), found)
 
 
 @GROUP.case(
-    "C-ENV-06", Level.MUST, "an old client gets an answer of its version",
+    "C-ENV-06", Level.MUST, "a forwarded request of an old version gets a response in that version",
     source="RequestHeader.toResponseHeader", mutant=on("DeleteTopics", change={"responses": {"error_code": "NONE"}}),
 )  # fmt: skip
 async def old_client(controller: Controller) -> None:

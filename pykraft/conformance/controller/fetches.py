@@ -1,31 +1,31 @@
-"""C-FET: Fetch of the metadata log, as brokers and other controllers read it."""
+"""C-FET: Fetch of the metadata log, as brokers and follower controllers send it."""
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Final
 
 import trio
 
+from pykraft.client.metadata_log import fetch_request, set_replica
 from pykraft.conformance.case import (
     FailedError,
     Group,
     Level,
     SkippedError,
+    concurrently,
     expect,
     expect_errors,
     on,
     require,
 )
-from pykraft.conformance.controller.metadata_log import fetch_request, metadata_partition
+from pykraft.conformance.controller.metadata_log import metadata_partition
 from pykraft.conformance.controller.quorum_requests import (
     describe,
+    expect_leader_endpoint,
     fetch,
     fetch_at_end,
     first_batch,
-    leads_to_the_leader,
-    set_replica,
 )
 from pykraft.conformance.controller.target import BROKER_IDS, Controller
 from pykraft.log.batch import iter_headers
@@ -38,7 +38,7 @@ from pykraft.protocol.uuids import random_uuid, uuid_to_text
 GROUP: Final = Group[Controller]("C-FET", "Fetch of the metadata log")
 
 FIRST_VERSION: Final = 13
-"""Which names topics by their ids."""
+"""The first version of Fetch with topic ids."""
 ENDPOINTS_SINCE_VERSION: Final = 17
 WAIT_MS: Final = 200
 BEYOND: Final = 2**40
@@ -48,25 +48,15 @@ ACCEPTED: Final = on("Fetch", change={"error_code": "NONE", "responses": {"parti
 WITHOUT_RECORDS: Final = on("Fetch", change={"responses": {"partitions": {"records": ""}}})
 
 
-async def fetch_of_news(controller: Controller) -> FetchRequestData:
-    """A Fetch of records that are there already, and in no snapshot."""
+async def fetch_of_new_records(controller: Controller) -> FetchRequestData:
+    """Return a Fetch request for records that were just written, and so are in no snapshot."""
     request = await fetch_at_end(controller)
     expect(await (await controller.broker()).register(), error_code=ErrorCode.NONE)
     return request
 
 
-async def together(*tasks: Callable[[], Awaitable[object]]) -> None:
-    """Do all of this at the same time. Raises the FailedError of one that fails."""
-    try:
-        async with trio.open_nursery() as nursery:
-            for task in tasks:
-                nursery.start_soon(task)
-    except* FailedError as failures:
-        raise failures.exceptions[0] from None
-
-
 @GROUP.case(
-    "C-FET-01", Level.MUST, "a broker that has nothing gets the log from its beginning, or is sent to a snapshot",
+    "C-FET-01", Level.MUST, "a Fetch at offset 0 gets the first records or a SnapshotId",
     source="KafkaRaftClient.handleFetchRequest", mutant=WITHOUT_RECORDS,
 )  # fmt: skip
 async def from_the_beginning(controller: Controller) -> None:
@@ -74,50 +64,50 @@ async def from_the_beginning(controller: Controller) -> None:
     partition = await fetch(controller, fetch_request(quorum.leader_epoch, 0, 0))
     expect(partition, error_code=ErrorCode.NONE)
     expect(partition.current_leader, leader_id=quorum.leader_id, leader_epoch=quorum.leader_epoch)
-    require(partition.high_watermark >= quorum.high_watermark, f"{quorum.high_watermark} or above", partition)
+    require(partition.high_watermark >= quorum.high_watermark, f"HighWatermark >= {quorum.high_watermark}", partition)
     if partition.snapshot_id.epoch < 0:
         expect(partition, log_start_offset=0)
-        require(first_batch(partition).base_offset == 0, "offset 0", first_batch(partition))
+        require(first_batch(partition).base_offset == 0, "a batch at offset 0", first_batch(partition))
     else:
         end = partition.snapshot_id.end_offset
-        require(0 <= partition.log_start_offset <= end, f"a log that starts at {end} or before", partition)
+        require(0 <= partition.log_start_offset <= end, f"LogStartOffset <= {end}", partition)
 
 
 @GROUP.case(
-    "C-FET-02", Level.MUST, "every version gets the same records",
+    "C-FET-02", Level.MUST, "every version of Fetch from v13 on gets the same records",
     source="KafkaRaftClientTest.testLeaderStateUpdateWithDifferentFetchRequestVersions",
     mutant=on("Fetch", version=13, change={"responses": {"partitions": {"records": ""}}}),
 )  # fmt: skip
 async def each_version(controller: Controller) -> None:
-    request, found = await fetch_of_news(controller), {}
+    request, found = await fetch_of_new_records(controller), {}
     for version in range(FIRST_VERSION, controller.version(ApiKey.FETCH) + 1):
-        set_replica(request, -1, version)
+        set_replica(request, version, -1)
         found[f"v{version}"] = first_batch(await fetch(controller, request, version))
-    require(len(set(found.values())) == 1, "the same first batch in each", found)
+    require(len(set(found.values())) == 1, "the same first batch in every version", found)
 
 
 @GROUP.case(
-    "C-FET-03", Level.KAFKA, "a version that names the topic is refused",
+    "C-FET-03", Level.KAFKA, "Fetch v12, which has no topic ids, gets INVALID_REQUEST",
     source="RaftUtil.hasValidTopicPartition", mutant=ACCEPTED,
 )  # fmt: skip
 async def topic_by_name(controller: Controller) -> None:
-    answer = await controller.ask(await fetch_at_end(controller), FIRST_VERSION - 1)
-    expect(answer, error_code=ErrorCode.INVALID_REQUEST)
+    response = await controller.send(await fetch_at_end(controller), FIRST_VERSION - 1)
+    expect(response, error_code=ErrorCode.INVALID_REQUEST)
 
 
 @GROUP.case(
-    "C-FET-04", Level.MUST, "a replica of another cluster is refused, one that does not say its cluster is not",
+    "C-FET-04", Level.MUST, "a wrong ClusterId gets INCONSISTENT_CLUSTER_ID, and a null ClusterId is accepted",
     source="KafkaRaftClientTest.testFetchRequestClusterIdValidation", mutant=ACCEPTED,
 )  # fmt: skip
 async def another_cluster(controller: Controller) -> None:
     request = await fetch_at_end(controller)
     expect(await fetch(controller, request), error_code=ErrorCode.NONE)
     request.cluster_id = uuid_to_text(random_uuid(controller.random))
-    expect(await controller.ask(request), error_code=ErrorCode.INCONSISTENT_CLUSTER_ID)
+    expect(await controller.send(request), error_code=ErrorCode.INCONSISTENT_CLUSTER_ID)
 
 
 @GROUP.case(
-    "C-FET-05", Level.SHOULD, "a Fetch of anything but the metadata partition is refused",
+    "C-FET-05", Level.SHOULD, "a Fetch of anything but the metadata partition gets INVALID_REQUEST",
     source="RaftUtil.hasValidTopicPartition", mutant=ACCEPTED,
 )  # fmt: skip
 async def another_partition(controller: Controller) -> None:
@@ -134,14 +124,14 @@ async def another_partition(controller: Controller) -> None:
         "no topic": [],
     }
     codes = {}
-    for what, topics in wrong.items():
+    for label, topics in wrong.items():
         request.topics = topics
-        codes[what] = (await controller.ask(request)).error_code
+        codes[label] = (await controller.send(request)).error_code
     expect_errors(dict.fromkeys(wrong, ErrorCode.INVALID_REQUEST), codes)
 
 
 async def with_epoch(controller: Controller, higher_by: int) -> tuple[FetchRequestData, PartitionData]:
-    """A Fetch in another epoch than that of the leader, and its answer."""
+    """Send a Fetch whose leader epoch is off by `higher_by`; return the request and the partition's response."""
     request = await fetch_at_end(controller)
     (partition,) = request.topics[0].partitions
     partition.current_leader_epoch += higher_by
@@ -150,7 +140,7 @@ async def with_epoch(controller: Controller, higher_by: int) -> tuple[FetchReque
 
 
 @GROUP.case(
-    "C-FET-06", Level.MUST, "a replica of an earlier epoch learns who leads now",
+    "C-FET-06", Level.MUST, "a stale CurrentLeaderEpoch gets FENCED_LEADER_EPOCH with CurrentLeader",
     source="KafkaRaftClient.validateLeaderOnlyRequest",
     mutant=on("Fetch", change={"responses": {"partitions": {"current_leader": {"leader_id": -1}}}}),
 )  # fmt: skip
@@ -162,7 +152,7 @@ async def earlier_epoch(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-FET-07", Level.MUST, "a replica that has seen a later epoch is refused",
+    "C-FET-07", Level.MUST, "a CurrentLeaderEpoch above the leader's gets UNKNOWN_LEADER_EPOCH",
     source="KafkaRaftClientTest.testInvalidFetchRequest", mutant=ACCEPTED,
 )  # fmt: skip
 async def later_epoch(controller: Controller) -> None:
@@ -171,23 +161,23 @@ async def later_epoch(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-FET-08", Level.SHOULD, "impossible offsets, epochs and times are refused",
+    "C-FET-08", Level.SHOULD, "an invalid FetchOffset, LastFetchedEpoch or MaxWaitMs gets INVALID_REQUEST",
     source="KafkaRaftClientTest.testInvalidFetchRequest", mutant=ACCEPTED,
 )  # fmt: skip
-async def impossible(controller: Controller) -> None:
+async def invalid_fields(controller: Controller) -> None:
     epoch = (await describe(controller)).leader_epoch
     wrong = {
-        "offset -1": fetch_request(epoch, -1, 0),
+        "FetchOffset -1": fetch_request(epoch, -1, 0),
         "MaxWaitMs -1": fetch_request(epoch, 0, 0, max_wait_ms=-1),
         "LastFetchedEpoch -1": fetch_request(epoch, 0, -1),
         "a LastFetchedEpoch above the leader's": fetch_request(epoch, 0, epoch + 1),
     }
-    codes = {what: (await fetch(controller, request)).error_code for what, request in wrong.items()}
+    codes = {label: (await fetch(controller, request)).error_code for label, request in wrong.items()}
     expect_errors(dict.fromkeys(wrong, ErrorCode.INVALID_REQUEST), codes)
 
 
 @GROUP.case(
-    "C-FET-09", Level.MUST, "a replica that has more than the leader is told where its log diverges",
+    "C-FET-09", Level.MUST, "a FetchOffset beyond the log end offset gets a DivergingEpoch",
     source="KafkaRaftClientTest.testLeaderImmediatelySendsDivergingEpoch",
     mutant=on("Fetch", change={"responses": {"partitions": {"diverging_epoch": {"end_offset": 2**40}}}}),
 )  # fmt: skip
@@ -195,26 +185,28 @@ async def beyond_the_end(controller: Controller) -> None:
     request = await fetch_at_end(controller)
     (partition,) = request.topics[0].partitions
     partition.fetch_offset = BEYOND
-    answer = await fetch(controller, request)
-    expect(answer, error_code=ErrorCode.NONE)
-    require(not answer.records, "no records", answer)
-    diverging = answer.diverging_epoch
+    response = await fetch(controller, request)
+    expect(response, error_code=ErrorCode.NONE)
+    require(not response.records, "no records", response)
+    diverging = response.diverging_epoch
     expect(diverging, epoch=partition.last_fetched_epoch)
-    require(0 < diverging.end_offset < partition.fetch_offset, "an end before that offset", diverging)
+    require(
+        0 < diverging.end_offset < partition.fetch_offset, "a DivergingEpoch that ends before FetchOffset", diverging
+    )
 
 
 @GROUP.case(
-    "C-FET-10", Level.MUST, "one batch comes whole, however few bytes are asked for",
+    "C-FET-10", Level.MUST, "the first batch is returned whole, even if it exceeds MaxBytes",
     source="KafkaRaftClient.tryCompleteFetchRequest", mutant=WITHOUT_RECORDS,
 )  # fmt: skip
 async def few_bytes(controller: Controller) -> None:
-    request = await fetch_of_news(controller)
+    request = await fetch_of_new_records(controller)
     request.max_bytes, request.topics[0].partitions[0].partition_max_bytes = 1, 0
     first_batch(await fetch(controller, request))
 
 
 @GROUP.case(
-    "C-FET-11", Level.KAFKA, "an offset inside a batch gets that batch",
+    "C-FET-11", Level.KAFKA, "a FetchOffset inside a batch gets that whole batch",
     source="KafkaMetadataLog.read", mutant=WITHOUT_RECORDS,
 )  # fmt: skip
 async def inside_a_batch(controller: Controller) -> None:
@@ -230,51 +222,51 @@ async def inside_a_batch(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-FET-12", Level.MUST, "a Fetch at the end of the log waits for news as long as it says",
+    "C-FET-12", Level.MUST, "a Fetch at the log end offset waits for new records for MaxWaitMs",
     source="KafkaRaftClientTest.testPurgatoryFetchTimeout", mutant=on("Fetch", drop=True),
 )  # fmt: skip
 async def waits(controller: Controller) -> None:
     request = await fetch_at_end(controller, WAIT_MS)
     begun_s = trio.current_time()
-    answer = await fetch(controller, request)
-    expect(answer, error_code=ErrorCode.NONE)
+    response = await fetch(controller, request)
+    expect(response, error_code=ErrorCode.NONE)
     waited_ms = (trio.current_time() - begun_s) * 1000
     quorum = await describe(controller)
-    has_news = answer.records or quorum.high_watermark > request.topics[0].partitions[0].fetch_offset
-    require(has_news or waited_ms > 0.9 * WAIT_MS, f"an answer after {WAIT_MS} ms", f"{waited_ms:.0f} ms")
+    has_new_records = response.records or quorum.high_watermark > request.topics[0].partitions[0].fetch_offset
+    require(has_new_records or waited_ms > 0.9 * WAIT_MS, f"a response after {WAIT_MS} ms", f"{waited_ms:.0f} ms")
 
 
-async def comes(controller: Controller, request: FetchRequestData, text: bytes) -> None:
-    """Fetch on from there until records with this text come. Raises FailedError."""
+async def fetch_until(controller: Controller, request: FetchRequestData, text: bytes) -> None:
+    """Fetch from the request's offset until the records contain `text`. Raises FailedError."""
     connection, version = await controller.connect(), controller.version(ApiKey.FETCH)
     (partition,) = request.topics[0].partitions
-    with trio.move_on_after(controller.settings.patience_s):
+    with trio.move_on_after(controller.settings.timeout_s):
         while True:
-            answer = metadata_partition((await connection.ask(request, version)).responses)
-            expect(answer, error_code=ErrorCode.NONE)
-            records = answer.records or b""
+            response = metadata_partition((await connection.send(request, version)).responses)
+            expect(response, error_code=ErrorCode.NONE)
+            records = response.records or b""
             if text in records:
                 return
             for _, header in iter_headers(records):
                 partition.fetch_offset = header.next_offset
-    raise FailedError("the new records", f"none within {controller.settings.patience_s:g} s")
+    raise FailedError("the new records", f"none within {controller.settings.timeout_s:g} s")
 
 
 @GROUP.case(
-    "C-FET-13", Level.MUST, "what is written comes to every Fetch that waits",
+    "C-FET-13", Level.MUST, "an append completes every waiting Fetch",
     source="KafkaRaftClientTest.testPurgatoryFetchSatisfiedByWrite", mutant=WITHOUT_RECORDS,
 )  # fmt: skip
-async def news(controller: Controller) -> None:
+async def wakes_parked_fetches(controller: Controller) -> None:
     brokers = await controller.live_brokers(1)
     requests = [await fetch_at_end(controller, 60_000) for _ in range(3)]
     text = controller.prefix.encode()
-    await together(
-        *(partial(comes, controller, request, text) for request in requests), partial(controller.topic, brokers)
+    await concurrently(
+        *(partial(fetch_until, controller, request, text) for request in requests), partial(controller.topic, brokers)
     )
 
 
 @GROUP.case(
-    "C-FET-14", Level.MUST, "the high watermark never falls, which ends Kafka's brokers, nor passes the end of the log",
+    "C-FET-14", Level.MUST, "HighWatermark never decreases and never exceeds the log end offset",
     source="FollowerState.updateHighWatermark",
     mutant=on("Fetch", nth=9, change={"responses": {"partitions": {"high_watermark": 1}}}),
 )  # fmt: skip
@@ -286,59 +278,59 @@ async def high_watermark(controller: Controller) -> None:
             await broker.heartbeat()
             await controller.topic([broker])
         found = (await fetch(controller, request)).high_watermark
-        require(found >= highest, f"{highest} or above", found)
+        require(found >= highest, f"HighWatermark >= {highest}", found)
         highest = found
     end = (await fetch_at_end(controller)).topics[0].partitions[0].fetch_offset
-    require(highest <= end, f"a high watermark up to {end}", highest)
+    require(highest <= end, f"HighWatermark <= {end}", highest)
 
 
 @GROUP.case(
-    "C-FET-15", Level.MUST, "the high watermark passes what was answered",
+    "C-FET-15", Level.MUST, "HighWatermark advances past the record of an acknowledged registration",
     source="KIP-835", mutant=on("Fetch", change={"responses": {"partitions": {"high_watermark": 1}}}),
 )  # fmt: skip
 async def committed(controller: Controller) -> None:
     broker = await controller.broker()
     expect(await broker.register(), error_code=ErrorCode.NONE)
     found = -1
-    with trio.move_on_after(controller.settings.patience_s):
+    with trio.move_on_after(controller.settings.timeout_s):
         while found <= broker.epoch:
             found = (await fetch(controller, await fetch_at_end(controller, WAIT_MS))).high_watermark
-    require(found > broker.epoch, f"a high watermark above {broker.epoch}", found)
+    require(found > broker.epoch, f"HighWatermark > {broker.epoch}", found)
 
 
 @GROUP.case(
-    "C-FET-16", Level.KAFKA, "nobody can fetch as the leader",
+    "C-FET-16", Level.KAFKA, "a Fetch with the leader's own ReplicaId gets UNKNOWN_SERVER_ERROR",
     source="LeaderState.updateReplicaState", mutant=ACCEPTED,
 )  # fmt: skip
 async def as_the_leader(controller: Controller) -> None:
     request = await fetch_at_end(controller)
-    set_replica(request, controller.quorum.leader_id, controller.version(ApiKey.FETCH))
+    set_replica(request, controller.version(ApiKey.FETCH), controller.quorum.leader_id)
     expect(await fetch(controller, request), error_code=ErrorCode.UNKNOWN_SERVER_ERROR)
 
 
 @GROUP.case(
-    "C-FET-17", Level.MUST, "the leader is named with an address that accepts connections",
+    "C-FET-17", Level.MUST, "NodeEndpoints of a Fetch response has a reachable address of the leader",
     source="RaftUtil.singletonFetchResponse; KIP-853", since="3.9",
     mutant=on("Fetch", change={"node_endpoints": []}),
 )  # fmt: skip
-async def where_the_leader_is(controller: Controller) -> None:
+async def leader_endpoint(controller: Controller) -> None:
     if controller.version(ApiKey.FETCH) < ENDPOINTS_SINCE_VERSION:
-        raise SkippedError(f"Fetch v{ENDPOINTS_SINCE_VERSION} is not listed")
+        raise SkippedError(f"ApiVersions does not list Fetch v{ENDPOINTS_SINCE_VERSION}")
     request = await fetch_at_end(controller)
     for lower_by in (0, 1):
         request.topics[0].partitions[0].current_leader_epoch -= lower_by
         request.topics[0].partitions[0].last_fetched_epoch = 0
-        await leads_to_the_leader(controller, (await controller.ask(request)).node_endpoints)
+        await expect_leader_endpoint(controller, (await controller.send(request)).node_endpoints)
 
 
 @GROUP.case(
-    "C-FET-18", Level.SHOULD, "who fetches is among the observers of the quorum",
+    "C-FET-18", Level.SHOULD, "a non-voter that fetches appears in the Observers of DescribeQuorum",
     source="KafkaRaftClientTest.testDescribeQuorumWithObserver",
     mutant=on("DescribeQuorum", change={"topics": {"partitions": {"observers": []}}}),
 )  # fmt: skip
 async def observer(controller: Controller) -> None:
     request, replica_id = await fetch_at_end(controller), controller.random.choice(BROKER_IDS)
-    set_replica(request, replica_id, controller.version(ApiKey.FETCH))
+    set_replica(request, controller.version(ApiKey.FETCH), replica_id)
     expect(await fetch(controller, request), error_code=ErrorCode.NONE)
     found = {each.replica_id: each.log_end_offset for each in (await describe(controller)).observers}
     wanted = {replica_id: request.topics[0].partitions[0].fetch_offset}
@@ -346,7 +338,7 @@ async def observer(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-FET-19", Level.MUST, "a replica whose last epoch the leader never had is told where its log diverges",
+    "C-FET-19", Level.MUST, "a LastFetchedEpoch that the leader's log lacks gets a DivergingEpoch or SnapshotId",
     source="ReplicatedLog.validateOffsetAndEpoch",
     mutant=on("Fetch", change={"responses": {"partitions": {"diverging_epoch": {"epoch": -1}}}}),
 )  # fmt: skip
@@ -354,26 +346,26 @@ async def epoch_without_records(controller: Controller) -> None:
     request = await fetch_at_end(controller)
     (partition,) = request.topics[0].partitions
     partition.last_fetched_epoch = 0
-    answer = await fetch(controller, request)
-    expect(answer, error_code=ErrorCode.NONE)
-    require(not answer.records, "no records", answer)
-    is_sent_back = answer.diverging_epoch.epoch >= 0 or answer.snapshot_id.epoch >= 0
-    require(is_sent_back, "an earlier offset, or a snapshot", answer)
+    response = await fetch(controller, request)
+    expect(response, error_code=ErrorCode.NONE)
+    require(not response.records, "no records", response)
+    is_redirected = response.diverging_epoch.epoch >= 0 or response.snapshot_id.epoch >= 0
+    require(is_redirected, "a DivergingEpoch or a SnapshotId", response)
 
 
 @GROUP.case(
-    "C-FET-20", Level.MUST, "a replica that has more of an earlier epoch is told where that ended",
+    "C-FET-20", Level.MUST, "DivergingEpoch has the end offset of an earlier epoch that the replica has overrun",
     source="KafkaRaftClientTest.testFetchResponseWithDivergingEpoch",
     mutant=on("Fetch", change={"responses": {"partitions": {"diverging_epoch": {"end_offset": 1}}}}),
 )  # fmt: skip
-async def more_of_an_epoch(controller: Controller) -> None:
+async def diverging_epoch(controller: Controller) -> None:
     epoch = (await describe(controller)).leader_epoch
-    answer = await fetch(controller, fetch_request(epoch, BEYOND, epoch - 1))
-    expect(answer, error_code=ErrorCode.NONE)
-    end = answer.diverging_epoch
-    if answer.snapshot_id.epoch >= 0 or end.epoch == 0:
-        raise SkippedError("there are no records of an earlier epoch")
-    require(0 < end.epoch < epoch, f"an epoch before {epoch}", end)
+    response = await fetch(controller, fetch_request(epoch, BEYOND, epoch - 1))
+    expect(response, error_code=ErrorCode.NONE)
+    end = response.diverging_epoch
+    if response.snapshot_id.epoch >= 0 or end.epoch == 0:
+        raise SkippedError("the log has no records of an earlier epoch")
+    require(0 < end.epoch < epoch, f"a DivergingEpoch below {epoch}", end)
     following = first_batch(await fetch(controller, fetch_request(epoch, end.end_offset, end.epoch)))
     is_next = following.base_offset == end.end_offset and following.leader_epoch > end.epoch
-    require(is_next, f"a later epoch that begins at {end.end_offset}", following)
+    require(is_next, f"a batch of a later epoch at offset {end.end_offset}", following)

@@ -7,8 +7,8 @@ from typing import Final
 
 import trio
 
+from pykraft.client.metadata_log import fetch_request
 from pykraft.conformance.case import KEEPS_OPEN, Group, Level, expect, on
-from pykraft.conformance.controller.metadata_log import fetch_request
 from pykraft.conformance.controller.quorum_requests import fetch_at_end
 from pykraft.conformance.controller.target import Controller
 from pykraft.conformance.wire import framed, raw_request
@@ -31,58 +31,58 @@ TLS_CLIENT_HELLO: Final = bytes.fromhex("16030100ba010000b60303") + bytes(32)
 
 
 @GROUP.case(
-    "C-FRM-01", Level.MUST, "a request that comes byte by byte is answered",
+    "C-FRM-01", Level.MUST, "a request that arrives one byte at a time gets a response",
     source="NetworkReceive.readFrom", mutant=on("ApiVersions", close=True),
 )  # fmt: skip
 async def byte_by_byte(controller: Controller) -> None:
     connection = await controller.connect()
-    for byte in framed(connection.request(ApiVersionsRequestData(), 0)):
-        await connection.send(bytes([byte]))
+    for byte in framed(connection.encode(ApiVersionsRequestData(), 0)):
+        await connection.send_bytes(bytes([byte]))
     await connection.response(ApiKey.API_VERSIONS, 0, 1)
 
 
 @GROUP.case(
-    "C-FRM-02", Level.MUST, "requests that are sent at once are answered in their order",
+    "C-FRM-02", Level.MUST, "pipelined requests get their responses in order",
     source="SocketServer.processCompletedReceives", mutant=on("ApiVersions", nth=5, close=True),
 )  # fmt: skip
 async def pipelined(controller: Controller) -> None:
     connection = await controller.connect()
-    requests = [framed(connection.request(ApiVersionsRequestData(), 0)) for _ in range(REQUESTS_AT_ONCE)]
-    await connection.send(b"".join(requests))
+    requests = [framed(connection.encode(ApiVersionsRequestData(), 0)) for _ in range(REQUESTS_AT_ONCE)]
+    await connection.send_bytes(b"".join(requests))
     for number in range(1, REQUESTS_AT_ONCE + 1):
         await connection.response(ApiKey.API_VERSIONS, 0, number)
 
 
 @GROUP.case(
-    "C-FRM-03", Level.MUST, "every correlation id comes back",
+    "C-FRM-03", Level.MUST, "the response echoes any CorrelationId, also a negative one",
     source="RequestHeader.toResponseHeader", mutant=on("ApiVersions", nth=2, close=True),
 )  # fmt: skip
 async def correlation_ids(controller: Controller) -> None:
     connection = await controller.connect()
     for correlation_id in (0, -1, 2**31 - 1, -(2**31)):
-        await connection.send(framed(raw_request(ApiKey.API_VERSIONS, 0, b"", correlation_id=correlation_id)))
+        await connection.send_bytes(framed(raw_request(ApiKey.API_VERSIONS, 0, b"", correlation_id=correlation_id)))
         await connection.response(ApiKey.API_VERSIONS, 0, correlation_id)
 
 
 @GROUP.case(
-    "C-FRM-04", Level.MUST, "a negative length closes the connection, and no other",
+    "C-FRM-04", Level.MUST, "a negative frame size closes that connection and no other",
     source="NetworkReceive.readFrom", mutant=KEEPS_OPEN,
 )  # fmt: skip
 async def negative_length(controller: Controller) -> None:
     for length in (-1, -(2**31)):
         connection, other = await controller.connect(), await controller.connect()
-        await connection.send(struct.pack(">i", length))
-        await other.ask(ApiVersionsRequestData(), 0)
+        await connection.send_bytes(struct.pack(">i", length))
+        await other.send(ApiVersionsRequestData(), 0)
         await connection.closes()
 
 
 @GROUP.case(
-    "C-FRM-05", Level.SHOULD, "a length above socket.request.max.bytes closes the connection at once",
+    "C-FRM-05", Level.SHOULD, "a frame size above socket.request.max.bytes closes the connection at once",
     source="NetworkReceive.readFrom", mutant=KEEPS_OPEN,
 )  # fmt: skip
 async def too_long(controller: Controller) -> None:
     connection = await controller.connect()
-    await connection.send(struct.pack(">i", FRAME_BYTES_MAX + 1))
+    await connection.send_bytes(struct.pack(">i", FRAME_BYTES_MAX + 1))
     await connection.closes()
 
 
@@ -92,58 +92,58 @@ async def too_long(controller: Controller) -> None:
 )  # fmt: skip
 async def empty(controller: Controller) -> None:
     connection = await controller.connect()
-    await connection.send(framed(b""))
+    await connection.send_bytes(framed(b""))
     await connection.closes()
 
 
 @GROUP.case(
-    "C-FRM-07", Level.MUST, "half a header closes the connection",
+    "C-FRM-07", Level.MUST, "a truncated request header closes the connection",
     source="EdgeCaseRequestTest.testMalformedHeaderRequest", mutant=KEEPS_OPEN,
 )  # fmt: skip
 async def half_a_header(controller: Controller) -> None:
     connection = await controller.connect()
-    await connection.send(framed(connection.request(ApiVersionsRequestData(), 0)[:6]))
+    await connection.send_bytes(framed(connection.encode(ApiVersionsRequestData(), 0)[:6]))
     await connection.closes()
 
 
 @GROUP.case(
-    "C-FRM-08", Level.MUST, "a frame that is never finished closes the connection without an answer",
+    "C-FRM-08", Level.MUST, "EOF inside a frame closes the connection without a response",
     source="NetworkReceive.readFrom", mutant=KEEPS_OPEN,
 )  # fmt: skip
 async def unfinished(controller: Controller) -> None:
     connection = await controller.connect()
-    request = connection.request(ApiVersionsRequestData(), 0)
-    await connection.send(struct.pack(">i", len(request) + 5) + request)
+    request = connection.encode(ApiVersionsRequestData(), 0)
+    await connection.send_bytes(struct.pack(">i", len(request) + 5) + request)
     await connection.stream.send_eof()
     await connection.closes()
 
 
 @GROUP.case(
-    "C-FRM-09", Level.SHOULD, "HTTP and TLS on a plaintext listener close the connection",
+    "C-FRM-09", Level.SHOULD, "HTTP or a TLS handshake on a PLAINTEXT listener closes the connection",
     source="NetworkReceive.readFrom", mutant=KEEPS_OPEN,
 )  # fmt: skip
 async def other_protocols(controller: Controller) -> None:
     for data in (HTTP, TLS_CLIENT_HELLO):
         connection = await controller.connect()
-        await connection.send(data)
+        await connection.send_bytes(data)
         await connection.closes()
 
 
 @GROUP.case(
-    "C-FRM-10", Level.MUST, "a request behind a waiting Fetch is answered after it",
+    "C-FRM-10", Level.MUST, "a request pipelined behind a waiting Fetch gets its response after the Fetch",
     source="SocketServer.processCompletedReceives", mutant=on("ApiVersions", close=True),
 )  # fmt: skip
 async def behind_a_fetch(controller: Controller) -> None:
     fetch, connection = await fetch_at_end(controller, PARKED_MS), await controller.connect()
     version = controller.version(ApiKey.FETCH)
     requests = (fetch, version), (ApiVersionsRequestData(), 0)
-    await connection.send(b"".join(framed(connection.request(*each)) for each in requests))
+    await connection.send_bytes(b"".join(framed(connection.encode(*each)) for each in requests))
     await connection.response(ApiKey.FETCH, version, 1)
     await connection.response(ApiKey.API_VERSIONS, 0, 2)
 
 
 @GROUP.case(
-    "C-FRM-11", Level.MUST, "connections that are lost while their Fetch waits are in nobody's way",
+    "C-FRM-11", Level.MUST, "connections that are reset during a waiting Fetch do not affect other clients",
     source="SocketServer.processDisconnected", mutant=on("BrokerHeartbeat", nth=2, close=True),
 )  # fmt: skip
 async def lost_connections(controller: Controller) -> None:
@@ -151,45 +151,45 @@ async def lost_connections(controller: Controller) -> None:
     fetch, version = await fetch_at_end(controller, 60_000), controller.version(ApiKey.FETCH)
     for _ in range(LOST_CONNECTIONS):
         connection = await controller.connect()
-        await connection.send(framed(connection.request(fetch, version)))
+        await connection.send_bytes(framed(connection.encode(fetch, version)))
         connection.stream.reset()
         await connection.stream.aclose()
-    await (await controller.connect()).ask(ApiVersionsRequestData(), 0)
+    await (await controller.connect()).send(ApiVersionsRequestData(), 0)
     expect(await broker.heartbeat(), error_code=ErrorCode.NONE, is_fenced=False)
 
 
 @GROUP.case(
-    "C-FRM-12", Level.MUST, "a client that reads no answers is in nobody's way",
+    "C-FRM-12", Level.MUST, "a client that never reads its responses does not block other clients",
     source="SocketServer.processCompletedReceives", mutant=on("BrokerHeartbeat", nth=2, close=True),
 )  # fmt: skip
 async def reads_nothing(controller: Controller) -> None:
     (broker,) = await controller.live_brokers(1)
     fetch = fetch_request(controller.log.leader_epoch, 0, 0)
     connection = await controller.connect()
-    request = framed(connection.request(fetch, controller.version(ApiKey.FETCH)))
-    with trio.move_on_after(controller.settings.silence_s):
-        await connection.send(request * UNREAD_REQUESTS)
+    request = framed(connection.encode(fetch, controller.version(ApiKey.FETCH)))
+    with trio.move_on_after(controller.settings.quiet_s):
+        await connection.send_bytes(request * UNREAD_REQUESTS)
     expect(await broker.heartbeat(), error_code=ErrorCode.NONE, is_fenced=False)
 
 
 @GROUP.case(
-    "C-FRM-13", Level.SHOULD, "a client that says that it sends no more gets the answer to what it has sent",
+    "C-FRM-13", Level.SHOULD, "a client that half-closes its connection still gets its response",
     source="Selector.attemptRead", mutant=on("ApiVersions", close=True),
 )  # fmt: skip
 async def half_closed(controller: Controller) -> None:
     connection = await controller.connect()
-    await connection.send(framed(connection.request(ApiVersionsRequestData(), 0)))
+    await connection.send_bytes(framed(connection.encode(ApiVersionsRequestData(), 0)))
     await connection.stream.send_eof()
     await connection.response(ApiKey.API_VERSIONS, 0, 1)
 
 
 @GROUP.case(
-    "C-FRM-14", Level.MUST, "a request of a megabyte is answered",
+    "C-FRM-14", Level.MUST, "a request of 1 MiB gets a response",
     source="NetworkReceive.readFrom", mutant=on("BrokerHeartbeat", close=True),
 )  # fmt: skip
 async def large(controller: Controller) -> None:
     connection, version = await controller.connect(), controller.version(ApiKey.BROKER_HEARTBEAT)
     heartbeat = (await controller.broker()).heartbeat_request()
-    usual = await connection.ask(heartbeat, version)
+    usual = await connection.send(heartbeat, version)
     heartbeat.unknown_tagged_fields = ((UNKNOWN_TAG, bytes(MEGABYTE)),)
-    expect(await connection.ask(heartbeat, version), error_code=usual.error_code)
+    expect(await connection.send(heartbeat, version), error_code=usual.error_code)

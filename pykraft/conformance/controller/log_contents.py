@@ -1,16 +1,15 @@
-"""C-LOG: what stands in the metadata log. It is read from its beginning, so that it shows what all other cases made."""
+"""C-LOG: the contents of the metadata log. The log is read from its start, so it has the records of all other cases."""
 
 from __future__ import annotations
 
 import base64
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from functools import cache
 from typing import Final
 
-import trio
-
-from pykraft.conformance.case import FailedError, Group, Level, Mutant, SkippedError, expect, on, require
-from pykraft.conformance.controller.metadata_log import Record, fetch_request
+from pykraft.client.metadata_log import fetch_request
+from pykraft.conformance.case import Group, Level, Mutant, SkippedError, expect, on, require
+from pykraft.conformance.controller.metadata_log import Record
 from pykraft.conformance.controller.quorum_requests import fetch, first_batch
 from pykraft.conformance.controller.target import Controller
 from pykraft.image.metadata_image import MetadataImage
@@ -33,16 +32,14 @@ from pykraft.protocol.records.register_broker_record import RegisterBrokerRecord
 from pykraft.protocol.records.register_controller_record import RegisterControllerRecord
 from pykraft.protocol.records.topic_record import TopicRecord
 
-GROUP: Final = Group[Controller]("C-LOG", "what the metadata log holds")
+GROUP: Final = Group[Controller]("C-LOG", "metadata log contents")
 
 TOPICS: Final = 3
-PAUSE_S: Final = 0.05
-"""Between two looks at a log in which something has to appear."""
 EMPTY: Final = on("Fetch", change={"responses": {"partitions": {"records": ""}}})
 
 
-def holds(*records: Message) -> Mutant:
-    """A mutant: the log is one batch with these records, in their first version."""
+def log_with(*records: Message) -> Mutant:
+    """Return a mutant whose log is one batch with these records, in version 0."""
     values = [encode_record(record, 0) for record in records]
     batch = encode_batch(values, base_offset=0, leader_epoch=1, timestamp_ms=0)
     partition = {"records": base64.b64encode(batch).decode(), "high_watermark": len(records)}
@@ -50,24 +47,24 @@ def holds(*records: Message) -> Mutant:
 
 
 async def records_of(controller: Controller) -> list[Record]:
-    """All that is committed. Raises FailedError."""
+    """Return all committed records. Raises FailedError."""
     await controller.log.read()
     return controller.log.records
 
 
-async def comes(controller: Controller, kind: type[Message]) -> None:
-    """Wait until a new record of this kind is there. Raises FailedError."""
+async def wait_for_record(controller: Controller, kind: type[Message]) -> None:
+    """Wait until a new record of this type is committed. Raises FailedError."""
+
+    def has_one(records: Sequence[Record]) -> bool:
+        return any(isinstance(each.message, kind) for each in records)
+
     await controller.log.read()
-    with trio.move_on_after(controller.settings.patience_s):
-        while True:
-            if any(isinstance(each.message, kind) for each in await controller.log.read()):
-                return
-            await trio.sleep(PAUSE_S)
-    raise FailedError(f"a {kind.__name__}", f"none within {controller.settings.patience_s:g} s")
+    records = await controller.repeat(controller.log.read, has_one)
+    require(has_one(records), f"a {kind.__name__}", f"none within {controller.settings.timeout_s:g} s")
 
 
 @GROUP.case(
-    "C-LOG-01", Level.MUST, "every batch and record can be read, and follows on the one before",
+    "C-LOG-01", Level.MUST, "every batch and record can be decoded, and their offsets are contiguous",
     source="DefaultRecordBatch; RecordsIterator.readRecord", mutant=on("Fetch", corrupt="crc"),
 )  # fmt: skip
 async def can_be_read(controller: Controller) -> None:
@@ -76,8 +73,8 @@ async def can_be_read(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-LOG-03", Level.MUST, "every epoch begins with a record that names its leader",
-    source="LeaderState.appendLeaderChangeMessageAndBootstrapRecords", mutant=holds(NoOpRecord()),
+    "C-LOG-03", Level.MUST, "every leader epoch begins with a LeaderChangeMessage",
+    source="LeaderState.appendLeaderChangeMessageAndBootstrapRecords", mutant=log_with(NoOpRecord()),
 )  # fmt: skip
 async def leader_changes(controller: Controller) -> None:
     await controller.log.read()
@@ -96,8 +93,8 @@ async def leader_changes(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-LOG-04", Level.MUST, "the metadata begins with its metadata.version",
-    source="ActivationRecordsGenerator.recordsForEmptyLog", mutant=holds(NoOpRecord()),
+    "C-LOG-04", Level.MUST, "the first metadata record is the FeatureLevelRecord of metadata.version",
+    source="ActivationRecordsGenerator.recordsForEmptyLog", mutant=log_with(NoOpRecord()),
 )  # fmt: skip
 async def begins_with_version(controller: Controller) -> None:
     messages = [each.message for each in (await records_of(controller))[:2]]
@@ -108,19 +105,19 @@ async def begins_with_version(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-LOG-05", Level.MUST, "metadata follows on the beginning of an epoch: brokers wait for it",
+    "C-LOG-05", Level.MUST, "the current epoch gets a metadata record, which brokers wait for to catch up",
     source="MetadataLoader.stillNeedToCatchUp", mutant=EMPTY,
 )  # fmt: skip
 async def follows_on_the_leader(controller: Controller) -> None:
     await controller.log.read()
     if not controller.log.records or controller.log.records[-1].epoch < controller.quorum.leader_epoch:
-        await comes(controller, Message)
+        await wait_for_record(controller, Message)
 
 
 @GROUP.case(
-    "C-LOG-06", Level.MUST, "no record is newer than the finalized metadata.version",
+    "C-LOG-06", Level.MUST, "no record type or version is newer than the finalized metadata.version",
     source="MetadataVersion",
-    mutant=holds(FeatureLevelRecord(FEATURE_NAME, MetadataVersion.IBP_3_4_IV0), RegisterControllerRecord()),
+    mutant=log_with(FeatureLevelRecord(FEATURE_NAME, MetadataVersion.IBP_3_4_IV0), RegisterControllerRecord()),
 )  # fmt: skip
 async def versions(controller: Controller) -> None:
     level = None
@@ -137,13 +134,13 @@ async def versions(controller: Controller) -> None:
 
 @cache
 def _record_versions(level: MetadataVersion) -> Mapping[str, tuple[int, int]]:
-    """The versions of each record that the release of this level has."""
+    """Return the version range of each record type in the release of this metadata.version."""
     patch = next((each for each in releases() if each.startswith(f"{level.release}.")), releases()[0])
     return record_versions(patch)
 
 
 @GROUP.case(
-    "C-LOG-07", Level.MUST, "topics that are created together stand in one batch, each with its partitions in order",
+    "C-LOG-07", Level.MUST, "the topics of one CreateTopics are in one batch, each with its partitions in order",
     source="ReplicationControlManager.createTopics", mutant=EMPTY,
 )  # fmt: skip
 async def created_together(controller: Controller) -> None:
@@ -151,7 +148,7 @@ async def created_together(controller: Controller) -> None:
     await controller.log.read()
     names = [controller.topic_name() for _ in range(TOPICS)]
     request = CreateTopicsRequestData([CreatableTopic(name, 2, 1) for name in names], timeout_ms=5000)
-    for topic in (await controller.ask(request)).topics:
+    for topic in (await controller.send(request)).topics:
         expect(topic, error_code=ErrorCode.NONE)
     found: dict[str, list[int]] = {name: [] for name in names}
     offsets = []
@@ -159,7 +156,7 @@ async def created_together(controller: Controller) -> None:
         if isinstance(partition := record.message, PartitionRecord):
             topic = controller.log.image.topics_by_id.get(partition.topic_id)
             if topic is not None and topic.name in found:
-                _is_new(partition)
+                _expect_initial_state(partition)
                 found[topic.name].append(partition.partition_id)
                 offsets.append(record.offset)
     wanted = {name: [0, 1] for name in names}
@@ -168,31 +165,27 @@ async def created_together(controller: Controller) -> None:
     require(not ends, f"one batch from offset {min(offsets)} to {max(offsets)}", f"batches that end at {ends}")
 
 
-def _is_new(partition: PartitionRecord) -> None:
-    """Raises FailedError unless this is the state of a partition in which nothing has happened yet."""
-    nothing = {"leader_epoch": 0, "partition_epoch": 0, "leader_recovery_state": 0}
-    expect(partition, isr=partition.replicas, removing_replicas=[], adding_replicas=[], **nothing)
+def _expect_initial_state(partition: PartitionRecord) -> None:
+    """Raises FailedError unless the record has the state of a new partition."""
+    initial = {"leader_epoch": 0, "partition_epoch": 0, "leader_recovery_state": 0}
+    expect(partition, isr=partition.replicas, removing_replicas=[], adding_replicas=[], **initial)
     require(partition.leader in partition.replicas, f"a leader among {partition.replicas}", partition.leader)
 
 
 @GROUP.case(
-    "C-LOG-08", Level.MUST, "transactions come to an end",
-    source="KIP-868", since="3.6", mutant=holds(BeginTransactionRecord("never ends")),
+    "C-LOG-08", Level.MUST, "every BeginTransactionRecord is followed by the end or abort of the transaction",
+    source="KIP-868", since="3.6", mutant=log_with(BeginTransactionRecord("never ends")),
 )  # fmt: skip
 async def transactions(controller: Controller) -> None:
-    with trio.move_on_after(controller.settings.patience_s):
-        await controller.log.read()
-        while controller.log.image.in_transaction:
-            await trio.sleep(PAUSE_S)
-            await controller.log.read()
-        return
-    raise FailedError("the end of a transaction", f"it is open since {controller.log.image.transaction_start_offset}")
+    await controller.repeat(controller.log.read, lambda _: not controller.log.image.in_transaction)
+    image = controller.log.image
+    require(not image.in_transaction, "an ended transaction", f"one open since offset {image.transaction_start_offset}")
 
 
 @GROUP.case(
-    "C-LOG-09", Level.MUST, "every leader is in the ISR, and every ISR among the replicas",
+    "C-LOG-09", Level.MUST, "every partition leader is in the ISR, and every ISR member is a replica",
     source="PartitionRegistration.merge",
-    mutant=holds(TopicRecord("t", bytes(16)), PartitionRecord(replicas=[1, 2], isr=[1], leader=2)),
+    mutant=log_with(TopicRecord("t", bytes(16)), PartitionRecord(replicas=[1, 2], isr=[1], leader=2)),
 )  # fmt: skip
 async def leaders_in_sync(controller: Controller) -> None:
     image = MetadataImage()
@@ -203,13 +196,13 @@ async def leaders_in_sync(controller: Controller) -> None:
             assert partition is not None
             is_led = partition.leader == NO_LEADER or partition.leader in partition.isr
             is_sound = is_led and set(partition.isr) <= set(partition.replicas)
-            require(is_sound, "a leader in the ISR, and that among the replicas", f"{partition} at {record.offset}")
+            require(is_sound, "leader in ISR, and ISR within replicas", f"{partition} at {record.offset}")
 
 
 @GROUP.case(
-    "C-LOG-10", Level.MUST, "a record about a broker, topic or partition is about one that there is, in its epoch",
+    "C-LOG-10", Level.MUST, "records refer only to existing topics, partitions, brokers and broker epochs",
     source="ClusterControlManager.replayRegistrationChange",
-    mutant=holds(RegisterBrokerRecord(broker_id=1, broker_epoch=5), FenceBrokerRecord(1, 4)),
+    mutant=log_with(RegisterBrokerRecord(broker_id=1, broker_epoch=5), FenceBrokerRecord(1, 4)),
 )  # fmt: skip
 async def known_to_the_log(controller: Controller) -> None:
     await controller.log.read()
@@ -217,29 +210,29 @@ async def known_to_the_log(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-LOG-11", Level.KAFKA, "a record comes now and then, though nothing happens",
+    "C-LOG-11", Level.KAFKA, "an idle controller writes a NoOpRecord periodically",
     source="QuorumControllerTest.testNoOpRecordWriteAfterTimeout", mutant=EMPTY,
 )  # fmt: skip
 async def idle(controller: Controller) -> None:
     await controller.log.read()
     if controller.log.records and not controller.log.image.metadata_version.is_no_op_record_supported:
         raise SkippedError("metadata.version is below 3.3-IV1")
-    await comes(controller, NoOpRecord)
+    await wait_for_record(controller, NoOpRecord)
 
 
 @GROUP.case(
-    "C-LOG-12", Level.MUST, "what was committed stays as it is",
+    "C-LOG-12", Level.MUST, "committed batches are unchanged when they are fetched again",
     source="KafkaMetadataLog.appendAsLeader", mutant=on("Fetch", nth=2, corrupt="epoch"),
 )  # fmt: skip
 async def read_again(controller: Controller) -> None:
     await controller.log.read()
     batches = controller.log.batches
     if len(batches) < 2:
-        raise SkippedError("there are no two batches behind the snapshot")
+        raise SkippedError("the log has fewer than two batches after the snapshot")
     for number in {1, len(batches) // 2, len(batches) - 1}:
         before, batch = batches[number - 1], batches[number]
         request = fetch_request(controller.log.leader_epoch, batch.base_offset, before.leader_epoch)
         partition = await fetch(controller, request)
-        if partition.snapshot_id.epoch < 0:  # A snapshot may have taken its place meanwhile.
+        if partition.snapshot_id.epoch < 0:  # A snapshot may have replaced the batch meanwhile.
             found = first_batch(partition)
             require(found == batch, batch, found)

@@ -1,7 +1,7 @@
 """C-MIG: the migration from ZooKeeper (KIP-866).
 
-A cluster migrates once. So one migration is judged for all cases: of three brokers in ZooKeeper mode with a topic, of
-which ZooKeeper knows and which register one after the other.
+A cluster migrates only once, so all cases check one migration. Its cluster has a topic and three ZooKeeper-mode
+brokers, which register one after the other.
 """
 
 from __future__ import annotations
@@ -14,19 +14,22 @@ from typing import Any, Final, TypeAlias
 
 import trio
 
+from pykraft.address import HostPort
 from pykraft.conformance.case import Case, FailedError, Group, Level, Option, SkippedError, expect, on, only, require
 from pykraft.conformance.controller.observation import Failures, Observation
 from pykraft.conformance.controller.target import BROKER_IDS, Controller
 from pykraft.conformance.controller.topics import create, topic
-from pykraft.fakes.broker.broker import Answer, SimulatedBroker, SimulatedBrokerError
+from pykraft.fakes.broker.broker import SimulatedBroker, SimulatedBrokerError
+from pykraft.fakes.zookeeper.small_cluster import CONTROLLER_EPOCH, cluster_znodes
 from pykraft.image.metadata_version import FEATURE_NAME
+from pykraft.migration.propagator import LEADER_DURING_DELETE
+from pykraft.polling import async_poll
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages.broker_registration_request import Feature, Listener
 from pykraft.protocol.messages.delete_topics_request import DeleteTopicsRequestData, DeleteTopicState
 from pykraft.protocol.messages.stop_replica_request import StopReplicaRequestData
 from pykraft.protocol.messages.update_metadata_request import UpdateMetadataRequestData
-from pykraft.protocol.uuids import random_uuid, uuid_to_text
 from pykraft.transport import FrameError
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.ops import get_data, require_applied
@@ -35,23 +38,19 @@ from pykraft.zookeeper.port import Create, ZooKeeperPort
 GROUP: Final = Group[Controller]("C-MIG", "migration from ZooKeeper")
 
 BROKERS: Final = 3
-CONTROLLER_EPOCH: Final = 4
-"""Of the controller in ZooKeeper mode that has led so far."""
-DELETED: Final = -2
-"""The leader, or its epoch, of a partition that is being deleted. Source: LeaderAndIsr.scala."""
-PATIENCE: Final = 4
-"""The steps of a migration may take so many times as long as an answer."""
-SILENCES: Final = 5
+STEP_TIMEOUT_FACTOR: Final = 4
+"""The timeout of a migration step, as a multiple of the response timeout."""
+QUIET_PERIODS: Final = 5
 TOPICS: Final = 3
 SENT_TO_BROKERS: Final = ("UpdateMetadata", "LeaderAndIsr", "StopReplica")
 
 
 class StuckError(FailedError):
-    """What must come does not, so that the migration does not go on."""
+    """A step has timed out, so the migration cannot continue."""
 
 
-class Migration:
-    """A cluster in ZooKeeper mode, and what its brokers receive from the controller that migrates it."""
+class MigrationRun:
+    """A ZooKeeper-mode cluster, and the requests that its brokers receive from the migrating controller."""
 
     def __init__(self, controller: Controller, zookeeper: ZooKeeperPort, nursery: trio.Nursery) -> None:
         self.controller = controller
@@ -63,82 +62,52 @@ class Migration:
         self._nursery = nursery
 
     async def fill(self) -> None:
-        """Write what brokers and a controller in ZooKeeper mode leave there."""
+        """Write the znodes of a ZooKeeper-mode cluster."""
         ids = [self.controller.random.choice(BROKER_IDS) for _ in range(BROKERS)]
-        host, _, port = self.controller.address.rpartition(":")
         cluster_id = await self.controller.cluster_id()
         for broker_id in ids:
             received = self.received[broker_id] = []
-            answers: dict[str, Answer] = dict.fromkeys(SENT_TO_BROKERS, partial(_keep, received))
+            handlers: dict[str, Any] = dict.fromkeys(SENT_TO_BROKERS, partial(_keep, received))
             broker = SimulatedBroker(
                 broker_id,
                 cluster_id,
-                (host, int(port)),
+                HostPort.parse(self.controller.address),
                 release=str(self.controller.release),
                 kind="zookeeper",
                 fetches=False,
-                answers=answers,
+                answers=handlers,
             )
             self.brokers.append(broker)
-        leader = {"version": 2, "brokerid": ids[0], "timestamp": "1", "kraftControllerEpoch": -1}
-        topic_id = uuid_to_text(random_uuid(self.controller.random))
-        state = {"version": 1, "leader": ids[0], "leader_epoch": 1, "controller_epoch": CONTROLLER_EPOCH, "isr": ids}
-        znodes: dict[str, object] = {
-            "/cluster": None,
-            "/cluster/id": {"version": "1", "id": cluster_id},
-            "/config": None,
-            **{f"/config/{kind}": None for kind in ("topics", "brokers", "clients", "users", "ips", "changes")},
-            "/admin": None,
-            "/admin/delete_topics": None,
-            "/isr_change_notification": None,
-            paths.CONTROLLER_EPOCH: CONTROLLER_EPOCH,
-            paths.CONTROLLER: leader,
-            "/brokers": None,
-            paths.BROKER_IDS: None,
-            **{f"{paths.BROKER_IDS}/{broker_id}": {} for broker_id in ids},
-            paths.BROKER_TOPICS: None,
-            paths.topic(self.topic): {"version": 3, "topic_id": topic_id, "partitions": {"0": ids}},
-            f"{paths.topic(self.topic)}/partitions": None,
-            paths.topic_partition(self.topic, 0): None,
-            paths.topic_partition_state(self.topic, 0): state,
-        }
-        ops = [
-            Create(path, None if value is None else json.dumps(value).encode())
-            for path, value in znodes.items()
-            if await get_data(self._zookeeper, path) is None
-        ]
+        znodes = cluster_znodes(cluster_id, ids, {self.topic: 1})
+        ops = [Create(path, data) for path, data in znodes.items() if await get_data(self._zookeeper, path) is None]
         require_applied("filling ZooKeeper", ops, await self._zookeeper.multi(ops))
 
     async def start(self, *brokers: SimulatedBroker) -> None:
-        """Restart brokers for the migration. Raises StuckError unless they can register."""
+        """Start brokers with the migration enabled. Raises StuckError unless they can register."""
 
         async def serve(broker: SimulatedBroker) -> None:
-            with suppress(SimulatedBrokerError):  # `refusals` say why it cannot go on.
+            with suppress(SimulatedBrokerError):  # The broker has counted the errors, which the check below reports.
                 await broker.serve()
 
         for broker in brokers:
             self._nursery.start_soon(serve, broker)
 
-        async def refused() -> object:
+        async def rejected() -> object:
             return [f"{broker.broker_id}: {dict(broker.refusals)}" for broker in brokers if broker.epoch < 0]
 
-        await self.until(refused, lambda found: not found, f"{len(brokers)} brokers that are registered")
+        await self.until(rejected, lambda found: not found, f"{len(brokers)} registered brokers")
 
     async def until(
-        self, look: Callable[[], Awaitable[object]], is_right: Callable[[Any], object], wanted: object
+        self, probe: Callable[[], Awaitable[object]], accepts: Callable[[Any], object], wanted: object
     ) -> None:
-        """Wait for something. Raises StuckError with what there was at last."""
-        found: object = None
-        with trio.move_on_after(self.controller.settings.patience_s * PATIENCE):
-            while True:
-                found = await look()
-                if is_right(found):
-                    return
-                await trio.sleep(self.controller.settings.patience_s / 100)
-        raise StuckError(wanted, found)
+        """Poll `probe` until `accepts` is true for its result. Raises StuckError with the last result."""
+        timeout_s = self.controller.settings.timeout_s
+        found = await async_poll(probe, timeout_s * STEP_TIMEOUT_FACTOR, until=accepts, interval_s=timeout_s / 100)
+        if not accepts(found):
+            raise StuckError(wanted, found)
 
     async def znode(self, path: str) -> Any:
-        """What ZooKeeper has there, None when there is no such znode."""
+        """Return the JSON of a znode, or None when the znode does not exist."""
         found = await get_data(self._zookeeper, path)
         return None if found is None or found.data is None else json.loads(found.data)
 
@@ -148,24 +117,24 @@ def _keep(received: list[Message], request: Any, usual: Any) -> Any:
     return usual
 
 
-Step: TypeAlias = Callable[[Migration], Awaitable[None]]
+Step: TypeAlias = Callable[[MigrationRun], Awaitable[None]]
 STEPS: Final[list[tuple[Case[Controller], Step]]] = []
 
 
 async def migrate(controller: Controller) -> Failures:
-    """Take all steps of this release. One that fails does not end the migration, unless it is stuck there."""
-    assert controller.settings.zookeeper is not None, "the option gives it"
+    """Run all steps that apply to the release. Only a StuckError ends the migration early."""
+    assert controller.settings.zookeeper is not None, "the case needs --zookeeper"
     if controller.release.advertises_migration_readiness and not controller.is_migrating:
         raise SkippedError("this controller runs without zookeeper.metadata.migration.enable")
     failures: dict[str, FailedError | None] = {}
     end: FailedError | None = None
     async with controller.settings.zookeeper() as zookeeper, trio.open_nursery() as nursery:
-        migration = Migration(controller, zookeeper, nursery)
-        for case, take in STEPS:
+        migration = MigrationRun(controller, zookeeper, nursery)
+        for case, run_step in STEPS:
             failures[case.id] = end
             try:
                 if end is None and case.applies_to(controller.release):
-                    await take(migration)
+                    await run_step(migration)
             except FailedError as failure:
                 failures[case.id] = failure
                 end = failure if isinstance(failure, StuckError) else None
@@ -176,81 +145,81 @@ async def migrate(controller: Controller) -> Failures:
 MIGRATION: Final = Observation(migrate, only_once=True)
 
 
-def step(case_id: str, level: Level, title: str, **words: Any) -> Callable[[Step], Step]:
-    """Add the function below as a case, and as the next step of the migration."""
+def step(case_id: str, level: Level, title: str, **options: Any) -> Callable[[Step], Step]:
+    """Add the decorated function as a case, and as the next step of the migration."""
 
-    def add(take: Step) -> Step:
-        async def judge(controller: Controller) -> None:
-            await MIGRATION.judge(controller, case_id)
+    def add(run_step: Step) -> Step:
+        async def check(controller: Controller) -> None:
+            await MIGRATION.check(controller, case_id)
 
-        GROUP.case(case_id, level, title, until="3.9", needs=Option.ZOOKEEPER, **words)(judge)
-        STEPS.append((GROUP.cases[-1], take))
-        return take
+        GROUP.case(case_id, level, title, until="3.9", needs=Option.ZOOKEEPER, **options)(check)
+        STEPS.append((GROUP.cases[-1], run_step))
+        return run_step
 
     return add
 
 
 @step(
-    "C-MIG-03", Level.MUST, "a broker in KRaft mode has to wait until the metadata is copied",
+    "C-MIG-03", Level.MUST, "a KRaft broker gets BROKER_ID_NOT_REGISTERED until the metadata is copied",
     source="ClusterControlManager.registerBroker; KAFKA-14805",
     since="3.5", mutant=on("BrokerRegistration", is_migrating_zk_broker=False, change={"error_code": "NONE"}),
 )  # fmt: skip
-async def before_a_broker(migration: Migration) -> None:
-    """A broker in KRaft mode registers."""
+async def before_a_broker(migration: MigrationRun) -> None:
+    """Register a KRaft broker."""
     broker = await migration.controller.broker()
     expect(await broker.register(), error_code=ErrorCode.BROKER_ID_NOT_REGISTERED)
 
 
 @step(
-    "C-MIG-04", Level.MUST, "nobody creates a topic before the metadata is copied",
+    "C-MIG-04", Level.MUST, "CreateTopics gets NOT_CONTROLLER until the metadata is copied",
     source="BrokerRegistrationRequestTest.testNoMetadataChangesInPreMigrationMode",
     since="3.5", mutant=on("CreateTopics", change={"topics": {"error_code": "NONE"}}),
 )  # fmt: skip
-async def before_a_topic(migration: Migration) -> None:
-    """Somebody creates a topic."""
+async def before_a_topic(migration: MigrationRun) -> None:
+    """Create a topic."""
     name = migration.controller.topic_name()
     expect((await create(migration.controller, topic(name)))[name], error_code=ErrorCode.NOT_CONTROLLER)
 
 
 @step(
-    "C-MIG-02", Level.KAFKA, "a broker without the inter-broker listener of the controller is refused",
+    "C-MIG-02", Level.KAFKA, "a ZooKeeper-mode broker without the inter-broker listener gets INVALID_REGISTRATION",
     source="ClusterControlManager.registerBroker; KAFKA-16468",
     since="3.9", mutant=on("BrokerRegistration", is_migrating_zk_broker=True, change={"error_code": "NONE"}),
 )  # fmt: skip
-async def without_listener(migration: Migration) -> None:
-    """A broker in ZooKeeper mode registers without the listener that the controller connects to."""
+async def without_listener(migration: MigrationRun) -> None:
+    """Register a ZooKeeper-mode broker without the listener that the controller connects to."""
     controller = migration.controller
     await controller.log.read()
     level = int(controller.log.image.metadata_version)
-    answer = await (await controller.broker()).register(
+    response = await (await controller.broker()).register(
         is_migrating_zk_broker=True,
         features=[Feature(FEATURE_NAME, level, level)],
         listeners=[Listener("ANOTHER", "127.0.0.1", 9)],
     )
-    expect(answer, error_code=ErrorCode.INVALID_REGISTRATION)
+    expect(response, error_code=ErrorCode.INVALID_REGISTRATION)
 
 
 @step(
-    "C-MIG-01", Level.MUST, "brokers in ZooKeeper mode can register",
+    "C-MIG-01", Level.MUST, "ZooKeeper-mode brokers can register with IsMigratingZkBroker",
     source="BrokerRegistrationRequestTest.testRegisterZkWithKRaftMigrationEnabled",
     mutant=on("BrokerRegistration", is_migrating_zk_broker=True, error="BROKER_ID_NOT_REGISTERED"),
 )  # fmt: skip
-async def registers(migration: Migration) -> None:
-    """All brokers but one register."""
+async def registers(migration: MigrationRun) -> None:
+    """Register all brokers but one."""
     await migration.fill()
     await migration.start(*migration.brokers[1:])
 
 
 @step(
-    "C-MIG-06", Level.MUST, "the controller takes over when all brokers of ZooKeeper have registered, not before",
+    "C-MIG-06", Level.MUST, "the controller claims /controller only after all ZooKeeper-mode brokers have registered",
     source="KRaftMigrationDriver; KafkaZkClient.tryRegisterKRaftControllerAsActiveController",
     mutant=on("BrokerRegistration", is_migrating_zk_broker=True, nth=4, error="BROKER_ID_NOT_REGISTERED"),
 )  # fmt: skip
-async def takes_over(migration: Migration) -> None:
-    """The last broker registers."""
-    await trio.sleep(migration.controller.settings.silence_s * SILENCES)
+async def takes_over(migration: MigrationRun) -> None:
+    """Register the last broker."""
+    await trio.sleep(migration.controller.settings.quiet_s * QUIET_PERIODS)
     found = await migration.znode(paths.CONTROLLER)
-    require(found["kraftControllerEpoch"] == -1, "the controller in ZooKeeper mode, as one broker is missing", found)
+    require(found["kraftControllerEpoch"] == -1, "no claim while a broker is unregistered", found)
     await migration.start(migration.brokers[0])
     leader_id = migration.controller.quorum.leader_id
     await migration.until(
@@ -263,17 +232,17 @@ async def takes_over(migration: Migration) -> None:
     await migration.until(
         partial(migration.znode, paths.MIGRATION),
         lambda found: found and found["kraft_metadata_offset"] > 0,
-        f"{paths.MIGRATION} with the offset of what was copied",
+        f"{paths.MIGRATION} with a kraft_metadata_offset above 0",
     )
 
 
 @step(
-    "C-MIG-07", Level.MUST, "a broker is sent all metadata before it leads or follows",
+    "C-MIG-07", Level.MUST, "each broker gets an UpdateMetadata with the migrated topics before any LeaderAndIsr",
     source="KAFKA-14656",
     mutant=on("UpdateMetadata", change_request={"is_kraft_controller": False}),
 )  # fmt: skip
-async def informs(migration: Migration) -> None:
-    """Each broker is sent what there is."""
+async def sends_metadata(migration: MigrationRun) -> None:
+    """Check the first requests to each broker."""
 
     async def partitions() -> object:
         return [list(broker.partitions) for broker in migration.brokers]
@@ -281,19 +250,21 @@ async def informs(migration: Migration) -> None:
     await migration.until(partitions, all, "a LeaderAndIsr of the topic to every broker")
     for received in migration.received.values():
         first = received[0]
-        require(isinstance(first, UpdateMetadataRequestData), "UpdateMetadata before all else", type(first).__name__)
+        require(
+            isinstance(first, UpdateMetadataRequestData), "UpdateMetadata as the first request", type(first).__name__
+        )
         expect(first, is_kraft_controller=True, controller_id=migration.controller.quorum.leader_id)
         names = [each.topic_name for each in first.topic_states]
-        require(migration.topic in names, f"topic {migration.topic} in it", names)
+        require(migration.topic in names, f"topic {migration.topic} in UpdateMetadata", names)
 
 
 @step(
-    "C-MIG-08", Level.MUST, "requests to brokers have the next controller epoch",
+    "C-MIG-08", Level.MUST, "requests to brokers have the incremented ControllerEpoch and a valid BrokerEpoch",
     source="MigrationPropagator",
     mutant=on("UpdateMetadata", change_request={"controller_epoch": CONTROLLER_EPOCH}),
 )  # fmt: skip
-async def names_epochs(migration: Migration) -> None:
-    """What brokers go by, to refuse the requests of earlier controllers."""
+async def names_epochs(migration: MigrationRun) -> None:
+    """Check the epochs by which brokers reject the requests of earlier controllers."""
     require(all(migration.received.values()), "requests to every broker", "none")
     for broker in migration.brokers:
         for request in migration.received[broker.broker_id]:
@@ -304,23 +275,23 @@ async def names_epochs(migration: Migration) -> None:
 
 
 @step(
-    "C-MIG-10", Level.MUST, "a broker that refuses a request or closes the connection keeps no other waiting",
+    "C-MIG-10", Level.MUST, "a broker that rejects UpdateMetadata or disconnects does not block the other brokers",
     source="ControllerChannelManager (RequestSendThread)",
     mutant=on("UpdateMetadata", change_request={"topic_states": []}),
 )  # fmt: skip
-async def goes_on(migration: Migration) -> None:
-    """One broker refuses a request, and closes the connection at the next, while topics are created."""
+async def faulty_broker(migration: MigrationRun) -> None:
+    """Create topics while one broker rejects a request and closes the connection at the next."""
     controller, faulty = migration.controller, migration.brokers[0]
-    usual, troubles = faulty.answers["UpdateMetadata"], ["refuse", "close"]
+    usual, faults = faulty.answers["UpdateMetadata"], ["reject", "close"]
 
-    def answer(request: Any, response: Any) -> Any:
-        trouble = troubles.pop(0) if troubles else None
-        if trouble == "close":
+    def faulty_handler(request: Any, response: Any) -> Any:
+        fault = faults.pop(0) if faults else None
+        if fault == "close":
             raise FrameError("the broker closes the connection")
-        response.error_code = ErrorCode.STALE_BROKER_EPOCH if trouble else ErrorCode.NONE
+        response.error_code = ErrorCode.STALE_BROKER_EPOCH if fault else ErrorCode.NONE
         return usual(request, response)
 
-    faulty.answers["UpdateMetadata"] = answer
+    faulty.answers["UpdateMetadata"] = faulty_handler
     names = [controller.topic_name() for _ in range(TOPICS)]
     for name in names:
         expect((await create(controller, topic(name)))[name], error_code=ErrorCode.NONE)
@@ -330,22 +301,22 @@ async def goes_on(migration: Migration) -> None:
         known = {broker.broker_id: {name for name, _ in broker.leaders} for broker in migration.brokers}
         return {broker_id: missing for broker_id in wanted if (missing := set(wanted[broker_id]) - known[broker_id])}
 
-    await migration.until(unknown, lambda found: not found, "all brokers are sent the topics")
+    await migration.until(unknown, lambda found: not found, "no broker that lacks a new topic")
 
 
 @step(
-    "C-MIG-09", Level.MUST, "brokers delete the replicas of a topic that is deleted",
+    "C-MIG-09", Level.MUST, "deleting a topic sends StopReplica with DeletePartition to its replicas",
     source="MigrationPropagator",
     mutant=on("StopReplica", change_request={"topic_states": {"partition_states": {"delete_partition": False}}}),
 )  # fmt: skip
-async def deletes(migration: Migration) -> None:
-    """Somebody deletes the topic."""
+async def deletes(migration: MigrationRun) -> None:
+    """Delete the topic."""
     request = DeleteTopicsRequestData([DeleteTopicState(name=migration.topic)], timeout_ms=5000)
 
     async def delete() -> object:
-        return only((await migration.controller.ask(request)).responses).error_code
+        return only((await migration.controller.send(request)).responses).error_code
 
-    await migration.until(delete, lambda code: code == ErrorCode.NONE, "the topic is deleted")
+    await migration.until(delete, lambda code: code == ErrorCode.NONE, "error code 0 from DeleteTopics")
 
     async def stopped() -> object:
         return [
@@ -357,5 +328,7 @@ async def deletes(migration: Migration) -> None:
             for state in each.partition_states
         ]
 
-    wanted = [(True, DELETED)] * BROKERS
-    await migration.until(stopped, lambda found: found == wanted, f"StopReplica with deletions: {wanted}")
+    wanted = [(True, LEADER_DURING_DELETE)] * BROKERS
+    await migration.until(
+        stopped, lambda found: found == wanted, f"StopReplica with (DeletePartition, LeaderEpoch) {wanted}"
+    )

@@ -1,4 +1,4 @@
-"""What takes so long, or can be done so rarely, that several cases judge it at once."""
+"""A scenario that is slow or can run only once, so that several cases share one run."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from pykraft.conformance.controller.target import Controller
 from pykraft.conformance.wire import Sent
 
 Failures: TypeAlias = Mapping[str, FailedError | None]
-"""For each thing that was watched: None, or what is wrong."""
+"""The failure of each check of the scenario, or None where the check passed."""
 
 
 class Observation:
-    """`watch` runs in the first case that asks for something, and its failures are kept for the others.
+    """Runs `watch` in the first case that needs it, and keeps its results for the other cases.
 
-    When a case has failed, it runs again for the next one, unless it can run `only_once` with a controller.
+    After a failed case the scenario runs again for the next case, unless it can run `only_once` for a controller.
     """
 
     def __init__(self, watch: Callable[[Controller], Awaitable[Failures]], *, only_once: bool = False) -> None:
@@ -25,14 +25,14 @@ class Observation:
         self._only_once = only_once
         self._seen: WeakKeyDictionary[Controller, tuple[Failures, list[Sent]]] = WeakKeyDictionary()
 
-    async def judge(self, controller: Controller, what: str) -> None:
-        """Raises FailedError when that is wrong."""
+    async def check(self, controller: Controller, name: str) -> None:
+        """Raises FailedError when the check `name` has failed."""
         if controller in self._seen:
-            controller.evidence.include(self._seen[controller][1])
+            controller.traffic.include(self._seen[controller][1])
         else:
             failures = await self._watch(controller)
-            self._seen[controller] = failures, list(controller.evidence)
-        failure = self._seen[controller][0][what]
+            self._seen[controller] = failures, list(controller.traffic)
+        failure = self._seen[controller][0][name]
         if failure is not None:
             if not self._only_once:
                 del self._seen[controller]

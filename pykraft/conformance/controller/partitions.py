@@ -1,4 +1,4 @@
-"""Partitions of a run: what their leaders send to change the ISR, and what the metadata log says of them."""
+"""A partition of a case: the requests that change it, and its state in the metadata log."""
 
 from __future__ import annotations
 
@@ -25,14 +25,14 @@ from pykraft.protocol.messages.alter_partition_request import (
     PartitionData,
     TopicData,
 )
-from pykraft.protocol.messages.alter_partition_response import PartitionData as PartitionAnswer
+from pykraft.protocol.messages.alter_partition_response import PartitionData as PartitionResponse
 from pykraft.protocol.messages.elect_leaders_request import ElectLeadersRequestData, TopicPartitions
 from pykraft.protocol.messages.elect_leaders_response import PartitionResult
 from pykraft.protocol.records.partition_record import PartitionRecord
 from pykraft.protocol.uuids import ZERO_UUID, Uuid, uuid_to_text
 
 BROKER_EPOCHS_SINCE_VERSION: Final = 3
-"""From this version on AlterPartition has the epochs of the members (KIP-903)."""
+"""The first version of AlterPartition with NewIsrWithEpochs (KIP-903)."""
 
 
 class Election(IntEnum):
@@ -44,7 +44,7 @@ class Election(IntEnum):
 
 @dataclass(slots=True)
 class Partition:
-    """Partition 0 of a topic. The epochs are those that were seen last: in an answer, or with `state`."""
+    """Partition 0 of a topic. The epochs are the last ones seen, in a response or by `state`."""
 
     controller: Controller
     topic: str
@@ -56,7 +56,7 @@ class Partition:
     def request(
         self, *isr: Broker, by: Broker | None = None, version: int | None = None, **fields: Any
     ) -> AlterPartitionRequestData:
-        """What the first replica, or `by`, sends to have this ISR; `fields` of the partition are other than usual."""
+        """Build the request of the first replica, or of `by`, for this ISR. `fields` override the partition's."""
         sender = by or self.replicas[0]
         version = self.controller.version(ApiKey.ALTER_PARTITION) if version is None else version
         if version >= BROKER_EPOCHS_SINCE_VERSION:
@@ -69,14 +69,14 @@ class Partition:
 
     async def alter(
         self, *isr: Broker, by: Broker | None = None, version: int | None = None, **fields: Any
-    ) -> PartitionAnswer:
-        """Send `request`. Raises FailedError when the answer has no such partition, but an error at its top."""
-        answer = await self.controller.ask(self.request(*isr, by=by, version=version, **fields), version)
-        expect(answer, error_code=ErrorCode.NONE)
-        topic = only(answer.topics)
-        partition: PartitionAnswer = only(topic.partitions)
+    ) -> PartitionResponse:
+        """Send `request` and return the partition's response. Raises FailedError for a top-level error."""
+        response = await self.controller.send(self.request(*isr, by=by, version=version, **fields), version)
+        expect(response, error_code=ErrorCode.NONE)
+        topic = only(response.topics)
+        partition: PartitionResponse = only(topic.partitions)
         expect(partition, partition_index=fields.get("partition_index", 0))
-        if topic.topic_id != ZERO_UUID:  # The earliest versions name the topic.
+        if topic.topic_id != ZERO_UUID:  # The earliest versions have the topic name instead.
             require(topic.topic_id == self.topic_id, "the id of the topic in the request", uuid_to_text(topic.topic_id))
         if not partition.error_code:
             self.leader_epoch, self.partition_epoch = partition.leader_epoch, partition.partition_epoch
@@ -85,29 +85,29 @@ class Partition:
     async def reassign(
         self, *replicas: Broker, allow_replication_factor_change: bool = True, **fields: Any
     ) -> ReassignablePartitionResponse:
-        """Move it to these replicas, unless `fields` say something else. Raises FailedError for an error at the top."""
+        """Reassign the partition to `replicas`; `fields` override the partition's. Raises FailedError."""
         usual: dict[str, Any] = {"replicas": [each.id for each in replicas]}
         topic = ReassignableTopic(self.topic, [ReassignablePartition(**(usual | fields))])
         request = AlterPartitionReassignmentsRequestData(
             topics=[topic], allow_replication_factor_change=allow_replication_factor_change
         )
-        answer = await self.controller.ask(request)
-        expect(answer, error_code=ErrorCode.NONE)
-        partition: ReassignablePartitionResponse = only(only(answer.responses).partitions)
+        response = await self.controller.send(request)
+        expect(response, error_code=ErrorCode.NONE)
+        partition: ReassignablePartitionResponse = only(only(response.responses).partitions)
         expect(partition, partition_index=fields.get("partition_index", 0))
         return partition
 
     async def elect(self, election: Election, partition: int = 0) -> PartitionResult:
-        """Elect its leader. Raises FailedError for an error at the top."""
+        """Send ElectLeaders for the partition. Raises FailedError for a top-level error."""
         topic = TopicPartitions(self.topic, [partition])
-        answer = await self.controller.ask(ElectLeadersRequestData(election, [topic]))
-        expect(answer, error_code=ErrorCode.NONE)
-        result: PartitionResult = only(only(answer.replica_election_results).partition_result)
+        response = await self.controller.send(ElectLeadersRequestData(election, [topic]))
+        expect(response, error_code=ErrorCode.NONE)
+        result: PartitionResult = only(only(response.replica_election_results).partition_result)
         expect(result, partition_id=partition)
         return result
 
     async def expect_state(self, **wanted: object) -> None:
-        """Compare fields of what the metadata log says now. Raises FailedError with all of these fields."""
+        """Compare fields of the partition in the metadata log. Raises FailedError with all of these fields."""
         state = await self.state()
         found = {name: getattr(state, name) for name in wanted}
         names = {each.attr: each.name for each in layout(PartitionRecord)}
@@ -115,21 +115,21 @@ class Partition:
             raise FailedError(*({names[name]: value for name, value in each.items()} for each in (wanted, found)))
 
     async def expect_unchanged(self) -> None:
-        """Raises FailedError unless the metadata log has it as it was created, with all replicas in sync."""
+        """Raises FailedError unless the partition is in its initial state, with all replicas in sync."""
         ids = tuple(each.id for each in self.replicas)
         await self.expect_state(replicas=ids, isr=ids, leader=ids[0], leader_epoch=0, partition_epoch=0)
 
     async def state(self) -> PartitionRegistration:
-        """What the metadata log says now. Raises FailedError."""
+        """Read the metadata log and return the partition's state. Raises FailedError."""
         await self.controller.log.read()
         state = self.controller.log.image.partition(self.topic_id, 0)
         if state is None:
-            raise FailedError(f"{self.topic} in the metadata log", "it is not there")
+            raise FailedError(f"{self.topic} in the metadata log", "no such topic")
         self.leader_epoch, self.partition_epoch = state.leader_epoch, state.partition_epoch
         return state
 
 
 async def new_partition(controller: Controller, *replicas: Broker) -> Partition:
-    """The partition of a new topic. Those of its replicas that are unfenced are in sync, the first of them leads."""
+    """Create a topic with one partition. Its unfenced replicas are in sync, and the first of them leads."""
     topic = await controller.topic(replicas)
     return Partition(controller, topic, controller.topic_ids[topic], replicas)

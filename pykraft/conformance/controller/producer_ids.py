@@ -11,12 +11,12 @@ from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.allocate_producer_ids_request import AllocateProducerIdsRequestData
 from pykraft.protocol.messages.allocate_producer_ids_response import AllocateProducerIdsResponseData
 
-GROUP: Final = Group[Controller]("C-PID", "producer ids")
+GROUP: Final = Group[Controller]("C-PID", "AllocateProducerIds")
 REQUESTS_AT_ONCE: Final = 5
 
 
-def _require_apart(blocks: list[AllocateProducerIdsResponseData]) -> None:
-    """Raises FailedError unless every block has ids, and none is in two blocks."""
+def _require_disjoint(blocks: list[AllocateProducerIdsResponseData]) -> None:
+    """Raises FailedError for an empty block, and for blocks that overlap."""
     for block in blocks:
         expect(block, error_code=ErrorCode.NONE)
     ranges = sorted((each.producer_id_start, each.producer_id_len) for each in blocks)
@@ -25,37 +25,44 @@ def _require_apart(blocks: list[AllocateProducerIdsResponseData]) -> None:
 
 
 @GROUP.case(
-    "C-PID-01", Level.MUST, "every block of producer ids comes after the last one",
+    "C-PID-01", Level.MUST, "each block of producer ids starts after the previous block",
     source="ProducerIdControlManager.generateNextProducerId",
     mutant=on("AllocateProducerIds", change={"producer_id_start": 0}),
 )  # fmt: skip
 async def blocks(controller: Controller) -> None:
     (broker,) = await controller.live_brokers(1)
     request = AllocateProducerIdsRequestData(broker.id, broker.epoch)
-    first, second = await controller.ask(request), await controller.ask(request)
-    _require_apart([first, second])
-    require(first.producer_id_start < second.producer_id_start, "rising ids", second.producer_id_start)
+    first, second = await controller.send(request), await controller.send(request)
+    _require_disjoint([first, second])
+    require(
+        first.producer_id_start < second.producer_id_start,
+        "a ProducerIdStart above the previous one",
+        second.producer_id_start,
+    )
 
 
 @GROUP.case(
-    "C-PID-02", Level.MUST, "a broker that is not registered with this epoch gets no producer ids",
+    "C-PID-02", Level.MUST, "AllocateProducerIds with a wrong BrokerEpoch gets STALE_BROKER_EPOCH",
     source="ClusterControlManager.checkBrokerEpoch", mutant=on("AllocateProducerIds", change={"error_code": "NONE"}),
 )  # fmt: skip
 async def other_broker_epoch(controller: Controller) -> None:
     (broker,), unknown = await controller.live_brokers(1), await controller.broker()
     found = {
-        what: (await controller.ask(AllocateProducerIdsRequestData(broker_id, epoch))).error_code
-        for what, broker_id, epoch in (("an old epoch", broker.id, broker.epoch - 1), ("no broker", unknown.id, 0))
+        label: (await controller.send(AllocateProducerIdsRequestData(broker_id, epoch))).error_code
+        for label, broker_id, epoch in (
+            ("stale BrokerEpoch", broker.id, broker.epoch - 1),
+            ("unregistered broker", unknown.id, 0),
+        )
     }
     expect_errors(dict.fromkeys(found, ErrorCode.STALE_BROKER_EPOCH), found)
 
 
 @GROUP.case(
-    "C-PID-03", Level.MUST, "brokers that ask at the same time get different producer ids",
+    "C-PID-03", Level.MUST, "concurrent AllocateProducerIds requests get disjoint blocks",
     source="ProducerIdControlManager.generateNextProducerId",
     mutant=on("AllocateProducerIds", change={"producer_id_start": 0}),
 )  # fmt: skip
-async def racing(controller: Controller) -> None:
+async def concurrent(controller: Controller) -> None:
     brokers = (await controller.live_brokers(2)) * REQUESTS_AT_ONCE
     requests = [AllocateProducerIdsRequestData(broker.id, broker.epoch) for broker in brokers]
-    _require_apart(await controller.ask_at_once(*requests))
+    _require_disjoint(await controller.send_concurrently(*requests))

@@ -1,4 +1,4 @@
-"""C-QRM: DescribeQuorum, and changes of the voters that are refused."""
+"""C-QRM: DescribeQuorum, and voter changes that must be rejected."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Any, Final
 from pykraft.conformance.case import Group, Level, SkippedError, expect, expect_errors, on, one_of, only, require
 from pykraft.conformance.controller.brokers import UNUSED_PORT
 from pykraft.conformance.controller.metadata_log import metadata_partition
-from pykraft.conformance.controller.quorum_requests import accepts_connections, describe, describe_request
+from pykraft.conformance.controller.quorum_requests import describe, describe_request, expect_reachable
 from pykraft.conformance.controller.target import BROKER_IDS, Controller
 from pykraft.image.metadata_version import KRAFT_VERSION
 from pykraft.protocol.api import ApiKey
@@ -19,14 +19,14 @@ from pykraft.protocol.messages.describe_quorum_request import DescribeQuorumRequ
 from pykraft.protocol.messages.remove_raft_voter_request import RemoveRaftVoterRequestData
 from pykraft.protocol.uuids import random_uuid, uuid_to_text
 
-GROUP: Final = Group[Controller]("C-QRM", "DescribeQuorum and voters")
+GROUP: Final = Group[Controller]("C-QRM", "DescribeQuorum and voter changes")
 
 TIMES_SINCE_VERSION: Final = 1
 NODES_SINCE_VERSION: Final = 2
 
 
 async def changes(controller: Controller, cluster_id: str | None = None) -> dict[str, Message]:
-    """Requests to add, remove and update a voter that does not exist."""
+    """Build requests that add, remove and update a voter that does not exist."""
     epoch = (await describe(controller)).leader_epoch
     voter: dict[str, Any] = {
         "cluster_id": cluster_id,
@@ -47,19 +47,19 @@ async def changes(controller: Controller, cluster_id: str | None = None) -> dict
 
 
 async def kraft_version(controller: Controller) -> int:
-    """The finalized kraft.version."""
+    """Return the finalized kraft.version."""
     request = ApiVersionsRequestData(client_software_name="pykraft", client_software_version="1")
-    features = (await controller.ask(request)).finalized_features
+    features = (await controller.send(request)).finalized_features
     return next((each.max_version_level for each in features if each.name == KRAFT_VERSION), 0)
 
 
 async def errors(controller: Controller, requests: dict[str, Message]) -> dict[str, int]:
-    """What each is answered with."""
-    return {what: (await controller.ask(request)).error_code for what, request in requests.items()}
+    """Send each request and return the error codes."""
+    return {label: (await controller.send(request)).error_code for label, request in requests.items()}
 
 
 @GROUP.case(
-    "C-QRM-01", Level.MUST, "the leader, its epoch and the high watermark, in every version",
+    "C-QRM-01", Level.MUST, "every version of DescribeQuorum returns the leader, its epoch and the high watermark",
     source="DescribeQuorumRequestTest.testDescribeQuorum",
     mutant=on("DescribeQuorum", version=0, change={"topics": {"partitions": {"current_voters": []}}}),
 )  # fmt: skip
@@ -69,24 +69,24 @@ async def each_version(controller: Controller) -> None:
         require(quorum.leader_id >= 0 and quorum.leader_epoch > 0, "a leader and its epoch", quorum)
         ends = {each.replica_id: each.log_end_offset for each in quorum.current_voters}
         is_ahead = 0 <= quorum.high_watermark <= ends.get(quorum.leader_id, -1)
-        require(is_ahead, "the leader among the voters, with all that is committed", quorum)
+        require(is_ahead, "the leader among the voters, with LogEndOffset >= HighWatermark", quorum)
 
 
 @GROUP.case(
-    "C-QRM-02", Level.KAFKA, "another topic or partition is unknown, and no topic gets no answer about one",
+    "C-QRM-02", Level.KAFKA, "another partition gets UNKNOWN_TOPIC_OR_PARTITION, and no topics an empty response",
     source="KafkaRaftClient.handleDescribeQuorumRequest",
     mutant=on("DescribeQuorum", change={"topics": {"partitions": {"error_code": "NONE"}}}),
 )  # fmt: skip
 async def another_partition(controller: Controller) -> None:
     requests = {"another topic": describe_request("another"), "partition 1": describe_request(partition=1)}
-    answers = {what: await controller.ask(request) for what, request in requests.items()}
-    codes = {what: only(only(answer.topics).partitions).error_code for what, answer in answers.items()}
+    responses = {label: await controller.send(request) for label, request in requests.items()}
+    codes = {label: only(only(response.topics).partitions).error_code for label, response in responses.items()}
     expect_errors(dict.fromkeys(requests, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION), codes)
-    expect(await controller.ask(DescribeQuorumRequestData()), error_code=ErrorCode.NONE, topics=[])
+    expect(await controller.send(DescribeQuorumRequestData()), error_code=ErrorCode.NONE, topics=[])
 
 
 @GROUP.case(
-    "C-QRM-03", Level.MUST, "a voter of another cluster is refused",
+    "C-QRM-03", Level.MUST, "a voter change with a wrong ClusterId gets INCONSISTENT_CLUSTER_ID",
     source="KafkaRaftClientReconfigTest.testAddVoterInvalidClusterId", since="3.9",
     mutant=on("AddRaftVoter", change={"error_code": "NONE"}),
 )  # fmt: skip
@@ -96,23 +96,23 @@ async def another_cluster(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-QRM-04", Level.MUST, "the voters cannot change while the configuration names them",
+    "C-QRM-04", Level.MUST, "AddRaftVoter, RemoveRaftVoter and UpdateRaftVoter are rejected in a static quorum",
     source="KafkaRaftClientReconfigTest.testAddVoterWithKraftVersion0", since="3.9",
     mutant=on("AddRaftVoter", change={"error_code": "NONE"}),
 )  # fmt: skip
 async def static_voters(controller: Controller) -> None:
     if await kraft_version(controller) > 0:
-        raise SkippedError("kraft.version is 1: the log names the voters")
+        raise SkippedError("the quorum is dynamic (kraft.version 1)")
     requests = await changes(controller)
     wanted = dict.fromkeys(requests, one_of(ErrorCode.UNSUPPORTED_VERSION))
     wanted["UpdateRaftVoter"] = one_of(ErrorCode.UNSUPPORTED_VERSION, ErrorCode.VOTER_NOT_FOUND)
     expect_errors(wanted, await errors(controller, requests))
-    leader = (await controller.ask(requests["UpdateRaftVoter"])).current_leader
+    leader = (await controller.send(requests["UpdateRaftVoter"])).current_leader
     expect(leader, leader_id=controller.quorum.leader_id, leader_epoch=controller.log.leader_epoch)
 
 
 @GROUP.case(
-    "C-QRM-05", Level.SHOULD, "a voter that does not exist cannot be removed",
+    "C-QRM-05", Level.SHOULD, "RemoveRaftVoter for an unknown voter is rejected",
     source="KafkaRaftClientReconfigTest.testRemoveVoterWithNoneVoterId", since="3.9",
     mutant=on("RemoveRaftVoter", change={"error_code": "NONE"}),
 )  # fmt: skip
@@ -120,33 +120,35 @@ async def unknown_voter(controller: Controller) -> None:
     is_dynamic = await kraft_version(controller) > 0
     wanted = ErrorCode.VOTER_NOT_FOUND if is_dynamic else ErrorCode.UNSUPPORTED_VERSION
     request = (await changes(controller))["RemoveRaftVoter"]
-    expect(await controller.ask(request), error_code=wanted)
+    expect(await controller.send(request), error_code=wanted)
 
 
 @GROUP.case(
-    "C-QRM-06", Level.SHOULD, "the leader says that it has caught up just now",
+    "C-QRM-06", Level.SHOULD, "the leader has the latest LastCaughtUpTimestamp of all voters",
     source="LeaderState.getReplicaState; KIP-836",
     mutant=on("DescribeQuorum", change={"topics": {"partitions": {"current_voters": {"last_caught_up_timestamp": 0}}}}),
 )  # fmt: skip
 async def leader_is_current(controller: Controller) -> None:
     if controller.version(ApiKey.DESCRIBE_QUORUM) < TIMES_SINCE_VERSION:
-        raise SkippedError(f"DescribeQuorum v{TIMES_SINCE_VERSION} is not listed")
+        raise SkippedError(f"ApiVersions does not list DescribeQuorum v{TIMES_SINCE_VERSION}")
     quorum = await describe(controller)
     times = {each.replica_id: each.last_caught_up_timestamp for each in quorum.current_voters}
     latest = max(times.values(), default=0)
-    require(0 < latest == times.get(quorum.leader_id), f"the latest time for {quorum.leader_id}", times)
+    require(
+        0 < latest == times.get(quorum.leader_id), f"the latest LastCaughtUpTimestamp for {quorum.leader_id}", times
+    )
 
 
 @GROUP.case(
-    "C-QRM-07", Level.SHOULD, "every voter has an address, and that of the leader accepts connections",
+    "C-QRM-07", Level.SHOULD, "Nodes has listeners for every voter, and the leader's are reachable",
     source="QuorumInfo.nodes; KIP-853", since="3.9", mutant=on("DescribeQuorum", change={"nodes": []}),
 )  # fmt: skip
 async def addresses(controller: Controller) -> None:
     if controller.version(ApiKey.DESCRIBE_QUORUM) < NODES_SINCE_VERSION:
-        raise SkippedError(f"DescribeQuorum v{NODES_SINCE_VERSION} is not listed")
-    answer = await controller.ask(describe_request())
-    voters = {each.replica_id for each in metadata_partition(answer.topics).current_voters}
-    found = {each.node_id: each.listeners for each in answer.nodes}
+        raise SkippedError(f"ApiVersions does not list DescribeQuorum v{NODES_SINCE_VERSION}")
+    response = await controller.send(describe_request())
+    voters = {each.replica_id for each in metadata_partition(response.topics).current_voters}
+    found = {each.node_id: each.listeners for each in response.nodes}
     require(found.keys() == voters and all(found.values()), f"listeners of {voters}", found)
     for listener in found.get(controller.quorum.leader_id, []):
-        await accepts_connections(controller, listener.host, listener.port)
+        await expect_reachable(controller, listener.host, listener.port)

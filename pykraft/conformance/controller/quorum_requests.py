@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, Final
+from typing import Any
 
+from pykraft.address import HostPort
+from pykraft.client.metadata_log import fetch_request
 from pykraft.conformance.case import FailedError, expect, only, require
-from pykraft.conformance.controller.metadata_log import fetch_request, metadata_partition
+from pykraft.conformance.controller.metadata_log import metadata_partition
 from pykraft.conformance.controller.target import Controller
 from pykraft.log.batch import HEADER_SIZE, BatchHeader, read_header
 from pykraft.protocol.errors import ErrorCode
@@ -18,48 +20,45 @@ from pykraft.protocol.messages import (
     vote_request,
 )
 from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData
-from pykraft.protocol.messages.fetch_request import FetchRequestData, ReplicaState
+from pykraft.protocol.messages.fetch_request import FetchRequestData
 from pykraft.protocol.messages.fetch_response import PartitionData
 from pykraft.protocol.metadata_topic import METADATA_TOPIC
-
-REPLICA_STATE_SINCE_VERSION: Final = 15
-"""From this version on a Fetch has its replica id in another field (KIP-903)."""
 
 
 def describe_request(
     topic: str = METADATA_TOPIC, partition: int = 0
 ) -> describe_quorum_request.DescribeQuorumRequestData:
-    """A DescribeQuorum."""
+    """Build a DescribeQuorum request."""
     m = describe_quorum_request
     return m.DescribeQuorumRequestData([m.TopicData(topic, [m.PartitionData(partition)])])
 
 
 async def describe(controller: Controller, version: int | None = None) -> describe_quorum_response.PartitionData:
-    """What the leader says of its quorum. Raises FailedError."""
-    answer = await controller.ask(describe_request(), version)
-    expect(answer, error_code=ErrorCode.NONE)
-    partition: describe_quorum_response.PartitionData = metadata_partition(answer.topics)
+    """Send DescribeQuorum and return the metadata partition. Raises FailedError."""
+    response = await controller.send(describe_request(), version)
+    expect(response, error_code=ErrorCode.NONE)
+    partition: describe_quorum_response.PartitionData = metadata_partition(response.topics)
     expect(partition, error_code=ErrorCode.NONE)
     return partition
 
 
 async def fetch_at_end(controller: Controller, max_wait_ms: int = 0) -> FetchRequestData:
-    """A Fetch of what comes next, which can be changed before it is sent."""
+    """Build a Fetch request at the leader's log end offset."""
     quorum = await describe(controller)
     leader = only([each for each in quorum.current_voters if each.replica_id == quorum.leader_id])
     return fetch_request(quorum.leader_epoch, leader.log_end_offset, quorum.leader_epoch, max_wait_ms=max_wait_ms)
 
 
 async def fetch(controller: Controller, request: FetchRequestData, version: int | None = None) -> PartitionData:
-    """The partition in the answer to a Fetch. Raises FailedError when there is none."""
-    answer = await controller.ask(request, version)
-    expect(answer, error_code=ErrorCode.NONE)
-    partition: PartitionData = metadata_partition(answer.responses)
+    """Send a Fetch and return the metadata partition. Raises FailedError when the response has none."""
+    response = await controller.send(request, version)
+    expect(response, error_code=ErrorCode.NONE)
+    partition: PartitionData = metadata_partition(response.responses)
     return partition
 
 
 def first_batch(partition: PartitionData) -> BatchHeader:
-    """The header of its first batch. Raises FailedError when there is none, or only a part of it."""
+    """Return the header of the first batch. Raises FailedError when that batch is missing or incomplete."""
     expect(partition, error_code=ErrorCode.NONE)
     records = partition.records or b""
     require(len(records) >= HEADER_SIZE, "records", f"{len(records)} bytes")
@@ -68,32 +67,24 @@ def first_batch(partition: PartitionData) -> BatchHeader:
     return header
 
 
-async def leads_to_the_leader(controller: Controller, node_endpoints: Sequence[Any]) -> None:
-    """Raises FailedError unless an answer has the leader's address, and that accepts connections."""
+async def expect_leader_endpoint(controller: Controller, node_endpoints: Sequence[Any]) -> None:
+    """Raises FailedError unless NodeEndpoints has the leader, at an address that accepts connections."""
     leader = only(node_endpoints)
     expect(leader, node_id=controller.quorum.leader_id)
-    await accepts_connections(controller, leader.host, leader.port)
+    await expect_reachable(controller, leader.host, leader.port)
 
 
-async def accepts_connections(controller: Controller, host: str, port: int) -> None:
-    """Raises FailedError unless somebody answers there."""
+async def expect_reachable(controller: Controller, host: str, port: int) -> None:
+    """Raises FailedError unless the address responds to ApiVersions."""
     try:
-        connection = await controller.connect(f"{host}:{port}")
+        connection = await controller.connect(str(HostPort(host, port)))
     except OSError as error:
         raise FailedError("an address that accepts connections", f"{host}:{port}: {error}") from error
-    await connection.ask(ApiVersionsRequestData(), 0)
-
-
-def set_replica(request: FetchRequestData, replica_id: int, version: int) -> None:
-    """Who fetches, where that version has it."""
-    if version < REPLICA_STATE_SINCE_VERSION:
-        request.replica_id = replica_id
-    else:
-        request.replica_state = ReplicaState(replica_id=replica_id)
+    await connection.send(ApiVersionsRequestData(), 0)
 
 
 def vote(topic: str = METADATA_TOPIC, cluster_id: str | None = None, **fields: Any) -> vote_request.VoteRequestData:
-    """A Vote with these fields of its partition."""
+    """Build a Vote request with these partition fields."""
     m = vote_request
     return m.VoteRequestData(cluster_id, topics=[m.TopicData(topic, [m.PartitionData(**fields)])])
 
@@ -101,7 +92,7 @@ def vote(topic: str = METADATA_TOPIC, cluster_id: str | None = None, **fields: A
 def begin_epoch(
     topic: str = METADATA_TOPIC, cluster_id: str | None = None, **fields: Any
 ) -> begin_quorum_epoch_request.BeginQuorumEpochRequestData:
-    """A BeginQuorumEpoch with these fields of its partition."""
+    """Build a BeginQuorumEpoch request with these partition fields."""
     m = begin_quorum_epoch_request
     return m.BeginQuorumEpochRequestData(cluster_id, topics=[m.TopicData(topic, [m.PartitionData(**fields)])])
 
@@ -109,6 +100,6 @@ def begin_epoch(
 def end_epoch(
     topic: str = METADATA_TOPIC, cluster_id: str | None = None, **fields: Any
 ) -> end_quorum_epoch_request.EndQuorumEpochRequestData:
-    """An EndQuorumEpoch with these fields of its partition."""
+    """Build an EndQuorumEpoch request with these partition fields."""
     m = end_quorum_epoch_request
     return m.EndQuorumEpochRequestData(cluster_id, topics=[m.TopicData(topic, [m.PartitionData(**fields)])])

@@ -20,7 +20,7 @@ from pykraft.protocol.uuids import random_uuid, uuid_to_text
 GROUP: Final = Group[Controller]("C-REG", "BrokerRegistration")
 
 ACCEPTED: Final = on("BrokerRegistration", change={"error_code": "NONE"})
-REFUSED: Final = on("BrokerRegistration", nth=2, error="DUPLICATE_BROKER_REGISTRATION")
+REJECTED: Final = on("BrokerRegistration", nth=2, error="DUPLICATE_BROKER_REGISTRATION")
 ANOTHER_EPOCH: Final = on("BrokerRegistration", nth=2, change={"broker_epoch": 7})
 UNKNOWN_FEATURE: Final = "unknown.version"
 FEATURES_FROM_0_SINCE_VERSION: Final = 4
@@ -28,7 +28,7 @@ RESERVED_DIRECTORY: Final = bytes(15) + b"\x05"
 
 
 async def image_with_directories(controller: Controller) -> MetadataImage:
-    """The metadata. Raises SkippedError when brokers do not register log directories yet."""
+    """Return the metadata image. Raises SkippedError when the metadata.version has no log directories."""
     await controller.log.read()
     if not controller.log.image.metadata_version.is_directory_assignment_supported:
         raise SkippedError("metadata.version is below 3.7-IV2")
@@ -36,7 +36,7 @@ async def image_with_directories(controller: Controller) -> MetadataImage:
 
 
 @GROUP.case(
-    "C-REG-01", Level.MUST, "a new broker gets an epoch above all earlier ones",
+    "C-REG-01", Level.MUST, "a new broker gets a BrokerEpoch above all earlier ones",
     source="ClusterControlManager.registerBroker", mutant=on("BrokerRegistration", change={"broker_epoch": 7}),
 )  # fmt: skip
 async def new_broker(controller: Controller) -> None:
@@ -47,19 +47,19 @@ async def new_broker(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-REG-02", Level.MUST, "a broker of another cluster is refused",
+    "C-REG-02", Level.MUST, "a registration with a wrong ClusterId gets INCONSISTENT_CLUSTER_ID",
     source="ClusterControlManagerTest.testRegistrationWithIncorrectClusterId",
     mutant=ACCEPTED,
 )  # fmt: skip
 async def another_cluster(controller: Controller) -> None:
     broker = await controller.broker()
     for cluster_id in (uuid_to_text(random_uuid(controller.random)), ""):
-        answer = await broker.register(cluster_id=cluster_id)
-        expect(answer, error_code=ErrorCode.INCONSISTENT_CLUSTER_ID, broker_epoch=-1)
+        response = await broker.register(cluster_id=cluster_id)
+        expect(response, error_code=ErrorCode.INCONSISTENT_CLUSTER_ID, broker_epoch=-1)
 
 
 @GROUP.case(
-    "C-REG-03", Level.MUST, "a broker that does not support the finalized metadata.version is refused",
+    "C-REG-03", Level.MUST, "a broker that does not support the finalized metadata.version gets UNSUPPORTED_VERSION",
     source="ClusterControlManagerTest.testRegistrationWithUnsupportedMetadataVersion", mutant=ACCEPTED,
 )  # fmt: skip
 async def other_metadata_version(controller: Controller) -> None:
@@ -68,13 +68,13 @@ async def other_metadata_version(controller: Controller) -> None:
     others = [each for each in controller.features if each.name != FEATURE_NAME]
     codes, broker = {}, await controller.broker()
     for lowest, highest in ((level + 1, level + 1), (1, level - 1)):
-        answer = await broker.register(features=[Feature(FEATURE_NAME, lowest, highest), *others])
-        codes[f"{lowest} to {highest}, for {level}"] = answer.error_code
+        response = await broker.register(features=[Feature(FEATURE_NAME, lowest, highest), *others])
+        codes[f"levels {lowest} to {highest}, finalized {level}"] = response.error_code
     expect_errors(dict.fromkeys(codes, ErrorCode.UNSUPPORTED_VERSION), codes)
 
 
 @GROUP.case(
-    "C-REG-04", Level.KAFKA, "a broker that lists no features is refused",
+    "C-REG-04", Level.KAFKA, "a registration without Features is rejected",
     source="ClusterControlManager.registerBroker", mutant=ACCEPTED,
 )  # fmt: skip
 async def no_features(controller: Controller) -> None:
@@ -84,13 +84,13 @@ async def no_features(controller: Controller) -> None:
 
 
 async def with_feature(controller: Controller, lowest: int) -> int:
-    """The error for a broker with another feature, from this level on."""
+    """Register a broker that supports an unknown feature from level `lowest` on, and return the error code."""
     broker = await controller.broker()
     return (await broker.register(features=[*controller.features, Feature(UNKNOWN_FEATURE, lowest, 2)])).error_code
 
 
 @GROUP.case(
-    "C-REG-05", Level.KAFKA, "since 3.8 a broker has to support level 0 of a feature that is not finalized",
+    "C-REG-05", Level.KAFKA, "since 3.8 a broker must support level 0 of a feature that is not finalized",
     source="ClusterControlManager.processRegistrationFeature", mutant=on("BrokerRegistration", error="INVALID_REQUEST"),
 )  # fmt: skip
 async def feature_from_level_1(controller: Controller) -> None:
@@ -100,30 +100,30 @@ async def feature_from_level_1(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-REG-06", Level.MUST, "a feature that only newer brokers know is accepted",
+    "C-REG-06", Level.MUST, "a registration with an unknown feature whose range includes level 0 is accepted",
     source="ClusterControlManager.processRegistrationFeature", since="3.9",
     mutant=on("BrokerRegistration", error="UNSUPPORTED_VERSION"),
 )  # fmt: skip
 async def feature_of_newer_brokers(controller: Controller) -> None:
     if controller.version(ApiKey.BROKER_REGISTRATION) < FEATURES_FROM_0_SINCE_VERSION:
-        raise SkippedError(f"BrokerRegistration v{FEATURES_FROM_0_SINCE_VERSION} is not listed")
+        raise SkippedError(f"ApiVersions does not list BrokerRegistration v{FEATURES_FROM_0_SINCE_VERSION}")
     expect_errors({UNKNOWN_FEATURE: ErrorCode.NONE}, {UNKNOWN_FEATURE: await with_feature(controller, 0)})
 
 
 @GROUP.case(
-    "C-REG-07", Level.MUST, "another incarnation of a live broker is refused, which serves on",
+    "C-REG-07", Level.MUST, "a second incarnation of an active broker gets DUPLICATE_BROKER_REGISTRATION",
     source="BrokerHeartbeatManagerTest.testHasValidSession; KIP-631",
     mutant=on("BrokerRegistration", nth=2, change={"error_code": "NONE"}),
 )  # fmt: skip
 async def another_incarnation(controller: Controller) -> None:
     (broker,) = await controller.live_brokers(1)
-    answer = await broker.register(incarnation_id=random_uuid(controller.random))
-    expect(answer, error_code=ErrorCode.DUPLICATE_BROKER_REGISTRATION, broker_epoch=-1)
+    response = await broker.register(incarnation_id=random_uuid(controller.random))
+    expect(response, error_code=ErrorCode.DUPLICATE_BROKER_REGISTRATION, broker_epoch=-1)
     expect(await broker.heartbeat(), error_code=ErrorCode.NONE, is_fenced=False)
 
 
 @GROUP.case(
-    "C-REG-08", Level.KAFKA, "what a live broker keeps that registers again without a restart",
+    "C-REG-08", Level.KAFKA, "re-registering an active incarnation affects its epoch and fencing as in the release",
     source="ClusterControlManagerTest.testReRegistrationAndBrokerEpoch", mutant=ANOTHER_EPOCH,
 )  # fmt: skip
 async def live_broker_again(controller: Controller) -> None:
@@ -139,7 +139,7 @@ async def live_broker_again(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-REG-09", Level.KAFKA, "since 3.9 a fenced broker that registers again without a restart keeps its epoch",
+    "C-REG-09", Level.KAFKA, "a fenced broker that re-registers with the same IncarnationId keeps its epoch",
     source="ClusterControlManagerTest.testReRegistrationAndBrokerEpoch", since="3.9", mutant=ANOTHER_EPOCH,
 )  # fmt: skip
 async def fenced_broker_again(controller: Controller) -> None:
@@ -150,10 +150,10 @@ async def fenced_broker_again(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-REG-10", Level.MUST, "a restarted broker replaces one that was never heard of, with a higher epoch",
+    "C-REG-10", Level.MUST, "a new incarnation replaces one that never sent a heartbeat, with a higher epoch",
     source="ClusterControlManager.registerBroker", mutant=ANOTHER_EPOCH,
 )  # fmt: skip
-async def replaces_a_silent_one(controller: Controller) -> None:
+async def replaces_inactive_incarnation(controller: Controller) -> None:
     broker = await controller.broker()
     expect(await broker.register(), error_code=ErrorCode.NONE)
     epoch = broker.epoch
@@ -163,8 +163,8 @@ async def replaces_a_silent_one(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-REG-11", Level.KAFKA, "a broker that has shut down in order can come back at once",
-    source="BrokerHeartbeatManager.hasValidSession; KAFKA-19047", until="3.9", mutant=REFUSED,
+    "C-REG-11", Level.KAFKA, "a new incarnation can register right after a controlled shutdown",
+    source="BrokerHeartbeatManager.hasValidSession; KAFKA-19047", until="3.9", mutant=REJECTED,
 )  # fmt: skip
 async def back_after_shutdown(controller: Controller) -> None:
     (broker,) = await controller.live_brokers(1)
@@ -174,7 +174,7 @@ async def back_after_shutdown(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-REG-12", Level.MUST, "the heartbeats of an incarnation that was replaced are refused",
+    "C-REG-12", Level.MUST, "a heartbeat of a replaced incarnation gets STALE_BROKER_EPOCH",
     source="ClusterControlManager.checkBrokerEpoch", mutant=on("BrokerHeartbeat", change={"error_code": "NONE"}),
 )  # fmt: skip
 async def replaced(controller: Controller) -> None:
@@ -187,18 +187,18 @@ async def replaced(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-REG-13", Level.MUST, "a ZooKeeper-mode broker is refused where there is no migration",
+    "C-REG-13", Level.MUST, "without a migration, IsMigratingZkBroker gets BROKER_ID_NOT_REGISTERED",
     source="BrokerRegistrationRequestTest.testRegisterZkWithKRaftMigrationDisabled", mutant=ACCEPTED,
 )  # fmt: skip
 async def zookeeper_mode(controller: Controller) -> None:
     if controller.is_migrating:
         raise SkippedError("this controller migrates a cluster from ZooKeeper")
-    answer = await (await controller.broker()).register(is_migrating_zk_broker=True)
-    expect(answer, error_code=ErrorCode.BROKER_ID_NOT_REGISTERED)
+    response = await (await controller.broker()).register(is_migrating_zk_broker=True)
+    expect(response, error_code=ErrorCode.BROKER_ID_NOT_REGISTERED)
 
 
 @GROUP.case(
-    "C-REG-14", Level.MUST, "log directories without an id of their own are refused",
+    "C-REG-14", Level.MUST, "missing, reserved or duplicate ids in LogDirs get INVALID_REGISTRATION",
     source="ClusterControlManagerTest.testRegisterWithDuplicateDirectoryId", since="3.7", mutant=ACCEPTED,
 )  # fmt: skip
 async def wrong_directories(controller: Controller) -> None:
@@ -206,17 +206,17 @@ async def wrong_directories(controller: Controller) -> None:
     other, broker = await controller.broker(), await controller.broker()
     expect(await other.register(), error_code=ErrorCode.NONE)
     wrong = {
-        "none": [],
+        "no directory": [],
         "a reserved id": [RESERVED_DIRECTORY],
-        "an id twice": [broker.directory, broker.directory],
-        "that of another broker": [other.directory],
+        "a duplicate id": [broker.directory, broker.directory],
+        "another broker's id": [other.directory],
     }
-    codes = {what: (await broker.register(log_dirs=directories)).error_code for what, directories in wrong.items()}
+    codes = {label: (await broker.register(log_dirs=directories)).error_code for label, directories in wrong.items()}
     expect_errors(dict.fromkeys(wrong, ErrorCode.INVALID_REGISTRATION), codes)
 
 
 @GROUP.case(
-    "C-REG-15", Level.KAFKA, "a version that has no log directories is refused where they are needed",
+    "C-REG-15", Level.KAFKA, "from metadata.version 3.7-IV2 on, versions without LogDirs get INVALID_REGISTRATION",
     source="ClusterControlManager.registerBroker", since="3.7", mutant=ACCEPTED,
 )  # fmt: skip
 async def without_directories(controller: Controller) -> None:
@@ -228,7 +228,7 @@ async def without_directories(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-REG-16", Level.MUST, "a registration stands in the metadata log as it was sent",
+    "C-REG-16", Level.MUST, "the metadata log has the fields of a registration as the broker sent them",
     source="RegisterBrokerRecord.json", mutant=on("BrokerRegistration", change_request={"rack": "r"}),
 )  # fmt: skip
 async def recorded(controller: Controller) -> None:
@@ -253,11 +253,11 @@ async def recorded(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-REG-17", Level.MUST, "the record of a new broker has its epoch, is fenced, and of a version that brokers know",
+    "C-REG-17", Level.MUST, "RegisterBrokerRecord has the new epoch, Fenced, and a version that fits metadata.version",
     source="ClusterControlManagerTest.testRegisterBrokerRecordVersion",
     mutant=on("BrokerRegistration", change={"broker_epoch": 7}),
 )  # fmt: skip
-async def its_record(controller: Controller) -> None:
+async def register_broker_record(controller: Controller) -> None:
     await controller.log.read()
     broker = await controller.broker()
     expect(await broker.register(), error_code=ErrorCode.NONE)
@@ -271,7 +271,7 @@ async def its_record(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-REG-18", Level.KAFKA, "no listeners, one twice, and the id of the controller are all accepted",
+    "C-REG-18", Level.KAFKA, "no listeners, a duplicate listener, and the controller's own node id are all accepted",
     source="ClusterControlManager.registerBroker", mutant=on("BrokerRegistration", error="INVALID_REGISTRATION"),
 )  # fmt: skip
 async def odd_but_accepted(controller: Controller) -> None:
@@ -286,26 +286,26 @@ async def odd_but_accepted(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-REG-19", Level.MUST, "of two brokers that register with one id at the same time, one can serve",
+    "C-REG-19", Level.MUST, "of two concurrent registrations with one BrokerId, only one gets a valid epoch",
     source="ClusterControlManager.checkBrokerEpoch", mutant=on("BrokerHeartbeat", change={"error_code": "NONE"}),
 )  # fmt: skip
 async def at_the_same_time(controller: Controller) -> None:
     broker = await controller.broker()
     requests = [broker.registration(incarnation_id=random_uuid(controller.random)) for _ in range(2)]
-    answers = await controller.ask_at_once(*requests)
-    for answer in answers:
-        expect(answer, error_code=one_of(ErrorCode.NONE, ErrorCode.DUPLICATE_BROKER_REGISTRATION))
-    loser, winner = sorted(each.broker_epoch for each in answers)
+    responses = await controller.send_concurrently(*requests)
+    for response in responses:
+        expect(response, error_code=one_of(ErrorCode.NONE, ErrorCode.DUPLICATE_BROKER_REGISTRATION))
+    loser, winner = sorted(each.broker_epoch for each in responses)
     broker.epoch = winner
     expect(await broker.heartbeat(broker_epoch=loser), error_code=ErrorCode.STALE_BROKER_EPOCH)
     expect(await broker.heartbeat(), error_code=ErrorCode.NONE, is_fenced=False)
 
 
 @GROUP.case(
-    "C-REG-20", Level.MUST, "a registration whose answer was lost can be sent again",
-    source="BrokerLifecycleManager.BrokerRegistrationResponseHandler", mutant=REFUSED,
+    "C-REG-20", Level.MUST, "a registration can be retried after its response was lost",
+    source="BrokerLifecycleManager.BrokerRegistrationResponseHandler", mutant=REJECTED,
 )  # fmt: skip
-async def answer_was_lost(controller: Controller) -> None:
+async def response_was_lost(controller: Controller) -> None:
     broker = await controller.broker()
     await broker.register()
     await broker.serve()

@@ -7,15 +7,10 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from pykraft.client.metadata_log import fetch_request, fetch_snapshot_request
 from pykraft.conformance.case import Group, Level, SkippedError, expect, expect_errors, on, only, require
-from pykraft.conformance.controller.metadata_log import (
-    AFTER_FIRST_RECORD,
-    MetadataLog,
-    fetch_request,
-    metadata_partition,
-    snapshot_piece_request,
-)
-from pykraft.conformance.controller.quorum_requests import describe, fetch, leads_to_the_leader
+from pykraft.conformance.controller.metadata_log import AFTER_FIRST_RECORD, MetadataLog, metadata_partition
+from pykraft.conformance.controller.quorum_requests import describe, expect_leader_endpoint, fetch
 from pykraft.conformance.controller.target import Controller
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import BrokerRegistration, ControllerRegistration
@@ -27,15 +22,15 @@ from pykraft.protocol.uuids import random_uuid, uuid_to_text
 
 GROUP: Final = Group[Controller]("C-SNP", "FetchSnapshot")
 
-PIECES: Final = 5
+CHUNKS: Final = 5
 COMPARED_MAX: Final = 100_000
 ENDPOINTS_SINCE_VERSION: Final = 1
-NOWHERE: Final = SnapshotId(end_offset=2**40, epoch=1)
+MISSING_SNAPSHOT: Final = SnapshotId(end_offset=2**40, epoch=1)
 ACCEPTED: Final = on("FetchSnapshot", change={"error_code": "NONE", "topics": {"partitions": {"error_code": "NONE"}}})
 
 
 async def latest(controller: Controller) -> SnapshotId:
-    """The snapshot that a new broker is sent to. Raises SkippedError when there is none."""
+    """Return the id of the snapshot that a new broker is sent to. Raises SkippedError when there is none."""
     for offset in (0, 1):  # Releases before 3.9 send the log from offset 0, if it is there.
         partition = await fetch(controller, fetch_request(controller.log.leader_epoch, offset, 0))
         if partition.snapshot_id.epoch >= 0:
@@ -44,94 +39,98 @@ async def latest(controller: Controller) -> SnapshotId:
 
 
 async def error_of(controller: Controller, request: FetchSnapshotRequestData) -> int:
-    """The error of the partition, or of the whole answer."""
-    answer = await controller.ask(request)
-    error: int = answer.error_code or only(only(answer.topics).partitions).error_code
+    """Send the request and return the top-level error code, or else the partition's."""
+    response = await controller.send(request)
+    error: int = response.error_code or only(only(response.topics).partitions).error_code
     return error
 
 
 @GROUP.case(
-    "C-SNP-01", Level.MUST, "a replica of another cluster is refused",
+    "C-SNP-01", Level.MUST, "FetchSnapshot with a wrong ClusterId gets INCONSISTENT_CLUSTER_ID",
     source="KafkaRaftClientSnapshotTest.testFetchSnapshotRequestClusterIdValidation", mutant=ACCEPTED,
 )  # fmt: skip
 async def another_cluster(controller: Controller) -> None:
-    request = snapshot_piece_request(controller.log.leader_epoch, NOWHERE, 0)
+    request = fetch_snapshot_request(controller.log.leader_epoch, MISSING_SNAPSHOT, 0)
     request.cluster_id = uuid_to_text(random_uuid(controller.random))
-    expect(await controller.ask(request), error_code=ErrorCode.INCONSISTENT_CLUSTER_ID)
+    expect(await controller.send(request), error_code=ErrorCode.INCONSISTENT_CLUSTER_ID)
 
 
 @GROUP.case(
-    "C-SNP-02", Level.SHOULD, "who asks for a snapshot that is gone learns that it is",
+    "C-SNP-02", Level.SHOULD, "FetchSnapshot of a snapshot that does not exist gets SNAPSHOT_NOT_FOUND",
     source="KafkaRaftClientSnapshotTest.testFetchSnapshotRequestMissingSnapshot", mutant=ACCEPTED,
 )  # fmt: skip
 async def missing(controller: Controller) -> None:
-    request = snapshot_piece_request(controller.log.leader_epoch, NOWHERE, 0)
-    found = {"a snapshot that is gone": await error_of(controller, request)}
+    request = fetch_snapshot_request(controller.log.leader_epoch, MISSING_SNAPSHOT, 0)
+    found = {"a missing snapshot": await error_of(controller, request)}
     expect_errors(dict.fromkeys(found, ErrorCode.SNAPSHOT_NOT_FOUND), found)
 
 
 @GROUP.case(
-    "C-SNP-03", Level.SHOULD, "another epoch, another topic and another partition get their own errors",
+    "C-SNP-03", Level.SHOULD, "FetchSnapshot with a wrong leader epoch, topic or partition gets the matching error",
     source="KafkaRaftClientSnapshotTest.testFetchSnapshotRequestWithOlderEpoch", mutant=ACCEPTED,
 )  # fmt: skip
 async def wrong_requests(controller: Controller) -> None:
     epoch = (await describe(controller)).leader_epoch
     wanted = {
-        "an earlier epoch": ErrorCode.FENCED_LEADER_EPOCH,
-        "a later epoch": ErrorCode.UNKNOWN_LEADER_EPOCH,
+        "a stale epoch": ErrorCode.FENCED_LEADER_EPOCH,
+        "a newer epoch": ErrorCode.UNKNOWN_LEADER_EPOCH,
         "another topic": ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
         "another partition": ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
     }
-    requests = {what: snapshot_piece_request(epoch, NOWHERE, 0) for what in wanted}
-    requests["an earlier epoch"].topics[0].partitions[0].current_leader_epoch -= 1
-    requests["a later epoch"].topics[0].partitions[0].current_leader_epoch += 1
+    requests = {label: fetch_snapshot_request(epoch, MISSING_SNAPSHOT, 0) for label in wanted}
+    requests["a stale epoch"].topics[0].partitions[0].current_leader_epoch -= 1
+    requests["a newer epoch"].topics[0].partitions[0].current_leader_epoch += 1
     requests["another topic"].topics[0].name = "another"
     requests["another partition"].topics[0].partitions[0].partition = 1
-    expect_errors(wanted, {what: await error_of(controller, request) for what, request in requests.items()})
+    expect_errors(wanted, {label: await error_of(controller, request) for label, request in requests.items()})
 
 
 @GROUP.case(
-    "C-SNP-05", Level.MUST, "a snapshot read in pieces is the one read at once",
+    "C-SNP-05", Level.MUST, "a snapshot fetched in chunks equals the snapshot fetched in one response",
     source="KafkaRaftClientSnapshotTest.testPartialFetchSnapshotRequestAsLeader",
     mutant=on("FetchSnapshot", nth=2, change={"topics": {"partitions": {"position": 0}}}),
 )  # fmt: skip
-async def in_pieces(controller: Controller) -> None:
+async def in_chunks(controller: Controller) -> None:
     snapshot = await latest(controller)
     whole = await controller.log.read_snapshot(snapshot)
-    pieces = await controller.log.read_snapshot(snapshot, len(whole) // PIECES)
-    require(pieces == whole, f"the same {len(whole)} bytes", f"{len(pieces)} others")
+    chunks = await controller.log.read_snapshot(snapshot, len(whole) // CHUNKS)
+    require(chunks == whole, f"the same {len(whole)} bytes", f"{len(chunks)} different bytes")
 
 
 @GROUP.case(
-    "C-SNP-06", Level.SHOULD, "a position outside of the snapshot is refused",
+    "C-SNP-06", Level.SHOULD, "a Position outside the snapshot gets POSITION_OUT_OF_RANGE",
     source="KafkaRaftClientSnapshotTest.testFetchSnapshotRequestWithInvalidPosition", mutant=ACCEPTED,
 )  # fmt: skip
 async def outside(controller: Controller) -> None:
     snapshot = await latest(controller)
     size = len(await controller.log.read_snapshot(snapshot))
-    positions = {"its size": size, "-1": -1}
+    positions = {"Position at the snapshot's size": size, "Position -1": -1}
     codes = {
-        what: await error_of(controller, snapshot_piece_request(controller.log.leader_epoch, snapshot, position))
-        for what, position in positions.items()
+        label: await error_of(controller, fetch_snapshot_request(controller.log.leader_epoch, snapshot, position))
+        for label, position in positions.items()
     }
     expect_errors(dict.fromkeys(positions, ErrorCode.POSITION_OUT_OF_RANGE), codes)
 
 
 @GROUP.case(
-    "C-SNP-07", Level.MUST, "a replica that has loaded the snapshot goes on from its end",
+    "C-SNP-07", Level.MUST, "a Fetch at the end offset of the snapshot gets neither SnapshotId nor DivergingEpoch",
     source="KafkaRaftClientSnapshotTest.testFetchRequestAtLogStartOffsetWithValidEpoch",
     mutant=on("Fetch", nth=2, change={"responses": {"partitions": {"snapshot_id": {"end_offset": 1, "epoch": 1}}}}),
 )  # fmt: skip
-async def goes_on(controller: Controller) -> None:
+async def continues_after_snapshot(controller: Controller) -> None:
     snapshot = await latest(controller)
     request = fetch_request(controller.log.leader_epoch, snapshot.end_offset, snapshot.epoch)
-    answer = await fetch(controller, request)
-    expect(answer, error_code=ErrorCode.NONE)
-    require(answer.snapshot_id.epoch < 0 and answer.diverging_epoch.epoch < 0, "what follows on it", answer)
+    response = await fetch(controller, request)
+    expect(response, error_code=ErrorCode.NONE)
+    require(
+        response.snapshot_id.epoch < 0 and response.diverging_epoch.epoch < 0,
+        "no SnapshotId or DivergingEpoch",
+        response,
+    )
 
 
 @GROUP.case(
-    "C-SNP-08", Level.MUST, "a snapshot has the same metadata as the records that it stands for",
+    "C-SNP-08", Level.MUST, "a snapshot has the same metadata as the records that it replaces",
     source="SnapshotEmitter; MetadataImage.write",
     mutant=on("FetchSnapshot", change={"topics": {"partitions": {"unaligned_records": "", "size": 0}}}),
 )  # fmt: skip
@@ -139,12 +138,12 @@ async def same_metadata(controller: Controller) -> None:
     (broker,) = await controller.live_brokers(1)
     await controller.topic([broker])
     snapshot, epoch = await latest(controller), controller.log.leader_epoch
-    log, loaded = MetadataLog(controller.ask, epoch, AFTER_FIRST_RECORD), MetadataLog(controller.ask, epoch)
+    log, loaded = MetadataLog(controller.send, epoch, AFTER_FIRST_RECORD), MetadataLog(controller.send, epoch)
     if snapshot.end_offset > COMPARED_MAX:
-        raise SkippedError(f"it stands for more than {COMPARED_MAX} records")
+        raise SkippedError(f"the snapshot covers more than {COMPARED_MAX} records")
     await log.read()
     if log.snapshot is not None or not log.records:
-        raise SkippedError("the records that it stands for are gone")
+        raise SkippedError("the records that the snapshot covers are deleted")
     replayed = MetadataImage()
     for record in log.records:
         if record.offset < snapshot.end_offset:
@@ -156,7 +155,7 @@ async def same_metadata(controller: Controller) -> None:
 
 
 def _in_order(node: BrokerRegistration | ControllerRegistration) -> BrokerRegistration | ControllerRegistration:
-    """Kafka keeps the features and listeners of a node in hash maps: a snapshot may have them in another order."""
+    """Sort the features and listeners of a node: Kafka keeps them in hash maps, so a snapshot may reorder them."""
     name = attrgetter("name")
     return replace(
         node, features=tuple(sorted(node.features, key=name)), listeners=tuple(sorted(node.listeners, key=name))
@@ -164,7 +163,7 @@ def _in_order(node: BrokerRegistration | ControllerRegistration) -> BrokerRegist
 
 
 def _contents(image: MetadataImage) -> dict[str, object]:
-    """What an image has of a cluster; a snapshot has neither the offsets of registrations nor who got producer ids."""
+    """Return the parts of an image to compare. A snapshot has neither registration offsets nor producer id owners."""
     return {
         "features": image.features,
         "brokers": {key: replace(_in_order(each), registration_offset=0) for key, each in image.brokers.items()},
@@ -180,14 +179,14 @@ def _contents(image: MetadataImage) -> dict[str, object]:
 
 
 @GROUP.case(
-    "C-SNP-09", Level.MUST, "a piece of a snapshot comes with the leader and its address",
+    "C-SNP-09", Level.MUST, "a FetchSnapshot response has CurrentLeader and the leader's endpoint",
     source="RaftUtil.singletonFetchSnapshotResponse; KIP-853",
     mutant=on("FetchSnapshot", change={"topics": {"partitions": {"current_leader": {"leader_id": -1}}}}),
 )  # fmt: skip
 async def names_the_leader(controller: Controller) -> None:
-    request = snapshot_piece_request(controller.log.leader_epoch, await latest(controller), 0)
-    answer = await controller.ask(request)
-    leader = metadata_partition(answer.topics).current_leader
+    request = fetch_snapshot_request(controller.log.leader_epoch, await latest(controller), 0)
+    response = await controller.send(request)
+    leader = metadata_partition(response.topics).current_leader
     expect(leader, leader_id=controller.quorum.leader_id, leader_epoch=controller.log.leader_epoch)
     if controller.version(ApiKey.FETCH_SNAPSHOT) >= ENDPOINTS_SINCE_VERSION:
-        await leads_to_the_leader(controller, answer.node_endpoints)
+        await expect_leader_endpoint(controller, response.node_endpoints)

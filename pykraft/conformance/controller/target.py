@@ -1,4 +1,4 @@
-"""The controller that is judged, as its cases see it: over the wire alone."""
+"""The controller under test, which the cases reach only over the wire."""
 
 from __future__ import annotations
 
@@ -7,24 +7,27 @@ import string
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass
+from functools import partial
 from itertools import count
 from typing import Any, Final, TypeAlias, TypeVar
 
 import trio
 
+from pykraft.client.api_versions import NodeApiVersions, request_api_versions
 from pykraft.client.quorum import AskError, QuorumFacts, connected_to_leader
 from pykraft.conformance import report
-from pykraft.conformance.case import FailedError, SkippedError, expect
+from pykraft.conformance.case import FailedError, SkippedError, concurrently, expect
 from pykraft.conformance.controller.brokers import Broker
 from pykraft.conformance.controller.metadata_log import MetadataLog
-from pykraft.conformance.wire import CONNECT_TIMEOUT_S, Evidence, WireConnection, connected
+from pykraft.conformance.wire import CONNECT_TIMEOUT_S, Traffic, WireConnection, connected
+from pykraft.controller.describe_cluster import EndpointType
 from pykraft.controller.releases import RELEASES, Release
 from pykraft.image.metadata_version import FEATURE_NAME
 from pykraft.image.model import BrokerRegistration
-from pykraft.protocol.api import ApiKey, api_name, request_class, response_class
+from pykraft.polling import async_poll
+from pykraft.protocol.api import ApiKey, api_name
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.message import Message
-from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData
 from pykraft.protocol.messages.api_versions_response import ApiVersionsResponseData
 from pykraft.protocol.messages.broker_heartbeat_request import BrokerHeartbeatRequestData
 from pykraft.protocol.messages.broker_registration_request import Feature
@@ -41,42 +44,42 @@ from pykraft.security.client import ClientSecurity
 from pykraft.zookeeper.port import ZooKeeperPort
 
 T = TypeVar("T")
-Ask: TypeAlias = Callable[..., Awaitable[Any]]
-"""Called with a request, and its version if it is not to be the highest. Raises FailedError and SkippedError."""
+Send: TypeAlias = Callable[..., Awaitable[Any]]
+"""Sends a request, in the highest common version unless one is given. Raises FailedError and SkippedError."""
 
-PATIENCE_S: Final = 5.0
-SILENCE_S: Final = 0.3
+RESPONSE_TIMEOUT_S: Final = 5.0
+QUIET_PERIOD_S: Final = 0.3
 SESSION_S: Final = 9.0
 """Kafka's default of broker.session.timeout.ms."""
 RETRY_S: Final = 0.05
 BROKER_IDS: Final = range(1_000_000, 2_000_000_000)
-"""Ids of a run's brokers are drawn from these, so that they are nobody else's."""
-CONTROLLERS: Final = 2
-"""EndpointType of DescribeCluster (KIP-919)."""
+"""The range of the broker ids of a run, far above the ids of real brokers."""
 
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """How a controller is judged. `addresses` are controllers of one quorum; `like_kafka` is the release that it has to
-    be like; within `patience_s` comes what must come, and `silence_s` is how long nothing has to."""
+    """How to test a controller. `addresses` are controllers of one quorum, and `like_kafka` is the release to match.
+
+    `timeout_s` is the response timeout. `quiet_s` is how long a case waits to see that something does not happen.
+    """
 
     addresses: Sequence[str]
     cluster_id: str | None = None
     like_kafka: Release | None = None
-    patience_s: float = PATIENCE_S
-    silence_s: float = SILENCE_S
+    timeout_s: float = RESPONSE_TIMEOUT_S
+    quiet_s: float = QUIET_PERIOD_S
     seed: int | None = None
     session_s: float = SESSION_S
-    """broker.session.timeout.ms, where the controller does not say it."""
+    """broker.session.timeout.ms, for a controller that does not report it."""
     restart: Callable[[], Awaitable[object]] | None = None
-    """Ends the leader without warning, and starts it again."""
+    """Kills the leader and starts it again."""
     zookeeper: Callable[[], AbstractAsyncContextManager[ZooKeeperPort]] | None = None
     """Connects to the empty ZooKeeper from which the controller is to migrate."""
     security: ClientSecurity | None = None
 
 
 class Controller:
-    """The leader of the quorum. What a case makes with `broker` and `topic` is removed when it ends."""
+    """The quorum leader. The brokers and topics that a case creates are removed when the case ends."""
 
     def __init__(
         self, settings: Settings, address: str, quorum: QuorumFacts, versions: ApiVersionsResponseData
@@ -84,7 +87,7 @@ class Controller:
         self.settings = settings
         self.address = address
         self.quorum = quorum
-        self.versions = {each.api_key: (each.min_version, each.max_version) for each in versions.api_keys}
+        self.versions = NodeApiVersions.of(versions)
         self.looks_like = next((each for each in reversed(RELEASES) if dict(each.apis) == self.versions), None)
         self.release = settings.like_kafka or self.looks_like or RELEASES[-1]
         """The release whose cases apply."""
@@ -92,150 +95,127 @@ class Controller:
         self.features = [Feature(each.name, each.min_version, each.max_version) for each in versions.supported_features]
         self.random = random.Random(settings.seed)
         self.prefix = "pykraft-" + "".join(self.random.choices(string.ascii_lowercase, k=8)) + "-"
-        """What the names of a run's topics begin with."""
-        self.evidence = Evidence()
-        self.log = MetadataLog(self.ask, quorum.leader_epoch)
+        """The prefix of the topic names of this run."""
+        self.traffic = Traffic()
+        self.log = MetadataLog(self.send, quorum.leader_epoch)
         self._finalized = {each.name: each.max_version_level for each in versions.finalized_features}
         self._cluster_id: str | None = None
         self._exits = AsyncExitStack()
         self._connection: WireConnection | None = None
         self._brokers: list[Broker] = []
         self.topic_ids: dict[str, Uuid] = {}
-        """The ids of the topics that `topic` made, by name."""
+        """The ids of the topics that `topic` has created, by name."""
         self._numbers = count()
         self._topics: list[str] = []
         self._last_requests: list[Message] = []
 
     @classmethod
     async def find(cls, settings: Settings) -> Controller:
-        """The leader of these controllers. Raises AskError when there is none that can be asked."""
+        """Find the leader among the addresses. Raises AskError when there is no reachable leader."""
         async with connected_to_leader(settings.addresses, CONNECT_TIMEOUT_S, settings.security) as (node, quorum):
             address = node.address
-        evidence = Evidence()
-        async with connected(address, evidence, settings.patience_s, settings.security) as connection:
-            # An older controller answers a version that it does not have in version 0 (KIP-511).
-            request = ApiVersionsRequestData(client_software_name="pykraft", client_software_version="1")
-            for version in range(ApiVersionsResponseData.MAX_VERSION, -1, -1):
-                try:
-                    versions: ApiVersionsResponseData = await connection.ask(request, version)
-                    break
-                except FailedError as failure:
-                    if version == 0 or not connection.is_usable:
-                        raise AskError(f"{address} cannot be judged: ApiVersions: {failure}") from failure
+        async with connected(address, Traffic(), settings.timeout_s, settings.security) as connection:
+            try:
+                versions = await request_api_versions(
+                    connection.send,
+                    is_undecodable=lambda error: isinstance(error, FailedError) and connection.is_usable,
+                )
+            except FailedError as failure:
+                raise AskError(f"{address} cannot be tested, because ApiVersions failed: {failure}") from failure
         return cls(settings, address, quorum, versions)
 
     @property
     def leader_epoch(self) -> int:
-        """Its epoch, as it was last seen: after a failure it is looked for anew."""
+        """The last known leader epoch. It is refreshed after each failure."""
         return self.quorum.leader_epoch
 
     @property
     def session_s(self) -> float:
-        """How long brokers stay unfenced without heartbeats, as the settings say."""
+        """The broker session timeout of the settings."""
         return self.settings.session_s
 
     @asynccontextmanager
-    async def case(self) -> AsyncIterator[Evidence]:
-        """Runs a case in the block: gives what is said in it, and removes at its end what it has made."""
-        self.evidence = Evidence()
+    async def case(self) -> AsyncIterator[Traffic]:
+        """Run a case in the block. Yields the traffic, and afterwards removes what the case has created."""
+        self.traffic = Traffic()
         async with AsyncExitStack() as self._exits:
             try:
-                yield self.evidence
+                yield self.traffic
             except FailedError:
                 with suppress(FailedError):
-                    await self.follow_leader()  # A failure may be that there is none any more.
+                    await self.follow_leader()  # The case may have failed because the leader changed.
                 raise
             finally:
-                with trio.CancelScope(shield=True, deadline=trio.current_time() + self.settings.patience_s):
+                with trio.CancelScope(shield=True, deadline=trio.current_time() + self.settings.timeout_s):
                     await self._remove()
                 self._connection = None
 
     async def connect(self, address: str | None = None) -> WireConnection:
-        """A connection of its own, until the end of the case, to the leader or to this address. Raises OSError."""
+        """Open a connection to the leader, or to `address`, which lasts until the case ends. Raises OSError."""
         settings = self.settings
-        connection = connected(address or self.address, self.evidence, settings.patience_s, settings.security)
+        connection = connected(address or self.address, self.traffic, settings.timeout_s, settings.security)
         return await self._exits.enter_async_context(connection)
 
     def version(self, key: int) -> int:
-        """The highest version of an API that both sides have. Raises SkippedError when there is none."""
-        lowest, highest = self.versions.get(key, (0, -1))
-        highest = min(highest, request_class(key).MAX_VERSION, response_class(key).MAX_VERSION)
-        if highest < max(lowest, request_class(key).MIN_VERSION):
+        """Return the highest common version of an API. Raises SkippedError when there is none."""
+        version = self.versions.latest_usable(key)
+        if version is None:
             raise SkippedError(f"ApiVersions does not list {api_name(key)}")
-        return highest
+        return version
 
-    async def ask(self, request: Message, version: int | None = None) -> Any:
-        """The response to a request, in the highest version unless one is given. Raises FailedError, SkippedError."""
+    async def send(self, request: Message, version: int | None = None) -> Any:
+        """Send a request, in the highest common version unless one is given. Raises FailedError, SkippedError."""
         version = self.version(request.API_KEY) if version is None else version
         if self._connection is None or not self._connection.is_usable:
             self._connection = await self.connect()
-        return await self._connection.ask(request, version)
+        return await self._connection.send(request, version)
 
-    async def aside(self, address: str | None = None) -> Ask:
-        """Another `ask`, on a connection of its own: for what happens at the same time, or for the controller at this
-        address. Raises OSError."""
+    async def new_sender(self, address: str | None = None) -> Send:
+        """Return a function like `send` with its own connection, to the leader or to `address`. Raises OSError."""
         connection = await self.connect(address)
 
-        async def ask(request: Message, version: int | None = None) -> Any:
-            return await connection.ask(request, self.version(request.API_KEY) if version is None else version)
+        async def send(request: Message, version: int | None = None) -> Any:
+            return await connection.send(request, self.version(request.API_KEY) if version is None else version)
 
-        return ask
+        return send
 
-    async def ask_at_once(self, *requests: Message) -> list[Any]:
-        """The responses to requests that are sent at the same time, each on its own connection. Raises FailedError."""
-        connections = [await self.connect() for _ in requests]
-        answers: dict[int, Any] = {}
+    async def send_concurrently(self, *requests: Message) -> list[Any]:
+        """Send the requests concurrently, each on its own connection, and return the responses. Raises FailedError."""
+        return await concurrently(*[partial(await self.new_sender(), request) for request in requests])
 
-        async def ask(index: int) -> None:
-            request = requests[index]
-            answers[index] = await connections[index].ask(request, self.version(request.API_KEY))
-
-        try:
-            async with trio.open_nursery() as nursery:
-                for index in range(len(requests)):
-                    nursery.start_soon(ask, index)
-        except* FailedError as failures:
-            raise failures.exceptions[0] from None
-        return [answers[index] for index in range(len(requests))]
-
-    async def repeat(self, ask: Callable[[], Awaitable[T]], until: Callable[[T], bool]) -> T:
-        """Ask again until that is true for the answer, for `patience_s` at most; the last answer."""
-        deadline_s = trio.current_time() + self.settings.patience_s
-        while True:
-            answer = await ask()
-            if until(answer) or trio.current_time() >= deadline_s:
-                return answer
-            await trio.sleep(RETRY_S)
+    async def repeat(self, send: Callable[[], Awaitable[T]], until: Callable[[T], bool]) -> T:
+        """Call `send` until `until` accepts the result or the response timeout passes; return the last result."""
+        return await async_poll(send, self.settings.timeout_s, until=until, interval_s=RETRY_S)
 
     async def follow_leader(self) -> None:
-        """Wait for a leader that serves brokers, and judge that one from now on. Raises FailedError."""
-        nobody = BrokerHeartbeatRequestData(broker_id=self.random.choice(BROKER_IDS), broker_epoch=1)
+        """Wait for an active controller, and test that one from now on. Raises FailedError."""
+        heartbeat = BrokerHeartbeatRequestData(broker_id=self.random.choice(BROKER_IDS), broker_epoch=1)
         got: object = "none"
-        with trio.move_on_after(self.settings.patience_s):
+        with trio.move_on_after(self.settings.timeout_s):
             while got in ("none", ErrorCode.NOT_CONTROLLER):
                 with suppress(AskError, FailedError, OSError):
                     connecting = connected_to_leader(self.settings.addresses, CONNECT_TIMEOUT_S, self.settings.security)
                     async with connecting as (node, quorum):
                         self.address, self.quorum, self.log.leader_epoch = node.address, quorum, quorum.leader_epoch
                     self._connection = None
-                    got = (await self.ask(nobody)).error_code
+                    got = (await self.send(heartbeat)).error_code
                 await trio.sleep(RETRY_S)
             return
-        raise FailedError(f"a leader that serves brokers within {self.settings.patience_s:g} s", got)
+        raise FailedError(f"an active controller within {self.settings.timeout_s:g} s", got)
 
     async def cluster_id(self) -> str:
-        """What the controller says, else what the settings do. Raises SkippedError where nobody says it."""
+        """Return the cluster id from DescribeCluster, or else from the settings. Raises SkippedError without one."""
         if self._cluster_id is None and ApiKey.DESCRIBE_CLUSTER in self.versions:
-            answer = await self.ask(DescribeClusterRequestData(endpoint_type=CONTROLLERS))
-            expect(answer, error_code=ErrorCode.NONE)
-            self._cluster_id = answer.cluster_id
+            response = await self.send(DescribeClusterRequestData(endpoint_type=EndpointType.CONTROLLER))
+            expect(response, error_code=ErrorCode.NONE)
+            self._cluster_id = response.cluster_id
         self._cluster_id = self._cluster_id or self.settings.cluster_id
         if self._cluster_id is None:
-            raise SkippedError("--cluster-id: this controller does not say it")
+            raise SkippedError("needs --cluster-id: this controller does not report it")
         return self._cluster_id
 
     async def facts(self) -> report.Target:
-        """What reports say of it."""
+        """Describe the controller for the report."""
         async with self.case():
             with suppress(FailedError, SkippedError):
                 await self.cluster_id()
@@ -250,56 +230,55 @@ class Controller:
             api_versions=self.versions,
         )
 
-    async def broker(self, ask: Ask | None = None) -> Broker:
-        """A new broker, which has not registered. It sends its requests with `ask`."""
+    async def broker(self, send: Send | None = None) -> Broker:
+        """Return a new, unregistered broker, which sends its requests with `send` if given."""
         broker_id = self.random.choice(BROKER_IDS)
-        broker = Broker(broker_id, await self.cluster_id(), self.features, ask or self.ask, self.random)
+        broker = Broker(broker_id, await self.cluster_id(), self.features, send or self.send, self.random)
         self._brokers.append(broker)
         return broker
 
     async def live_brokers(self, number: int) -> list[Broker]:
-        """New brokers that are unfenced. Raises FailedError."""
+        """Return new brokers that are registered and unfenced. Raises FailedError."""
         brokers = [await self.broker() for _ in range(number)]
         for broker in brokers:
             await broker.serve()
         return brokers
 
     async def registration(self, broker: Broker) -> BrokerRegistration:
-        """What the metadata log says of a broker now. Raises FailedError."""
+        """Return the broker's registration in the metadata log. Raises FailedError."""
         await self.log.read()
         found = self.log.image.brokers.get(broker.id)
         if found is None:
-            raise FailedError(f"broker {broker.id} in the metadata log", "it is not there")
+            raise FailedError(f"broker {broker.id} in the metadata log", "no such broker")
         return found
 
     def topic_name(self, end: str = "") -> str:
-        """A new one, of a topic that is deleted at the end of the case if there is one then."""
+        """Return an unused topic name. A topic of that name is deleted when the case ends."""
         self._topics.append(f"{self.prefix}{next(self._numbers)}{end}")
         return self._topics[-1]
 
     async def topic(self, *replicas: Sequence[Broker]) -> str:
-        """The name of a new topic, with a partition for each of `replicas`. Raises FailedError."""
+        """Create a topic with a partition for each of `replicas`, and return its name. Raises FailedError."""
         name = self.topic_name()
         assignments = [
             CreatableReplicaAssignment(partition_index=index, broker_ids=[each.id for each in brokers])
             for index, brokers in enumerate(replicas)
         ]
         topic = CreatableTopic(name=name, num_partitions=-1, replication_factor=-1, assignments=assignments)
-        answer = await self.ask(CreateTopicsRequestData(topics=[topic]))
-        expect(answer.topics[0], error_code=ErrorCode.NONE)
-        self.topic_ids[name] = answer.topics[0].topic_id
+        response = await self.send(CreateTopicsRequestData(topics=[topic]))
+        expect(response.topics[0], error_code=ErrorCode.NONE)
+        self.topic_ids[name] = response.topics[0].topic_id
         return name
 
-    def ask_at_end(self, request: Message) -> None:
-        """Send a request when the case ends, which removes something that it makes."""
+    def send_at_end(self, request: Message) -> None:
+        """Send a clean-up request when the case ends."""
         self._last_requests.append(request)
 
     async def _remove(self) -> None:
-        """Remove what the case has made; what cannot be removed stays, and is in nobody's way."""
-        last_requests, self._last_requests = self._last_requests, []
+        """Remove what the case has created. Leftovers are harmless, because their ids and names are not reused."""
+        requests, self._last_requests = self._last_requests, []
         topics, self._topics = self._topics, []
         brokers, self._brokers = self._brokers, []
-        requests = last_requests
         if topics:
             _, highest = self.versions.get(ApiKey.DELETE_TOPICS, (0, -1))
             states = [DeleteTopicState(name=name) for name in topics]
@@ -308,4 +287,4 @@ class Controller:
         requests += [UnregisterBrokerRequestData(broker_id=each.id) for each in brokers if each.epoch >= 0]
         for request in requests:
             with suppress(FailedError, SkippedError, OSError):
-                await self.ask(request)
+                await self.send(request)

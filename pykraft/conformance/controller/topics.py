@@ -25,39 +25,39 @@ from pykraft.protocol.messages.create_topics_response import CreatableTopicResul
 from pykraft.protocol.messages.delete_topics_request import DeleteTopicsRequestData, DeleteTopicState
 from pykraft.protocol.uuids import METADATA_TOPIC_ID, ZERO_UUID, uuid_to_text
 
-GROUP: Final = Group[Controller]("C-TOP", "topics")
+GROUP: Final = Group[Controller]("C-TOP", "topic creation and deletion")
 NAME_LENGTH_MAX: Final = 249
 CREATED: Final = on("CreateTopics", change={"topics": {"error_code": "NONE"}})
 DELETED: Final = on("DeleteTopics", change={"responses": {"error_code": "NONE"}})
 
 
 def topic(name: str, partitions: int = 1, replicas: int = 1, **fields: Any) -> CreatableTopic:
-    """A topic to create."""
+    """Build an entry of a CreateTopics request."""
     return CreatableTopic(name=name, num_partitions=partitions, replication_factor=replicas, **fields)
 
 
 async def create(controller: Controller, *topics: CreatableTopic, **fields: Any) -> dict[str, CreatableTopicResult]:
-    """What is answered for each topic."""
-    answer = await controller.ask(CreateTopicsRequestData(topics=list(topics), **fields))
-    return {each.name: each for each in answer.topics}
+    """Send CreateTopics and return the results by topic name."""
+    response = await controller.send(CreateTopicsRequestData(topics=list(topics), **fields))
+    return {each.name: each for each in response.topics}
 
 
-async def refusals(controller: Controller, code: object, topics: Mapping[str, CreatableTopic]) -> None:
-    """Each of these topics has to be refused, were it only validated; the keys say what is wrong with them."""
+async def expect_rejected(controller: Controller, code: object, topics: Mapping[str, CreatableTopic]) -> None:
+    """Expect the error `code` for each topic, with ValidateOnly. The keys describe what is invalid."""
     found = {}
-    for what, each in topics.items():
-        found[what] = only(list((await create(controller, each, validate_only=True)).values())).error_code
+    for label, each in topics.items():
+        found[label] = only(list((await create(controller, each, validate_only=True)).values())).error_code
     expect_errors(dict.fromkeys(topics, code), found)
 
 
 async def delete(controller: Controller, *states: DeleteTopicState) -> list[int]:
-    """The errors of a deletion, one for each entry of the answer."""
-    answer = await controller.ask(DeleteTopicsRequestData(topics=list(states), timeout_ms=5000))
-    return [each.error_code for each in answer.responses]
+    """Send DeleteTopics and return the error code of each entry of the response."""
+    response = await controller.send(DeleteTopicsRequestData(topics=list(states), timeout_ms=5000))
+    return [each.error_code for each in response.responses]
 
 
 @GROUP.case(
-    "C-TOP-01", Level.MUST, "a topic is created, and the answer says how",
+    "C-TOP-01", Level.MUST, "CreateTopics creates the topic and returns its id, counts and configs",
     source="ReplicationControlManagerTest.testCreateTopics",
     mutant=on("CreateTopics", change={"topics": {"num_partitions": 1}}),
 )  # fmt: skip
@@ -67,16 +67,16 @@ async def created(controller: Controller) -> None:
     found = (await create(controller, topic(name, 2, 3)))[name]
     expect(found, error_code=ErrorCode.NONE, num_partitions=2, replication_factor=3)
     require(found.configs, "the configs of the topic", "none")
-    require(found.topic_id not in (ZERO_UUID, METADATA_TOPIC_ID), "an id of its own", uuid_to_text(found.topic_id))
+    require(found.topic_id not in (ZERO_UUID, METADATA_TOPIC_ID), "a new topic id", uuid_to_text(found.topic_id))
     await controller.log.read()
     made = controller.log.image.topics_by_name.get(name)
     replicas = made and [len(set(each.replicas)) for each in made.partitions.values()]
     require(replicas == [3, 3], "2 partitions with 3 replicas each in the metadata log", replicas)
-    require(made and made.id == found.topic_id, "the id that the metadata log has", uuid_to_text(found.topic_id))
+    require(made and made.id == found.topic_id, "the topic id of the metadata log", uuid_to_text(found.topic_id))
 
 
 @GROUP.case(
-    "C-TOP-02", Level.SHOULD, "a topic can leave the numbers of partitions and replicas to the controller",
+    "C-TOP-02", Level.SHOULD, "NumPartitions and ReplicationFactor of -1 use the controller's defaults",
     source="KIP-464", mutant=on("CreateTopics", change={"topics": {"num_partitions": -1}}),
 )  # fmt: skip
 async def default_numbers(controller: Controller) -> None:
@@ -84,11 +84,11 @@ async def default_numbers(controller: Controller) -> None:
     name = controller.topic_name()
     found = (await create(controller, topic(name, -1, -1), validate_only=True))[name]
     expect(found, error_code=ErrorCode.NONE)
-    require(found.num_partitions > 0, "some partitions", found.num_partitions)
+    require(found.num_partitions > 0, "NumPartitions above 0", found.num_partitions)
 
 
 @GROUP.case(
-    "C-TOP-03", Level.MUST, "a name that is taken, or comes twice in a request, is refused",
+    "C-TOP-03", Level.MUST, "an existing name gets TOPIC_ALREADY_EXISTS, and a duplicate entry INVALID_REQUEST",
     source="ControllerApisTest.testCreateTopics",
     mutant=on("CreateTopics", nth=2, change={"topics": {"error_code": "NONE"}}),
 )  # fmt: skip
@@ -96,26 +96,26 @@ async def taken(controller: Controller) -> None:
     taken = (await new_partition(controller, *await controller.live_brokers(1))).topic
     twice = controller.topic_name()
     found = {
-        "taken": (await create(controller, topic(taken)))[taken].error_code,
-        "twice": (await create(controller, topic(twice), topic(twice)))[twice].error_code,
+        "existing": (await create(controller, topic(taken)))[taken].error_code,
+        "duplicate": (await create(controller, topic(twice), topic(twice)))[twice].error_code,
     }
-    expect_errors({"taken": ErrorCode.TOPIC_ALREADY_EXISTS, "twice": ErrorCode.INVALID_REQUEST}, found)
+    expect_errors({"existing": ErrorCode.TOPIC_ALREADY_EXISTS, "duplicate": ErrorCode.INVALID_REQUEST}, found)
 
 
 @GROUP.case(
-    "C-TOP-04", Level.MUST, "names that no topic can have are refused",
+    "C-TOP-04", Level.MUST, "an illegal topic name gets INVALID_TOPIC_EXCEPTION",
     source="ReplicationControlManagerTest.testValidateNewTopicNames", mutant=CREATED,
 )  # fmt: skip
 async def names(controller: Controller) -> None:
     await controller.live_brokers(1)
     long = controller.prefix.ljust(NAME_LENGTH_MAX, "a")
     bad = {repr(name): topic(name) for name in ("", ".", "..", "a b", "ä")}
-    await refusals(controller, ErrorCode.INVALID_TOPIC_EXCEPTION, {**bad, "250 characters": topic(long + "a")})
+    await expect_rejected(controller, ErrorCode.INVALID_TOPIC_EXCEPTION, {**bad, "250 characters": topic(long + "a")})
     expect((await create(controller, topic(long), validate_only=True))[long], error_code=ErrorCode.NONE)
 
 
 @GROUP.case(
-    "C-TOP-05", Level.MUST, "nobody creates __cluster_metadata",
+    "C-TOP-05", Level.MUST, "CreateTopics for __cluster_metadata is rejected",
     source="ControllerApis.createTopics", mutant=CREATED,
 )  # fmt: skip
 async def own_topic(controller: Controller) -> None:
@@ -124,24 +124,24 @@ async def own_topic(controller: Controller) -> None:
     if controller.settings.like_kafka is not None:
         is_invalid = controller.release.refuses_own_topic_as_invalid
         code = ErrorCode.INVALID_REQUEST if is_invalid else ErrorCode.TOPIC_AUTHORIZATION_FAILED
-    await refusals(controller, code, {"__cluster_metadata": topic("__cluster_metadata")})
+    await expect_rejected(controller, code, {"__cluster_metadata": topic("__cluster_metadata")})
 
 
 @GROUP.case(
-    "C-TOP-06", Level.MUST, "impossible numbers of partitions and replicas are refused",
+    "C-TOP-06", Level.MUST, "invalid counts get INVALID_PARTITIONS or INVALID_REPLICATION_FACTOR",
     source="ReplicationControlManager.createTopic", mutant=CREATED,
 )  # fmt: skip
 async def numbers(controller: Controller) -> None:
     await controller.live_brokers(1)
     name = controller.topic_name()
     factors = {f"replication factor {number}": topic(name, replicas=number) for number in (0, -2, 999)}
-    await refusals(controller, ErrorCode.INVALID_REPLICATION_FACTOR, factors)
+    await expect_rejected(controller, ErrorCode.INVALID_REPLICATION_FACTOR, factors)
     partitions = {f"{number} partitions": topic(name, number) for number in (0, -2)}
-    await refusals(controller, ErrorCode.INVALID_PARTITIONS, partitions)
+    await expect_rejected(controller, ErrorCode.INVALID_PARTITIONS, partitions)
 
 
 @GROUP.case(
-    "C-TOP-07", Level.SHOULD, "configs that make no sense are refused",
+    "C-TOP-07", Level.SHOULD, "CreateTopics with an unknown config or an invalid value gets INVALID_CONFIG",
     source="ReplicationControlManagerTest.testCreateTopicsWithConfigs", mutant=CREATED,
 )  # fmt: skip
 async def configs(controller: Controller) -> None:
@@ -149,7 +149,7 @@ async def configs(controller: Controller) -> None:
     name = controller.topic_name()
     wrong = {"retention.ms": "soon", "cleanup.policy": None, "no.such.config": "1"}
     topics = {key: topic(name, configs=[CreatableTopicConfig(key, value)]) for key, value in wrong.items()}
-    await refusals(controller, ErrorCode.INVALID_CONFIG, topics)
+    await expect_rejected(controller, ErrorCode.INVALID_CONFIG, topics)
 
 
 def _assigned(name: str, *replicas: Sequence[int], indexes: Sequence[int] | None = None) -> CreatableTopic:
@@ -161,7 +161,7 @@ def _assigned(name: str, *replicas: Sequence[int], indexes: Sequence[int] | None
 
 
 @GROUP.case(
-    "C-TOP-08", Level.MUST, "impossible assignments are refused",
+    "C-TOP-08", Level.MUST, "an invalid manual assignment gets INVALID_REPLICA_ASSIGNMENT",
     source="ReplicationControlManagerTest.testValidateBadManualPartitionAssignments", mutant=CREATED,
 )  # fmt: skip
 async def assignments(controller: Controller) -> None:
@@ -170,17 +170,17 @@ async def assignments(controller: Controller) -> None:
     name = controller.topic_name()
     topics = {
         "a partition is missing": _assigned(name, [a.id], [b.id], indexes=(0, 2)),
-        "a broker twice": _assigned(name, [a.id, a.id]),
+        "a duplicate replica": _assigned(name, [a.id, a.id]),
         "an unknown broker": _assigned(name, [a.id, unknown.id]),
         "different numbers of replicas": _assigned(name, [a.id], [a.id, b.id]),
         "no replicas": _assigned(name, []),
         "only fenced brokers": _assigned(name, [fenced.id]),
     }
-    await refusals(controller, ErrorCode.INVALID_REPLICA_ASSIGNMENT, topics)
+    await expect_rejected(controller, ErrorCode.INVALID_REPLICA_ASSIGNMENT, topics)
 
 
 @GROUP.case(
-    "C-TOP-09", Level.MUST, "a fenced broker gets a replica, and is neither leader nor in sync",
+    "C-TOP-09", Level.MUST, "a fenced broker can be assigned a replica, but is neither leader nor in the ISR",
     source="ReplicationControlManagerTest.testCreateTopicsISRInvariants",
     mutant=on("CreateTopics", change={"topics": {"topic_id": "AAAAAAAAAAAAAAAAAAAAAQ"}}),
 )  # fmt: skip
@@ -192,10 +192,10 @@ async def fenced_replica(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-TOP-10", Level.MUST, "a topic that is refused keeps no other from being created",
+    "C-TOP-10", Level.MUST, "a rejected topic does not prevent the creation of the others in the request",
     source="ReplicationControlManagerTest.testCreateTopics", mutant=CREATED,
 )  # fmt: skip
-async def good_and_bad(controller: Controller) -> None:
+async def errors_by_topic(controller: Controller) -> None:
     await controller.live_brokers(1)
     good, bad = controller.topic_name(), controller.topic_name()
     found = await create(controller, topic(bad, 0), topic(good))
@@ -206,7 +206,7 @@ async def good_and_bad(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-TOP-11", Level.MUST, "what is only validated is not created",
+    "C-TOP-11", Level.MUST, "CreateTopics with ValidateOnly creates no topic",
     source="ReplicationControlManagerTest.testCreateTopicsWithValidateOnlyFlag",
     mutant=on("CreateTopics", nth=2, change={"topics": {"error_code": "TOPIC_ALREADY_EXISTS"}}),
 )  # fmt: skip
@@ -216,14 +216,14 @@ async def only_validated(controller: Controller) -> None:
     for _ in range(2):
         expect((await create(controller, topic(name), validate_only=True))[name], error_code=ErrorCode.NONE)
     await controller.log.read()
-    require(name not in controller.log.image.topics_by_name, "no such topic in the metadata log", "it is there")
+    require(name not in controller.log.image.topics_by_name, "no such topic in the metadata log", "the topic")
 
 
 @GROUP.case(
-    "C-TOP-12", Level.KAFKA, "a time-out of 0 ms is over at once, and nothing is created",
+    "C-TOP-12", Level.KAFKA, "CreateTopics with TimeoutMs 0 gets REQUEST_TIMED_OUT and creates no topic",
     source="QuorumControllerTest.testTimeouts", mutant=CREATED,
 )  # fmt: skip
-async def no_time(controller: Controller) -> None:
+async def zero_timeout(controller: Controller) -> None:
     await controller.live_brokers(1)
     name = controller.topic_name()
     expect((await create(controller, topic(name), timeout_ms=0))[name], error_code=ErrorCode.REQUEST_TIMED_OUT)
@@ -231,7 +231,7 @@ async def no_time(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-TOP-13", Level.MUST, "topics are deleted by name and by id, and are gone then",
+    "C-TOP-13", Level.MUST, "DeleteTopics deletes a topic by name and by topic id",
     source="ReplicationControlManagerTest.testDeleteTopics", mutant=DELETED,
 )  # fmt: skip
 async def deleted(controller: Controller) -> None:
@@ -249,11 +249,11 @@ async def deleted(controller: Controller) -> None:
         "by id": ErrorCode.NONE,
         "by id again": ErrorCode.UNKNOWN_TOPIC_ID,
     }
-    expect_errors(wanted, {what: only(codes) for what, codes in found.items()})
+    expect_errors(wanted, {label: only(codes) for label, codes in found.items()})
 
 
 @GROUP.case(
-    "C-TOP-14", Level.SHOULD, "a deletion that is not clear deletes nothing",
+    "C-TOP-14", Level.SHOULD, "DeleteTopics with ambiguous or duplicate entries gets INVALID_REQUEST",
     source="ControllerApisTest.testInvalidDeleteTopicsRequest", mutant=DELETED,
 )  # fmt: skip
 async def unclear_deletion(controller: Controller) -> None:
@@ -261,18 +261,18 @@ async def unclear_deletion(controller: Controller) -> None:
     by_name, by_id = DeleteTopicState(name=partition.topic), DeleteTopicState(topic_id=partition.topic_id)
     requests = {
         "neither name nor id": [DeleteTopicState()],
-        "name and id": [DeleteTopicState(name=partition.topic, topic_id=partition.topic_id)],
-        "the name twice": [by_name, by_name],
-        "the id twice": [by_id, by_id],
-        "the name, and the id": [by_name, by_id],
+        "name and id in one entry": [DeleteTopicState(name=partition.topic, topic_id=partition.topic_id)],
+        "duplicate name": [by_name, by_name],
+        "duplicate id": [by_id, by_id],
+        "name and id in two entries": [by_name, by_id],
     }
-    found = {what: max(await delete(controller, *states), default=0) for what, states in requests.items()}
+    found = {label: max(await delete(controller, *states), default=0) for label, states in requests.items()}
     expect_errors(dict.fromkeys(requests, ErrorCode.INVALID_REQUEST), found)
     await partition.state()
 
 
 @GROUP.case(
-    "C-TOP-15", Level.MUST, "partitions can be added, not taken away",
+    "C-TOP-15", Level.MUST, "CreatePartitions can only increase the partition count, with matching assignments",
     source="ReplicationControlManagerTest.testCreatePartitions",
     mutant=on("CreatePartitions", change={"results": {"error_code": "NONE"}}),
 )  # fmt: skip
@@ -280,45 +280,45 @@ async def more_partitions(controller: Controller) -> None:
     a, b = await controller.live_brokers(2)
     name = await controller.topic([a], [b])
 
-    async def ask(count: int, *brokers: Sequence[Broker], topic: str = name) -> int:
+    async def send(count: int, *brokers: Sequence[Broker], topic: str = name) -> int:
         assignments = [CreatePartitionsAssignment([each.id for each in replicas]) for replicas in brokers]
         wanted = CreatePartitionsTopic(topic, count, assignments or None)
-        answer = await controller.ask(CreatePartitionsRequestData([wanted], timeout_ms=5000))
-        return int(only(answer.results).error_code)
+        response = await controller.send(CreatePartitionsRequestData([wanted], timeout_ms=5000))
+        return int(only(response.results).error_code)
 
     found = {
-        "as many": await ask(2),
-        "fewer": await ask(1),
-        "an unknown topic": await ask(3, topic=controller.topic_name()),
-        "one more, two assignments": await ask(3, [a], [b]),
-        "one more, on two brokers": await ask(3, [a, b]),
-        "one more": await ask(3, [a]),
+        "same count": await send(2),
+        "lower count": await send(1),
+        "an unknown topic": await send(3, topic=controller.topic_name()),
+        "one new partition, two assignments": await send(3, [a], [b]),
+        "another replication factor": await send(3, [a, b]),
+        "one new partition": await send(3, [a]),
     }
     wanted = {
-        "as many": ErrorCode.INVALID_PARTITIONS,
-        "fewer": ErrorCode.INVALID_PARTITIONS,
+        "same count": ErrorCode.INVALID_PARTITIONS,
+        "lower count": ErrorCode.INVALID_PARTITIONS,
         "an unknown topic": ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
-        "one more, two assignments": ErrorCode.INVALID_REPLICA_ASSIGNMENT,
-        "one more, on two brokers": ErrorCode.INVALID_REPLICA_ASSIGNMENT,
-        "one more": ErrorCode.NONE,
+        "one new partition, two assignments": ErrorCode.INVALID_REPLICA_ASSIGNMENT,
+        "another replication factor": ErrorCode.INVALID_REPLICA_ASSIGNMENT,
+        "one new partition": ErrorCode.NONE,
     }
     expect_errors(wanted, found)
 
 
 @GROUP.case(
-    "C-TOP-16", Level.MUST, "of two requests for the same name only one creates the topic",
+    "C-TOP-16", Level.MUST, "of concurrent CreateTopics requests for one name, only one succeeds",
     source="ReplicationControlManager.createTopics", mutant=CREATED,
 )  # fmt: skip
-async def racing(controller: Controller) -> None:
+async def concurrent(controller: Controller) -> None:
     await controller.live_brokers(1)
     name = controller.topic_name()
-    answers = await controller.ask_at_once(*(CreateTopicsRequestData([topic(name)]) for _ in range(5)))
-    codes = sorted(only(each.topics).error_code for each in answers)
-    require(codes == [0, 36, 36, 36, 36], "error 0 once, then 36", codes)
+    responses = await controller.send_concurrently(*(CreateTopicsRequestData([topic(name)]) for _ in range(5)))
+    codes = sorted(only(each.topics).error_code for each in responses)
+    require(codes == [0, 36, 36, 36, 36], "one NONE (0), else TOPIC_ALREADY_EXISTS (36)", codes)
 
 
 @GROUP.case(
-    "C-TOP-17", Level.MUST, "a name that differs from another one only in . and _ is refused",
+    "C-TOP-17", Level.MUST, "a name that collides with another in '.' and '_' gets INVALID_TOPIC_EXCEPTION",
     source="ReplicationControlManager.validateNewTopicNames; metrics of brokers would collide", mutant=on(
         "CreateTopics", nth=2, change={"topics": {"error_code": "NONE"}}
     ),
@@ -327,14 +327,16 @@ async def colliding(controller: Controller) -> None:
     await controller.live_brokers(1)
     dotted = controller.topic_name(".a.b")
     expect((await create(controller, topic(dotted)))[dotted], error_code=ErrorCode.NONE)
-    await refusals(controller, ErrorCode.INVALID_TOPIC_EXCEPTION, {"_ for .": topic(dotted.replace(".", "_"))})
+    await expect_rejected(
+        controller, ErrorCode.INVALID_TOPIC_EXCEPTION, {"'_' in place of '.'": topic(dotted.replace(".", "_"))}
+    )
 
 
 @GROUP.case(
-    "C-TOP-18", Level.MUST, "a topic that is deleted and created again has another id",
+    "C-TOP-18", Level.MUST, "a topic that is deleted and created again gets a new topic id",
     source="KIP-516", mutant=on("CreateTopics", change={"topics": {"topic_id": "AAAAAAAAAAAAAAAAAAAAzA"}}),
 )  # fmt: skip
-async def again(controller: Controller) -> None:
+async def recreated(controller: Controller) -> None:
     await controller.live_brokers(1)
     name, ids = controller.topic_name(), []
     for _ in range(2):
@@ -342,11 +344,11 @@ async def again(controller: Controller) -> None:
         expect(found, error_code=ErrorCode.NONE)
         ids.append(found.topic_id)
         await delete(controller, DeleteTopicState(name=name))
-    require(ids[0] != ids[1], "another id", uuid_to_text(ids[0]))
+    require(ids[0] != ids[1], "a new topic id", uuid_to_text(ids[0]))
 
 
 @GROUP.case(
-    "C-TOP-19", Level.SHOULD, "a topic cannot have both a number of partitions and assignments",
+    "C-TOP-19", Level.SHOULD, "Assignments together with NumPartitions or ReplicationFactor gets INVALID_REQUEST",
     source="ReplicationControlManager.createTopic", mutant=CREATED,
 )  # fmt: skip
 async def number_and_assignments(controller: Controller) -> None:
@@ -356,11 +358,11 @@ async def number_and_assignments(controller: Controller) -> None:
         "2 partitions": topic(controller.topic_name(), 2, -1, assignments=assignments),
         "replication factor 2": topic(controller.topic_name(), -1, 2, assignments=assignments),
     }
-    await refusals(controller, ErrorCode.INVALID_REQUEST, topics)
+    await expect_rejected(controller, ErrorCode.INVALID_REQUEST, topics)
 
 
 @GROUP.case(
-    "C-TOP-20", Level.MUST, "a topic has the configs that it is created with, and no later one of its name has them",
+    "C-TOP-20", Level.MUST, "a topic gets the configs of CreateTopics, and a recreated topic does not inherit them",
     source="ReplicationControlManagerTest.testCreateTopicsWithConfigs; ConfigurationControlManager.deleteTopicConfigs",
     mutant=on("CreateTopics", change={"topics": {"configs": []}}),
 )  # fmt: skip
@@ -370,9 +372,9 @@ async def own_configs(controller: Controller) -> None:
     for wanted in ([CreatableTopicConfig(key, value)], []):
         found = (await create(controller, topic(name, configs=wanted)))[name]
         expect(found, error_code=ErrorCode.NONE)
-        answered = [each.value for each in found.configs or () if each.name == key]
-        is_right = answered == [value] if wanted else answered and value not in answered
-        require(is_right, f"{key} {value if wanted else 'with its default'}", answered)
+        returned = [each.value for each in found.configs or () if each.name == key]
+        is_right = returned == [value] if wanted else returned and value not in returned
+        require(is_right, f"{key} {value if wanted else 'with its default'}", returned)
         await controller.log.read()
         recorded = dict(controller.log.image.topic_configs(name))
         require(recorded == {each.name: each.value for each in wanted}, wanted or "no configs", recorded)
@@ -380,34 +382,34 @@ async def own_configs(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-TOP-21", Level.KAFKA, "a request for more than 10,000 partitions is refused",
+    "C-TOP-21", Level.KAFKA, "CreateTopics for more than 10,000 partitions gets POLICY_VIOLATION",
     source="ReplicationControlManager.createTopics; QuorumController.MAX_RECORDS_PER_USER_OP", since="3.5",
     mutant=CREATED,
 )  # fmt: skip
 async def too_many_partitions(controller: Controller) -> None:
     await controller.live_brokers(1)
     topics = {"10,001 partitions": topic(controller.topic_name(), 10_001)}
-    await refusals(controller, ErrorCode.POLICY_VIOLATION, topics)
+    await expect_rejected(controller, ErrorCode.POLICY_VIOLATION, topics)
 
 
 @GROUP.case(
-    "C-TOP-22", Level.KAFKA, "a deletion with a time-out of 0 ms deletes nothing",
+    "C-TOP-22", Level.KAFKA, "DeleteTopics with TimeoutMs 0 gets REQUEST_TIMED_OUT and deletes no topic",
     source="QuorumControllerTest.testTimeouts", mutant=DELETED,
 )  # fmt: skip
-async def no_time_to_delete(controller: Controller) -> None:
+async def zero_timeout_deletion(controller: Controller) -> None:
     partition = await new_partition(controller, *await controller.live_brokers(1))
-    answer = await controller.ask(DeleteTopicsRequestData([DeleteTopicState(name=partition.topic)], timeout_ms=0))
-    expect(only(answer.responses), error_code=ErrorCode.REQUEST_TIMED_OUT)
+    response = await controller.send(DeleteTopicsRequestData([DeleteTopicState(name=partition.topic)], timeout_ms=0))
+    expect(only(response.responses), error_code=ErrorCode.REQUEST_TIMED_OUT)
     await partition.expect_unchanged()
 
 
 @GROUP.case(
-    "C-TOP-23", Level.SHOULD, "a topic that comes twice in CreatePartitions is refused",
+    "C-TOP-23", Level.SHOULD, "a duplicate topic in CreatePartitions gets INVALID_REQUEST",
     source="ControllerApisTest.testCreatePartitionsRequest",
     mutant=on("CreatePartitions", change={"results": {"error_code": "NONE"}}),
 )  # fmt: skip
 async def partitions_twice(controller: Controller) -> None:
     partition = await new_partition(controller, *await controller.live_brokers(1))
     wanted = [CreatePartitionsTopic(partition.topic, count, None) for count in (2, 3)]
-    answer = await controller.ask(CreatePartitionsRequestData(wanted, timeout_ms=5000))
-    expect(only(answer.results), error_code=ErrorCode.INVALID_REQUEST)
+    response = await controller.send(CreatePartitionsRequestData(wanted, timeout_ms=5000))
+    expect(only(response.results), error_code=ErrorCode.INVALID_REQUEST)

@@ -1,4 +1,4 @@
-"""C-VOT: Vote, BeginQuorumEpoch and EndQuorumEpoch, with which controllers find their leader."""
+"""C-VOT: Vote, BeginQuorumEpoch and EndQuorumEpoch, with which controllers elect the quorum leader."""
 
 from __future__ import annotations
 
@@ -16,7 +16,13 @@ from pykraft.conformance.case import (
     require,
 )
 from pykraft.conformance.controller.metadata_log import metadata_partition
-from pykraft.conformance.controller.quorum_requests import begin_epoch, describe, end_epoch, leads_to_the_leader, vote
+from pykraft.conformance.controller.quorum_requests import (
+    begin_epoch,
+    describe,
+    end_epoch,
+    expect_leader_endpoint,
+    vote,
+)
 from pykraft.conformance.controller.target import BROKER_IDS, Controller
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
@@ -34,26 +40,26 @@ VOTE_ACCEPTED: Final = on("Vote", change={"error_code": "NONE", "topics": {"part
 
 
 async def candidacy(controller: Controller, higher_by: int = 0) -> dict[str, Any]:
-    """The fields of a Vote for a stranger at the present epoch, or at a later one."""
+    """Return the Vote fields of a non-voter, at the current epoch plus `higher_by`."""
     epoch = (await describe(controller)).leader_epoch + higher_by
-    stranger = controller.random.choice(BROKER_IDS)
-    return {"candidate_epoch": epoch, "candidate_id": stranger, "last_offset_epoch": 0, "last_offset": LONG_LOG}
+    non_voter = controller.random.choice(BROKER_IDS)
+    return {"candidate_epoch": epoch, "candidate_id": non_voter, "last_offset_epoch": 0, "last_offset": LONG_LOG}
 
 
 async def partition_of(controller: Controller, request: Message) -> Any:
-    """The partition in the answer. Raises FailedError when there is none."""
-    answer = await controller.ask(request)
-    expect(answer, error_code=ErrorCode.NONE)
-    return metadata_partition(answer.topics)
+    """Send the request and return the metadata partition. Raises FailedError when the response has none."""
+    response = await controller.send(request)
+    expect(response, error_code=ErrorCode.NONE)
+    return metadata_partition(response.topics)
 
 
-async def leads_on(controller: Controller, before: Quorum) -> None:
+async def expect_same_leader(controller: Controller, before: Quorum) -> None:
     """Raises FailedError unless the leader and its epoch are as before."""
     expect(await describe(controller), leader_id=before.leader_id, leader_epoch=before.leader_epoch)
 
 
 @GROUP.case(
-    "C-VOT-01", Level.MUST, "a controller of another cluster is refused, one that does not say its cluster is not",
+    "C-VOT-01", Level.MUST, "a wrong ClusterId gets INCONSISTENT_CLUSTER_ID, and a null ClusterId is accepted",
     source="KafkaRaftClientTest.testVoteRequestClusterIdValidation", mutant=VOTE_ACCEPTED,
 )  # fmt: skip
 async def another_cluster(controller: Controller) -> None:
@@ -62,13 +68,13 @@ async def another_cluster(controller: Controller) -> None:
     fields = (vote, await candidacy(controller)), (begin_epoch, leader), (end_epoch, leader)
     other = uuid_to_text(random_uuid(controller.random))
     for request, partition in fields:
-        answer = await controller.ask(request(cluster_id=other, **partition))
-        expect(answer, error_code=ErrorCode.INCONSISTENT_CLUSTER_ID)
-        expect(await controller.ask(request(**partition)), error_code=ErrorCode.NONE)
+        response = await controller.send(request(cluster_id=other, **partition))
+        expect(response, error_code=ErrorCode.INCONSISTENT_CLUSTER_ID)
+        expect(await controller.send(request(**partition)), error_code=ErrorCode.NONE)
 
 
 @GROUP.case(
-    "C-VOT-02", Level.SHOULD, "another topic or partition than that of the metadata is refused",
+    "C-VOT-02", Level.SHOULD, "a request for anything but the metadata partition gets INVALID_REQUEST",
     source="KafkaRaftClient.handleVoteRequest", mutant=VOTE_ACCEPTED,
 )  # fmt: skip
 async def another_topic(controller: Controller) -> None:
@@ -83,12 +89,12 @@ async def another_topic(controller: Controller) -> None:
         "BeginQuorumEpoch of partition 1": begin_epoch(partition_index=1, **leader),
         "EndQuorumEpoch of partition 1": end_epoch(partition_index=1, **leader),
     }
-    codes = {what: (await controller.ask(request)).error_code for what, request in requests.items()}
+    codes = {label: (await controller.send(request)).error_code for label, request in requests.items()}
     expect_errors(dict.fromkeys(requests, ErrorCode.INVALID_REQUEST), codes)
 
 
 @GROUP.case(
-    "C-VOT-03", Level.MUST, "the leader of an earlier epoch learns who leads now",
+    "C-VOT-03", Level.MUST, "a stale BeginQuorumEpoch or EndQuorumEpoch gets FENCED_LEADER_EPOCH and the leader",
     source="KafkaRaftClientTest.testEndQuorumIgnoredAsLeaderIfOlderEpoch",
     mutant=on("EndQuorumEpoch", change={"topics": {"partitions": {"leader_epoch": 0}}}),
 )  # fmt: skip
@@ -104,11 +110,11 @@ async def earlier_leader(controller: Controller) -> None:
             leader_id=quorum.leader_id,
             leader_epoch=quorum.leader_epoch,
         )
-    await leads_on(controller, quorum)
+    await expect_same_leader(controller, quorum)
 
 
 @GROUP.case(
-    "C-VOT-04", Level.MUST, "a candidate of an earlier epoch gets no vote, and learns who leads now",
+    "C-VOT-04", Level.MUST, "a Vote with a stale epoch gets FENCED_LEADER_EPOCH and the current leader",
     source="KafkaRaftClientTest.testHandleInvalidVoteRequestWithOlderEpoch", mutant=VOTE_ACCEPTED,
 )  # fmt: skip
 async def earlier_candidate(controller: Controller) -> None:
@@ -126,7 +132,7 @@ async def earlier_candidate(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-VOT-05", Level.MUST, "there is no vote against a leader in its own epoch",
+    "C-VOT-05", Level.MUST, "the leader grants no Vote in its own epoch",
     source="KafkaRaftClientTest.testLeaderIgnoreVoteRequestOnSameEpoch", mutant=GRANTED,
 )  # fmt: skip
 async def same_epoch(controller: Controller) -> None:
@@ -134,51 +140,51 @@ async def same_epoch(controller: Controller) -> None:
     partition = await partition_of(controller, vote(**await candidacy(controller)))
     expect(partition, error_code=one_of(ErrorCode.NONE, ErrorCode.INCONSISTENT_VOTER_SET), vote_granted=False)
     expect(partition, leader_id=quorum.leader_id, leader_epoch=quorum.leader_epoch)
-    await leads_on(controller, quorum)
+    await expect_same_leader(controller, quorum)
 
 
 @GROUP.case(
-    "C-VOT-06", Level.SHOULD, "impossible candidates are refused",
+    "C-VOT-06", Level.SHOULD, "a Vote with an invalid candidate id, LastOffset or LastOffsetEpoch gets INVALID_REQUEST",
     source="KafkaRaftClientTest.testInvalidVoteRequest", mutant=VOTE_ACCEPTED,
 )  # fmt: skip
-async def impossible(controller: Controller) -> None:
+async def invalid_candidate(controller: Controller) -> None:
     usual = await candidacy(controller)
     wrong = {
-        "a log of its own epoch": {"last_offset_epoch": usual["candidate_epoch"]},
-        "a log that ends at -1": {"last_offset": -1},
-        "candidate -5": {"candidate_id": -5},
+        "LastOffsetEpoch equal to the candidate's epoch": {"last_offset_epoch": usual["candidate_epoch"]},
+        "LastOffset -1": {"last_offset": -1},
+        "candidate id -5": {"candidate_id": -5},
     }
-    answers = {what: await partition_of(controller, vote(**usual | fields)) for what, fields in wrong.items()}
-    codes = {what: answer.error_code for what, answer in answers.items()}
+    responses = {label: await partition_of(controller, vote(**usual | fields)) for label, fields in wrong.items()}
+    codes = {label: response.error_code for label, response in responses.items()}
     expect_errors(dict.fromkeys(wrong, ErrorCode.INVALID_REQUEST), codes)
 
 
 @GROUP.case(
-    "C-VOT-07", Level.MUST, "there is no pre-vote against a live leader",
+    "C-VOT-07", Level.MUST, "an active leader grants no PreVote",
     source="KIP-996", since="4.0", mutant=GRANTED,
 )  # fmt: skip
 async def pre_vote(controller: Controller) -> None:
     if controller.version(ApiKey.VOTE) < PRE_VOTE_SINCE_VERSION:
-        raise SkippedError(f"Vote v{PRE_VOTE_SINCE_VERSION} is not listed")
+        raise SkippedError(f"ApiVersions does not list Vote v{PRE_VOTE_SINCE_VERSION}")
     quorum = await describe(controller)
     partition = await partition_of(controller, vote(pre_vote=True, **await candidacy(controller)))
     expect(partition, error_code=ErrorCode.NONE, vote_granted=False)
-    await leads_on(controller, quorum)
+    await expect_same_leader(controller, quorum)
 
 
 @GROUP.case(
-    "C-VOT-08", Level.MUST, "a leader may announce itself again",
+    "C-VOT-08", Level.MUST, "a repeated BeginQuorumEpoch for the current leader and epoch is accepted",
     source="KafkaRaftClientTest.testBeginQuorumEpochHeartbeat", mutant=on("BeginQuorumEpoch", error="NOT_CONTROLLER"),
 )  # fmt: skip
 async def announced_again(controller: Controller) -> None:
     quorum = await describe(controller)
     leader: dict[str, Any] = {"leader_id": quorum.leader_id, "leader_epoch": quorum.leader_epoch}
     expect(await partition_of(controller, begin_epoch(**leader)), error_code=ErrorCode.NONE, **leader)
-    await leads_on(controller, quorum)
+    await expect_same_leader(controller, quorum)
 
 
-async def leads_again(controller: Controller, **log: Any) -> None:
-    """Send the Vote of a stranger for the next epoch: sooner or later somebody leads, and knows the brokers."""
+async def expect_new_leader(controller: Controller, **log: Any) -> None:
+    """Send a non-voter's Vote for the next epoch; expect a leader afterwards that still knows the brokers."""
     (broker,) = await controller.live_brokers(1)
     before = await describe(controller)
     partition = await partition_of(controller, vote(**await candidacy(controller, 1) | log))
@@ -190,16 +196,16 @@ async def leads_again(controller: Controller, **log: Any) -> None:
 
 
 @GROUP.case(
-    "C-VOT-09", Level.MUST, "after the vote for a stranger somebody leads again, and nothing is lost",
+    "C-VOT-09", Level.MUST, "after a non-voter's Vote for the next epoch there is a leader, and brokers stay unfenced",
     source="KafkaRaftClientTest.testLeaderAcceptVoteFromObserver", needs=Option.DISRUPTIVE,
     mutant=on("BrokerHeartbeat", nth=2, change={"error_code": "STALE_BROKER_EPOCH"}),
 )  # fmt: skip
-async def stranger(controller: Controller) -> None:
-    await leads_again(controller)
+async def non_voter(controller: Controller) -> None:
+    await expect_new_leader(controller)
 
 
 @GROUP.case(
-    "C-VOT-10", Level.MUST, "a candidate without the committed records gets no vote, and nothing is lost",
+    "C-VOT-10", Level.MUST, "a candidate that lacks committed records gets no vote, and the quorum recovers",
     source="QuorumState.canGrantVote", needs=Option.DISRUPTIVE, mutant=GRANTED,
 )  # fmt: skip
 async def empty_log(controller: Controller) -> None:
@@ -212,38 +218,38 @@ async def empty_log(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-VOT-12", Level.KAFKA, "a request for another voter than this one is refused",
+    "C-VOT-12", Level.KAFKA, "a request with a wrong VoterId gets INVALID_VOTER_KEY",
     source="KafkaRaftClient.isValidVoterKey; KIP-853", since="3.9", mutant=VOTE_ACCEPTED,
 )  # fmt: skip
 async def another_voter(controller: Controller) -> None:
     if controller.version(ApiKey.VOTE) < VOTER_SINCE_VERSION:
-        raise SkippedError(f"Vote v{VOTER_SINCE_VERSION} is not listed")
+        raise SkippedError(f"ApiVersions does not list Vote v{VOTER_SINCE_VERSION}")
     quorum = await describe(controller)
     candidate, another = await candidacy(controller), controller.random.choice(BROKER_IDS)
     for request in (vote(**candidate), begin_epoch(leader_id=quorum.leader_id, leader_epoch=quorum.leader_epoch)):
         request.voter_id = another
         expect(await partition_of(controller, request), error_code=ErrorCode.INVALID_VOTER_KEY)
-    await leads_on(controller, quorum)
+    await expect_same_leader(controller, quorum)
 
 
 @GROUP.case(
-    "C-VOT-13", Level.MUST, "answers to other controllers have the address of the leader",
+    "C-VOT-13", Level.MUST, "Vote, BeginQuorumEpoch and EndQuorumEpoch responses have the leader's endpoint",
     source="RaftUtil.singletonVoteResponse; KIP-853", since="3.9", mutant=on("Vote", change={"node_endpoints": []}),
 )  # fmt: skip
-async def where_the_leader_is(controller: Controller) -> None:
+async def leader_endpoint(controller: Controller) -> None:
     if controller.version(ApiKey.VOTE) < VOTER_SINCE_VERSION:
-        raise SkippedError(f"Vote v{VOTER_SINCE_VERSION} is not listed")
+        raise SkippedError(f"ApiVersions does not list Vote v{VOTER_SINCE_VERSION}")
     quorum = await describe(controller)
     leader: dict[str, Any] = {"leader_id": quorum.leader_id, "leader_epoch": quorum.leader_epoch - 1}
     for request in (vote(**await candidacy(controller)), begin_epoch(**leader), end_epoch(**leader)):
-        await leads_to_the_leader(controller, (await controller.ask(request)).node_endpoints)
+        await expect_leader_endpoint(controller, (await controller.send(request)).node_endpoints)
 
 
 @GROUP.case(
-    "C-VOT-14", Level.KAFKA, "before 3.9 a candidate that is no voter gets an error, later only no vote",
+    "C-VOT-14", Level.KAFKA, "a non-voter gets no vote, and before 3.9 also INCONSISTENT_VOTER_SET",
     source="KafkaRaftClient.validateVoterOnlyRequest; KIP-853", mutant=on("Vote", error="NOT_CONTROLLER"),
 )  # fmt: skip
-async def no_voter(controller: Controller) -> None:
+async def non_voter_error(controller: Controller) -> None:
     wanted = ErrorCode.INCONSISTENT_VOTER_SET if controller.release.refuses_non_voters else ErrorCode.NONE
     partition = await partition_of(controller, vote(**await candidacy(controller)))
     expect(partition, error_code=wanted, vote_granted=False)

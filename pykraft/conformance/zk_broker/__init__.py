@@ -1,4 +1,4 @@
-"""The cases for brokers in ZooKeeper mode that migrate, one module a group."""
+"""The test cases for ZooKeeper-mode brokers during a migration, one module for each group."""
 
 from __future__ import annotations
 
@@ -9,9 +9,9 @@ from pykraft.conformance.case import Group
 from pykraft.conformance.zk_broker.target import ZkBroker
 
 MODULES: Final = ("registration", "metadata", "replicas", "stopped_replicas")
-"""In the order in which they run: the first needs a broker that has not registered, the last ends it."""
+"""The order of execution. The first group needs an unregistered broker, and the last one shuts the broker down."""
 
 
 def groups() -> list[Group[ZkBroker]]:
-    """All groups of cases."""
+    """Return all groups of cases."""
     return [import_module(f"{__name__}.{module}").GROUP for module in MODULES]

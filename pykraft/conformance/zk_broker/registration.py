@@ -1,4 +1,4 @@
-"""Z-REG: a broker in ZooKeeper mode, before the controller takes over."""
+"""Z-REG: a ZooKeeper-mode broker before the KRaft controller takes over."""
 
 from __future__ import annotations
 
@@ -11,23 +11,23 @@ from pykraft.image.metadata_version import FEATURE_NAME
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.create_topics_request import CreatableTopic, CreateTopicsRequestData
 
-GROUP: Final = Group[ZkBroker]("Z-REG", "before the migration")
+GROUP: Final = Group[ZkBroker]("Z-REG", "registration before the migration")
 
 
 async def create_topic(broker: ZkBroker) -> Topic:
-    """Have the broker create a topic for a client. Raises FailedError unless it is created."""
+    """Send CreateTopics to the broker. Raises FailedError unless the topic is created."""
     wanted = CreatableTopic(name=Topic.new_name(), num_partitions=1, replication_factor=1)
 
     async def create() -> Topic:
-        answer = await broker.ask(CreateTopicsRequestData(topics=[wanted], timeout_ms=5000))
-        expect(answer.topics[0], name=wanted.name, error_code=ErrorCode.NONE)
-        return Topic(broker, wanted.name, answer.topics[0].topic_id)
+        response = await broker.client.send(CreateTopicsRequestData(topics=[wanted], timeout_ms=5000))
+        expect(response.topics[0], name=wanted.name, error_code=ErrorCode.NONE)
+        return Topic(broker, wanted.name, response.topics[0].topic_id)
 
     return await broker.eventually(create)
 
 
 @GROUP.case(
-    "Z-REG-01", Level.MUST, "it registers as one that migrates, with the metadata.version that it was given",
+    "Z-REG-01", Level.MUST, "the broker registers with IsMigratingZkBroker and only its configured metadata.version",
     source="BrokerLifecycleManagerTest.testSuccessfulRegistrationDuringMigration",
     mutant=on("BrokerRegistration", change_request={"is_migrating_zk_broker": False}),
 )  # fmt: skip
@@ -40,11 +40,11 @@ async def registration(broker: ZkBroker) -> None:
         for each in request.features
         if each.name == FEATURE_NAME
     ]
-    require(ranges == [(level, level)], f"{FEATURE_NAME} {level} alone", ranges)
+    require(ranges == [(level, level)], f"{FEATURE_NAME} {level} only", ranges)
 
 
 @GROUP.case(
-    "Z-REG-04", Level.KAFKA, "it names its log directories",
+    "Z-REG-04", Level.KAFKA, "BrokerRegistration has LogDirs",
     source="KAFKA-15450", since="3.7", mutant=on("BrokerRegistration", change_request={"log_dirs": []}),
 )  # fmt: skip
 async def log_directories(broker: ZkBroker) -> None:
@@ -52,24 +52,24 @@ async def log_directories(broker: ZkBroker) -> None:
 
 
 @GROUP.case(
-    "Z-REG-02", Level.MUST, "it serves clients while the controller refuses it",
+    "Z-REG-02", Level.MUST, "the broker serves clients before the KRaft controller has accepted its registration",
     source="KafkaServer.startup", mutant=on("Produce", drop=True),
 )  # fmt: skip
 async def serves(broker: ZkBroker) -> None:
     await broker.registering()
-    await broker.eventually(broker.connect, broker.settings.start_timeout_s)
+    await broker.eventually(broker.client.connect, broker.settings.start_timeout_s)
     topic = await create_topic(broker)
     await topic.has(await topic.accepts(b"a record"), b"a record")
 
 
 @GROUP.case(
-    "Z-REG-03", Level.MUST, "it asks the controller of ZooKeeper for changes, and no other",
+    "Z-REG-03", Level.MUST, "before the migration the broker sends changes only to the ZooKeeper-mode controller",
     source="ZkMetadataCache.getControllerId; KAFKA-14304",
     mutant=on("CreateTopics", change={"topics": {"error_code": "NOT_CONTROLLER"}}),
 )  # fmt: skip
 async def own_controller(broker: ZkBroker) -> None:
     await broker.registering()
-    await broker.eventually(broker.connect, broker.settings.start_timeout_s)
+    await broker.eventually(broker.client.connect, broker.settings.start_timeout_s)
     await create_topic(broker)
-    asked = [each for each in ("Envelope", "AlterPartition", "AllocateProducerIds") if broker.sent(each)]
-    require(not asked, "no request of a migrated broker", asked)
+    requested = [each for each in ("Envelope", "AlterPartition", "AllocateProducerIds") if broker.requests.sent(each)]
+    require(not requested, "no Envelope, AlterPartition or AllocateProducerIds", requested)

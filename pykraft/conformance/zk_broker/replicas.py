@@ -1,11 +1,12 @@
-"""Z-LSR: what a broker in ZooKeeper mode makes of LeaderAndIsr."""
+"""Z-LSR: how a ZooKeeper-mode broker applies LeaderAndIsr."""
 
 from __future__ import annotations
 
 from typing import Final
 
 from pykraft.conformance.broker import metadata
-from pykraft.conformance.broker.target import NODE_ID, PEER_ID
+from pykraft.conformance.broker.cluster import PEER_ID
+from pykraft.conformance.broker.target import NODE_ID
 from pykraft.conformance.broker.topic import Topic
 from pykraft.conformance.case import Group, Level, expect, expect_errors, on, one_of, only
 from pykraft.conformance.zk_broker.target import ZkBroker
@@ -21,49 +22,49 @@ ANOTHER_ID: Final[Uuid] = bytes(15) + b"\x7f"
 
 
 async def led(broker: ZkBroker) -> Topic:
-    """A topic that the broker leads, in epoch LEADER_EPOCH. Raises FailedError."""
+    """Create a topic that the broker leads in leader epoch LEADER_EPOCH. Raises FailedError."""
     await broker.serving()
     topic = await Topic.create(broker)
     await topic.accepts()
-    answer = await answer_to(broker, await broker.leader_and_isr(topic, leader_epoch=LEADER_EPOCH))
-    expect_errors({"a later epoch": ErrorCode.NONE}, {"a later epoch": answer})
+    error = await partition_error(broker, await broker.leader_and_isr(topic, leader_epoch=LEADER_EPOCH))
+    expect_errors({"newer LeaderEpoch": ErrorCode.NONE}, {"newer LeaderEpoch": error})
     return topic
 
 
-async def answer_to(broker: ZkBroker, request: LeaderAndIsrRequestData) -> ErrorCode:
-    """What the broker says of the one partition in it. Raises FailedError."""
-    answer = await broker.command(request)
-    expect(answer, error_code=ErrorCode.NONE)
-    return ErrorCode(only(only(answer.topics).partition_errors).error_code)
+async def partition_error(broker: ZkBroker, request: LeaderAndIsrRequestData) -> ErrorCode:
+    """Send the request and return the error code of its only partition. Raises FailedError."""
+    error = await broker.command(request)
+    expect(error, error_code=ErrorCode.NONE)
+    return ErrorCode(only(only(error.topics).partition_errors).error_code)
 
 
 GROUP.case(
-    "Z-LSR-01", Level.MUST, "it leads a new partition: clients see it, produce and fetch",
+    "Z-LSR-01", Level.MUST, "the leader of a new partition serves Metadata, Produce and Fetch for it",
     source="ReplicaManager.becomeLeaderOrFollower", mutant=on("LeaderAndIsr", change_request={"topic_states": []}),
 )(metadata.leader)  # fmt: skip
 
 GROUP.case(
-    "Z-LSR-02", Level.MUST, "when another broker leads, it refuses producers and fetches from there",
+    "Z-LSR-02", Level.MUST, "after a leader change the broker rejects Produce and fetches from the new leader",
     source="ReplicaManager.makeFollowers; KAFKA-14656",
     mutant=on("LeaderAndIsr", change_request={"topic_states": {"partition_states": {"leader": NODE_ID}}}),
 )(metadata.follower)  # fmt: skip
 
 
 @GROUP.case(
-    "Z-LSR-03", Level.MUST, "it refuses an earlier epoch of the leader",
+    "Z-LSR-03", Level.MUST, "LeaderAndIsr with a stale LeaderEpoch gets STALE_CONTROLLER_EPOCH for the partition",
     source="ReplicaManager.becomeLeaderOrFollower",
     mutant=on("LeaderAndIsr", change={"topics": {"partition_errors": {"error_code": "NONE"}}}),
 )  # fmt: skip
 async def earlier_leader(broker: ZkBroker) -> None:
     topic = await led(broker)
     request = await broker.leader_and_isr(topic, leader_epoch=LEADER_EPOCH - 1)
-    answer = await answer_to(broker, request)
-    expect_errors({"an earlier epoch": ErrorCode.STALE_CONTROLLER_EPOCH}, {"an earlier epoch": answer})
+    error = await partition_error(broker, request)
+    expect_errors({"stale LeaderEpoch": ErrorCode.STALE_CONTROLLER_EPOCH}, {"stale LeaderEpoch": error})
     await topic.accepts()
 
 
 @GROUP.case(
-    "Z-LSR-04", Level.KAFKA, "it takes other replicas in the same epoch of the leader",
+    "Z-LSR-04", Level.KAFKA, "LeaderAndIsr with new replicas and the same LeaderEpoch is accepted",
     source="ReplicaManager.becomeLeaderOrFollower; KAFKA-16121", since="3.7",
     mutant=on("LeaderAndIsr", change={"topics": {"partition_errors": {"error_code": "STALE_CONTROLLER_EPOCH"}}}),
 )  # fmt: skip
@@ -71,11 +72,11 @@ async def same_epoch(broker: ZkBroker) -> None:
     topic = await led(broker)
     replicas = [broker.id, PEER_ID]
     request = await broker.leader_and_isr(topic, leader_epoch=LEADER_EPOCH, partition_epoch=1, replicas=replicas)
-    expect_errors({"same epoch": ErrorCode.NONE}, {"same epoch": await answer_to(broker, request)})
+    expect_errors({"same LeaderEpoch": ErrorCode.NONE}, {"same LeaderEpoch": await partition_error(broker, request)})
 
 
 @GROUP.case(
-    "Z-LSR-05", Level.MUST, "it refuses another id for a topic that it has",
+    "Z-LSR-05", Level.MUST, "LeaderAndIsr with another id for a known topic gets INCONSISTENT_TOPIC_ID",
     source="ReplicaManager.becomeLeaderOrFollower; KIP-516",
     mutant=on("LeaderAndIsr", change={"topics": {"partition_errors": {"error_code": "NONE"}}}),
 )  # fmt: skip
@@ -83,34 +84,37 @@ async def another_id(broker: ZkBroker) -> None:
     topic = await led(broker)
     request = await broker.leader_and_isr(topic, leader_epoch=LEADER_EPOCH + 1)
     request.topic_states[0].topic_id = ANOTHER_ID
-    expect_errors({"another id": ErrorCode.INCONSISTENT_TOPIC_ID}, {"another id": await answer_to(broker, request)})
+    expect_errors(
+        {"another topic id": ErrorCode.INCONSISTENT_TOPIC_ID},
+        {"another topic id": await partition_error(broker, request)},
+    )
 
 
 @GROUP.case(
-    "Z-LSR-06", Level.SHOULD, "it takes no partition that has no replica on it",
+    "Z-LSR-06", Level.SHOULD, "LeaderAndIsr without the broker among the replicas gets UNKNOWN_TOPIC_OR_PARTITION",
     source="ReplicaManager.becomeLeaderOrFollower",
     mutant=on("LeaderAndIsr", change={"topics": {"partition_errors": {"error_code": "NONE"}}}),
 )  # fmt: skip
 async def no_replica(broker: ZkBroker) -> None:
     await broker.serving()
-    await broker.peer()
+    await broker.cluster.peer()
     topic = await Topic.create_on(broker, [PEER_ID])
-    answer = await answer_to(broker, await broker.leader_and_isr(topic))
-    expect_errors({"no replica": ErrorCode.UNKNOWN_TOPIC_OR_PARTITION}, {"no replica": answer})
+    error = await partition_error(broker, await broker.leader_and_isr(topic))
+    expect_errors({"not a replica": ErrorCode.UNKNOWN_TOPIC_OR_PARTITION}, {"not a replica": error})
 
 
 @GROUP.case(
-    "Z-LSR-07", Level.MUST, "it refuses an earlier epoch of its own, and of the controller",
+    "Z-LSR-07", Level.MUST, "the broker rejects LeaderAndIsr with a stale BrokerEpoch or ControllerEpoch",
     source="KafkaApis.handleLeaderAndIsrRequest; ReplicaManager.becomeLeaderOrFollower",
     mutant=on("LeaderAndIsr", change={"error_code": "NONE"}),
 )  # fmt: skip
 async def stale(broker: ZkBroker) -> None:
     await broker.serving()
-    await broker.refuses_earlier_epochs(LeaderAndIsrRequestData())
+    await broker.expect_stale_epochs_rejected(LeaderAndIsrRequestData())
 
 
 @GROUP.case(
-    "Z-LSR-08", Level.MUST, "it no longer serves the partitions that a full request lacks",
+    "Z-LSR-08", Level.MUST, "the broker stops serving the partitions that a full LeaderAndIsr omits",
     source="LogManager.findStrayReplicas; KAFKA-15605", since="3.7",
     mutant=on("LeaderAndIsr", type=2, change_request={"type": 1}),
 )  # fmt: skip
@@ -118,7 +122,7 @@ async def full(broker: ZkBroker) -> None:
     await broker.serving()
     topic = await Topic.create(broker)
     await topic.accepts()
-    answer = await broker.command(LeaderAndIsrRequestData(type=RequestType.FULL))
-    expect(answer, error_code=ErrorCode.NONE)
-    refused = one_of(ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
-    expect(await topic.produce(), error_code=refused)
+    error = await broker.command(LeaderAndIsrRequestData(type=RequestType.FULL))
+    expect(error, error_code=ErrorCode.NONE)
+    rejected = one_of(ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+    expect(await topic.produce(), error_code=rejected)

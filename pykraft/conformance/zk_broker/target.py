@@ -1,4 +1,4 @@
-"""A broker in ZooKeeper mode that is judged. pykraft's controller takes over from the one that it has elected."""
+"""A ZooKeeper-mode broker under test. pykraft's controller takes over from the controller that the broker elected."""
 
 from __future__ import annotations
 
@@ -29,67 +29,67 @@ from pykraft.zookeeper.port import ANY_VERSION, Delete, ZooKeeperPort
 
 
 class ZkBroker(Broker):
-    """While it registers, it serves with a controller of its own; once it is `serving`, it was migrated.
+    """A broker that is its own ZooKeeper-mode controller while it is `registering`, and migrated once it is `serving`.
 
-    Then the case can send it a controller's requests, besides those that pykraft's controller sends it.
+    A case can then send it controller requests, besides those of pykraft's controller.
     """
 
     MODE: ClassVar[Literal["kraft", "zk"]] = "zk"
     zookeeper: ZooKeeperPort
-    """The part of ZooKeeper that its cluster has."""
+    """The chroot of the broker's cluster."""
 
     @classmethod
     @asynccontextmanager
     async def _with_controller(
         cls, settings: Settings, release: Release, level: Release, zookeeper: ZooKeeper | None = None
     ) -> AsyncIterator[Self]:
-        assert settings.zookeeper is not None, "the mode needs it"
+        assert settings.zookeeper is not None, "ZooKeeper mode needs --zookeeper"
         cluster_id = new_cluster_id()
-        async with _own_part(settings.zookeeper, cluster_id) as (port, part):
+        async with _chroot(settings.zookeeper, cluster_id) as (port, chroot):
             await make_path(port, paths.CLUSTER_ID, json.dumps({"version": "1", "id": cluster_id}).encode())
-            async with super()._with_controller(settings, release, level, part) as broker:
+            async with super()._with_controller(settings, release, level, chroot) as broker:
                 broker.zookeeper = port
                 yield broker
 
     async def _find_release(self) -> Release:
-        """That of its client: its metadata.version is the one that it was given."""
+        """Return the release of the broker's client software, because it registers only its configured version."""
         await self.registering()
         version = self._version_of_kafka()
         return RELEASES[-1] if version is None else Release.from_text(version)
 
-    async def end(self) -> None:
-        """As `Broker.end`; its session in ZooKeeper ends with it."""
-        await super().end()
+    async def kill(self) -> None:
+        """Kill the broker, and end its ZooKeeper session."""
+        await super().kill()
         path = f"{paths.BROKER_IDS}/{self.id}"
         if await get_data(self.zookeeper, path) is not None:
             ops = [Delete(path, ANY_VERSION)]
             require_applied("ending the session of the broker", ops, await self.zookeeper.multi(ops))
 
     async def serving(self) -> None:
-        """Have it migrated: it gets its metadata from pykraft's controller, and serves. Raises FailedError."""
+        """Migrate the broker, and wait until it has its metadata from pykraft's controller. Raises FailedError."""
         await super().serving()
         for api in ("UpdateMetadata", "LeaderAndIsr"):
             await self.next(api, within_s=self.settings.start_timeout_s)
 
-    # -- a controller's requests ---------------------------------------------------------------------------------
+    # -- requests of a controller --------------------------------------------------------------------------------
 
     async def command(self, request: Any, **fields: object) -> Any:
-        """Its answer to a request of the controller that leads it, but for these fields. Raises FailedError."""
-        latest = self.sent("UpdateMetadata")[-1].message
+        """Send a request as the current controller, with `fields` overridden. Raises FailedError."""
+        latest = self.requests.sent("UpdateMetadata")[-1].message
         usual = {name: getattr(latest, name) for name in ("controller_id", "controller_epoch", "is_kraft_controller")}
         for name, value in {**usual, "broker_epoch": self.epoch, **fields}.items():
             setattr(request, name, value)
-        return await self.ask(request)
+        return await self.client.send(request)
 
-    async def refuses_earlier_epochs(self, request: Any) -> None:
-        """Send a request with an earlier epoch of the broker, and one of the controller. Raises FailedError."""
+    async def expect_stale_epochs_rejected(self, request: Any) -> None:
+        """Send a request with a stale broker epoch, then with a stale controller epoch. Raises FailedError."""
         epochs = {"broker_epoch": self.epoch or 0, "controller_epoch": self.controller_epoch}
         found = {name: (await self.command(request, **{name: epoch - 1})).error_code for name, epoch in epochs.items()}
         wanted = {"broker_epoch": ErrorCode.STALE_BROKER_EPOCH, "controller_epoch": ErrorCode.STALE_CONTROLLER_EPOCH}
         expect_errors(wanted, found)
 
     async def leader_and_isr(self, topic: Topic, **fields: object) -> LeaderAndIsrRequestData:
-        """A request for a topic's partition as the metadata has it, but for these fields of its state."""
+        """Build a request with the partition's state in the metadata, with `fields` overridden."""
         found = await self.controller.read(lambda image: image.topics_by_id[topic.id].partitions[0])
         state = LeaderAndIsrPartitionState(
             controller_epoch=self.controller_epoch,
@@ -101,7 +101,7 @@ class ZkBroker(Broker):
         )
         for name, value in fields.items():
             setattr(state, name, value)
-        own = self.sent("BrokerRegistration")[-1].message.listeners[0]
+        own = self.requests.sent("BrokerRegistration")[-1].message.listeners[0]
         return LeaderAndIsrRequestData(
             type=RequestType.INCREMENTAL,
             topic_states=[LeaderAndIsrTopicState(topic.name, topic.id, [state])],
@@ -110,14 +110,14 @@ class ZkBroker(Broker):
 
     @property
     def controller_epoch(self) -> int:
-        """What ZooKeeper calls the epoch of pykraft's controller."""
-        epoch: int = self.sent("UpdateMetadata")[-1].message.controller_epoch
+        """The ZooKeeper controller epoch of pykraft's controller."""
+        epoch: int = self.requests.sent("UpdateMetadata")[-1].message.controller_epoch
         return epoch
 
 
 @asynccontextmanager
-async def _own_part(zookeeper: ZooKeeper, name: str) -> AsyncIterator[tuple[ZooKeeperPort, ZooKeeper]]:
-    """A connection to a part of a ZooKeeper that is new, and what others connect to. Raises ZooKeeperError."""
+async def _chroot(zookeeper: ZooKeeper, name: str) -> AsyncIterator[tuple[ZooKeeperPort, ZooKeeper]]:
+    """Yield a connection to a new chroot, and the address for other clients. Raises ZooKeeperError."""
     if isinstance(zookeeper, FakeZooKeeper):
         async with connected(zookeeper) as port:
             yield port, zookeeper

@@ -1,4 +1,4 @@
-"""A whole run, as the commands for controllers and for brokers have it."""
+"""Runs the suite against a target, prints the results and writes the reports."""
 
 from __future__ import annotations
 
@@ -17,18 +17,18 @@ from pykraft.conformance.case import Group, Option
 from pykraft.conformance.junit import junit_xml
 from pykraft.conformance.known import KnownFailures
 from pykraft.conformance.report import SUITE, Report, Verdict, summary
-from pykraft.conformance.runner import Choice, T, run
-from pykraft.conformance.terminal import Screen
+from pykraft.conformance.runner import Selection, T, run
+from pykraft.conformance.terminal import TerminalReporter
 from pykraft.journal.text import utc
 
-ALL_IS_WELL: Final = 0
+PASSED: Final = 0
 FAILED: Final = 1
-NOT_JUDGED: Final = 2
+SUITE_ERROR: Final = 2
 
 
 @dataclass(frozen=True, slots=True)
 class Output:
-    """What a run writes, and the file of known failures; without one, those of Apache Kafka are known."""
+    """The outputs of a run, and the known-failures file. Without that file, Apache Kafka's known failures apply."""
 
     verbose: bool = False
     json: bool = False
@@ -38,43 +38,46 @@ class Output:
     rewrite_known: bool = False
 
 
-async def judge(groups: Sequence[Group[T]], target: T, choice: Choice, output: Output, words: Sequence[str]) -> int:
-    """Run the chosen cases and print how they end; the exit code. `words` name the target on the command line.
+async def run_suite(
+    groups: Sequence[Group[T]], target: T, selection: Selection, output: Output, target_arguments: Sequence[str]
+) -> int:
+    """Run the selected cases, print the results, and return the exit code.
 
-    Raises ChoiceError, and OSError for files that cannot be written.
+    `target_arguments` name the target on the command line. Raises SelectionError, KnownFailuresError,
+    FormatVersionError, and OSError for a file that cannot be written.
     """
     for path in (output.junit_xml, output.report, output.known_failures if output.rewrite_known else None):
         if path is not None:
-            path.open("a").close()  # Better now than after the run.
+            path.open("a").close()  # Fail before the run, not after it.
     facts = await target.facts()
     if output.known_failures is None:
         known = KnownFailures.of_kafka(facts)
     else:
-        known = KnownFailures.of_file(output.known_failures, learns=output.rewrite_known)
-        choice.require(groups, known.listed)
+        known = KnownFailures.of_file(output.known_failures, rewrite=output.rewrite_known)
+        selection.require(groups, known.listed)
 
-    def command(choice: Choice, *more: str) -> str:
-        return shlex.join(["pykraft", "conformance", facts.kind, *choice.words(), *more, *words])
+    def command(selection: Selection, *more: str) -> str:
+        return shlex.join(["pykraft", "conformance", facts.kind, *selection.arguments(), *more, *target_arguments])
 
-    screen = Screen(
+    terminal = TerminalReporter(
         sys.stderr if output.json else sys.stdout,
-        lambda id_: command(replace(choice, run=[id_], skip=[]), "-v"),
+        lambda id_: command(replace(selection, run=[id_], skip=[]), "-v"),
         verbose=output.verbose,
     )
-    screen.target(facts)
+    terminal.target(facts)
     began_ms, begun_s = int(time.time() * 1000), trio.current_time()
-    results = await run(groups, target, choice, known, screen)
+    results = await run(groups, target, selection, known, terminal)
     report = Report(
-        suite=SUITE, time=utc(began_ms), command=command(choice), target=facts,
-        options={option.name.lower(): option in choice.allowed for option in Option}
-        | {"strict": choice.strict, "like_kafka": choice.like_kafka and str(choice.like_kafka)},
+        suite=SUITE, time=utc(began_ms), command=command(selection), target=facts,
+        options={option.name.lower(): option in selection.allowed for option in Option}
+        | {"strict": selection.strict, "like_kafka": selection.like_kafka and str(selection.like_kafka)},
         seconds=round(trio.current_time() - begun_s, 3), summary=summary(results),
         groups={group.id: group.title for group in groups}, cases=results,
     )  # fmt: skip
-    screen.summary(report)
+    terminal.summary(report)
     encoded = msgspec.json.encode(report)
     if output.json:
-        print(encoded.decode())  # noqa: T201 - what was asked for
+        print(encoded.decode())  # noqa: T201 - the output of --json
     if output.report is not None:
         output.report.write_bytes(encoded + b"\n")
     if output.junit_xml is not None:
@@ -85,7 +88,7 @@ async def judge(groups: Sequence[Group[T]], target: T, choice: Choice, output: O
 
 
 def exit_code(report: Report) -> int:
-    """0 when no case failed, 1 when one did, 2 when one could not be judged."""
+    """Return 1 when a case failed, else 2 when the suite had an error, else 0."""
     if report.summary[Verdict.FAIL]:
         return FAILED
-    return NOT_JUDGED if report.summary[Verdict.ERROR] else ALL_IS_WELL
+    return SUITE_ERROR if report.summary[Verdict.ERROR] else PASSED

@@ -1,4 +1,4 @@
-"""B-FLT: a bad line to the controller."""
+"""B-FLT: an unreliable connection to the controller."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from typing import Any, Final
 
 import trio
 
+from pykraft.address import HostPort
 from pykraft.conformance.broker.forwarding import leader_of_quorum
 from pykraft.conformance.broker.mutants import gives_up
 from pykraft.conformance.broker.target import Broker
@@ -15,43 +16,43 @@ from pykraft.conformance.broker.topic import Topic
 from pykraft.conformance.case import Group, Level, on
 from pykraft.journal.request import Request
 
-GROUP: Final = Group[Broker]("B-FLT", "a bad line")
+GROUP: Final = Group[Broker]("B-FLT", "unreliable connection")
 
-BEGINNINGS: Final = (0, 2, 10)
-"""How many bytes of an answer come, its length included, before the connection is closed."""
+TRUNCATED_BYTES: Final = (0, 2, 10)
+"""How many bytes of a response, including its size prefix, are sent before the connection is closed."""
 UNKNOWN_ERROR: Final = 9999
 PIECES: Final = 20
 PIECE_INTERVAL_S: Final = 0.001
 
 
 @GROUP.case(
-    "B-FLT-01", Level.MUST, "it asks again when the connection is cut before or within an answer",
+    "B-FLT-01", Level.MUST, "the broker retries when the connection closes before or inside a response",
     source="NodeToControllerRequestThread.handleResponse", mutant=gives_up("BrokerHeartbeat", ""),
 )  # fmt: skip
 async def cut(broker: Broker) -> None:
     await broker.serving()
     for api in ("Fetch", "BrokerHeartbeat"):
-        for beginning in BEGINNINGS:
-            await broker.next(api, await broker.met(broker.on(api, truncate=beginning)))
-    for beginning in BEGINNINGS:
-        broker.on("Envelope", truncate=beginning)
+        for size in TRUNCATED_BYTES:
+            await broker.next(api, await broker.fired(broker.on(api, truncate=size)))
+    for size in TRUNCATED_BYTES:
+        broker.on("Envelope", truncate=size)
         await leader_of_quorum(broker)
 
 
 @GROUP.case(
-    "B-FLT-03", Level.MUST, "it waits for answers that are late",
+    "B-FLT-03", Level.MUST, "the broker tolerates delayed Fetch and BrokerHeartbeat responses",
     source="BrokerLifecycleManager", mutant=on("BrokerHeartbeat", want_fence=False, nth=4, drop=True),
 )  # fmt: skip
 async def late(broker: Broker) -> None:
     await broker.serving()
-    delay_s = broker.settings.silence_s
+    delay_s = broker.settings.quiet_s
     broker.on("Fetch", delay_s=delay_s, times=3)
-    latest = await broker.met(broker.on("BrokerHeartbeat", delay_s=delay_s, times=3), 3)
+    latest = await broker.fired(broker.on("BrokerHeartbeat", delay_s=delay_s, times=3), 3)
     await broker.next("BrokerHeartbeat", latest)
 
 
 @GROUP.case(
-    "B-FLT-06", Level.SHOULD, "it asks again after an error that it does not know",
+    "B-FLT-06", Level.SHOULD, "the broker sends another heartbeat after an unknown error code",
     source="Errors.forCode", mutant=gives_up("BrokerHeartbeat", str(UNKNOWN_ERROR)),
 )  # fmt: skip
 async def unknown_error(broker: Broker) -> None:
@@ -59,34 +60,37 @@ async def unknown_error(broker: Broker) -> None:
         response.error_code = UNKNOWN_ERROR
 
     await broker.serving()
-    await broker.next("BrokerHeartbeat", await broker.met(broker.on("BrokerHeartbeat", change=change)))
+    await broker.next("BrokerHeartbeat", await broker.fired(broker.on("BrokerHeartbeat", change=change)))
 
 
 @GROUP.case(
-    "B-FLT-07", Level.KAFKA, "it goes on after it was asked to wait",
+    "B-FLT-07", Level.KAFKA, "the broker continues after a response with ThrottleTimeMs",
     source="NetworkClient.maybeThrottle", mutant=on("BrokerHeartbeat", want_fence=False, nth=3, drop=True),
 )  # fmt: skip
 async def throttled(broker: Broker) -> None:
     def change(_: Request, response: Any) -> None:
-        response.throttle_time_ms = int(broker.settings.silence_s * 1000)
+        response.throttle_time_ms = int(broker.settings.quiet_s * 1000)
 
     await broker.serving()
     for api in ("Fetch", "BrokerHeartbeat"):
-        await broker.next(api, await broker.met(broker.on(api, change=change, times=2), 2))
+        await broker.next(api, await broker.fired(broker.on(api, change=change, times=2), 2))
 
 
 async def in_pieces(address: str, *, task_status: trio.TaskStatus[str]) -> None:
-    """Leads to a controller, whose answers begin with PIECES single bytes; reports started with its own address."""
-    host, port = address.rsplit(":", 1)
+    """Run a relay to the controller that sends the first PIECES bytes of each response one by one.
 
-    async def ask(stream: trio.SocketStream, onward: trio.SocketStream) -> None:
+    Reports the relay's address through `task_status`.
+    """
+    host, port = HostPort.parse(address)
+
+    async def forward(stream: trio.SocketStream, onward: trio.SocketStream) -> None:
         with suppress(trio.BrokenResourceError):
             async for data in stream:
                 await onward.send_all(data)
 
     async def relay(stream: trio.SocketStream) -> None:
-        async with await trio.open_tcp_stream(host, int(port)) as onward, trio.open_nursery() as nursery:
-            nursery.start_soon(ask, stream, onward)
+        async with await trio.open_tcp_stream(host, port) as onward, trio.open_nursery() as nursery:
+            nursery.start_soon(forward, stream, onward)
             with suppress(trio.BrokenResourceError):
                 async for data in onward:
                     for byte in data[:PIECES]:
@@ -101,16 +105,16 @@ async def in_pieces(address: str, *, task_status: trio.TaskStatus[str]) -> None:
 
 
 @GROUP.case(
-    "B-FLT-02", Level.MUST, "it takes answers that come byte by byte",
+    "B-FLT-02", Level.MUST, "the broker reads responses that arrive one byte at a time",
     source="NetworkReceive.readFrom", mutant=on("BrokerHeartbeat", want_fence=False, drop=True),
 )  # fmt: skip
 async def single_bytes(broker: Broker) -> None:
     def change(_: Request, response: Any) -> None:
-        response.node_endpoints = []  # It would connect there, past the relay.
+        response.node_endpoints = []  # The broker would connect to that endpoint and bypass the relay.
 
     broker.on("Fetch", change=change, times=None)
-    address = await broker.beside(in_pieces, broker.controller.address)
+    address = await broker.cluster.nursery.start(in_pieces, broker.controller.address)
     await broker.restart(controller_quorum_voters=f"{broker.controller.node_id}@{address}")
     await broker.serving()
     await (await Topic.create(broker)).shown(leader_id=broker.id)
-    await broker.end()  # It would go on with this address.
+    await broker.kill()  # The broker would keep using the relay.

@@ -1,7 +1,7 @@
-"""C-TIM: sessions of brokers, and what lasts longer than they do.
+"""C-TIM: broker sessions, election timeouts and durability.
 
-What takes a whole session is watched at the same time for all cases, in the first one that runs. The others then only
-say what was seen.
+The first case that needs a whole session runs the scenarios of all such cases concurrently. The other cases only report
+their results.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.describe_configs_request import DescribeConfigsRequestData, DescribeConfigsResource
 from pykraft.protocol.uuids import random_uuid
 
-GROUP: Final = Group[Controller]("C-TIM", "times")
+GROUP: Final = Group[Controller]("C-TIM", "sessions, timeouts and durability")
 
 SESSION_KEY: Final = "broker.session.timeout.ms"
 HEARTBEATS_IN_SESSION: Final = 4.5
@@ -31,19 +31,19 @@ WATCHED_SESSIONS: Final = 1.3
 PROBES_IN_SESSION: Final = 30
 SLACK: Final = 0.25
 SLACK_S: Final = 1.0
-"""So much later than it should, a part of the session and some more, a session may end."""
+"""A session may expire late by the fraction SLACK of its length, plus SLACK_S."""
 WITHOUT_LEADER_S_MAX: Final = 3.0
-"""Twice Kafka's default of controller.quorum.election.timeout.ms, and a second."""
+"""Twice Kafka's default of controller.quorum.election.timeout.ms, plus a second."""
 RESTART_S_MAX: Final = 60.0
 TOPICS_BEFORE_RESTART: Final = 50
 
 
 async def session_s(controller: Controller) -> float:
-    """How long it waits for a heartbeat: what it says, or the settings do."""
+    """Return broker.session.timeout.ms in seconds, from DescribeConfigs or else from the settings."""
     if ApiKey.DESCRIBE_CONFIGS not in controller.versions:
         return controller.settings.session_s
     leader = DescribeConfigsResource(ResourceType.BROKER, str(controller.quorum.leader_id), [SESSION_KEY])
-    found = only((await controller.ask(DescribeConfigsRequestData([leader]))).results)
+    found = only((await controller.send(DescribeConfigsRequestData([leader]))).results)
     values = [each.value for each in found.configs if each.name == SESSION_KEY and each.value]
     return int(values[0]) / 1000 if values else controller.settings.session_s
 
@@ -51,40 +51,40 @@ async def session_s(controller: Controller) -> float:
 async def watch(controller: Controller) -> Failures:
     """Run all of WATCHES, each with a broker of its own."""
     session, failures = await session_s(controller), dict[str, FailedError | None]()
-    brokers = [await controller.broker(await controller.aside()) for _ in WATCHES]
+    brokers = [await controller.broker(await controller.new_sender()) for _ in WATCHES]
 
-    async def run(what: Watch, broker: Broker) -> None:
-        failures[what.__name__] = None
+    async def run(scenario: Watch, broker: Broker) -> None:
+        failures[scenario.__name__] = None
         try:
-            await what(controller, broker, session)
+            await scenario(controller, broker, session)
         except FailedError as failure:
-            failures[what.__name__] = failure
+            failures[scenario.__name__] = failure
 
     for broker in brokers:
         await broker.serve()
     async with trio.open_nursery() as nursery:
-        for what, broker in zip(WATCHES, brokers, strict=True):
-            nursery.start_soon(run, what, broker)
+        for scenario, broker in zip(WATCHES, brokers, strict=True):
+            nursery.start_soon(run, scenario, broker)
     return failures
 
 
 async def restarts(controller: Controller, broker: Broker, session: float) -> None:
-    """Another incarnation of a broker tries to register."""
+    """Register another incarnation of a broker, retrying until the session has expired."""
     sent_s = trio.current_time()
     expect(await broker.heartbeat(), error_code=ErrorCode.NONE)
-    answered_s = trio.current_time()
-    incarnation, latest_s = random_uuid(controller.random), answered_s + session * (1 + SLACK) + SLACK_S
-    while (answer := await broker.register(incarnation_id=incarnation)).error_code:
-        expect(answer, error_code=ErrorCode.DUPLICATE_BROKER_REGISTRATION)
-        late_s = trio.current_time() - answered_s
-        require(trio.current_time() < latest_s, f"accepted after {session:g} s", f"refused after {late_s:.1f} s")
+    responded_s = trio.current_time()
+    incarnation, latest_s = random_uuid(controller.random), responded_s + session * (1 + SLACK) + SLACK_S
+    while (response := await broker.register(incarnation_id=incarnation)).error_code:
+        expect(response, error_code=ErrorCode.DUPLICATE_BROKER_REGISTRATION)
+        late_s = trio.current_time() - responded_s
+        require(trio.current_time() < latest_s, f"accepted after {session:g} s", f"rejected after {late_s:.1f} s")
         await trio.sleep(session / PROBES_IN_SESSION)
     early_s = trio.current_time() - sent_s
-    require(early_s >= session, f"refused for {session:g} s", f"accepted after {early_s:.1f} s")
+    require(early_s >= session, f"rejected for {session:g} s", f"accepted after {early_s:.1f} s")
 
 
-async def falls_silent(controller: Controller, broker: Broker, session: float) -> None:
-    """A broker sends no more heartbeats."""
+async def stops_heartbeats(controller: Controller, broker: Broker, session: float) -> None:
+    """Send no more heartbeats, and wait until the broker is fenced."""
     begun_s = trio.current_time()
     while True:
         await controller.log.read()
@@ -95,13 +95,13 @@ async def falls_silent(controller: Controller, broker: Broker, session: float) -
         is_late = after_s > session * (1 + SLACK) + SLACK_S
         require(not is_late, f"fenced after {session:g} s", f"unfenced after {after_s:.1f} s")
         await trio.sleep(session / PROBES_IN_SESSION)
-    require(found, f"broker {broker.id} in the metadata log", "it is not there")
+    require(found, f"broker {broker.id} in the metadata log", "no such broker")
     # Its last heartbeat was a little earlier.
     require(after_s >= session * (1 - SLACK), f"fenced after {session:g} s", f"fenced after {after_s:.1f} s")
 
 
 async def serves(controller: Controller, broker: Broker, session: float, offset: int | None = None) -> None:
-    """A broker sends heartbeats for longer than a session."""
+    """Send heartbeats for longer than a session."""
     fields = {} if offset is None else {"current_metadata_offset": offset}
     end_s = trio.current_time() + session * WATCHED_SESSIONS
     while trio.current_time() < end_s:
@@ -109,23 +109,23 @@ async def serves(controller: Controller, broker: Broker, session: float, offset:
         expect(await broker.heartbeat(**fields), error_code=ErrorCode.NONE, is_fenced=False)
 
 
-async def stands_still(controller: Controller, broker: Broker, session: float) -> None:
-    """A broker serves, and reads no more metadata."""
+async def stops_fetching(controller: Controller, broker: Broker, session: float) -> None:
+    """Send heartbeats whose CurrentMetadataOffset does not advance."""
     await serves(controller, broker, session, offset=broker.epoch)
 
 
 Watch: TypeAlias = Callable[[Controller, Broker, float], Awaitable[None]]
-WATCHES: Final[tuple[Watch, ...]] = (restarts, falls_silent, serves, stands_still)
+WATCHES: Final[tuple[Watch, ...]] = (restarts, stops_heartbeats, serves, stops_fetching)
 SESSION: Final = Observation(watch)
 
 
 @GROUP.case(
-    "C-TIM-01", Level.MUST, "another incarnation of a silent broker can register when the session has ended",
+    "C-TIM-01", Level.MUST, "a new incarnation can register only after the session of the previous one has expired",
     source="BrokerHeartbeatManager.hasValidSession",
     mutant=on("BrokerRegistration", nth=5, change={"error_code": "NONE"}),
 )  # fmt: skip
 async def another_incarnation(controller: Controller) -> None:
-    await SESSION.judge(controller, restarts.__name__)
+    await SESSION.check(controller, restarts.__name__)
 
 
 @GROUP.case(
@@ -133,59 +133,61 @@ async def another_incarnation(controller: Controller) -> None:
     source="BrokerHeartbeatManager.touch", mutant=on("BrokerHeartbeat", nth=9, change={"is_fenced": True}),
 )  # fmt: skip
 async def heartbeats(controller: Controller) -> None:
-    await SESSION.judge(controller, serves.__name__)
+    await SESSION.check(controller, serves.__name__)
 
 
 @GROUP.case(
-    "C-TIM-03", Level.KAFKA, "a broker that reads no more metadata is not fenced",
+    "C-TIM-03", Level.KAFKA, "a broker whose CurrentMetadataOffset stops advancing is not fenced",
     source="BrokerHeartbeatManager.touch", mutant=on("BrokerHeartbeat", nth=9, change={"is_fenced": True}),
 )  # fmt: skip
 async def behind(controller: Controller) -> None:
-    await SESSION.judge(controller, stands_still.__name__)
+    await SESSION.check(controller, stops_fetching.__name__)
 
 
 @GROUP.case(
-    "C-TIM-04", Level.SHOULD, "after a vote against the leader somebody leads within 3 s",
+    "C-TIM-04", Level.SHOULD, "after a Vote for the next epoch the quorum has a leader again within 3 s",
     source="CandidateState; controller.quorum.election.timeout.ms", needs=Option.DISRUPTIVE,
     mutant=on("BrokerHeartbeat", error="NOT_CONTROLLER"),
 )  # fmt: skip
 async def without_leader(controller: Controller) -> None:
     took_s = await depose(controller)
-    require(took_s <= WITHOUT_LEADER_S_MAX, f"a leader within {WITHOUT_LEADER_S_MAX:g} s", f"one after {took_s:.1f} s")
+    require(
+        took_s <= WITHOUT_LEADER_S_MAX, f"a leader within {WITHOUT_LEADER_S_MAX:g} s", f"a leader after {took_s:.1f} s"
+    )
 
 
 async def depose(controller: Controller) -> float:
-    """Vote against the leader; how long it takes until there is one again, in seconds. Raises FailedError."""
+    """Force an election with a Vote, and return the seconds until there is a leader again. Raises FailedError."""
     epoch = (await describe(controller)).leader_epoch + 1
-    stranger = controller.random.choice(BROKER_IDS)
+    non_voter = controller.random.choice(BROKER_IDS)
     begun_s = trio.current_time()
-    await controller.ask(vote(candidate_epoch=epoch, candidate_id=stranger, last_offset=2**40))
+    await controller.send(vote(candidate_epoch=epoch, candidate_id=non_voter, last_offset=2**40))
     await controller.follow_leader()
     return trio.current_time() - begun_s
 
 
 @GROUP.case(
-    "C-TIM-05", Level.MUST, "brokers keep their epochs and sessions when another leader begins",
+    "C-TIM-05", Level.MUST, "brokers keep their epochs and sessions across a quorum election",
     source="ClusterControlManager.activate", needs=Option.DISRUPTIVE,
     mutant=on("BrokerHeartbeat", nth=4, error="STALE_BROKER_EPOCH"),
 )  # fmt: skip
 async def next_leader(controller: Controller) -> None:
     session = await session_s(controller)
-    serving, silent = await controller.live_brokers(2)
+    serving, idle = await controller.live_brokers(2)
     await depose(controller)
     expect(await serving.heartbeat(), error_code=ErrorCode.NONE, is_fenced=False)
     await trio.sleep(session / 2)
-    require(not (await controller.registration(silent)).fenced, f"no broker is fenced within {session:g} s", "one is")
+    require(not (await controller.registration(idle)).fenced, f"no fencing within {session:g} s", "fencing")
     expect(await serving.heartbeat(), error_code=ErrorCode.NONE, is_fenced=False)
 
 
 @GROUP.case(
-    "C-TIM-06", Level.MUST, "what was answered is there after a crash",
+    "C-TIM-06", Level.MUST, "acknowledged topics and registrations survive a crash of the leader",
     source="KafkaRaftClient.initialize", needs=Option.RESTART_COMMAND,
     mutant=on("CreateTopics", validate_only=True, change={"topics": {"error_code": "NONE"}}),
 )  # fmt: skip
 async def crash(controller: Controller) -> None:
-    assert controller.settings.restart is not None, "the option gives it"
+    assert controller.settings.restart is not None, "the case needs --restart-command"
     (broker,), before = await controller.live_brokers(1), await describe(controller)
     names = [controller.topic_name() for _ in range(TOPICS_BEFORE_RESTART)]
     for name in names:
@@ -207,9 +209,9 @@ async def crash(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-TIM-07", Level.MUST, "a broker that sends no heartbeats is fenced when its session has ended",
+    "C-TIM-07", Level.MUST, "a broker that stops sending heartbeats is fenced after broker.session.timeout.ms",
     source="ReplicationControlManagerTest.testFenceMultipleBrokers; BrokerHeartbeatManager.findOneStaleBroker",
     mutant=on("Fetch", change={"responses": {"partitions": {"high_watermark": 0}}}),
 )  # fmt: skip
-async def silent(controller: Controller) -> None:
-    await SESSION.judge(controller, falls_silent.__name__)
+async def idle(controller: Controller) -> None:
+    await SESSION.check(controller, stops_heartbeats.__name__)

@@ -1,0 +1,24 @@
+"""`pykraft conformance list`: prints the test cases."""
+
+from __future__ import annotations
+
+import argparse
+
+import msgspec
+
+from pykraft.cli.common import DONE, json_option
+from pykraft.conformance.catalog import all_groups
+
+
+def add_list(parser: argparse.ArgumentParser) -> None:
+    """Add the arguments of `list`."""
+    parser.epilog = "example: pykraft conformance list"
+    json_option(parser, "print one JSON object for each case")
+    parser.set_defaults(func=_print_cases)
+
+
+def _print_cases(options: argparse.Namespace) -> int:
+    for case in (case for group in all_groups() for case in group):
+        facts = {"id": case.id, "level": case.level, "title": case.title, "source": case.source}
+        print(msgspec.json.encode(facts).decode() if options.json else f"{case.id:<9} {case.level:<6} {case.title}")
+    return DONE

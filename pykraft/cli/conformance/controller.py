@@ -1,0 +1,61 @@
+"""`pykraft conformance controller`: tests a running KRaft controller."""
+
+from __future__ import annotations
+
+import argparse
+import sys
+from functools import partial
+
+import trio
+
+from pykraft.cli.common import client_security, command_config_option, in_trio
+from pykraft.cli.conformance.common import EXIT_CODES, add_run_options, given, output, seconds, selection
+from pykraft.conformance.controller import groups
+from pykraft.conformance.controller.target import QUIET_PERIOD_S, RESPONSE_TIMEOUT_S, SESSION_S, Controller, Settings
+from pykraft.conformance.suite import run_suite
+from pykraft.zookeeper.kazoo_port import ZooKeeperConfig, open_zookeeper
+
+
+def add_controller(parser: argparse.ArgumentParser) -> None:
+    """Add the arguments of `controller`."""
+    parser.description = (
+        "Test a running KRaft controller by sending it the requests of brokers, clients and other controllers. The"
+        f" cases register brokers and create topics, and remove them afterwards. {EXIT_CODES}"
+    )
+    parser.epilog = "example: pykraft conformance controller --bootstrap-controller 127.0.0.1:9093 --case C-REG"
+    option = parser.add_argument
+    option("--bootstrap-controller", required=True, metavar="HOST:PORT,…",
+           help="controllers of the quorum; list several to test the followers too")  # fmt: skip
+    command_config_option(parser)
+    option("--cluster-id", metavar="ID", help="the cluster id; needed before 3.7, where controllers do not report it")
+    option("--disruptive", action="store_true", help="also run the cases that force a quorum election")
+    option(
+        "--hostile", action="store_true", help="also run the cases that may crash the controller; test clusters only"
+    )
+    option("--session-timeout", type=seconds, default=SESSION_S, metavar="SECONDS",
+           help="broker.session.timeout.ms of a controller before 3.7 (default: %(default)g)")  # fmt: skip
+    option("--restart-command", metavar="COMMAND",
+           help="shell command that kills and restarts the leader; adds the durability case")  # fmt: skip
+    option("--zookeeper", metavar="HOST:PORT",
+           help="the empty ZooKeeper that the controller (3.4 to 3.9) is configured to migrate from; adds the"
+           " migration cases, which write to it")  # fmt: skip
+    add_run_options(parser, "C-REG", RESPONSE_TIMEOUT_S, QUIET_PERIOD_S)
+    parser.set_defaults(func=in_trio(_test_controller))
+
+
+async def _test_controller(options: argparse.Namespace) -> int:
+    selected = selection(options, groups())
+    settings = Settings(
+        options.bootstrap_controller.split(","),
+        cluster_id=options.cluster_id,
+        like_kafka=selected.like_kafka,
+        timeout_s=options.timeout,
+        quiet_s=options.quiet_period,
+        session_s=options.session_timeout,
+        restart=options.restart_command
+        and partial(trio.run_process, options.restart_command, shell=True, stdout=sys.stderr),
+        security=client_security(options),
+        zookeeper=options.zookeeper and partial(open_zookeeper, ZooKeeperConfig(connect=options.zookeeper)),
+    )
+    flags = "--bootstrap-controller", "--command-config", "--cluster-id", "--restart-command", "--zookeeper"
+    return await run_suite(groups(), await Controller.find(settings), selected, output(options), given(options, *flags))

@@ -1,0 +1,47 @@
+"""`pykraft conformance replay`: sends the recorded requests of a case again."""
+
+from __future__ import annotations
+
+import argparse
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from pykraft.cli.common import CHECK_SAYS_NO, DONE, client_security, command_config_option, in_trio, json_option
+from pykraft.conformance.replay import replay_case
+from pykraft.conformance.report import load
+
+DIFFERENCES_MAX: Final = 10
+"""The most differences printed for one response."""
+
+
+def add_replay(parser: argparse.ArgumentParser) -> None:
+    """Add the arguments of `replay`."""
+    parser.description = (
+        "Send the recorded requests of a controller case again, and print where the responses differ from those in the"
+        " report. Exit code: 0 when no response differs, 1 otherwise."
+    )
+    parser.epilog = "example: pykraft conformance replay report.json --case C-REG-07"
+    parser.add_argument("report", type=Path, metavar="REPORT", help="a file from --report or --json; may be .gz")
+    parser.add_argument("--case", required=True, metavar="CASE", help="the id of the case, such as C-REG-07")
+    parser.add_argument("--to", metavar="HOST:PORT", help="the controller to send to (default: the one in the report)")
+    command_config_option(parser)
+    json_option(parser, "print one JSON object for each response")
+    parser.set_defaults(func=in_trio(_replay))
+
+
+async def _replay(options: argparse.Namespace) -> int:
+    all_differences: list[str] = []
+
+    def show(request: str, differences: list[str]) -> None:
+        all_differences.extend(differences)
+        if options.json:
+            print(msgspec.json.encode({"request": request, "differences": differences}).decode(), flush=True)
+        else:
+            outcome = "different response" if differences else "as before"
+            more = [f"and {len(differences) - DIFFERENCES_MAX} more"] * (len(differences) > DIFFERENCES_MAX)
+            print("\n  ".join([f"{request}: {outcome}", *differences[:DIFFERENCES_MAX], *more]), flush=True)
+
+    await replay_case(load(options.report), options.case, show, options.to, client_security(options))
+    return CHECK_SAYS_NO if all_differences else DONE

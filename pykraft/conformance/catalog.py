@@ -1,0 +1,13 @@
+"""All test cases, for controllers and for brokers."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from pykraft.conformance import broker, controller, zk_broker
+from pykraft.conformance.case import Group
+
+
+def all_groups() -> list[Group[Any]]:
+    """Return the groups for controllers, KRaft brokers and ZooKeeper-mode brokers."""
+    return [*controller.groups(), *broker.groups(), *zk_broker.groups()]

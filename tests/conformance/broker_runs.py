@@ -1,0 +1,61 @@
+"""Runs broker cases against a simulated broker, with or without a mutant."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+import trio
+
+from pykraft.conformance import broker, zk_broker
+from pykraft.conformance.broker.target import RESPONSE_TIMEOUT_S, Broker, Settings
+from pykraft.conformance.case import Group, Mutant, Option
+from pykraft.conformance.report import Result
+from pykraft.conformance.runner import Selection, run
+from pykraft.conformance.zk_broker.target import ZkBroker
+from pykraft.controller.releases import Release
+from pykraft.fakes.zookeeper.fake import FakeZooKeeper
+from tests.conformance.blame import Changes
+from tests.conformance.simulated import SimulatedProcess
+
+RELEASE: Final = Release(3, 9)
+GROUPS: Final[list[Group[Any]]] = [*broker.groups(), *zk_broker.groups()]
+CASES: Final = [case for group in GROUPS for case in group]
+QUIET_PERIOD_S: Final = 0.3
+QUICK: Final = 0.5, 0.1
+"""`timeout_s` and `quiet_s` for runs in which many waits time out."""
+TIMINGS: Final = (QUICK, (2.0, 0.4), (RESPONSE_TIMEOUT_S, 1.0))
+STARTS: Final = 6
+"""The start timeout, as a multiple of the response timeout."""
+
+
+class Outcome(NamedTuple):
+    """The results of some cases, the number of the mutant's `changes`, and the failures that it did not cause."""
+
+    results: list[Result]
+    changes: int
+    wrongly_blamed: list[str]
+
+
+async def run_cases(
+    directory: Path,
+    run_only: str,
+    mutant: Mutant | None = None,
+    timeout_s: float = RESPONSE_TIMEOUT_S,
+    quiet_s: float = QUIET_PERIOD_S,
+) -> Outcome:
+    """Run a case or some groups against a simulated broker, with a mutant if there is one."""
+    await trio.Path(directory).mkdir(parents=True, exist_ok=True)
+    async with trio.open_nursery() as nursery:
+        zookeeper = FakeZooKeeper() if run_only.startswith("Z") else None
+        process = SimulatedProcess(nursery, str(RELEASE), mutant, zookeeper, quiet_s)
+        settings = Settings(process, directory, RELEASE, timeout_s, quiet_s, STARTS * timeout_s, zookeeper)
+        kind = Broker if zookeeper is None else ZkBroker
+        changes = Changes(lambda: process.changes)
+        async with kind.started(settings) as target:
+            selection = Selection(run=[run_only], like_kafka=RELEASE, strict=True, allowed=list(Option))
+            results = await run(GROUPS, target, selection, watcher=changes)
+        nursery.cancel_scope.cancel()
+    words = mutant or {}
+    is_stored = words.get("api") == "Fetch" and "change" in words  # It has these records after a restart, too.
+    return Outcome(results, process.changes, changes.wrongly_blamed(results, words.get("api"), lasts=is_stored))
