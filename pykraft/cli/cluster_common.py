@@ -7,7 +7,7 @@ from contextlib import AbstractAsyncContextManager
 from functools import partial
 from pathlib import Path
 
-from pykraft.cli.common import client_security, command_config_option, host_port, load_properties, say
+from pykraft.cli.common import alias, client_security, command_config_option, host_port, load_properties, say
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.ops import zk_survey as survey
 from pykraft.ops.status_facts import leaders_image
@@ -37,6 +37,7 @@ def zookeeper_option(parser: argparse.ArgumentParser, *, required: bool) -> None
     parser.add_argument(
         "--zookeeper", required=required, metavar="CONNECT", help="the cluster's zookeeper.connect: HOST:PORT,…/chroot"
     )
+    alias(parser, "--zookeeper", "--z")
     parser.add_argument(
         "--zk-tls-config-file", type=Path, metavar="FILE",
         help="properties file with the TLS and SASL settings for ZooKeeper, such as zookeeper.ssl.client.enable=true",

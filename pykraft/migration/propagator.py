@@ -14,6 +14,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass
 from enum import IntEnum
 from functools import cache
 from typing import TypeAlias
@@ -47,7 +48,6 @@ STOP_REPLICA_VERSION = 4
 
 LEADER_DURING_DELETE = -2
 EPOCH_DURING_DELETE = -2
-NO_EPOCH = -1
 
 ControlRequest: TypeAlias = LeaderAndIsrRequestData | UpdateMetadataRequestData | StopReplicaRequestData
 ControlRequests: TypeAlias = dict[int, list[ControlRequest]]
@@ -63,12 +63,12 @@ class RequestType(IntEnum):
     FULL = 2
 
 
+@dataclass(frozen=True, slots=True)
 class Propagator:
     """Builds control requests. `controller_id` is this node; `listener` the brokers' inter-broker listener."""
 
-    def __init__(self, controller_id: int, listener: str) -> None:
-        self._controller_id = controller_id
-        self._listener = listener
+    controller_id: int
+    listener: str
 
     def full(self, image: MetadataImage, broker_ids: Iterable[int], zk_controller_epoch: int) -> ControlRequests:
         """All metadata for the given brokers: UpdateMetadata of all partitions, then LeaderAndIsr of their own."""
@@ -120,14 +120,6 @@ class Propagator:
             if broker_id in removed:
                 batch.add(broker_id, batch.stop_replica(broker_id, removed[broker_id]))
         return batch.requests
-
-    @property
-    def controller_id(self) -> int:
-        return self._controller_id
-
-    @property
-    def listener(self) -> str:
-        return self._listener
 
 
 def is_live(image: MetadataImage, broker: BrokerRegistration) -> bool:

@@ -175,7 +175,7 @@ class ZkPlanner:
         writes = {
             number: max(
                 state.partition_epoch - held.partition_epochs.get(number, -1) if self.with_versions else 0,
-                not _same_state(state, states[number]),
+                (stored := states[number]) is None or _state(state) != _state(stored),
             )
             for number, state in topic.partitions.items()
             if number in states
@@ -275,18 +275,14 @@ class ZkPlanner:
         encoded = {
             name: self.passwords.encode(value) if is_password_config(name) else value for name, value in configs.items()
         }
-        return ZkOperation(
-            type_,
-            paths.config_entity_path(path),
-            (SetData(path, znodes.encode_config(encoded), ANY_VERSION), _config_change(path)),
-        )
+        return _set_config(type_, path, encoded)
 
     # -- quotas and credentials ----------------------------------------------------------------------------------
 
     def _reconcile_client_entities(self, image: MetadataImage, held: Configs) -> list[ZkOperation]:
         wanted = client_entities.image_properties(image)
         return [
-            _write_client_entity(path, wanted.get(path, {}))
+            _set_config(Type.UPDATE_CLIENT_QUOTA, path, wanted.get(path, {}))
             for path in sorted(wanted.keys() | held.keys())
             if not client_entities.same_properties(path, held.get(path, {}), wanted.get(path, {}))
         ]
@@ -301,7 +297,7 @@ class ZkPlanner:
             key.user: None for key, before in delta.scram.items() if self.reconciled or before != image.scram.get(key)
         }
         touched = client_entities.properties_of(image, entities, users)
-        return [_write_client_entity(path, properties) for path, properties in touched.items()]
+        return [_set_config(Type.UPDATE_CLIENT_QUOTA, path, properties) for path, properties in touched.items()]
 
     # -- producer ids --------------------------------------------------------------------------------------------
 
@@ -377,18 +373,8 @@ def _assignment(partition: PartitionRegistration) -> tuple[tuple[int, ...], ...]
     return partition.replicas, partition.adding_replicas, partition.removing_replicas
 
 
-def _state(partition: PartitionRegistration) -> tuple[object, ...]:
-    return partition.leader, partition.leader_epoch, partition.isr, partition.leader_recovery_state
-
-
-def _same_state(partition: PartitionRegistration, held: PartitionState | None) -> bool:
-    return (
-        held is not None
-        and partition.leader == held.leader
-        and partition.leader_epoch == held.leader_epoch
-        and partition.isr == tuple(held.isr)
-        and partition.leader_recovery_state == held.leader_recovery_state
-    )
+def _state(partition: PartitionRegistration | PartitionState) -> tuple[object, ...]:
+    return partition.leader, partition.leader_epoch, tuple(partition.isr), partition.leader_recovery_state
 
 
 def _same_assignment(topic: TopicImage, held: TopicAssignment) -> bool:
@@ -466,12 +452,9 @@ def _delete_config(type_: Type, path: str) -> ZkOperation:
     return ZkOperation(type_, paths.config_entity_path(path), (Delete(path, ANY_VERSION), _config_change(path)))
 
 
-def _write_client_entity(path: str, properties: Mapping[str, str]) -> ZkOperation:
-    return ZkOperation(
-        Type.UPDATE_CLIENT_QUOTA,
-        paths.config_entity_path(path),
-        (SetData(path, znodes.encode_config(properties), ANY_VERSION), _config_change(path)),
-    )
+def _set_config(type_: Type, path: str, configs: Mapping[str, str]) -> ZkOperation:
+    write = SetData(path, znodes.encode_config(configs), ANY_VERSION)
+    return ZkOperation(type_, paths.config_entity_path(path), (write, _config_change(path)))
 
 
 def _write_producer_ids(image: MetadataImage) -> list[ZkOperation]:

@@ -35,7 +35,7 @@ from pykraft.protocol.records.user_scram_credential_record import UserScramCrede
 from pykraft.protocol.uuids import ZERO_UUID, Uuid, random_uuid, uuid_from_text
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.acl_znodes import AclEntry, AclResource, DelegationToken
-from pykraft.zookeeper.znodes import ProducerIdBlock, ZnodeError
+from pykraft.zookeeper.znodes import PartitionState, ProducerIdBlock, ZnodeError
 
 TRANSACTION_NAME: Final = "ZK Migration"
 ACLS_PER_BATCH_MAX: Final = 100
@@ -54,11 +54,7 @@ def topic_records(name: str, topic: ZkTopic) -> Records:
     """
     assignment = topic.assignment
     if assignment is None or assignment.topic_id is None:
-        raise ZnodeError(
-            paths.topic(name),
-            "has no topic_id",
-            ASSIGN_TOPIC_IDS,
-        )
+        raise ZnodeError(paths.topic(name), "has no topic_id", ASSIGN_TOPIC_IDS)
     topic_id = _topic_id(name, assignment.topic_id)
     records = [ApiMessageAndVersion(TopicRecord(name=name, topic_id=topic_id), 0)]
     records += config_records(ResourceType.TOPIC, name, topic.configs or {})
@@ -69,28 +65,18 @@ def topic_records(name: str, topic: ZkTopic) -> Records:
             raise ZnodeError(paths.topic(name), f"has a partition {number}", "correct its assignment")
         if not replicas:
             raise ZnodeError(paths.topic(name), f"gives partition {number} no replicas", "correct its assignment")
-        state = states.get(number)
-        if state is None:
-            record = PartitionRecord(
-                partition_id=number,
-                topic_id=topic_id,
-                replicas=replicas,
-                isr=replicas,
-                leader=replicas[0],
-                leader_epoch=0,
-                partition_epoch=0,
-            )
-        else:
-            record = PartitionRecord(
-                partition_id=number,
-                topic_id=topic_id,
-                replicas=replicas,
-                isr=state.isr,
-                leader=state.leader,
-                leader_recovery_state=state.leader_recovery_state,
-                leader_epoch=state.leader_epoch,
-                partition_epoch=epochs[number],
-            )
+        stored = states.get(number)
+        state = stored or PartitionState(replicas[0], leader_epoch=0, controller_epoch=0, isr=replicas)
+        record = PartitionRecord(
+            partition_id=number,
+            topic_id=topic_id,
+            replicas=replicas,
+            isr=state.isr,
+            leader=state.leader,
+            leader_recovery_state=state.leader_recovery_state,
+            leader_epoch=state.leader_epoch,
+            partition_epoch=0 if stored is None else epochs[number],
+        )
         if adding:
             record.adding_replicas = adding.get(number, [])
         if removing:

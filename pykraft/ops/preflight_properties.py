@@ -173,19 +173,18 @@ def _quorum(name: str, properties: Properties) -> Iterator[Finding]:
         yield blocker(
             "quorum-voters", name, f"{VOTERS}={voters} cannot be read", "write it as ID@HOST:PORT,ID@HOST:PORT"
         )
-
-
-def _broker_listeners(name: str, properties: Properties) -> Iterator[Finding]:
-    controllers = _names(properties.get(CONTROLLER_LISTENERS, ""))
-    if not controllers:
+    if not _names(properties.get(CONTROLLER_LISTENERS, "")):
         yield blocker(
             "controller-listener-names",
             name,
             f"{CONTROLLER_LISTENERS} is not set",
             "set it to the name of the controllers' listener, such as CONTROLLER",
         )
+
+
+def _broker_listeners(name: str, properties: Properties) -> Iterator[Finding]:
     own = _listener_names(properties)
-    for listener in controllers:
+    for listener in _names(properties.get(CONTROLLER_LISTENERS, "")):
         if listener in own and listener != properties.get("control.plane.listener.name", "").strip():
             yield blocker(
                 "controller-listener-names",
@@ -350,13 +349,6 @@ def _controller(name: str, properties: Properties, facts: SurveyedCluster) -> It
         yield blocker("zookeeper-connect", name, "has no zookeeper.connect", "set it to the brokers' value")
     if node_id_of(properties) is None:
         yield blocker("node-id", name, "has no node.id", "set it to an id that no broker has")
-    if not _names(properties.get(CONTROLLER_LISTENERS, "")):
-        yield blocker(
-            "controller-listener-names",
-            name,
-            f"{CONTROLLER_LISTENERS} is not set",
-            "set it to the name of the controller's listener",
-        )
     yield from _quorum(name, properties)
     authorizer = properties.get("authorizer.class.name", "").strip()
     if authorizer == ACL_AUTHORIZER or (facts.has_acls and not authorizer):
@@ -439,8 +431,8 @@ def _together(files: Mapping[str, Properties], facts: SurveyedCluster) -> Iterat
             yield blocker("not-the-same", key, f"differs: {shown}", f"set {wanted}")
     for controller, properties in controllers.items():
         version = properties.get(IBP, "").strip()
-        other = [value for value in _values(brokers, IBP) if version and _differ(value, version)]
-        if other:
+        other = [value for value in _values(brokers, IBP) if _parse_version(value) != _parse_version(version)]
+        if version and other:
             yield blocker(
                 "metadata-version",
                 controller,
@@ -472,10 +464,6 @@ def other_version(brokers: Iterable[Properties], version: MetadataVersion) -> st
     """An inter.broker.protocol.version of these brokers that is not the metadata.version of their controllers."""
     texts = (properties.get(IBP, "").strip() for properties in brokers)
     return next((text for text in texts if text and _parse_version(text) is not version), None)
-
-
-def _differ(left: str, right: str) -> bool:
-    return _parse_version(left) != _parse_version(right)
 
 
 def _ids_together(

@@ -8,7 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from enum import StrEnum
-from typing import Final
+from functools import partial
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -82,6 +83,16 @@ class Stage(msgspec.Struct, frozen=True):
     steps: next_steps.Steps = ()
 
 
+class _Result(NamedTuple):
+    state: StageState
+    detail: str
+    steps: next_steps.Steps = ()
+
+
+_done, _waiting = partial(_Result, StageState.DONE), partial(_Result, StageState.WAITING)
+_blocked, _unknown = partial(_Result, StageState.BLOCKED), partial(_Result, StageState.UNKNOWN)
+
+
 class ZooKeeperFacts(msgspec.Struct, frozen=True, kw_only=True):
     """The state of ZooKeeper. `brokers` maps registered brokers to their addresses. `not_ready` lists brokers whose
     ApiVersions response lacks ZkMigrationReady, `silent` the unreachable brokers with the reason. `replicas` names one
@@ -127,8 +138,8 @@ def stages(facts: StatusFacts, if_unknown: str = "") -> list[Stage]:
     """Return every stage, in order. `if_unknown` is appended to the detail of a stage whose state is unknown."""
     checks = (_quorum, _controllers, _brokers, _reassignments, _copy, _dual_write, _kraft_brokers, _finalized)
     return [
-        msgspec.structs.replace(stage, detail=stage.detail + if_unknown) if stage.state is StageState.UNKNOWN else stage
-        for stage in (check(facts) for check in checks)
+        Stage(name, state, detail + if_unknown if state is StageState.UNKNOWN else detail, steps)
+        for name, (state, detail, steps) in zip(StageName, (check(facts) for check in checks), strict=True)
     ]
 
 
@@ -179,63 +190,51 @@ def finalize_gates(image: MetadataImage) -> list[str]:
     return found
 
 
-def _quorum(facts: StatusFacts) -> Stage:
+def _quorum(facts: StatusFacts) -> _Result:
     behind = {voter: lag for voter, lag in facts.voters.items() if lag > QUORUM_LAG_MAX}
     if not behind:
-        return Stage(
-            StageName.QUORUM,
-            StageState.DONE,
-            f"controller {facts.leader_id} is the leader, voters {_listed(facts.voters)} have caught up",
-        )
+        return _done(f"controller {facts.leader_id} is the leader, voters {_listed(facts.voters)} have caught up")
     texts = ", ".join(f"{voter} is {lag} records behind" for voter, lag in sorted(behind.items()))
-    return Stage(
-        StageName.QUORUM, StageState.BLOCKED, f"controller {texts}: start it, or check its log for fetch errors"
-    )
+    return _blocked(f"controller {texts}: start it, or check its log for fetch errors")
 
 
-def _controllers(facts: StatusFacts) -> Stage:
-    image, name = facts.image, StageName.CONTROLLERS
+def _controllers(facts: StatusFacts) -> _Result:
+    image = facts.image
     in_zookeeper = {} if facts.zookeeper is None else facts.zookeeper.brokers
     if clash := sorted(facts.voters.keys() & (image.brokers.keys() | in_zookeeper.keys())):
-        return Stage(
-            name,
-            StageState.BLOCKED,
+        return _blocked(
             f"{_listed(clash)} is the id of a controller and of a broker: give the controller an id that no broker has,"
-            " and an empty data directory",
+            " and an empty data directory"
         )
     if image.zk_migration_state is ZkMigrationState.NONE:
-        return Stage(name, StageState.BLOCKED, preconditions.no_migration_possible(image) or "")
+        return _blocked(preconditions.no_migration_possible(image) or "")
     if image.zk_migration_state is not ZkMigrationState.PRE_MIGRATION:
-        return Stage(name, StageState.DONE, f"ZkMigrationState is {image.zk_migration_state.name}")
+        return _done(f"ZkMigrationState is {image.zk_migration_state.name}")
     reason = preconditions.quorum_not_ready(image, facts.voters)
     if reason is not None:
-        return Stage(name, StageState.BLOCKED, reason)
-    return Stage(name, StageState.DONE, f"controllers {_listed(facts.voters)} are ready to migrate")
+        return _blocked(reason)
+    return _done(f"controllers {_listed(facts.voters)} are ready to migrate")
 
 
-def _brokers(facts: StatusFacts) -> Stage:
-    image, name, zookeeper = facts.image, StageName.BROKERS, facts.zookeeper
+def _brokers(facts: StatusFacts) -> _Result:
+    image, zookeeper = facts.image, facts.zookeeper
     missing = sorted(facts.expected - image.brokers.keys())
     if missing:
-        return Stage(
-            name,
-            StageState.BLOCKED,
+        return _blocked(
             f"{_named(missing)} not registered with the controllers: start each, in migration mode until the copy is"
-            " done",
+            " done"
         )
     if image.zk_migration_state is not ZkMigrationState.PRE_MIGRATION:
-        return Stage(name, StageState.DONE, f"{_named(image.brokers)} registered")
+        return _done(f"{_named(image.brokers)} registered")
     if zookeeper is None:
         kraft = broker_ids(image, zk=False)
         if facts.expected and not kraft:
-            return Stage(name, StageState.DONE, f"{_named(image.brokers)} registered in migration mode")
+            return _done(f"{_named(image.brokers)} registered in migration mode")
         detail = f"{_named(kraft)} in KRaft mode already" if kraft else "the broker list is in ZooKeeper"
-        return Stage(name, StageState.UNKNOWN, detail)
+        return _unknown(detail)
     not_ready = [id_ for id_ in zookeeper.not_ready if not _runs_migrating(image, id_)]
     if not_ready:
-        return Stage(
-            name,
-            StageState.BLOCKED,
+        return _blocked(
             f"{_named(not_ready)} running without zookeeper.metadata.migration.enable=true",
             _into_migration_mode(facts, zookeeper, not_ready),
         )
@@ -244,11 +243,9 @@ def _brokers(facts: StatusFacts) -> Stage:
     )
     if reason is not None:
         missing = [id_ for id_ in zookeeper.brokers if id_ not in image.brokers]
-        return Stage(
-            name, StageState.BLOCKED, reason, _into_migration_mode(facts, zookeeper, missing) if missing else ()
-        )
+        return _blocked(reason, _into_migration_mode(facts, zookeeper, missing) if missing else ())
     note = "".join(f"; broker {id_} could not be queried: {why}" for id_, why in sorted(zookeeper.silent.items()))
-    return Stage(name, StageState.DONE, f"{_named(zookeeper.brokers)} registered in migration mode{note}")
+    return _done(f"{_named(zookeeper.brokers)} registered in migration mode{note}")
 
 
 def _into_migration_mode(facts: StatusFacts, zookeeper: ZooKeeperFacts, brokers: Sequence[int]) -> next_steps.Steps:
@@ -263,7 +260,7 @@ def _runs_migrating(image: MetadataImage, broker_id: int) -> bool:
     return broker is not None and broker.is_migrating_zk_broker and not broker.fenced
 
 
-def _reassignments(facts: StatusFacts) -> Stage:
+def _reassignments(facts: StatusFacts) -> _Result:
     image = facts.image
     found = [
         f"{image.topics_by_id[topic_id].name}-{number}" for topic_id, number in image.reassigning
@@ -271,25 +268,21 @@ def _reassignments(facts: StatusFacts) -> Stage:
     ]  # fmt: skip
     if image.zk_migration_state is ZkMigrationState.PRE_MIGRATION:
         if facts.zookeeper is None:
-            return Stage(StageName.REASSIGNMENTS, StageState.UNKNOWN, "reassignments are in ZooKeeper until the copy")
+            return _unknown("reassignments are in ZooKeeper until the copy")
         found += facts.zookeeper.reassigning
     if not found:
-        return Stage(StageName.REASSIGNMENTS, StageState.DONE, "no reassignment is in progress")
-    return Stage(
-        StageName.REASSIGNMENTS,
-        StageState.BLOCKED,
+        return _done("no reassignment is in progress")
+    return _blocked(
         f"{preconditions.some(sorted(found))} being reassigned: wait for the reassignment, or cancel it"
-        " (kafka-reassign-partitions --cancel)",
+        " (kafka-reassign-partitions --cancel)"
     )
 
 
-def _copy(facts: StatusFacts) -> Stage:
+def _copy(facts: StatusFacts) -> _Result:
     image = facts.image
     if image.zk_migration_state in (ZkMigrationState.MIGRATION, ZkMigrationState.POST_MIGRATION):
-        return Stage(
-            StageName.COPY,
-            StageState.DONE,
-            f"{len(image.topics_by_name)} topics and {image.partition_count} partitions are in the metadata log",
+        return _done(
+            f"{len(image.topics_by_name)} topics and {image.partition_count} partitions are in the metadata log"
         )
     zookeeper = facts.zookeeper
     if zookeeper is not None:
@@ -300,9 +293,9 @@ def _copy(facts: StatusFacts) -> Stage:
             or preconditions.contents_without_record(image.metadata_version, zookeeper.scram_users, zookeeper.tokens)
         )
         if reason is not None:
-            return Stage(StageName.COPY, StageState.BLOCKED, reason)
+            return _blocked(reason)
     advice = _NEEDS_ELECTION if may_miss_a_voter(facts) else "nothing to do"
-    return Stage(StageName.COPY, StageState.WAITING, f"starts automatically after the earlier stages: {advice}")
+    return _waiting(f"starts automatically after the earlier stages: {advice}")
 
 
 def may_miss_a_voter(facts: StatusFacts) -> bool:
@@ -316,78 +309,62 @@ def may_miss_a_voter(facts: StatusFacts) -> bool:
     return is_before_copy and len(facts.voters) > 1 and not image.metadata_version.is_controller_registration_supported
 
 
-def _dual_write(facts: StatusFacts) -> Stage:
-    image, name, zookeeper = facts.image, StageName.DUAL_WRITE, facts.zookeeper
+def _dual_write(facts: StatusFacts) -> _Result:
+    image, zookeeper = facts.image, facts.zookeeper
     if image.zk_migration_state is ZkMigrationState.POST_MIGRATION:
-        return Stage(name, StageState.DONE, "ended: ZooKeeper is no longer updated")
+        return _done("ended: ZooKeeper is no longer updated")
     if image.zk_migration_state is not ZkMigrationState.MIGRATION:
-        return Stage(name, StageState.WAITING, "starts automatically after the copy: nothing to do")
+        return _waiting("starts automatically after the copy: nothing to do")
     if zookeeper is None:
-        return Stage(name, StageState.UNKNOWN, "the last written offset is in ZooKeeper")
+        return _unknown("the last written offset is in ZooKeeper")
     holder, stored = zookeeper.controller, zookeeper.migration
     if holder is None or not holder.is_kraft:
         who = "nobody" if holder is None else f"ZooKeeper-mode broker {holder.broker_id}"
-        return Stage(
-            name,
-            StageState.BLOCKED,
+        return _blocked(
             f"{who} is in /controller, not a KRaft controller: was the migration rolled back? If so start again with"
-            " /migration deleted and an empty data directory; otherwise check the leader's log",
+            " /migration deleted and an empty data directory; otherwise check the leader's log"
         )
     if stored is None or not stored.initial_migration_complete:
-        return Stage(
-            name,
-            StageState.BLOCKED,
+        return _blocked(
             "/migration has no offset although the copy is committed: restart the active controller; after a rollback"
-            " start with an empty data directory",
+            " start with an empty data directory"
         )
     if facts.unwritten > facts.lag_max:
-        return Stage(
-            name,
-            StageState.BLOCKED,
+        return _blocked(
             f"ZooKeeper is {facts.unwritten} records behind (/migration is at offset {stored.kraft_metadata_offset},"
-            f" the log at {image.offset}): check that ZooKeeper is up, and check the active controller's log",
+            f" the log at {image.offset}): check that ZooKeeper is up, and check the active controller's log"
         )
-    return Stage(
-        name,
-        StageState.DONE,
-        f"controller {holder.broker_id} writes to ZooKeeper, {facts.unwritten} records behind",
-    )
+    return _done(f"controller {holder.broker_id} writes to ZooKeeper, {facts.unwritten} records behind")
 
 
-def _kraft_brokers(facts: StatusFacts) -> Stage:
-    image, name = facts.image, StageName.KRAFT_BROKERS
+def _kraft_brokers(facts: StatusFacts) -> _Result:
+    image = facts.image
     zk, kraft = broker_ids(image, zk=True), broker_ids(image, zk=False)
     if image.zk_migration_state is ZkMigrationState.POST_MIGRATION:
         if not zk:
-            return Stage(name, StageState.DONE, f"{_named(kraft)} in KRaft mode")
-        return Stage(
-            name,
-            StageState.BLOCKED,
-            f"{_named(zk)} in ZooKeeper mode after the migration was finalized: restart each in KRaft mode",
-        )
+            return _done(f"{_named(kraft)} in KRaft mode")
+        return _blocked(f"{_named(zk)} in ZooKeeper mode after the migration was finalized: restart each in KRaft mode")
     if image.zk_migration_state is not ZkMigrationState.MIGRATION:
-        return Stage(name, StageState.WAITING, "comes after dual-write: leave all brokers in ZooKeeper mode until then")
+        return _waiting("comes after dual-write: leave all brokers in ZooKeeper mode until then")
     if fenced := sorted(id_ for id_, broker in image.brokers.items() if broker.fenced):
-        return Stage(
-            name,
-            StageState.BLOCKED,
+        return _blocked(
             f"{_named(fenced)} fenced: start it; if it is running, the controller's log says why it was rejected, such"
-            " as a wrong node.id or a wrong cluster.id in meta.properties",
+            " as a wrong node.id or a wrong cluster.id in meta.properties"
         )
     if zk or not kraft:
         detail = f"{_named(zk)} in ZooKeeper mode, {_named(kraft)} in KRaft mode"
-        return Stage(name, StageState.WAITING, detail, next_steps.into_kraft_mode(zk) if zk else ())
-    return Stage(name, StageState.DONE, f"{_named(kraft)} in KRaft mode, none in ZooKeeper mode")
+        return _waiting(detail, next_steps.into_kraft_mode(zk) if zk else ())
+    return _done(f"{_named(kraft)} in KRaft mode, none in ZooKeeper mode")
 
 
-def _finalized(facts: StatusFacts) -> Stage:
+def _finalized(facts: StatusFacts) -> _Result:
     if facts.image.zk_migration_state is ZkMigrationState.POST_MIGRATION:
-        return Stage(StageName.FINALIZED, StageState.DONE, "ZkMigrationState is POST_MIGRATION")
+        return _done("ZkMigrationState is POST_MIGRATION")
     detail = f"ZkMigrationState is {facts.image.zk_migration_state.name}"
     if finalize_gates(facts.image):
         detail += "; comes after kraft-brokers, and a rollback is possible until then"
-        return Stage(StageName.FINALIZED, StageState.WAITING, detail)
-    return Stage(StageName.FINALIZED, StageState.WAITING, detail, next_steps.finalize(facts.leader_id, facts.voters))
+        return _waiting(detail)
+    return _waiting(detail, next_steps.finalize(facts.leader_id, facts.voters))
 
 
 def broker_ids(image: MetadataImage, *, zk: bool) -> list[int]:

@@ -13,7 +13,6 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
-from types import TracebackType
 from typing import Any, Final, Self
 
 from pykraft.fakes.broker.broker import running
@@ -93,9 +92,7 @@ class SimulatedNodes:
         self._threads = self._stack.enter_context(ThreadPoolExecutor(len(self._ports)))
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    def __exit__(self, *_error: object) -> None:
         for node_id in list(self._controllers):
             self._stop_controller(node_id)
         self._stack.close()
@@ -241,18 +238,15 @@ class SimulatedNodes:
     def _elect(self) -> None:
         """Make a ZooKeeper-mode broker the controller, unless /controller exists."""
         with self._election:
-            self._elect_one()
-
-    def _elect_one(self) -> None:
-        candidates = [node_id for node_id in self._brokers if self._has(paths.broker_id(node_id))]
-        if self._has(paths.CONTROLLER) or not candidates:
-            return
-        epoch = znodes.decode_controller_epoch(self._content(paths.CONTROLLER_EPOCH)) + 1
-        holder = znodes.Controller(broker_id=candidates[0], kraft_controller_epoch=-1)
-        self._write([
-            SetData(paths.CONTROLLER_EPOCH, znodes.encode_controller_epoch(epoch), ANY_VERSION),
-            Create(paths.CONTROLLER, znodes.encode_controller(holder), acls=WORLD_ALL),
-        ])  # fmt: skip
+            candidates = [node_id for node_id in self._brokers if self._has(paths.broker_id(node_id))]
+            if self._has(paths.CONTROLLER) or not candidates:
+                return
+            epoch = znodes.decode_controller_epoch(self._content(paths.CONTROLLER_EPOCH)) + 1
+            holder = znodes.Controller(broker_id=candidates[0], kraft_controller_epoch=-1)
+            self._write([
+                SetData(paths.CONTROLLER_EPOCH, znodes.encode_controller_epoch(epoch), ANY_VERSION),
+                Create(paths.CONTROLLER, znodes.encode_controller(holder), acls=WORLD_ALL),
+            ])  # fmt: skip
 
     def _holder(self) -> int | None:
         data = self._content(paths.CONTROLLER)

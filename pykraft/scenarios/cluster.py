@@ -5,7 +5,7 @@ from __future__ import annotations
 import tempfile
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager
-from typing import Final, Protocol
+from typing import Final
 
 import trio
 
@@ -23,16 +23,6 @@ from pykraft.zookeeper.ops import get_children
 HEARTBEAT_INTERVAL_MS: Final = 200
 """The heartbeat interval of real brokers: shorter than every session timeout in a scenario."""
 SESSION_END_TIMEOUT_S: Final = 30.0
-
-
-class Cluster(Protocol):
-    """The ZooKeeper and brokers of a scenario. `release` applies to the brokers and the controller."""
-
-    zookeeper: ZooKeeper
-    release: str
-
-    def brokers(self, c: Controller, brokers: tuple[int, ...], /) -> AbstractContextManager[object]:
-        """Runs these brokers in ZooKeeper mode, with the settings to migrate to `c`, until the end of the block."""
 
 
 class SimulatedCluster:
@@ -54,12 +44,12 @@ class RealCluster:
         self._node = lab.zookeeper()
         self.zookeeper: ZooKeeper = self._node.address
         self.release = jars.release(lab.version)
-        simulated = small_zookeeper()
         # Real brokers create these znodes themselves.
-        copy_tree(simulated, self.zookeeper, without={paths.CONTROLLER, *map(paths.broker_id, BROKERS)})
+        copy_tree(small_zookeeper(), self.zookeeper, without={paths.CONTROLLER, *map(paths.broker_id, BROKERS)})
 
     @contextmanager
     def brokers(self, c: Controller, brokers: tuple[int, ...]) -> Iterator[None]:
+        """Run these brokers in migration mode, with the controller `c`, until the end of the block."""
         # A broker that was stopped during startup leaves its session open, which blocks the next registration.
         self._node.process.wait_for(
             lambda: not trio.run(self._registered).intersection(brokers),

@@ -19,7 +19,7 @@ from pykraft.errors import PykraftError
 from pykraft.fakes.zookeeper.small_cluster import BROKERS, TOPICS
 from pykraft.protocol.messages.delete_topics_request import DeleteTopicsRequestData, DeleteTopicState
 from pykraft.protocol.messages.delete_topics_response import DeleteTopicsResponseData
-from pykraft.scenarios.cluster import Cluster, SimulatedCluster
+from pykraft.scenarios.cluster import RealCluster, SimulatedCluster
 from pykraft.testing import Controller
 from pykraft.testing.zookeeper_access import connected, differences
 from pykraft.transport import BlockingConnection
@@ -67,8 +67,8 @@ class Stage:
     Brokers and ZooKeeper are simulated, unless there is a `cluster` of real ones.
     """
 
-    def __init__(self, show: Callable[[Step], None], cluster: Cluster | None = None) -> None:
-        self._cluster: Cluster = cluster or SimulatedCluster()
+    def __init__(self, show: Callable[[Step], None], cluster: RealCluster | None = None) -> None:
+        self._cluster = cluster or SimulatedCluster()
         self._show = show
         self._begun_s = time.monotonic()
 

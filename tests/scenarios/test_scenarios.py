@@ -33,7 +33,7 @@ def test_the_command(capsys: pytest.CaptureFixture[str]) -> None:
     assert main.main(["scenario", "run", "finalize-with-zk-broker"]) == 0
     printed = capsys.readouterr().out
     assert "pykraft migration finalize: refuses: brokers 0, 1" in printed
-    assert "How it ends well: " in printed
+    assert scenarios()["finalize-with-zk-broker"].ends in printed
     assert main.main(["scenario", "run", "precondition-too-late", "--kafka", "3.9.1"]) == 2
     assert "precondition-too-late has simulated brokers only" in capsys.readouterr().err
     assert main.main(["scenario", "run", "finalize"]) == 2

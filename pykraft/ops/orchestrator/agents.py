@@ -85,13 +85,10 @@ class AgentsCluster(PlannedCluster):
 
     own: ManagedNode | None = None
 
-    async def _poll_nodes(self) -> list[NodeState]:
+    async def _poll_nodes(self) -> dict[int, bool]:
         reports = await self._reports()
         self._settings = {node_id: report.settings for node_id, report in reports.items()}
-        return [
-            NodeState(node_id, each.settings.kind, each.settings.mode(runs=each.runs), each.settings.is_due, each.runs)
-            for node_id, each in reports.items()
-        ]
+        return {node_id: report.runs for node_id, report in reports.items()}
 
     async def _reports(self) -> dict[int, AgentReport]:
         node_ids = [*self.plan.brokers.hosts, *self.plan.controllers.hosts]

@@ -21,7 +21,7 @@ from pykraft.migration.passwords import password_encoder
 from pykraft.migration.preconditions import has_metadata
 from pykraft.migration.zk_contents import PlainPasswords
 from pykraft.ops import zk_survey as survey
-from pykraft.ops.orchestrator.lock import MigrationLock, read_state, while_connected
+from pykraft.ops.orchestrator.lock import MigrationLock, fail_when_disconnected, read_state
 from pykraft.ops.orchestrator.managed_node import CommandError, Execute, ManagedNode, in_shell
 from pykraft.ops.orchestrator.node_files import ENCODING
 from pykraft.ops.orchestrator.node_properties import (
@@ -122,7 +122,11 @@ class PlannedCluster:
         `forward` adds two checks that a rollback does not need: the preflight, until the first broker changes its mode,
         and the comparison of ZooKeeper with the metadata log.
         """
-        nodes = await self._poll_nodes()
+        runs = await self._poll_nodes()
+        nodes = [
+            NodeState(node_id, settings.kind, settings.mode(runs=runs[node_id]), settings.is_due, runs[node_id])
+            for node_id, settings in self._settings.items()
+        ]
         if all(node.mode is Mode.KRAFT and not node.is_due for node in nodes):  # ZooKeeper may be gone already.
             return await self._poll_cluster(nodes, None, forward=forward)
         port = await self.connected()
@@ -188,7 +192,8 @@ class PlannedCluster:
         end_s = self.lock.state.changed_s + self.plan.reversible_days * DAY_S
         return time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(end_s)) if end_s > time.time() else None
 
-    async def _poll_nodes(self) -> list[NodeState]:
+    async def _poll_nodes(self) -> dict[int, bool]:
+        """Refresh the settings of all nodes, and return whether each node runs."""
         self._settings = {node_id: node.settings() for node_id, node in self.nodes.items()}
         runs: dict[int, bool] = {}
         limiter = trio.CapacityLimiter(CONCURRENT_CHECKS_MAX)
@@ -200,10 +205,7 @@ class PlannedCluster:
         async with trio.open_nursery() as nursery:
             for node in self.nodes.values():
                 nursery.start_soon(check, node)
-        return [
-            NodeState(node_id, settings.kind, settings.mode(runs=runs[node_id]), settings.is_due, runs[node_id])
-            for node_id, settings in self._settings.items()
-        ]
+        return runs
 
     @property
     def _controller(self) -> Mapping[str, str]:
@@ -273,7 +275,8 @@ class PlannedCluster:
         assert step.node is not None
         controller = for_brokers(self._controller)
         await self.lock.begin_change(port, step.node.node_id, step.mode, controller, is_new=step.is_new)
-        async with while_connected(port):
+        async with background_tasks() as nursery:
+            nursery.start_soon(fail_when_disconnected, port)
             await self._change(step, step.node)
         await self.lock.end_change(port)
 

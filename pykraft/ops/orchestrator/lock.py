@@ -10,8 +10,7 @@ import os
 import secrets
 import socket
 import time
-from collections.abc import AsyncIterator, Mapping
-from contextlib import asynccontextmanager
+from collections.abc import Mapping
 from typing import Final
 
 import msgspec
@@ -19,7 +18,6 @@ import trio
 
 from pykraft.ops.orchestrator.node_properties import Mode
 from pykraft.ops.orchestrator.znodes import LOCK, REPORTS, ROOT, LockOwner, SharedState, decode, encode
-from pykraft.ops.tasks import background_tasks
 from pykraft.zookeeper.errors import RequestFailedError, ZkCode, ZooKeeperError
 from pykraft.zookeeper.ops import ensure_paths, get_data, require_applied, set_data
 from pykraft.zookeeper.port import (
@@ -120,15 +118,8 @@ class MigrationLock:
         require_applied("deleting", ops, await port.multi(ops))
 
 
-@asynccontextmanager
-async def while_connected(port: ZooKeeperPort) -> AsyncIterator[None]:
-    """End the block with ZooKeeperError once ZooKeeper has been unreachable for DISCONNECTED_S_MAX."""
-    async with background_tasks() as nursery:
-        nursery.start_soon(_fail_when_disconnected, port)
-        yield
-
-
-async def _fail_when_disconnected(port: ZooKeeperPort) -> None:
+async def fail_when_disconnected(port: ZooKeeperPort) -> None:
+    """Raise ZooKeeperError once ZooKeeper has been unreachable for DISCONNECTED_S_MAX."""
     while True:
         if port.session.connected:
             await port.session.wait_change(port.session.status)
