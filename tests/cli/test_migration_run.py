@@ -444,6 +444,7 @@ async def test_zookeepers_next_controller_counts_on_from_the_highest_epoch(
 # -- with a controller that runs ---------------------------------------------------------------------------------
 
 
+@pytest.mark.integration
 def test_to_dual_writes_and_back_with_simulated_brokers(operator: Operator, zookeeper: FakeZooKeeper) -> None:
     """Broker 0 becomes ZooKeeper's controller again when the test says so."""
     with pykraft.testing.controller(node_id=3000, zookeeper=zookeeper) as c, ExitStack() as stack:

@@ -30,6 +30,8 @@ from pykraft.rehearsal import commands
 from pykraft.rehearsal.simulated_nodes import SimulatedNodes
 from pykraft.zookeeper.port import ANY_VERSION, Delete, Op, OpResult, ZooKeeperPort
 
+pytestmark = pytest.mark.integration
+
 BROKERS: Final = (0, 1)
 CONTROLLER: Final = 3000
 TIMEOUT_S: Final = 60.0
