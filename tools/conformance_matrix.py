@@ -30,8 +30,8 @@ from pykraft.conformance.matrix import Matrix
 from pykraft.conformance.report import Report, load, summary
 from pykraft.lab import jars
 from pykraft.lab.cluster import Lab, Node, new_cluster_id
+from pykraft.lab.jvm import jvm_command
 from pykraft.lab.prepare import prepare
-from pykraft.lab.process import jvm_command
 
 ROOT: Final = Path(__file__).parents[1]
 REPORTS: Final = ROOT / ".conformance"
@@ -80,9 +80,7 @@ def _controller(column: Column, directory: Path) -> Iterator[list[str]]:
 
         # Kafka tells where an epoch ended only if its oldest snapshot is not of a later one: else C-FET-20 is skipped.
         first = start(snapshot_bytes=1)
-        first.process.wait_for(
-            lambda: any(first.folder.rglob("*[1-9]*.checkpoint")), "written a snapshot", START_S_MAX
-        )
+        first.process.wait_for(lambda: any(first.folder.rglob("*[1-9]*.checkpoint")), "written a snapshot", START_S_MAX)
         options = ["--bootstrap-controller", start().address, "--cluster-id", cluster_id, "--disruptive"]
         if not column.is_kafka:
             options += ["--known-failures", "/dev/null"]  # Those of Apache Kafka excuse nothing here.

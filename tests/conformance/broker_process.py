@@ -9,7 +9,7 @@ from pathlib import Path
 import trio
 
 from pykraft.cli.common import load_properties
-from pykraft.fakes.broker.serving import ServingBroker
+from pykraft.fakes.broker.broker import SimulatedBroker
 from pykraft.log.meta_properties import read_meta_properties
 
 
@@ -19,17 +19,18 @@ async def main() -> None:
     directory = read_meta_properties(Path(properties["log.dirs"]))
     assert directory is not None
     assert directory.cluster_id is not None
-    broker = ServingBroker(
+    broker = SimulatedBroker(
         int(properties["node.id"]),
         directory.cluster_id,
         (host, int(port)),
         port=int(properties["listeners"].rpartition(":")[2]),
     )
+    broker.serve_clients()
 
     async def shut_down_when_asked() -> None:
         with trio.open_signal_receiver(signal.SIGTERM) as signals:
             async for _ in signals:
-                broker._begin_shutdown()
+                broker.begin_shutdown()
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(shut_down_when_asked)

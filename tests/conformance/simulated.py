@@ -1,8 +1,9 @@
-"""Simulated brokers to be judged; what a mutant changes, a proxy changes between them and their controller."""
+"""Simulated brokers under test; what a mutant changes, a proxy changes between them and their controller."""
 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
+from contextlib import nullcontext
 from pathlib import Path
 from typing import Any
 
@@ -10,23 +11,23 @@ import trio
 
 from pykraft.conformance.case import Mutant
 from pykraft.errors import root_causes
-from pykraft.fakes.broker.serving import ServingBroker
+from pykraft.fakes.broker.broker import SimulatedBroker
 from pykraft.fakes.zookeeper.fake import FakeZooKeeper
 from pykraft.faults.kinds import ON
 from pykraft.faults.requests import RequestFaults, request_rule
 from pykraft.faults.rule import Rules
 from pykraft.gate import Gate, UnansweredError
 from pykraft.journal.request import Request
-from pykraft.lab.process import is_open
+from pykraft.lab.ports import is_open
 from pykraft.protocol.uuids import random_uuid
 from pykraft.server.proxy.relay import Route, run_proxy
-from tests.conformance.simulated_zk import ZkServingBroker
+from tests.conformance.simulated_zk import ZkModeApis, zookeeper_session
 
 
 class SimulatedProcess:
     """Runs in `nursery`. It is another broker with each cluster, and the same one after a restart.
 
-    It can wait for answers that are twice `silence_s` late, as the cases have them.
+    It can wait for responses that are twice `quiet_s` late, as the cases have them.
     With a `zookeeper` it is a broker in ZooKeeper mode, and the mutant also changes what comes to its listener.
     """
 
@@ -38,17 +39,17 @@ class SimulatedProcess:
         release: str,
         mutant: Mutant | None = None,
         zookeeper: FakeZooKeeper | None = None,
-        silence_s: float = 0.1,
+        quiet_s: float = 0.1,
     ) -> None:
         self._zookeeper = zookeeper
-        self._silence_s = silence_s
+        self._quiet_s = quiet_s
         self.rules = Rules(seed=1)
         self.ended: str | None = None
         self._nursery = nursery
         self._release = release
         self._mutant = _GivesUp(mutant) if mutant and "gives_up" in mutant else RequestFaults(self.rules)
         self._gate = Gate(self._mutant)
-        self._broker: ServingBroker | None = None
+        self._broker: SimulatedBroker | None = None
         self._data = "", ""
         self._scope = trio.CancelScope()
         self._gone = trio.Event()
@@ -75,7 +76,7 @@ class SimulatedProcess:
             routes = [Route(("127.0.0.1", 0), (host, int(port))) for host, _, port in addresses]
             reached = await self._nursery.start(run_proxy, routes, self._gate)
             running = [at for at, (_, _, port) in zip(reached, addresses, strict=True) if is_open(int(port))]
-            self._broker = (ServingBroker if self._zookeeper is None else ZkServingBroker)(
+            self._broker = SimulatedBroker(
                 broker_id=int(values["node_id"]),
                 cluster_id=values["cluster_id"],
                 controller=running[0],
@@ -85,20 +86,24 @@ class SimulatedProcess:
                 port=int(values["port"]),
                 kind="kraft" if self._zookeeper is None else "zookeeper",
             )
-            if isinstance(self._broker, ZkServingBroker) and self._zookeeper is not None:
-                self._broker.zookeeper, self._broker.gate = self._zookeeper, self._gate
-            self._broker.voters = dict(zip(map(int, voters), reached, strict=True))
-            self._broker.request_timeout_s, self._broker.replica_lag_s = 3 * self._silence_s, 1.5 * self._silence_s
-            self._broker.forwarding_timeout_s = 10 * self._silence_s
+            clients = self._broker.serve_clients()
+            if self._zookeeper is not None:
+                ZkModeApis(self._broker, clients)
+                clients.listener.gate = self._gate
+            clients.metadata_fetcher.voters = dict(zip(map(int, voters), reached, strict=True))
+            clients.channel.request_timeout_s = 3 * self._quiet_s
+            clients.replicas.lag_time_max_s = 1.5 * self._quiet_s
+            clients.forwarder.timeout_s = 10 * self._quiet_s
             more = values["data"].split(",")[1:]
-            self._broker.more_directories = {random_uuid(self.rules.rng): Path(each) for each in more}
+            clients.lifecycle.more_directories = {random_uuid(self.rules.rng): Path(each) for each in more}
         self.ended, self._scope, self._gone = None, trio.CancelScope(), trio.Event()
         self._nursery.start_soon(self._run, self._broker)
 
-    async def _run(self, broker: ServingBroker) -> None:
+    async def _run(self, broker: SimulatedBroker) -> None:
         try:
             with self._scope:
-                await broker.serve()
+                async with zookeeper_session(self._zookeeper, broker.broker_id) if self._zookeeper else nullcontext():
+                    await broker.serve()
         except* Exception as errors:
             self.ended = ", ".join(map(repr, root_causes(errors)))
         finally:
@@ -107,7 +112,7 @@ class SimulatedProcess:
 
     async def stop(self) -> None:
         assert self._broker is not None
-        self._broker._begin_shutdown()
+        self._broker.begin_shutdown()
 
     async def kill(self) -> None:
         self._scope.cancel()

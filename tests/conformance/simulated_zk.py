@@ -1,14 +1,18 @@
-"""A simulated broker in ZooKeeper mode that serves clients, and does what a controller commands."""
+"""The APIs of a simulated broker in ZooKeeper mode that serves clients and obeys a controller."""
 
 from __future__ import annotations
 
 import json
+import random
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from typing import Any, Final
 
 import trio
 
+from pykraft.fakes.broker.broker import SimulatedBroker
+from pykraft.fakes.broker.clients import ClientService
 from pykraft.fakes.broker.partition import SimulatedPartition
-from pykraft.fakes.broker.serving import ServingBroker
 from pykraft.fakes.zookeeper.fake import FakeZooKeeper
 from pykraft.image.model import TopicPartition
 from pykraft.migration.propagator import LEADER_DURING_DELETE, NO_EPOCH, RequestType
@@ -46,42 +50,46 @@ CONTROLLER_EPOCH: Final = 1
 """Of itself, as the controller in ZooKeeper mode."""
 
 
-class ZkServingBroker(ServingBroker):
-    """The only broker of its ZooKeeper, which creates topics by itself until a KRaft controller commands it."""
+@asynccontextmanager
+async def zookeeper_session(zookeeper: FakeZooKeeper, broker_id: int) -> AsyncIterator[None]:
+    """Register the only broker of a ZooKeeper, which is also its controller, and keep the session open."""
+    port = zookeeper.connect()
+    try:
+        await ensure_paths(port, paths.PERSISTENT_PATHS)
+        leader = {"version": 2, "brokerid": broker_id, "timestamp": "1", "kraftControllerEpoch": -1}
+        znodes = {
+            paths.CONTROLLER_EPOCH: CONTROLLER_EPOCH,
+            paths.CONTROLLER: leader,
+            f"{paths.BROKER_IDS}/{broker_id}": {},
+        }
+        missing = [path for path in znodes if await get_data(port, path) is None]
+        await port.multi([Create(path, json.dumps(znodes[path]).encode()) for path in missing])
+        yield
+    finally:
+        port.close()
 
-    def __post_init__(self) -> None:
-        super().__post_init__()
-        self.zookeeper = FakeZooKeeper()
+
+class ZkModeApis:
+    """Adds its handlers to a broker, which then creates topics by itself until a KRaft controller commands it."""
+
+    def __init__(self, broker: SimulatedBroker, clients: ClientService) -> None:
+        self.broker_id = broker.broker_id
+        self.replicas = clients.replicas.partitions
+        self._broker, self._topic_ids, self._handlers = broker, clients.replicas.topic_ids, clients.listener.handlers
+        self._random = random.Random(broker.seed)
         self._controller_epoch = CONTROLLER_EPOCH
         self._topics: dict[str, tuple[Uuid, dict[int, UpdateMetadataPartitionState]]] = {}
-        self._answers |= {
+        self._handlers |= {
+            ApiKey.METADATA: self._metadata,
             ApiKey.CREATE_TOPICS: self._create_topics,
             ApiKey.UPDATE_METADATA: self._update_metadata,
             ApiKey.LEADER_AND_ISR: self._leader_and_isr,
             ApiKey.STOP_REPLICA: self._stop_replica,
         }
 
-    async def serve(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        port = self.zookeeper.connect()
-        try:
-            await ensure_paths(port, paths.PERSISTENT_PATHS)
-            leader = {"version": 2, "brokerid": self.broker_id, "timestamp": "1", "kraftControllerEpoch": -1}
-            znodes = {
-                paths.CONTROLLER_EPOCH: CONTROLLER_EPOCH,
-                paths.CONTROLLER: leader,
-                f"{paths.BROKER_IDS}/{self.broker_id}": {},
-            }
-            missing = [path for path in znodes if await get_data(port, path) is None]
-            await port.multi([Create(path, json.dumps(znodes[path]).encode()) for path in missing])
-            await super().serve(task_status=task_status)
-        finally:
-            port.close()
-
-    def _refresh(self) -> dict[TopicPartition, SimulatedPartition]:
-        return self.replicas
-
-    def _topic_ids(self) -> dict[str, Uuid]:
-        return {name: topic_id for name, (topic_id, _) in self._topics.items()}
+    def _publish_topic_ids(self) -> None:
+        self._topic_ids.clear()
+        self._topic_ids |= {name: topic_id for name, (topic_id, _) in self._topics.items()}
 
     async def _create_topics(self, request: CreateTopicsRequestData, version: int) -> CreateTopicsResponseData:
         answer = CreateTopicsResponseData()
@@ -89,13 +97,16 @@ class ZkServingBroker(ServingBroker):
             topic_id, own = random_uuid(self._random), [self.broker_id]
             known = UpdateMetadataPartitionState(leader=self.broker_id, replicas=own, isr=own)
             self._topics[topic.name] = topic_id, {0: known}
+            self._publish_topic_ids()
             self._lead_or_follow(topic_id, LeaderAndIsrPartitionState(leader=self.broker_id, replicas=own, isr=own))
             answer.topics.append(CreatableTopicResult(name=topic.name, topic_id=topic_id))
         return answer
 
     async def _metadata(self, request: MetadataRequestData, version: int) -> MetadataResponseData:
-        live = sorted(self._replicas.live_brokers or [self.broker_id])
-        answer = MetadataResponseData(brokers=[MetadataResponseBroker(each, "127.0.0.1", self.port) for each in live])
+        live = sorted(self._broker.live_brokers or [self.broker_id])
+        answer = MetadataResponseData(
+            brokers=[MetadataResponseBroker(each, "127.0.0.1", self._broker.port) for each in live]
+        )
         for name in self._topics if request.topics is None else [each.name or "" for each in request.topics]:
             if name not in self._topics:
                 answer.topics.append(MetadataResponseTopic(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, name))
@@ -113,12 +124,12 @@ class ZkServingBroker(ServingBroker):
     # -- what the controller commands ----------------------------------------------------------------------------
 
     def _refusal(self, request: Any) -> ErrorCode:
-        if NO_EPOCH < request.broker_epoch < self.epoch:
+        if NO_EPOCH < request.broker_epoch < self._broker.epoch:
             return ErrorCode.STALE_BROKER_EPOCH
         if request.controller_epoch < self._controller_epoch:
             return ErrorCode.STALE_CONTROLLER_EPOCH
         self._controller_epoch = request.controller_epoch
-        self._answers.pop(ApiKey.CREATE_TOPICS, None)  # From now on it forwards them.
+        self._handlers.pop(ApiKey.CREATE_TOPICS, None)  # From now on it forwards them.
         return ErrorCode.NONE
 
     async def _update_metadata(self, request: UpdateMetadataRequestData, version: int) -> UpdateMetadataResponseData:
@@ -129,7 +140,8 @@ class ZkServingBroker(ServingBroker):
             self._topics.clear()
         for topic in request.topic_states:
             self._learn(topic)
-        return self._replicas._update_metadata(request)
+        self._publish_topic_ids()
+        return self._broker.zk_replicas.apply(request, version)
 
     def _learn(self, topic: UpdateMetadataTopicState) -> None:
         _, partitions = self._topics.get(topic.topic_name, (topic.topic_id, {}))
@@ -152,7 +164,7 @@ class ZkServingBroker(ServingBroker):
             for stray in self.replicas.keys() - named:
                 del self.replicas[stray]
         for topic in request.topic_states:
-            known = self._topic_ids().get(topic.topic_name, topic.topic_id)
+            known = self._topic_ids.get(topic.topic_name, topic.topic_id)
             errors = [
                 LeaderAndIsrPartitionError(
                     partition_index=each.partition_index,
@@ -188,7 +200,7 @@ class ZkServingBroker(ServingBroker):
         return answer
 
     def _stop(self, topic: str, state: StopReplicaPartitionState) -> ErrorCode:
-        key = TopicPartition(self._topic_ids().get(topic, b""), state.partition_index)
+        key = TopicPartition(self._topic_ids.get(topic, b""), state.partition_index)
         replica = self.replicas.get(key)
         if replica is None:
             return ErrorCode.NONE

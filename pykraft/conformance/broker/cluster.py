@@ -10,7 +10,8 @@ import trio
 from pykraft.address import HostPort
 from pykraft.conformance.wire import CLIENT_ID
 from pykraft.controller.releases import Release
-from pykraft.fakes.broker.serving import ServingBroker
+from pykraft.fakes.broker.broker import SimulatedBroker
+from pykraft.fakes.broker.clients import ClientService
 from pykraft.gate import Gate
 from pykraft.journal.journal import Journal
 from pykraft.protocol.api import ApiKey, response_class
@@ -36,20 +37,21 @@ class BrokerCluster:
         self._address = HostPort.parse(controller.address)
         self._release = release
         self._exits = exits
-        self._peer: ServingBroker | None = None
+        self._peer: ClientService | None = None
         self._is_peer_fenced = False
 
-    async def peer(self) -> ServingBroker:
-        """Return a second, simulated broker, once it is unfenced."""
+    async def peer(self) -> ClientService:
+        """Return the client side of a second, simulated broker, once that broker is unfenced."""
         if self._peer is None:
-            self._peer = ServingBroker(
+            peer = SimulatedBroker(
                 PEER_ID, self._controller.cluster_id, self._address,
                 release=str(self._release), heartbeat_interval_s=PEER_HEARTBEAT_INTERVAL_S,
             )  # fmt: skip
-            self._peer.gate = Gate(self.peer_journal)
-            await self.nursery.start(self._peer.serve)
+            self._peer = peer.serve_clients()
+            self._peer.listener.gate = Gate(self.peer_journal)
+            await self.nursery.start(peer.serve)
         await self._controller.wait(lambda image: PEER_ID in image.brokers and not image.brokers[PEER_ID].fenced)
-        self._exits.callback(setattr, self._peer, "replicates", True)
+        self._exits.callback(setattr, self._peer.replica_fetcher, "is_enabled", True)
         return self._peer
 
     async def fence_peer(self) -> None:

@@ -11,7 +11,7 @@ from pykraft.conformance.broker.replicas import catching_up
 from pykraft.conformance.broker.target import Broker
 from pykraft.conformance.case import Group, Level, on, require
 from pykraft.journal.request import Request
-from pykraft.lab.cluster import free_port
+from pykraft.lab.ports import free_port
 from pykraft.protocol.api import ApiKey, api_name
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.api_versions_response import ApiVersion, ApiVersionsResponseData

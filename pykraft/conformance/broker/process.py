@@ -12,7 +12,8 @@ from typing import Final, Protocol
 import trio
 
 from pykraft.lab.errors import LabError
-from pykraft.lab.process import Process, is_open
+from pykraft.lab.ports import is_open
+from pykraft.lab.process import Process
 
 STOP_COMMAND_TIMEOUT_S: Final = 60.0
 ATTACHED_INTERVAL_S: Final = 0.2

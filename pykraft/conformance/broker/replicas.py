@@ -69,14 +69,14 @@ async def catching_up(broker: Broker) -> tuple[Topic, Request]:
     """
     await broker.serving()
     peer = await broker.cluster.peer()
-    peer.replicates = False
+    peer.replica_fetcher.is_enabled = False
     await broker.cluster.fence_peer()
     topic = await Topic.create(broker, PEER_ID)
     await topic.shown(leader_id=broker.id, isr_nodes=[broker.id])
     await topic.accepts()
     latest = broker.requests.latest
     await broker.cluster.unfence_peer()
-    peer.replicates = True
+    peer.replica_fetcher.is_enabled = True
     return topic, latest
 
 
@@ -113,7 +113,7 @@ async def expect_isr_expansion(broker: Broker) -> Request:
 )  # fmt: skip
 async def leaves(broker: Broker) -> None:
     topic, latest = await followed(broker)
-    (await broker.cluster.peer()).replicates = False
+    (await broker.cluster.peer()).replica_fetcher.is_enabled = False
     await topic.accepts()  # Without this record the follower is caught up.
     request = await broker.next("AlterPartition", latest)
     require(isr_of(request) == [broker.id], [broker.id], isr_of(request))
@@ -129,7 +129,7 @@ async def leaves(broker: Broker) -> None:
 async def shrink_in_flight(broker: Broker) -> None:
     topic, latest = await followed(broker)
     held = broker.on("AlterPartition", hold=True, times=None)
-    (await broker.cluster.peer()).replicates = False
+    (await broker.cluster.peer()).replica_fetcher.is_enabled = False
     await topic.accepts()
     await broker.next("AlterPartition", latest)
     await not_acknowledged(topic)
@@ -146,7 +146,7 @@ async def expansion_in_flight(broker: Broker) -> None:
     held = broker.on("AlterPartition", hold=True, times=None)
     topic, latest = await catching_up(broker)
     await broker.next("AlterPartition", latest)
-    (await broker.cluster.peer()).replicates = False
+    (await broker.cluster.peer()).replica_fetcher.is_enabled = False
     await not_acknowledged(topic)
     held.remove()
     await topic.accepts(acks=ALL)
@@ -219,7 +219,7 @@ async def together(broker: Broker) -> None:
     topics = [(await followed(broker))[0] for _ in range(TOPICS)]
     latest = broker.requests.latest
     held = broker.on("AlterPartition", hold=True)
-    (await broker.cluster.peer()).replicates = False
+    (await broker.cluster.peer()).replica_fetcher.is_enabled = False
     for topic in topics:
         await topic.accepts()
     await broker.next("AlterPartition", latest)
@@ -243,7 +243,7 @@ async def fenced(broker: Broker) -> None:
     await topic.shown(isr_nodes=[broker.id])
     latest = broker.requests.latest
     offset = await topic.accepts()
-    log = peer.replicas[TopicPartition(topic.id, 0)].log
+    log = peer.replicas.partitions[TopicPartition(topic.id, 0)].log
     await broker.until(lambda: True if log.end_offset > offset else None, "replication to the fenced broker")
     await trio.sleep(broker.settings.quiet_s)
     requested = [isr_of(each) for each in broker.requests.sent("AlterPartition", latest)]
