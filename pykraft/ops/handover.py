@@ -1,74 +1,83 @@
-"""Hands a running cluster over to other controllers: what is to be done next, and the requests that do it.
+"""Hands a running cluster over to other controllers: finds the next step, and executes the voter changes.
 
-The others join as observers, copy the log, become voters one by one, and then those that leave are removed (KIP-853).
+The new controllers join as observers, catch up and become voters one by one; then the old voters are removed (KIP-853).
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Sequence
+import shlex
+from collections.abc import Callable, Collection, Iterable, Sequence
 from enum import StrEnum
-from typing import Final
+from pathlib import Path
+from typing import Any, Final, TypeAlias
 
 import msgspec
+import trio
+from msgspec.structs import replace
 
-from pykraft.client.quorum import CONTROLLERS, connected_to_leader, read_image
+from pykraft.client.metadata_log import read_image
+from pykraft.client.quorum import CONTROLLERS, AskError, connected_to_leader
 from pykraft.controller.registration import static_quorum_brokers
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.metadata_version import FEATURE_NAME
+from pykraft.protocol.api import response_class
 from pykraft.protocol.errors import error_name
-from pykraft.protocol.messages import add_raft_voter_request, describe_quorum_request
+from pykraft.protocol.messages import add_raft_voter_request
 from pykraft.protocol.messages.add_raft_voter_request import AddRaftVoterRequestData
-from pykraft.protocol.messages.add_raft_voter_response import AddRaftVoterResponseData
 from pykraft.protocol.messages.describe_cluster_request import DescribeClusterRequestData
 from pykraft.protocol.messages.describe_cluster_response import DescribeClusterResponseData
 from pykraft.protocol.messages.describe_quorum_response import DescribeQuorumResponseData, PartitionData, ReplicaState
 from pykraft.protocol.messages.remove_raft_voter_request import RemoveRaftVoterRequestData
-from pykraft.protocol.messages.remove_raft_voter_response import RemoveRaftVoterResponseData
-from pykraft.protocol.metadata_topic import METADATA_PARTITION, METADATA_TOPIC
 from pykraft.protocol.uuids import ZERO_UUID, uuid_to_text
+from pykraft.raft.requests import describe_quorum
 from pykraft.security.client import ClientSecurity
 
 TIMEOUT_S: Final = 60.0
+POLL_INTERVAL_S: Final = 1.0
+ELECTION_TIMEOUT_S: Final = 30.0
+"""How long the quorum may be without a leader, since the handover removes the leader."""
 CHANGE_TIMEOUT_MS: Final = 30_000
 LEVEL_MAX: Final = 2**15 - 1
 LAG_MAX: Final = 100
-"""How many records a controller may be behind when it becomes a voter: it has them within a second."""
+"""How many records a controller may be behind when it becomes a voter: it catches up within a second."""
+
+VoterChange: TypeAlias = AddRaftVoterRequestData | RemoveRaftVoterRequestData
 
 
 class Turn(StrEnum):
-    """Whose turn it is."""
+    """Who makes the next step: the operator, this module, or the cluster itself."""
 
     YOURS = "yours"
     OURS = "ours"
-    """The step is a request, which can be sent from here."""
+    """The step is a voter change, which `hand_over` can execute."""
     WAIT = "wait"
     DONE = "done"
 
 
 class Step(msgspec.Struct, frozen=True):
-    """What is to be done next: a sentence, and the commands for it."""
+    """The next step: its description, and the commands or settings for it."""
 
     turn: Turn
     text: str
     commands: tuple[str, ...] = ()
-    request: AddRaftVoterRequestData | RemoveRaftVoterRequestData | None = None
+    request: VoterChange | None = None
 
 
 class ClusterFacts(msgspec.Struct, frozen=True):
-    """The quorum as its leader at `address` sees it, and all that is committed. `command_config` is the file with which
-    Kafka's tools reach it, where they need one."""
+    """The quorum as its leader at `address` describes it, and the committed metadata. `command_config` is the client
+    properties file for Kafka's tools, if the listener needs one."""
 
     address: str
     cluster_id: str
     quorum: PartitionData
     image: MetadataImage
-    command_config: str | None = None
+    command_config: Path | None = None
 
     @property
     def tool_options(self) -> str:
-        """What each of Kafka's tools is given."""
-        login = "" if self.command_config is None else f" --command-config {self.command_config}"
-        return f"--bootstrap-controller {self.address}{login}"
+        """The connection options for Kafka's tools."""
+        config = "" if self.command_config is None else f" --command-config {shlex.quote(str(self.command_config))}"
+        return f"--bootstrap-controller {self.address}{config}"
 
     @property
     def voters(self) -> dict[int, ReplicaState]:
@@ -76,11 +85,11 @@ class ClusterFacts(msgspec.Struct, frozen=True):
 
     @property
     def observers(self) -> dict[int, ReplicaState]:
-        """The controllers that only follow."""
+        """The controllers among the observers."""
         return {each.replica_id: each for each in self.quorum.observers if each.replica_id in self.image.controllers}
 
     def addresses(self, node_ids: Iterable[int]) -> list[str]:
-        """Where these controllers are reached, each HOST:PORT."""
+        """Return HOST:PORT of each of these controllers."""
         registered = [
             self.image.controllers[node_id] for node_id in sorted(node_ids) if node_id in self.image.controllers
         ]
@@ -88,18 +97,18 @@ class ClusterFacts(msgspec.Struct, frozen=True):
 
 
 def next_step(facts: ClusterFacts, leaving: Collection[int], wanted: int) -> Step:
-    """The next step until `wanted` other controllers lead the cluster, and those that are `leaving` are not needed."""
+    """Return the next step towards a quorum of `wanted` voters without the `leaving` controllers."""
     if not any(voter.replica_directory_id != ZERO_UUID for voter in facts.voters.values()):
         return Step(
             Turn.YOURS,
-            "The voters are configured (kraft.version 0): move them to the log first. Every broker has to be of release"
-            " 3.9 or later, every controller of 4.1 or later: start pykraft with --release 4.1 for that.",
+            "The quorum is static (kraft.version 0): upgrade it to a dynamic quorum first. That needs release 3.9 or"
+            " later on every broker and 4.1 or later on every controller, so start pykraft with --release 4.1.",
             (f"kafka-features.sh {facts.tool_options} upgrade --feature kraft.version=1",),
         )
     if unsupported := static_quorum_brokers(facts.image):
         return Step(
             Turn.YOURS,
-            f"Broker {', '.join(map(str, unsupported))} does not support kraft.version 1, so Apache Kafka's controllers"
+            f"Broker {_ids(unsupported)} does not support kraft.version 1, so Apache Kafka's controllers"
             " would reject its next registration. Restart it with a release that lists that feature (Kafka 3.9 or"
             " later). If the broker is gone for good, unregister it:",
             tuple(f"kafka-cluster.sh unregister --bootstrap-server BROKER --id {each}" for each in unsupported),
@@ -112,38 +121,36 @@ def next_step(facts: ClusterFacts, leaving: Collection[int], wanted: int) -> Ste
     left = sorted(facts.voters.keys() & set(leaving), key=lambda node_id: (node_id == facts.quorum.leader_id, node_id))
     if left:
         return _remove(facts, left[0])
-    hindering = sorted(node_id for node_id in leaving if _hinders_upgrades(facts.image, node_id))
-    if hindering:
+    blocking = sorted(node_id for node_id in leaving if _blocks_upgrades(facts.image, node_id))
+    if blocking:
         return Step(
             Turn.WAIT,
-            f"Controller {', '.join(map(str, hindering))} is no voter any more and has yet to register as one that"
-            " supports every metadata.version: otherwise it would prevent upgrades for ever. Keep it running.",
+            f"Controller {_ids(blocking)} is no longer a voter, but has not yet registered as supporting every"
+            " metadata.version. Keep it running: its old registration would block upgrades for good.",
         )
     if facts.quorum.leader_id in leaving:
-        return Step(Turn.WAIT, f"Controller {facts.quorum.leader_id} leads until the others have elected one of them.")
-    # A broker asks only its leader and its bootstrap servers, which may all be among those that leave.
+        return Step(Turn.WAIT, f"Controller {facts.quorum.leader_id} is the leader until the voters elect a new one.")
+    # A broker only contacts the last leader and its bootstrap servers, which may all be leaving.
     following = {each.replica_id for each in facts.quorum.observers}
-    lost = sorted(
-        broker.id for broker in facts.image.brokers.values() if not broker.fenced and broker.id not in following
-    )
+    lost = [broker.id for broker in facts.image.brokers.values() if not broker.fenced and broker.id not in following]
     if lost:
         return Step(
             Turn.WAIT,
-            f"Broker {', '.join(map(str, lost))} does not follow the new leader yet, and learns of it from controller"
-            f" {', '.join(map(str, sorted(leaving)))}: keep that running.",
+            f"Broker {_ids(lost)} does not fetch from the new leader yet. Keep controller {_ids(leaving)} running, so"
+            " that the broker can discover the leader.",
         )
     return Step(
         Turn.DONE,
-        f"Controllers {', '.join(map(str, sorted(staying)))} lead the cluster. Keep controller"
-        f" {', '.join(map(str, sorted(leaving)))} running until every broker has restarted with the setting below:"
-        " after an election a broker asks only at those addresses who leads.",
+        f"Controllers {_ids(staying)} are the voters now. Keep controller"
+        f" {_ids(leaving)} running until every broker has restarted with the setting below:"
+        " after an election a broker looks for the leader only at those addresses.",
         (f"controller.quorum.bootstrap.servers={','.join(facts.addresses(staying))}",),
     )
 
 
 def _add(facts: ClusterFacts, joining: Sequence[int], missing: int) -> Step:
     if not joining:
-        how = f"--cluster-id {facts.cluster_id} --no-initial-controllers --config controller.properties"
+        options = f"--cluster-id {facts.cluster_id} --no-initial-controllers --config controller.properties"
         return Step(
             Turn.YOURS,
             f"Start {missing} more of Kafka's controllers. Each needs a configuration with process.roles=controller, a"
@@ -151,7 +158,7 @@ def _add(facts: ClusterFacts, joining: Sequence[int], missing: int) -> Step:
             " start it:",
             (
                 f"controller.quorum.bootstrap.servers={facts.address}",
-                f"kafka-storage.sh format {how}",
+                f"kafka-storage.sh format {options}",
                 "kafka-server-start.sh controller.properties",
             ),
         )
@@ -159,12 +166,12 @@ def _add(facts: ClusterFacts, joining: Sequence[int], missing: int) -> Step:
     replica = facts.observers[node_id]
     lag = facts.quorum.high_watermark - replica.log_end_offset
     if lag > LAG_MAX:
-        return Step(Turn.WAIT, f"Controller {node_id} copies the log: it is {lag} records behind.")
-    how = f"--bootstrap-controller {facts.address} --command-config controller.properties"
+        return Step(Turn.WAIT, f"Controller {node_id} is catching up: it is {lag} records behind.")
+    options = f"--bootstrap-controller {facts.address} --command-config controller.properties"
     return Step(
         Turn.OURS,
-        f"Controller {node_id} has the log: make it a voter, on its machine with",
-        (f"kafka-metadata-quorum.sh {how} add-controller",),
+        f"Controller {node_id} has caught up: add it as a voter, on its own host.",
+        (f"kafka-metadata-quorum.sh {options} add-controller",),
         AddRaftVoterRequestData(
             cluster_id=facts.cluster_id,
             timeout_ms=CHANGE_TIMEOUT_MS,
@@ -181,41 +188,74 @@ def _add(facts: ClusterFacts, joining: Sequence[int], missing: int) -> Step:
 def _remove(facts: ClusterFacts, node_id: int) -> Step:
     directory_id = facts.voters[node_id].replica_directory_id
     key = f"--controller-id {node_id} --controller-directory-id {uuid_to_text(directory_id)}"
-    what = "It leads: another one takes over at once." if node_id == facts.quorum.leader_id else ""
+    note = "It is the leader, so an election follows." if node_id == facts.quorum.leader_id else ""
     return Step(
         Turn.OURS,
-        f"There are enough others: remove controller {node_id} from the voters. {what}".strip(),
+        f"There are enough new voters: remove controller {node_id}. {note}".strip(),
         (f"kafka-metadata-quorum.sh {facts.tool_options} remove-controller {key}",),
         RemoveRaftVoterRequestData(facts.cluster_id, node_id, directory_id),
     )
 
 
-def _hinders_upgrades(image: MetadataImage, node_id: int) -> bool:
-    """Kafka asks the registration of every controller which levels it supports, even if that is long gone."""
+def _blocks_upgrades(image: MetadataImage, node_id: int) -> bool:
+    """Before an upgrade Kafka checks the registration of every controller, even of one that is long gone."""
     registration = image.controllers.get(node_id)
     return registration is not None and not any(
         feature.name == FEATURE_NAME and feature.max_version == LEVEL_MAX for feature in registration.features
     )
 
 
+def _ids(node_ids: Iterable[int]) -> str:
+    return ", ".join(map(str, sorted(node_ids)))
+
+
 async def read_facts(controllers: Sequence[str], security: ClientSecurity | None = None) -> ClusterFacts:
-    """The facts from the leader among `controllers`, each HOST:PORT. Raises AskError."""
-    m = describe_quorum_request
-    topic = m.TopicData(topic_name=METADATA_TOPIC, partitions=[m.PartitionData(partition_index=METADATA_PARTITION)])
+    """Read the cluster state from the leader among `controllers`, each HOST:PORT. Raises AskError."""
     async with connected_to_leader(controllers, TIMEOUT_S, security) as (leader, quorum):
-        described = await leader.ask(m.DescribeQuorumRequestData(topics=[topic]), DescribeQuorumResponseData)
+        described = await leader.ask(describe_quorum(), DescribeQuorumResponseData)
         cluster = await leader.ask(DescribeClusterRequestData(endpoint_type=CONTROLLERS), DescribeClusterResponseData)
         image = await read_image(leader, quorum, lambda record, offset: None)
         return ClusterFacts(leader.address, cluster.cluster_id, described.topics[0].partitions[0], image)
 
 
-async def carry_out(controllers: Sequence[str], step: Step, security: ClientSecurity | None = None) -> str | None:
-    """Send the request of a step to the leader; why it was refused, or None. Raises AskError."""
-    answer: AddRaftVoterResponseData | RemoveRaftVoterResponseData
-    async with connected_to_leader(controllers, TIMEOUT_S, security) as (leader, _):
-        if isinstance(step.request, AddRaftVoterRequestData):
-            answer = await leader.ask(step.request, AddRaftVoterResponseData)
+async def hand_over(
+    controllers: Sequence[str],
+    leaving: Collection[int],
+    wanted: int,
+    *,
+    execute: bool,
+    report: Callable[[str], None],
+    security: ClientSecurity | None = None,
+    command_config: Path | None = None,
+) -> tuple[ClusterFacts, Step]:
+    """Return the cluster state and the next step. Raises AskError.
+
+    With `execute`, add and remove voters until the handover is done or needs the operator, and `report` each step.
+    """
+    reported, known, last_read_s = "", list(controllers), trio.current_time()
+    while True:
+        try:
+            facts = replace(await read_facts(known, security), command_config=command_config)
+        except AskError:
+            if not reported or trio.current_time() - last_read_s > ELECTION_TIMEOUT_S:
+                raise
         else:
-            assert step.request is not None
-            answer = await leader.ask(step.request, RemoveRaftVoterResponseData)
-    return None if not answer.error_code else f"{error_name(answer.error_code)}: {answer.error_message}"
+            last_read_s, known = trio.current_time(), [*controllers, *facts.addresses(facts.voters)]
+            step = next_step(facts, leaving, wanted)
+            if not execute or step.turn in (Turn.YOURS, Turn.DONE):
+                return facts, step
+            if step.text != reported:
+                report(reported := step.text)
+            if step.request is not None and (error := await _send(known, step.request, security)):
+                report(f"The voter change failed and will be retried: {error}")
+        await trio.sleep(POLL_INTERVAL_S)
+
+
+async def _send(controllers: Sequence[str], request: VoterChange, security: ClientSecurity | None) -> str | None:
+    """Send a voter change to the leader and return the error, if any."""
+    try:
+        async with connected_to_leader(controllers, TIMEOUT_S, security) as (leader, _):
+            response: Any = await leader.ask(request, response_class(request.API_KEY))
+    except AskError as error:
+        return str(error)
+    return f"{error_name(response.error_code)}: {response.error_message}" if response.error_code else None

@@ -32,12 +32,14 @@ def join(node_id: int, known: Controller) -> Any:
     return controller(node_id=node_id, **QUICK, **servers)
 
 
+@pytest.mark.integration
 def test_a_cluster_is_handed_over(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
     # As Kafka's controllers before 4.2: they wait until somebody makes them voters.
     monkeypatch.setattr(voter_changes, "announcement", lambda *_, **__: None)
     with controller(node_id=1, **QUICK) as first:
         command = ["outgrow", "--bootstrap-controller", first.address, "--leaving", "1", "--controllers", "2"]
-        assert main(command) == 1
+        assert main([*command, "--controllers", "0"]) == 2
+        assert main([*command, "--apply"]) == 1
         said = capsys.readouterr().out
         assert "Start 2 more of Kafka's controllers" in said
         assert f"--cluster-id {CLUSTER_ID} --no-initial-controllers" in said
@@ -53,7 +55,7 @@ def test_a_cluster_is_handed_over(monkeypatch: pytest.MonkeyPatch, capsys: pytes
                 return await read_facts(controllers)
 
             monkeypatch.setattr(outgrow, "read_facts", look)
-            assert main([*command, "--apply", "--json"]) == 0
+            assert main([*command, "--execute", "--json"]) == 0
             assert next(has_no_leader, None) is None
             done = json.loads(capsys.readouterr().out)
             assert (done["turn"], done["voters"], done["observers"]) == ("done", [2, 3], [1])
@@ -99,7 +101,7 @@ def test_a_controller_that_copies_the_log_is_waited_for(monkeypatch: pytest.Monk
         first.wait(lambda image: 2 in image.controllers)
         step = next_step(trio.run(read_facts, [first.address]), {1}, 3)
     assert step.turn is Turn.WAIT
-    assert step.text.startswith("Controller 2 copies the log")
+    assert step.text.startswith("Controller 2 is catching up")
 
 
 def test_a_broker_that_has_not_found_the_new_leader_is_waited_for() -> None:
@@ -114,4 +116,4 @@ def test_a_broker_that_has_not_found_the_new_leader_is_waited_for() -> None:
         facts.quorum.observers = []
         step = next_step(facts, {9}, 1)
     assert step.turn is Turn.WAIT
-    assert "does not follow the new leader yet" in step.text
+    assert "does not fetch from the new leader yet" in step.text

@@ -104,7 +104,7 @@ def hand_over(ours: str, first: Node, version: str) -> str:
     facts_when([ours], "Kafka's controllers follow", lambda found: found.observers.keys() == set(THEIRS))
     own_settings = ("--command-config", str(first.folder / "server.properties"))
     tools.run(tools.METADATA_QUORUM, "--bootstrap-controller", ours, *own_settings, "add-controller", version=version)
-    arguments = ["outgrow", "--bootstrap-controller", ours, "--leaving", str(OURS), "--apply", "--json"]
+    arguments = ["outgrow", "--bootstrap-controller", ours, "--leaving", str(OURS), "--execute", "--json"]
     done = subprocess.run(
         [sys.executable, "-m", "pykraft", *arguments], capture_output=True, text=True, timeout=DEADLINE_S, check=False
     )

@@ -376,8 +376,8 @@ class QuorumDriver:
         except trio.WouldBlock:
             await self._stepping.acquire()
         try:
-            if isinstance(event, LogFlushed) and appended_in not in (None, self.epoch):
-                event = self._after_leader_change(event, cast("int", appended_in))
+            if isinstance(event, LogFlushed) and appended_in is not None and appended_in != self.epoch:
+                event = self._after_leader_change(event, appended_in)
             events = [event]
             while events:
                 effects = self._quorum.step(events.pop(0), self._now_ms())
