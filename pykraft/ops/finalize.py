@@ -21,7 +21,8 @@ from pykraft.ops.status import finalize_gates
 from pykraft.ops.tasks import background_tasks
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from pykraft.replay.recorded import open_log
-from pykraft.server.node import NodeSettings, run_node
+from pykraft.server.node import run_node
+from pykraft.server.settings import NodeSettings
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.ops import get_data, require_applied
 from pykraft.zookeeper.port import Delete, ZooKeeperPort

@@ -382,7 +382,9 @@ def test_json_has_the_changes_of_a_dry_run_and_the_outcome_of_a_run(operator: Op
     settings = ["+ zookeeper.connect=zk:2181", "+ zookeeper.metadata.migration.enable=true"]
     change = {"stage": "quorum", "node_id": 3000, "kind": "controller", "mode": "migration", "settings": settings}
     assert (code, json.loads(printed)) == (0, {"changes": [change], "waiting_for": []})
+    (operator.directory / "PLAN.toml").write_text(PLAN.replace("touch up", "echo output of a command; touch up"))
     code, printed = operator("run", "--approve", "never", "--json")
+    assert "output of a command" in printed
     result = json.loads(printed.splitlines()[0])
     assert (code, result["reached"], result["outcome"]) == (1, False, "timed-out")
     assert [stage["restarts"] for stage in result["stages"]] == [1, 0, 0]

@@ -62,9 +62,9 @@ def add_run(parser: argparse.ArgumentParser) -> None:
 
 def add_rollback(parser: argparse.ArgumentParser) -> None:
     parser.description = (
-        "Roll back a migration that is not finalized: restart the brokers in migration mode, stop the controllers,"
-        " let a broker become the controller again, and restart the brokers in ZooKeeper mode. Afterwards, `pykraft"
-        " migration run` begins a new attempt. `rollback` and `back` are the same command."
+        "Roll back a migration that is not finalized: restart the brokers in migration mode, stop the KRaft"
+        " controllers, let a broker become the controller again, and restart the brokers in ZooKeeper mode."
+        " Afterwards, `pykraft migration run` begins a new attempt. `rollback` and `back` are the same command."
     )
     parser.epilog = (
         f"example: {parser.prog} PLAN.toml --approve never\n"

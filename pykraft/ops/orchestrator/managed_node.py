@@ -18,6 +18,7 @@ from pykraft.ops.preflight_properties import node_id_of
 
 CHECK_TIMEOUT_S: Final = 30.0
 COMMAND_TIMEOUT_S: Final = 900.0
+STDERR_FD: Final = 2
 
 Execute: TypeAlias = Callable[[str], Awaitable[int]]
 """Runs a command line and returns its exit code."""
@@ -28,9 +29,9 @@ class CommandError(PykraftError):
 
 
 async def in_shell(directory: Path, command: str, *, quiet: bool = False) -> int:
-    """Run a command in `directory`; `quiet` discards its output. Return its exit code."""
-    # The output is inherited, not piped: a node that is started in the background would keep a pipe open.
-    output = subprocess.DEVNULL if quiet else None
+    """Run a command in `directory` and return its exit code. Its output goes to stderr, unless `quiet` discards it."""
+    # Not stdout, which is for --json. Not a pipe, which a node that is started in the background would keep open.
+    output = subprocess.DEVNULL if quiet else STDERR_FD
     done = await trio.run_process(["/bin/sh", "-c", command], cwd=directory, stdout=output, stderr=output, check=False)
     return done.returncode
 
