@@ -102,7 +102,7 @@ def _level(name: str, level: int) -> ApiMessageAndVersion:
 
 
 def _check_can_migrate(ctx: OperationContext, version: MetadataVersion) -> None:
-    """Refuse a metadata.version that the release does not migrate.
+    """Reject a metadata.version that the release does not migrate.
 
     What 3.4 itself writes, no state until the copy begins and then a number that others read as another state, is not
     followed: 3.4 migrates as 3.5 does.
@@ -117,7 +117,7 @@ def _check_can_migrate(ctx: OperationContext, version: MetadataVersion) -> None:
 
 
 def _check_release(ctx: OperationContext) -> None:
-    """Refuse a log that the release could not read."""
+    """Reject a log that the release could not read."""
     image, release = ctx.image, ctx.config.release
     versions = release.metadata_versions
     version = image.metadata_version if image.features else ctx.config.metadata_version
@@ -131,7 +131,7 @@ def _check_release(ctx: OperationContext) -> None:
     if not release.has_zookeeper and state in (ZkMigrationState.PRE_MIGRATION, ZkMigrationState.MIGRATION):
         raise ActivationError(
             f"the log is in the middle of a migration ({state.name}), which release {release} does not support:"
-            " finalize it, or go back, with --release 3.9"
+            " finalize it or roll it back with --release 3.9"
         )
 
 

@@ -105,7 +105,7 @@ def missing_registration(
 ) -> ControllerRegistration | None:
     """The registration of this controller; None where that is not supported or the log has it already.
 
-    One that is no voter never leads, and supports every level: Kafka asks each registered controller before an upgrade,
+    An observer never leads, and supports every level: Kafka checks each registered controller before an upgrade,
     even if it is long gone, and removes none before 4.4.
     """
     features = config.release.features if is_voter else EVERY_FEATURE

@@ -65,7 +65,7 @@ def _others(path: Path, records: Sequence[ApiMessageAndVersion], release: Releas
             known = supported.get(message.name)
             if known is None or not known.min_version <= message.feature_level <= known.max_version:
                 log.warning(
-                    "%s asks for %s %d, which this controller does not support: it stays off.",
+                    "%s sets %s %d, which this controller does not support: it stays off.",
                     path,
                     message.name,
                     message.feature_level,
@@ -80,7 +80,7 @@ def _metadata_version(path: Path, records: Sequence[ApiMessageAndVersion]) -> Me
         if isinstance(message, FeatureLevelRecord) and message.name == FEATURE_NAME:
             if message.feature_level not in MetadataVersion.__members__.values():
                 raise StorageError(
-                    f"{path} asks for metadata.version {message.feature_level}; this controller knows up to"
+                    f"{path} sets metadata.version {message.feature_level}; this controller knows up to"
                     f" {max(MetadataVersion).value}: format the directory for an earlier release"
                 )
             return MetadataVersion(message.feature_level)

@@ -1,14 +1,14 @@
 """AddRaftVoter (80), RemoveRaftVoter (81), UpdateRaftVoter (82): v0, AddRaftVoter from release 4.2 on v0–1.
 Changes of the voter set (KIP-853), one at a time.
 
-- Refused: 104 for another cluster id, then, UpdateRaftVoter only, 74 or 75 for another epoch; 6 on a node that does not
+- Errors: 104 for another cluster id, then, UpdateRaftVoter only, 74 or 75 for another epoch; 6 on a node that does not
   lead; 42 for a voter without directory or address; 35 at kraft.version 0; 7 while another change is not committed.
-- A new voter has to have the log already and to answer (7 otherwise), with an id that no voter has (126). The last
+- A new voter must have caught up and must respond (7 otherwise), with an id that no voter has (126). The last
   voter cannot be removed (127).
 - 7 after two seconds without a majority: the change may still be committed.
 - At kraft.version 0, from 4.1 on, UpdateRaftVoter is kept in memory for the upgrade to 1.
 - Adding and removing need ALTER on the cluster, updating CLUSTER_ACTION.
-- Errors: code and message at the top; UpdateRaftVoter the code and the leader.
+- Response: error code and message at the top; UpdateRaftVoter the code and the leader.
 Source: raft/internals/{AddVoter,RemoveVoter,UpdateVoter}Handler.java.
 """
 

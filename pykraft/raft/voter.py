@@ -1,5 +1,0 @@
-"""The former name of `pykraft.raft.node.RaftNode`."""
-
-from pykraft.raft.node import RaftNode
-
-Voter = RaftNode
