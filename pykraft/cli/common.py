@@ -97,9 +97,18 @@ class Parser(argparse.ArgumentParser):
     def __init__(self, **settings: Any) -> None:
         super().__init__(**settings)
         self.formatter_class = HelpFormatter
+        self.source: tuple[str, str] | None = None
+        """The module in pykraft.cli and the function in it that adds the arguments; None once they are added."""
         self._words: Sequence[str] = ()
 
+    def load(self) -> None:
+        """Import the module of `source` and add the arguments, unless that was done."""
+        if self.source is not None:
+            (module, function), self.source = self.source, None
+            getattr(import_module(f"pykraft.cli.{module}"), function)(self)
+
     def parse_known_args(self, args: Any = None, namespace: Any = None) -> Any:
+        self.load()
         self._words = sys.argv[1:] if args is None else args
         if self._subparsers is not None and not self._words:
             self.exit(CANNOT_RUN, self.format_help())
@@ -150,31 +159,19 @@ def alias(parser: argparse.ArgumentParser, flag: str, *old_spellings: str) -> No
     actions.update(dict.fromkeys(old_spellings, actions[flag]))
 
 
-class LateParser(Parser):
-    """The parser of a subcommand, which imports the subcommand's module only when the subcommand is run."""
-
-    source: tuple[str, str] | None = None
-    """The module and the function in it that adds the arguments; None once they are added."""
-
-    def load(self) -> None:
-        """Import the module and add the arguments, unless that was done."""
-        if self.source is not None:
-            (module, function), self.source = self.source, None
-            getattr(import_module(f"pykraft.cli.{module}"), function)(self)
-
-    def parse_known_args(self, args: Any = None, namespace: Any = None) -> Any:
-        self.load()
-        return super().parse_known_args(args, namespace)
+def add_commands(parser: argparse.ArgumentParser, summaries: Mapping[str, str]) -> dict[str, Parser]:
+    """Add a subcommand for each name and summary, and return their parsers. `options.action` is the chosen name."""
+    add = parser.add_subparsers(title="commands", dest="action", required=True, metavar="COMMAND", parser_class=Parser)
+    return {
+        name: add.add_parser(name, help=summary, description=f"{summary[0].upper()}{summary[1:]}.")
+        for name, summary in summaries.items()
+    }
 
 
 def add_subcommands(parser: argparse.ArgumentParser, subcommands: Mapping[str, tuple[str, str]]) -> None:
-    """Add subcommands, given as name -> (module in pykraft.cli that has `add_NAME(parser)`, summary)."""
-    actions = parser.add_subparsers(
-        title="commands", dest="action", required=True, metavar="COMMAND", parser_class=LateParser
-    )
-    for name, (module, summary) in subcommands.items():
-        subparser = actions.add_parser(name, help=summary, description=f"{summary[0].upper()}{summary[1:]}.")
-        subparser.source = module, f"add_{name}"
+    """Add subcommands that load at dispatch: name -> (module in pykraft.cli with `add_NAME(parser)`, summary)."""
+    for name, command in add_commands(parser, {name: summary for name, (_, summary) in subcommands.items()}).items():
+        command.source = subcommands[name][0], f"add_{name}"
 
 
 def in_trio(command: Callable[[argparse.Namespace], Awaitable[int]]) -> Callable[[argparse.Namespace], int]:

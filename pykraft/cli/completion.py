@@ -6,7 +6,7 @@ import argparse
 from collections.abc import Iterator
 from pathlib import Path
 
-from pykraft.cli.common import LateParser
+from pykraft.cli.common import Parser
 from pykraft.cli.log.common import log_path
 from pykraft.errors import require_extra
 
@@ -29,7 +29,7 @@ def completion_script(parser: argparse.ArgumentParser, shell: str) -> str:
 def load_all(parser: argparse.ArgumentParser) -> None:
     """Load the arguments of every subcommand; normally only the subcommand that is run is loaded."""
     for each in subparsers(parser):
-        if isinstance(each, LateParser):
+        if isinstance(each, Parser):
             each.load()
 
 

@@ -10,7 +10,7 @@ from types import MappingProxyType
 from typing import Any, Final, NamedTuple
 from urllib.parse import urlencode
 
-from pykraft.cli.common import DONE, UsageError, host_port, json_option
+from pykraft.cli.common import DONE, UsageError, add_commands, host_port, json_option
 from pykraft.cli.controller import read_token
 from pykraft.client.control import ControlRequestError, send
 from pykraft.faults.kinds import KINDS, kind_named, options_from_text
@@ -76,23 +76,15 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "  pykraft faults add on BrokerHeartbeat broker=2 error=NOT_CONTROLLER --control 127.0.0.1:8080\n"
         "  pykraft faults list --control 127.0.0.1:8080"
     )
-    commands = parser.add_subparsers(title="commands", required=True, metavar="COMMAND")
-    for name, (request, summary, example, arguments) in COMMANDS.items():
-        words = " ".join(filter(None, (name, example)))
-        command = commands.add_parser(
-            name,
-            help=summary,
-            description=f"{summary[0].upper()}{summary[1:]}.",
-            epilog=f"example: pykraft faults {words} --control 127.0.0.1:8080",
-        )
+    for name, command in add_commands(parser, {name: each.summary for name, each in COMMANDS.items()}).items():
+        request, _, example, arguments = COMMANDS[name]
+        command.epilog = f"example: pykraft faults {f'{name} {example}'.strip()} --control 127.0.0.1:8080"
         for argument, settings in arguments.items():
             command.add_argument(argument, **settings)
         command.add_argument(
             "--control", type=host_port, required=True, metavar="HOST:PORT", help="address of the control interface"
         )
-        command.add_argument(
-            "--control-token", type=Path, metavar="FILE", help="file with the access token, if any"
-        )
+        command.add_argument("--control-token", type=Path, metavar="FILE", help="file with the access token, if any")
         json_option(command, "print one JSON object per line")
         command.set_defaults(func=run, request=request)
 

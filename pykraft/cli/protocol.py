@@ -6,9 +6,9 @@ import argparse
 import json
 import sys
 from collections.abc import Callable, Iterator
-from typing import Any, BinaryIO, Final, NoReturn
+from typing import Any, BinaryIO, Final, NoReturn, TypeVar
 
-from pykraft.cli.common import DONE
+from pykraft.cli.common import DONE, add_commands
 from pykraft.errors import PykraftError
 from pykraft.protocol import api, jsonconv
 from pykraft.protocol.errors import ProtocolError
@@ -19,8 +19,19 @@ from pykraft.protocol.messages.request_header import RequestHeaderData
 LINE_BYTES_MAX: Final = 2 * 100 * 1024 * 1024 + 4096
 
 Object = dict[str, Any]
+T = TypeVar("T")
 
-# A line for each action, for its help.
+_SUMMARIES: Final = {
+    "decode": "decode a message or a metadata record to JSON",
+    "encode": "encode a message or a metadata record from JSON",
+    "frame": "decode a request or response with its header to JSON",
+}
+_FORMATS: Final = {
+    "decode": '{"name", "version", "hex"}. Output: {"json", "rest"}; `rest` is the number of bytes left over',
+    "encode": '{"name", "version", "json"}. Output: {"hex"}',
+    "frame": '{"direction": "request", "hex"} or {"direction": "response", "api_key", "api_version", "hex"}; the bytes'
+    ' may start with the size prefix. Output: {"api", "header", "body"}',
+}
 _EXAMPLES: Final = {
     "decode": '{"name": "FeatureLevelRecord", "version": 0, "hex": "116d657461646174612e76657273696f6e001300"}',
     "encode": '{"name": "FeatureLevelRecord", "version": 0, "json": {"name": "metadata.version", "featureLevel": 19}}',
@@ -40,19 +51,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         ' line prints {"error": …} and does not stop the command.'
     )
     parser.epilog = _example("decode")
-    actions = parser.add_subparsers(title="commands", dest="action", required=True, metavar="COMMAND")
-    decode = '{"name", "version", "hex"}. Output: {"json", "rest"}; `rest` is the number of bytes left over'
-    frame = (
-        '{"direction": "request", "hex"} or {"direction": "response", "api_key", "api_version", "hex"}; the bytes may'
-        ' start with the size prefix. Output: {"api", "header", "body"}'
-    )
-    for name, summary, formats in (
-        ("decode", "decode a message or a metadata record to JSON", decode),
-        ("encode", "encode a message or a metadata record from JSON", '{"name", "version", "json"}. Output: {"hex"}'),
-        ("frame", "decode a request or response with its header to JSON", frame),
-    ):
-        description = f"{summary[0].upper()}{summary[1:]}.\nInput, one object per line on stdin: {formats}."
-        action = actions.add_parser(name, help=summary, description=description, epilog=_example(name))
+    for name, action in add_commands(parser, _SUMMARIES).items():
+        action.epilog = f"{_example(name)}\nInput, one object per line: {_FORMATS[name]}."
         if name != "encode":
             action.add_argument(
                 "--records", action="store_true", help="print record batches in base64 (Kafka omits them)"
@@ -103,8 +103,6 @@ def _object(line: bytes) -> Object:
         found = json.loads(line.decode("utf-8"), parse_constant=_no_constant)
     except UnicodeDecodeError as error:
         raise LineError(f"not UTF-8: {error.reason} at byte {error.start}") from None
-    except RecursionError:
-        raise LineError("not JSON that can be read: nested too deep") from None
     except ValueError as error:
         raise LineError(f"not JSON: {error}") from None
     if not isinstance(found, dict):
@@ -116,52 +114,44 @@ def _no_constant(name: str) -> NoReturn:
     raise ValueError(f"{name} is not JSON; as a value of a field it is the text {name!r}")
 
 
-def _text(given: Object, key: str) -> str:
+def _field(given: Object, key: str, kind: type[T]) -> T:
     value = given.get(key)
-    if not isinstance(value, str):
-        raise LineError(f"needs {key!r}, a text")
-    return value
-
-
-def _number(given: Object, key: str) -> int:
-    value = given.get(key)
-    if type(value) is not int:
-        raise LineError(f"needs {key!r}, an integer")
+    if type(value) is not kind:
+        raise LineError(f"needs {key!r}, {'an integer' if kind is int else 'a text'}")
     return value
 
 
 def _bytes(given: Object) -> bytes:
+    text = _field(given, "hex", str)
     try:
-        return bytes.fromhex(_text(given, "hex"))
-    except LineError:
-        raise
+        return bytes.fromhex(text)
     except ValueError:
         raise LineError("'hex' is not pairs of hexadecimal digits") from None
 
 
 def _decode(given: Object, records: bool) -> Object:
-    cls = api.message_class(_text(given, "name"))
-    version = _number(given, "version")
+    cls = api.message_class(_field(given, "name", str))
+    version = _field(given, "version", int)
     raw = _bytes(given)
     message, position = cls.decode_prefix(raw, version)
     return {"json": jsonconv.to_json(message, version, records=records), "rest": len(raw) - position}
 
 
 def _encode(given: Object, _: bool) -> Object:
-    cls = api.message_class(_text(given, "name"))
-    version = _number(given, "version")
+    cls = api.message_class(_field(given, "name", str))
+    version = _field(given, "version", int)
     if "json" not in given:
         raise LineError("needs 'json', an object")
     return {"hex": jsonconv.from_json(cls, given["json"], version).encode(version).hex()}
 
 
 def _frame(given: Object, records: bool) -> Object:
-    direction = _text(given, "direction")
+    direction = _field(given, "direction", str)
     if direction == "request":
         request, header_version, body = decode_frame(_bytes(given))
         header = jsonconv.to_json(request, header_version)
     elif direction == "response":
-        request = RequestHeaderData(_number(given, "api_key"), _number(given, "api_version"))
+        request = RequestHeaderData(_field(given, "api_key", int), _field(given, "api_version", int))
         response, header_version, body = decode_frame(_bytes(given), response_to=request)
         header = jsonconv.to_json(response, header_version)
     else:

@@ -62,12 +62,9 @@ def show_list(options: argparse.Namespace) -> int:
         for name, scenario in found.items():
             print(json.dumps({"name": name, "title": scenario.title, "only_simulated": scenario.only_simulated}))
     else:
-        print(table((name, _summary(scenario.title, scenario.only_simulated)) for name, scenario in found.items()))
+        notes = {name: f" Simulated brokers only: {s.only_simulated}." for name, s in found.items() if s.only_simulated}
+        print(table((name, scenario.title + notes.get(name, "")) for name, scenario in found.items()))
     return DONE
-
-
-def _summary(title: str, only_simulated: str | None) -> str:
-    return f"{title} Simulated brokers only: {only_simulated}." if only_simulated else title
 
 
 def run(options: argparse.Namespace) -> int:

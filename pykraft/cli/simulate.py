@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import argparse
 import json
-import sys
 from typing import Final
 
-from pykraft.cli.common import CHECK_SAYS_NO, DONE, json_option, say
+from pykraft.cli.common import CHECK_SAYS_NO, DONE, json_option
+from pykraft.cli.progress import Bar
 from pykraft.simulator.seeds import play_all
 
 SEEDS: Final = range(1, 1001)
-PROGRESS_EVERY: Final = 100
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -46,18 +45,14 @@ def _seeds(text: str) -> range:
 def simulate(options: argparse.Namespace) -> int:
     """Run the seeds and print the trace of each seed that fails."""
     failed, again = 0, f"pykraft simulate --scenario {options.scenario} --seeds"
-    for number, outcome in enumerate(play_all(options.scenario, options.seeds), 1):
-        if outcome.failure is not None:
-            failed += 1
-            if options.json:
-                print(json.dumps(outcome._asdict()), flush=True)
-            else:
-                print("\n".join(outcome.trace))
-                print(f"seed {outcome.seed}: {outcome.failure}\nagain: {again} {outcome.seed}\n")
-        if sys.stderr.isatty() and (number % PROGRESS_EVERY == 0 or number == len(options.seeds)):
-            print(f"\r{number} of {len(options.seeds)} seeds, {failed} failed", end="", file=sys.stderr, flush=True)
-    if sys.stderr.isatty():
-        say("")
+    with Bar("simulate") as bar:
+        for number, outcome in enumerate(play_all(options.scenario, options.seeds), 1):
+            bar(number, len(options.seeds))
+            if outcome.failure is not None:
+                failed += 1
+                report = "\n".join([*outcome.trace, f"seed {outcome.seed}: {outcome.failure}"])
+                text = f"{report}\nagain: {again} {outcome.seed}\n"
+                print(json.dumps(outcome._asdict()) if options.json else text, flush=True)
     if not options.json:
         print(f"{len(options.seeds)} seeds, {failed} failed")
     return CHECK_SAYS_NO if failed else DONE

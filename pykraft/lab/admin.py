@@ -5,15 +5,13 @@ The operations and their JSON are those of `java/AdminShell.java`.
 
 from __future__ import annotations
 
-import json
 from collections.abc import Mapping
 from pathlib import Path
-from types import TracebackType
 from typing import Any, NamedTuple, Self
 
 from pykraft.lab import jars, tools
 from pykraft.lab.errors import LabError
-from pykraft.lab.jvm import jvm_command
+from pykraft.lab.jvm import client_command
 from pykraft.lab.process import JsonProcess
 
 CALL_TIMEOUT_S = 90.0
@@ -55,19 +53,7 @@ class AdminShell:
             "reconnect.backoff.max.ms": "500",
             **(config or {}),
         }
-        self.process = JsonProcess(
-            name,
-            jvm_command(
-                version,
-                folder / name,
-                "AdminShell",
-                [json.dumps(settings)],
-                class_path=jars.compiled(version),
-                log_level="WARN",
-                log_target="System.err",
-            ),
-            folder / name,
-        )
+        self.process = JsonProcess(name, client_command(version, folder / name, "AdminShell", settings), folder / name)
         self._version = version
         self._calls = 0
 
@@ -83,9 +69,7 @@ class AdminShell:
     def __enter__(self) -> Self:
         return self.start()
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         self.close()
 
     def call(self, operation: str, /, **arguments: Any) -> Any:

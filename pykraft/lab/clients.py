@@ -12,7 +12,7 @@ from typing import Any, Self
 
 from pykraft.lab import jars
 from pykraft.lab.errors import LabError
-from pykraft.lab.jvm import jvm_command
+from pykraft.lab.jvm import client_command
 from pykraft.lab.process import Json, JsonProcess
 
 DRAIN_TIMEOUT_S = 400.0
@@ -94,15 +94,7 @@ class Workload:
         if librdkafka:
             command = [sys.executable, "-m", "pykraft.lab.librdkafka", json.dumps(settings)]
         else:
-            command = jvm_command(
-                version,
-                folder / name,
-                "Workload",
-                [json.dumps(settings)],
-                class_path=jars.compiled(version),
-                log_level="WARN",
-                log_target="System.err",
-            )
+            command = client_command(version, folder / name, "Workload", settings)
         self.process = JsonProcess(name, command, folder / name)
 
     def start(self, timeout_s: float = 60.0) -> Self:

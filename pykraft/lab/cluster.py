@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-import base64
-import secrets
+import random
 import shutil
 import sys
 from pathlib import Path
-from types import TracebackType
 from typing import Self, TypeVar
 
 from pykraft.lab import jars, tools
@@ -21,6 +19,7 @@ from pykraft.lab.ports import HOST as HOST
 from pykraft.lab.ports import free_port as free_port
 from pykraft.lab.process import EventProcess, Process
 from pykraft.lab.security import Security
+from pykraft.protocol.uuids import random_uuid, uuid_to_text
 
 ZOOKEEPER_HEAP_MB = 384
 BROKER_HEAP_MB = 384
@@ -31,10 +30,7 @@ AnyNode = TypeVar("AnyNode", bound="Node")
 
 def new_cluster_id() -> str:
     """Return a random cluster id like Kafka's: 16 bytes in unpadded base64url, not starting with '-'."""
-    while True:
-        text = base64.urlsafe_b64encode(secrets.token_bytes(16)).decode().rstrip("=")
-        if not text.startswith("-"):
-            return text
+    return uuid_to_text(random_uuid(random.SystemRandom()))
 
 
 class Lab:
@@ -66,19 +62,14 @@ class Lab:
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         self.close()
 
     def close(self) -> None:
         """Kill all processes: clients first, then the nodes in reverse order of their start."""
-        for process in reversed(self._processes):
+        for process in reversed([*(node.process for node in self.nodes.values()), *self._processes]):
             if process.running:
                 process.kill()
-        for node in reversed(self.nodes.values()):
-            if node.process.running:
-                node.kill()
 
     def own(self, process: Process) -> None:
         """Make `close` kill this process too."""
@@ -99,7 +90,7 @@ class Lab:
         config = self._configs.zookeeper(folder / "data", port, secure_port)
         (folder / "zoo.cfg").write_text(properties_text({**config, **(extra or {})}))
         main = "org.apache.zookeeper.server.quorum.QuorumPeerMain"
-        process = self._jvm(name, version, main, [str(folder / "zoo.cfg")], heap_mb)
+        process = self._jvm(version, main, folder / "zoo.cfg", heap_mb)
         return self._start(ZooKeeperNode(process, port, folder, secure_port), wait)
 
     def zk_broker(
@@ -115,7 +106,7 @@ class Lab:
     ) -> Node:
         """Start a broker in ZooKeeper mode, or in migration mode if `controllers` (ID@HOST:PORT,…) is given."""
         name = f"broker-{node_id}"
-        _, port = self._place(name)
+        folder, port = self._place(name)
         sasl_port = self._sasl_port(name)
         config: dict[str, object] = {
             **self._configs.broker(port, sasl_port, rack),
@@ -130,7 +121,8 @@ class Lab:
                 "controller.quorum.voters": controllers,
                 "controller.listener.names": "CONTROLLER",
             }
-        return self._start_kafka(name, version, config, extra, port, BROKER_HEAP_MB, wait, sasl_port)
+        process = self._kafka(name, version, {**config, **(extra or {})}, BROKER_HEAP_MB)
+        return self._start(Node(process, port, folder, sasl_port), wait)
 
     def kraft_broker(
         self,
@@ -161,8 +153,9 @@ class Lab:
             "controller.listener.names": "CONTROLLER",
             **(extra or {}),
         }
-        self._format(folder, config, cluster_id, version, release)
-        return self._start_kafka(name, version, config, None, port, BROKER_HEAP_MB, wait, sasl_port)
+        node = Node(self._kafka(name, version, config, BROKER_HEAP_MB), port, folder, sasl_port)
+        self._format_once(node, config, cluster_id, version, release)
+        return self._start(node, wait)
 
     def kraft_controller(
         self,
@@ -199,14 +192,16 @@ class Lab:
         if zookeeper:
             config |= {"zookeeper.metadata.migration.enable": "true", **self._configs.zookeeper_client(zookeeper)}
         config |= extra or {}
-        if start:
-            self._format(folder, config, cluster_id, version, release)
-        return self._start_kafka(name, version, config, None, port, heap_mb, wait, jvm_options=jvm_options, start=start)
+        node = self.nodes[name] = Node(self._kafka(name, version, config, heap_mb, jvm_options), port, folder)
+        if not start:
+            return node
+        self._format_once(node, config, cluster_id, version, release)
+        return self._start(node, wait)
 
     def format(self, node: Node, cluster_id: str, release: str) -> None:
         """Erase and format the data directory of a stopped Apache Kafka node. Raises LabError."""
         shutil.rmtree(node.folder / "data", ignore_errors=True)
-        self._run_format(node.folder / "server.properties", cluster_id, self.version, ["--release-version", release])
+        _format(node, cluster_id, self.version, release)
 
     def pykraft(
         self,
@@ -268,74 +263,31 @@ class Lab:
         old = self.nodes.get(name)
         return free_port() if old is None else old.sasl_port
 
-    def _format(
-        self,
-        folder: Path,
-        config: dict[str, object],
-        cluster_id: str,
-        version: str | None,
-        release: str | None,
+    def _format_once(
+        self, node: Node, config: Config, cluster_id: str, version: str | None, release: str | None
     ) -> None:
-        data = folder / "data"
-        config.setdefault("log.dirs", str(data))
-        if (data / "meta.properties").exists():
-            return
-        path = folder / "format.properties"
-        path.write_text(properties_text(config))
-        arguments = ["--release-version", release] if release else []
-        if config["process.roles"] == "controller" and config.get("controller.quorum.voters") is None:
-            arguments.append("--no-initial-controllers")  # It joins the quorum of its bootstrap servers.
-        self._run_format(path, cluster_id, version or self.version, arguments)
+        if not (node.folder / "data/meta.properties").exists():
+            # Without voters, a controller joins the quorum of its bootstrap servers.
+            joins = config["process.roles"] == "controller" and config.get("controller.quorum.voters") is None
+            _format(node, cluster_id, version or self.version, release, joins=joins)
 
-    @staticmethod
-    def _run_format(path: Path, cluster_id: str, version: str, arguments: list[str]) -> None:
-        # A ZooKeeper-mode broker may have drawn an id that begins with a dash.
-        own = [f"--cluster-id={cluster_id}", "--config", str(path), "--ignore-formatted"]
-        tools.run(tools.STORAGE, "format", *own, *arguments, version=version)
-
-    def _start_kafka(
-        self,
-        name: str,
-        version: str | None,
-        config: Config,
-        extra: Config | None,
-        port: int,
-        heap_mb: int,
-        wait: bool,
-        sasl_port: int | None = None,
-        jvm_options: tuple[str, ...] = (),
-        start: bool = True,
-    ) -> Node:
-        folder = self.folder / name
-        path = folder / "server.properties"
-        path.write_text(properties_text({"log.dirs": str(folder / "data"), **config, **(extra or {})}))
-        process = self._jvm(name, version, "kafka.Kafka", [str(path)], heap_mb, jvm_options)
-        node = Node(process, port, folder, sasl_port)
-        if not start:
-            self.nodes[name] = node
-            return node
-        return self._start(node, wait)
+    def _kafka(
+        self, name: str, version: str | None, config: Config, heap_mb: int, jvm_options: tuple[str, ...] = ()
+    ) -> Process:
+        path = self.folder / name / "server.properties"
+        path.write_text(properties_text({"log.dirs": path.with_name("data"), **config}))
+        return self._jvm(version, "kafka.Kafka", path, heap_mb, jvm_options)
 
     def _jvm(
-        self,
-        name: str,
-        version: str | None,
-        main: str,
-        arguments: list[str],
-        heap_mb: int,
-        jvm_options: tuple[str, ...] = (),
+        self, version: str | None, main: str, config: Path, heap_mb: int, options: tuple[str, ...] = ()
     ) -> Process:
-        folder, release = self.folder / name, version or self.version
+        """Return the unstarted process of the node in whose directory `config` is."""
+        folder = config.parent
+        options = (*(() if self.security is None else self.security.jvm_options), *options)
         command = jvm_command(
-            release,
-            folder,
-            main,
-            arguments,
-            class_path=jars.class_path(release),
-            heap_mb=heap_mb,
-            jvm_options=(*(() if self.security is None else self.security.jvm_options), *jvm_options),
+            version or self.version, folder, main, [str(config)], heap_mb=heap_mb, jvm_options=options
         )
-        return Process(name, command, folder)
+        return Process(folder.name, command, folder)
 
     def _start(self, node: AnyNode, wait: bool) -> AnyNode:
         self.nodes[node.name] = node
@@ -343,3 +295,11 @@ class Lab:
             return node.start()
         node.process.start()
         return node
+
+
+def _format(node: Node, cluster_id: str, version: str, release: str | None, *, joins: bool = False) -> None:
+    # With `=`, because a ZooKeeper-mode broker may have generated an id that begins with a dash.
+    arguments = [f"--cluster-id={cluster_id}", "--config", str(node.folder / "server.properties"), "--ignore-formatted"]
+    arguments += ["--release-version", release] if release else []
+    arguments += ["--no-initial-controllers"] if joins else []
+    tools.run(tools.STORAGE, "format", *arguments, version=version)

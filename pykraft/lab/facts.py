@@ -25,7 +25,6 @@ Data = dict[str, Any]
 READ_TIMEOUT_S = 30.0
 CLIENT_TIMEOUT_S = 10.0
 TOPIC_RESOURCE, BROKER_RESOURCE = 2, 4
-NO_REPLICA_CHANGE: list[int] = []
 
 _MECHANISMS = {1: "SCRAM-SHA-256", 2: "SCRAM-SHA-512"}
 _ENTITY_TYPES = {"users": "user", "clients": "client-id", "ips": "ip"}
@@ -134,7 +133,7 @@ def _topic_znode(facts: Facts, topic: str, data: Data) -> None:
     for partition, replicas in data["partitions"].items():
         facts[f"topic/{topic}/{partition}/replicas"] = replicas
         for key in ("adding_replicas", "removing_replicas"):
-            changing = data.get(key, {}).get(partition, NO_REPLICA_CHANGE)
+            changing = data.get(key, {}).get(partition)
             if changing:
                 facts[f"topic/{topic}/{partition}/{key}"] = changing
 
@@ -180,9 +179,7 @@ class LogImage:
 
     def __init__(self) -> None:
         self.facts: Facts = {}
-        self.records = 0
         self.migration_state = 0
-        self.metadata_version = 0
         self.brokers: dict[int, Data] = {}
         self.last_offset = -1
         self._names: dict[str, str] = {}
@@ -197,7 +194,6 @@ class LogImage:
             head, separator, payload = line.partition(" payload: ")
             if separator and head.startswith("|"):
                 record = json.loads(payload)
-                image.records += 1
                 image.last_offset = int(head.split()[2])
                 image._replay(record["type"], record["data"])
         return image
@@ -233,8 +229,8 @@ class LogImage:
 
     def _partition(self, data: Data) -> None:
         prefix = f"topic/{self._names[data['topicId']]}/{data['partitionId']}"
-        for key, field in (("replicas", "replicas"), ("isr", "isr"), ("leader", "leader")):
-            self.facts[f"{prefix}/{key}"] = data[field]
+        for field in ("replicas", "isr", "leader"):
+            self.facts[f"{prefix}/{field}"] = data[field]
         self.facts[f"{prefix}/leader_epoch"] = data["leaderEpoch"]
         self._reassignment(prefix, data)
 
@@ -314,10 +310,6 @@ class LogImage:
     def _migration_state(self, data: Data) -> None:
         self.migration_state = data["zkMigrationState"]
 
-    def _feature(self, data: Data) -> None:
-        if data["name"] == "metadata.version":
-            self.metadata_version = data["featureLevel"]
-
     def _register_broker(self, data: Data) -> None:
         self.brokers[data["brokerId"]] = data
 
@@ -340,7 +332,6 @@ _RECORDS: dict[str, Callable[[LogImage, Data], None]] = {
     "REMOVE_DELEGATION_TOKEN_RECORD": LogImage._remove_delegation_token,
     "PRODUCER_IDS_RECORD": LogImage._producer_ids,
     "ZK_MIGRATION_STATE_RECORD": LogImage._migration_state,
-    "FEATURE_LEVEL_RECORD": LogImage._feature,
     "REGISTER_BROKER_RECORD": LogImage._register_broker,
     "UNREGISTER_BROKER_RECORD": LogImage._unregister_broker,
 }

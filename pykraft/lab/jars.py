@@ -27,12 +27,6 @@ JAVA_SOURCES = Path(__file__).parent / "java"
 FETCH_TIMEOUT_S = 1200.0
 COMPILE_TIMEOUT_S = 120.0
 
-_LOGGING_3 = [("org.slf4j", "slf4j-reload4j", "1.7.36")]
-_LOGGING_4 = [
-    ("org.apache.logging.log4j", "log4j-core", "2.24.3"),
-    ("org.apache.logging.log4j", "log4j-slf4j-impl", "2.24.3"),
-]
-
 _JDK = "a JDK (17 or later)", "openjdk-17-jdk-headless"
 _MAVEN = "Maven", "maven"
 
@@ -206,7 +200,9 @@ def _watch_maven(process: subprocess.Popen[bytes], libs: Path, log: Path, progre
 
 
 def _logging(version: str) -> list[tuple[str, str, str]]:
-    return _LOGGING_4 if has_no_zookeeper(version) else _LOGGING_3
+    if has_no_zookeeper(version):
+        return [("org.apache.logging.log4j", name, "2.24.3") for name in ("log4j-core", "log4j-slf4j-impl")]
+    return [("org.slf4j", "slf4j-reload4j", "1.7.36")]
 
 
 def _pom(version: str, wanted: Sequence[tuple[str, ...]]) -> str:

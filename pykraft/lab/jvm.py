@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 
 from pykraft.lab import jars
@@ -13,7 +14,7 @@ def jvm_command(
     main: str,
     arguments: list[str],
     *,
-    class_path: str,
+    class_path: str | None = None,
     heap_mb: int = 256,
     log_level: str = "INFO",
     log_target: str = "System.out",
@@ -24,6 +25,7 @@ def jvm_command(
     `log_target` is `System.out` or `System.err`. Several of these JVMs share a few cores, hence SerialGC and the first
     compiler tier only.
     """
+    class_path = class_path or jars.class_path(version)
     folder.mkdir(parents=True, exist_ok=True)
     layout = "[%d] %p %m (%c)%n"
     if jars.has_no_zookeeper(version):
@@ -58,6 +60,12 @@ def jvm_command(
         main,
         *arguments,
     ]
+
+
+def client_command(version: str, folder: Path, main: str, settings: object) -> list[str]:
+    """Return the command line of a class of `pykraft/lab/java/`. It logs to stderr, because its stdout is JSON."""
+    arguments, classes = [json.dumps(settings)], jars.compiled(version)
+    return jvm_command(version, folder, main, arguments, class_path=classes, log_level="WARN", log_target="System.err")
 
 
 def _class_archive(version: str, class_path: str) -> list[str]:

@@ -94,7 +94,10 @@ class LabMigration:
             settings.controllers, ", ".join(settings.versions), settings.brokers, str(lab.folder), left_out=left_out
         )
         self.scenario = Scenario(settings.brokers, settings.partitions, left_out=frozenset(left_out))
-        self._quorum: Quorum | None = None
+        self._quorum: Quorum
+        self._watch: Watch
+        self._controllers: dict[int, Node] = {}
+        """Empty until `_quorum` and `_watch` have started."""
         self._killed: int | None = None
         """The controller that the run has killed on purpose."""
         self._epoch_before = 0
@@ -104,7 +107,6 @@ class LabMigration:
         self._shell: AdminShell
         self._alice: AdminShell | None = None
         self._workloads: dict[str, Workload] = {}
-        self._watch: Watch | None = None
 
     @property
     def _bootstrap(self) -> str:
@@ -122,7 +124,7 @@ class LabMigration:
         except LabError as error:
             self.report.failure = str(error)
         finally:
-            self._end_clients()
+            self._close()
         return self.report
 
     def _set_up(self) -> None:
@@ -135,7 +137,9 @@ class LabMigration:
             self._shell = AdminShell(self.lab.folder, self._bootstrap, version=self.settings.newest).start()
             self.lab.own(self._shell.process)
             self._wait(
-                lambda: len(self._nodes()) == self.settings.brokers, "all brokers are in the cluster", ISR_TIMEOUT_S
+                lambda: len(self._shell.call("describe_cluster")["nodes"]) == self.settings.brokers,
+                "all brokers are in the cluster",
+                ISR_TIMEOUT_S,
             )
             for node in self._brokers.values():
                 self.view.node(node.name, Mode.ZOOKEEPER)
@@ -171,6 +175,7 @@ class LabMigration:
                 controllers, self._zookeeper.address, self.view.update, self.view.note, self._zookeeper_login
             )
             self._watch.start()
+            self._controllers = quorum.nodes
             if len(controllers) > 1:
                 self._kill_while_copying(quorum)
             stage.detail = ", ".join(f"{each.name} at {each.address}" for each in controllers)
@@ -178,7 +183,7 @@ class LabMigration:
             for broker in self._brokers:
                 self._roll(broker, quorum.voters)
         with self._stage("copy metadata, dual write") as stage:
-            self._wait_state("DUAL_WRITE", DUAL_WRITE_TIMEOUT_S)
+            self._wait_dual_write()
             self._restart_killed(quorum)
             status = self._watch.status
             self.report.copied_records, self.report.copy_ms = status.copied_records, status.copy_ms
@@ -205,7 +210,6 @@ class LabMigration:
             self._wait_in_sync()
             accounts = {topic: workload.finish() for topic, workload in self._workloads.items()}
             self.report.messages, self.report.librdkafka = accounts[JAVA_TOPIC], accounts.get(LIBRDKAFKA_TOPIC)
-        self._end_clients(shell=False)
         self.report.checks += [
             self._messages_check(),
             Check("no offline or under-replicated partitions", tuple(self._unhealthy_partitions())),
@@ -290,7 +294,7 @@ class LabMigration:
             self._killed = leader
             quorum.kill_leader()
             self.report.without_controller_s = round(time.monotonic() - begun, 2)
-            self._wait_state("DUAL_WRITE", DUAL_WRITE_TIMEOUT_S)
+            self._wait_dual_write()
             self._restart_killed(quorum)
             self._wait_flowing()
             stage.detail = f"new leader after {self.report.without_controller_s:.1f} s"
@@ -298,10 +302,8 @@ class LabMigration:
     def _roll(self, broker: int, voters: str) -> None:
         self.view.node(f"broker-{broker}", Mode.RESTARTING)
         self._brokers[broker] = self._start_broker(broker, voters)
-        watch = self._watch
-        assert watch is not None
         self._wait(
-            lambda: broker in watch.status.registered,
+            lambda: broker in self._watch.status.registered,
             f"broker {broker} has registered with the controller",
             REGISTER_TIMEOUT_S,
         )
@@ -322,11 +324,7 @@ class LabMigration:
                 now = self._partitions()
                 return self._is_complete(now) and not any(p["leader"] in (victim, -1) for p in now)
 
-            self._wait(
-                have_moved,
-                f"all leaders of broker {victim} have moved",
-                LEADERS_MOVED_TIMEOUT_S,
-            )
+            self._wait(have_moved, f"all leaders of broker {victim} have moved", LEADERS_MOVED_TIMEOUT_S)
             self.report.leaders_moved_s = round(time.monotonic() - killed, 2)
             self._wait_flowing()
             moved, took_s = self.report.leaders_moved, self.report.leaders_moved_s
@@ -357,7 +355,6 @@ class LabMigration:
         return led
 
     def _move_brokers_on(self) -> None:
-        assert self._quorum is not None
         with self._stage("brokers into KRaft mode"):
             for broker in self._brokers:
                 self.view.node(f"broker-{broker}", Mode.RESTARTING)
@@ -377,7 +374,6 @@ class LabMigration:
 
     def _finalize(self) -> None:
         quorum = self._quorum
-        assert quorum is not None
         with self._stage("finalize, stop ZooKeeper") as stage:
             alone = next(iter(quorum.nodes.values()))
             if len(quorum.nodes) == 1 and isinstance(alone, PykraftNode):
@@ -395,7 +391,8 @@ class LabMigration:
             self._wait_flowing()
             image = self._image()
             stage.detail = f"{len(image.facts)} values in the log"
-        modes = [f"broker {each} is in ZooKeeper mode" for each, data in image.brokers.items() if _in_zk_mode(data)]
+        in_zk_mode = [each for each, data in image.brokers.items() if data.get("isMigratingZkBroker")]
+        modes = [f"broker {each} is in ZooKeeper mode" for each in in_zk_mode]
         missing = [f"broker {each} is not registered" for each in self._brokers if each not in image.brokers]
         self.report.checks += [
             Check("all brokers are in KRaft mode", (*modes, *missing)),
@@ -403,23 +400,19 @@ class LabMigration:
         ]
 
     def _compare(self) -> None:
-        watch = self._watch
-        assert watch is not None
         left = self._agree()
         image, tree = self._image(), self._tree()
-        watch.stop()
-        self._watch = None
-        self.report.driver = watch.states
+        self._watch.stop()
         zookeeper_facts = facts_of_tree(tree)
         self.report.zookeeper_facts, self.report.image_facts = len(zookeeper_facts), len(image.facts)
-        self.report.zookeeper_writes = watch.status.zookeeper_writes
+        self.report.zookeeper_writes = self._watch.status.zookeeper_writes
         self.report.claim = {
             path: tree[path].data.decode()
             for path in ("/controller", "/controller_epoch", "/migration")
             if path in tree
         }
         expected = self.scenario.missed(image.facts, "the image") + self.scenario.missed(zookeeper_facts, "ZooKeeper")
-        log_end = watch.status.log_end_offset
+        log_end = self._watch.status.log_end_offset
         self.report.checks += [
             Check("ZooKeeper and the metadata log agree", tuple(left), f"{len(image.facts)} values"),
             Check(
@@ -427,7 +420,7 @@ class LabMigration:
             ),
             Check(
                 "/controller, /controller_epoch and /migration are as in KIP-866",
-                tuple(claim_problems(tree, self._leader_id, self._epoch_before, log_end)),
+                tuple(claim_problems(tree, self._quorum.wait_leader(), self._epoch_before, log_end)),
             ),
         ]
         if image.migration_state != MIGRATION:
@@ -456,21 +449,12 @@ class LabMigration:
     def _zookeeper_login(self) -> dict[str, str] | None:
         return None if self.lab.security is None else self.lab.security.zookeeper_login
 
-    @property
-    def _leader_id(self) -> int:
-        assert self._quorum is not None
-        return self._quorum.wait_leader()
-
     def _image(self) -> LogImage:
-        assert self._quorum is not None
-        directory = self._quorum.nodes[self._leader_id].folder
+        directory = self._quorum.nodes[self._quorum.wait_leader()].folder
         segments = sorted((directory / "data" / METADATA_DIRECTORY).glob("*.log"))
         files = ",".join(map(str, segments))
         dump = self._shell.tool(tools.DUMP_LOG, "--cluster-metadata-decoder", "--files", files)
         return LogImage.from_dump(dump.splitlines())
-
-    def _nodes(self) -> list[int]:
-        return [node["id"] for node in self._shell.call("describe_cluster")["nodes"]]
 
     def _partitions(self) -> list[dict[str, Any]]:
         return [
@@ -498,15 +482,13 @@ class LabMigration:
 
         def is_in_sync() -> bool:
             for node in self._brokers.values():
-                _require_running(node)
+                node.process.require_running()
             return not self._unhealthy_partitions()
 
         self._wait(is_in_sync, "no partition is offline or under-replicated", ISR_TIMEOUT_S, self._unhealthy_partitions)
 
-    def _wait_state(self, state: str, timeout_s: float) -> None:
-        watch = self._watch
-        assert watch is not None
-        self._wait(lambda: watch.status.state == state, f"the migration is in {state}", timeout_s)
+    def _wait_dual_write(self) -> None:
+        self._wait(lambda: self._watch.status.state == "DUAL_WRITE", "dual write has begun", DUAL_WRITE_TIMEOUT_S)
 
     def _wait(
         self,
@@ -516,21 +498,21 @@ class LabMigration:
         missing: Callable[[], list[str]] = list,
     ) -> None:
         """Wait until `condition()`, which `what` describes. Raises LabError on timeout or if a controller exits."""
-        controllers = {} if self._quorum is None else self._quorum.nodes
+        controllers = self._controllers
 
         def is_met() -> bool:
             if condition():
                 return True
             for node_id, node in controllers.items():
                 if node_id != self._killed:
-                    _require_running(node)
+                    node.process.require_running()
             return False
 
         if not poll(is_met, timeout_s, interval_s=POLL_INTERVAL_S):
-            state = self._watch.status.state if self._watch is not None else "not started"
+            state = self._watch.status.state if controllers else "not started"
             problem = f"timed out after {timeout_s:.0f} s waiting until {what} (migration state: {state})"
             reason = "\n  ".join([problem, *missing()[:10]])
-            raise controllers[self._leader_id].process.failure(reason) if controllers else LabError(reason)
+            raise controllers[self._quorum.wait_leader()].process.failure(reason) if controllers else LabError(reason)
 
     @contextmanager
     def _stage(self, name: str) -> Iterator[RunStage]:
@@ -542,23 +524,10 @@ class LabMigration:
         stage.seconds = round(time.monotonic() - begun, 2)
         self.view.end(name, stage.seconds, stage.detail)
 
-    def _end_clients(self, *, shell: bool = True) -> None:
-        for workload in self._workloads.values():
-            workload.close()
-        if shell:
-            self._shell.close()
-            if self._alice is not None:
-                self._alice.close()
-            if self._watch is not None:
-                self._watch.stop()
-                self.report.driver = self._watch.states
-                self._watch = None
-
-
-def _in_zk_mode(registration: dict[str, Any]) -> bool:
-    return bool(registration.get("isMigratingZkBroker"))
-
-
-def _require_running(node: Node) -> None:
-    if not node.process.running:
-        raise node.process.failure(f"exited with code {node.process.returncode}")
+    def _close(self) -> None:
+        for client in (*self._workloads.values(), self._shell, self._alice):
+            if client is not None:
+                client.close()
+        if self._controllers:
+            self._watch.stop()
+            self.report.driver = self._watch.states

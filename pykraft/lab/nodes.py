@@ -78,9 +78,6 @@ class PykraftNode(Node):
 
     process: EventProcess
 
-    def __init__(self, process: EventProcess, port: int, folder: Path) -> None:
-        super().__init__(process, port, folder)
-
     @property
     def cluster_id(self) -> str:
         """The cluster id in the latest `ready` event."""

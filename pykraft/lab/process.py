@@ -11,7 +11,7 @@ import subprocess
 import sys
 import threading
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import IO, Any, Self
 
@@ -119,17 +119,15 @@ class Process:
         _guard.send("add", self._process.pid)
         return self
 
-    def _spawn(self, output: IO[bytes]) -> subprocess.Popen[bytes]:
-        # A session of its own: Ctrl-C on the terminal reaches the lab, which ends its processes in order.
+    def _spawn(self, log: IO[bytes]) -> subprocess.Popen[bytes]:
+        return self._popen(subprocess.DEVNULL, log, log)
+
+    def _popen(self, stdin: int, stdout: int | IO[bytes], stderr: IO[bytes]) -> subprocess.Popen[bytes]:
+        # A session of its own: Ctrl-C on the terminal reaches only the lab, which stops its processes in order.
         return subprocess.Popen(
-            self.command,
-            cwd=self._directory,
-            env=self._env,
-            stdin=subprocess.DEVNULL,
-            stdout=output,
-            stderr=subprocess.STDOUT,
+            self.command, cwd=self._directory, env=self._env, stdin=stdin, stdout=stdout, stderr=stderr,
             start_new_session=True,
-        )
+        )  # fmt: skip
 
     @property
     def running(self) -> bool:
@@ -199,6 +197,11 @@ class Process:
         """Return a LabError about this process, with the last lines of its log."""
         return LabError(reason, process=self.name, log=self.log)
 
+    def require_running(self) -> None:
+        """Raise LabError, with the last lines of the log, if the process is not running."""
+        if not self.running:
+            raise self.failure(f"exited with code {self.returncode}")
+
     def wait_exit(self, timeout_s: float = 60.0) -> int:
         """Wait until the process exits by itself and return the exit code. Raises LabError on timeout."""
         self.wait_for(lambda: not self.running, "ended", timeout_s, must_run=False)
@@ -264,6 +267,13 @@ class LogReader:
         self._position += complete
         return data[:complete].decode(errors="replace").splitlines()
 
+    def follow(self, writer: subprocess.Popen[bytes]) -> Iterator[str]:
+        """Yield the lines as they are written, until `writer` has exited."""
+        while writer.poll() is None:
+            yield from self.new_lines()
+            time.sleep(POLL_INTERVAL_S)
+        yield from self.new_lines()
+
 
 class EventProcess(Process):
     """A process that writes JSON lines to stdout, kept in `folder`/`name`.events. Its stderr is the log.
@@ -283,36 +293,25 @@ class EventProcess(Process):
         """Call `listener` for each future event, in the reader thread."""
         self._listeners.append(listener)
 
-    def _spawn(self, output: IO[bytes]) -> subprocess.Popen[bytes]:
+    def _spawn(self, log: IO[bytes]) -> subprocess.Popen[bytes]:
         path = self.folder / f"{self.name}.events"
         with path.open("ab") as events:
             reader = LogReader(path, events.tell())
-            process = subprocess.Popen(
-                self.command,
-                cwd=self.folder,
-                env=self._env,
-                stdin=subprocess.DEVNULL,
-                stdout=events,
-                stderr=output,
-                start_new_session=True,
-            )
-        self._read_with(self._follow, reader, process)
+            process = self._popen(subprocess.DEVNULL, events, log)
+        self._read_in_thread(reader.follow(process))
         return process
 
-    def _read_with(self, target: Callable[..., None], *arguments: object) -> None:
-        self._closed = False
-        self._reader = threading.Thread(target=target, args=arguments, name=f"{self.name}-stdout", daemon=True)
-        self._reader.start()
-
-    def _follow(self, reader: LogReader, process: subprocess.Popen[bytes]) -> None:
-        ended = False
-        while not ended:
-            ended = process.poll() is not None  # Checked first, so that the last output is read below.
-            for line in reader.new_lines():
+    def _read_in_thread(self, lines: Iterable[str]) -> None:
+        def read() -> None:
+            for line in lines:
                 self._deliver(line)
-            if not ended:
-                time.sleep(POLL_INTERVAL_S)
-        self._close()
+            with self._changed:
+                self._closed = True
+                self._changed.notify_all()
+
+        self._closed = False
+        self._reader = threading.Thread(target=read, name=f"{self.name}-stdout", daemon=True)
+        self._reader.start()
 
     def _deliver(self, line: str) -> None:
         try:
@@ -329,11 +328,6 @@ class EventProcess(Process):
             self._changed.notify_all()
         for listener in self._listeners:
             listener(event)
-
-    def _close(self) -> None:
-        with self._changed:
-            self._closed = True
-            self._changed.notify_all()
 
     def wait_event(self, wanted: Callable[[Json], bool], what: str, timeout_s: float = 60.0, *, since: int = 0) -> Json:
         """Wait for the first event from index `since` on that `wanted` accepts, and return it.
@@ -363,24 +357,11 @@ class EventProcess(Process):
 class JsonProcess(EventProcess):
     """A process that reads JSON lines on its stdin and writes JSON lines on its stdout, both pipes."""
 
-    def _spawn(self, output: IO[bytes]) -> subprocess.Popen[bytes]:
-        process = subprocess.Popen(
-            self.command,
-            cwd=self.folder,
-            env=self._env,
-            stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE,
-            stderr=output,
-            start_new_session=True,
-        )
-        self._read_with(self._read, process)
-        return process
-
-    def _read(self, process: subprocess.Popen[bytes]) -> None:
+    def _spawn(self, log: IO[bytes]) -> subprocess.Popen[bytes]:
+        process = self._popen(subprocess.PIPE, subprocess.PIPE, log)
         assert process.stdout is not None
-        for line in process.stdout:
-            self._deliver(line.decode(errors="replace").rstrip("\n"))
-        self._close()
+        self._read_in_thread(line.decode(errors="replace").rstrip("\n") for line in process.stdout)
+        return process
 
     def send(self, message: Json) -> None:
         """Write one JSON line to the process's stdin. Raises LabError if the process has exited."""

@@ -112,9 +112,7 @@ class Quorum:
         """Wait until a controller has replicated the log up to the high watermark. Raises LabError."""
 
         def has_caught_up() -> bool:
-            node = self.nodes[node_id]
-            if not node.is_running:
-                raise node.process.failure(f"exited with code {node.process.returncode}")
+            self.nodes[node_id].process.require_running()
             described = self._described(self.nodes[self.wait_leader()])
             if described is None or described.high_watermark < 0:  # A new leader does not know it at once.
                 return False

@@ -74,13 +74,7 @@ class Report:
         content = asdict(self)
         content["driver"] = [{"state": state, "at_s": at_s} for state, at_s in self.driver]
         content["checks"] = [
-            {
-                "name": check.name,
-                "passed": check.passed,
-                "detail": check.detail,
-                "problems": list(check.problems),
-            }
-            for check in self.checks
+            asdict(check) | {"passed": check.passed, "problems": list(check.problems)} for check in self.checks
         ]
         kinds = {PYKRAFT if each == PYKRAFT else "kafka" for each in self.controllers}
         return content | {"controller": kinds.pop() if len(kinds) == 1 else "mixed", "passed": self.passed}
@@ -105,7 +99,7 @@ class Report:
         lines += ["", "stages"]
         for stage in self.stages:
             took = "  failed" if stage.seconds is None else f"{stage.seconds:6.1f} s"
-            lines.append(f"  {took}  {stage.name}{': ' + stage.detail if stage.detail else ''}")
+            lines.append(f"  {took}  {stage.name}{_colon(stage.detail)}")
         lines += self.figures()
         lines += ["", "checks"]
         for check in self.checks:

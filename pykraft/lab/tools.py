@@ -63,19 +63,12 @@ def run(
             Path(directory),
             main_class(main, version),
             list(arguments),
-            class_path=class_path or jars.class_path(version),
+            class_path=class_path,
             log_level="ERROR",
             log_target="System.err",
         )
         try:
-            done = subprocess.run(
-                command,
-                capture_output=True,
-                text=True,
-                timeout=timeout_s,
-                input=stdin,
-                check=False,
-            )
+            done = subprocess.run(command, capture_output=True, text=True, timeout=timeout_s, input=stdin, check=False)
         except subprocess.TimeoutExpired:
             raise LabError(f"{main} {' '.join(arguments)} has not ended within {timeout_s:.0f} s") from None
     if check and done.returncode:

@@ -7,6 +7,7 @@ import sys
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import nullcontext
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -23,6 +24,7 @@ FIELDS_SHOWN_MAX: Final = 10
 TEXT_MAX: Final = 300
 """Characters of a message in a line of text; --json has all."""
 _APIS: Final = [name for name, _ in APIS.values()]
+_ERRORS: Final = [ANY_ERROR, *(code.name for code in ErrorCode if code)]
 
 
 def journal_argument(parser: argparse.ArgumentParser, name: str = "file") -> None:
@@ -33,10 +35,10 @@ def journal_argument(parser: argparse.ArgumentParser, name: str = "file") -> Non
 def filter_options(parser: argparse.ArgumentParser) -> None:
     """Add --api, --broker, --error, --from and --until."""
     option = parser.add_argument
-    option("--api", action="append", type=_api, metavar="API",
+    option("--api", action="append", type=partial(_one_of, "API", _APIS), metavar="API",
            help="only this API, such as BrokerHeartbeat; can be repeated")  # fmt: skip
     option("--broker", action="append", type=int, metavar="ID", help="only this broker; can be repeated")
-    option("--error", type=_error, metavar="ERROR",
+    option("--error", type=partial(_one_of, "error", _ERRORS), metavar="ERROR",
            help=f"only responses with this error, such as NOT_CONTROLLER; `{ANY_ERROR}` matches every error and"
            " requests without a response")  # fmt: skip
     option("--from", type=_time, metavar="TIME", dest="since",
@@ -63,15 +65,7 @@ def _time(text: str) -> int:
     return int((moment if moment.tzinfo else moment.replace(tzinfo=UTC)).timestamp() * 1000)
 
 
-def _api(text: str) -> str:
-    return _one_of("API", text, _APIS)
-
-
-def _error(text: str) -> str:
-    return _one_of("error", text, [ANY_ERROR, *(code.name for code in ErrorCode if code)])
-
-
-def _one_of(kind: str, text: str, known: Collection[str]) -> str:
+def _one_of(kind: str, known: Collection[str], text: str) -> str:
     """Return the known name that equals `text` in any case."""
     meant = nearest(text, known)
     if meant is None or meant.lower() != text.lower():

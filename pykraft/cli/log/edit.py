@@ -4,19 +4,19 @@ from __future__ import annotations
 
 import argparse
 import json
+import re
 from dataclasses import asdict
 from functools import partial
 from pathlib import Path
 from typing import Final
 
-from pykraft.address import PORT_MAX
+from pykraft.address import HostPort
 from pykraft.cli.common import DONE, UsageError, json_option, say
 from pykraft.cli.log.common import log_argument
 from pykraft.cli.progress import Bar
 from pykraft.replay.edit import Edits, edit
 from pykraft.replay.recorded import RecordedLog
 
-DIGITS_MAX: Final = 10
 NODE_ID_MAX: Final = 2**31 - 1
 
 
@@ -69,7 +69,7 @@ def mapping_options(parser: argparse.ArgumentParser) -> None:
 
 
 def mappings(options: argparse.Namespace) -> tuple[dict[int, int], dict[str, str]]:
-    """Return the node ids of --map-id and the hosts of --map-host. Raises UsageError."""
+    """Return the node ids of --map-id and the hosts of --map-host. Raises UsageError, AddressError."""
     ids = {_number(old): _number(new) for old, new in map(_pair, options.map_id)}
     return ids, dict(map(_pair, options.map_host))
 
@@ -78,17 +78,12 @@ def _pair(text: str) -> tuple[str, str]:
     old, equals, new = text.partition("=")
     if not (equals and old and new):
         raise UsageError(f"{text!r} is not OLD=NEW")
-    port = new.rpartition(":")[2]
-    if ":" in new and not (_is_number(port) and int(port) <= PORT_MAX):
-        raise UsageError(f"{text!r}: {port!r} is not a port")
+    if ":" in new:
+        HostPort.parse(new)
     return old, new
 
 
 def _number(text: str) -> int:
-    if not (_is_number(text) and int(text) <= NODE_ID_MAX):
+    if not (re.fullmatch("[0-9]{1,10}", text) and int(text) <= NODE_ID_MAX):
         raise UsageError(f"{text!r} is not a node id")
     return int(text)
-
-
-def _is_number(text: str) -> bool:
-    return text.isascii() and text.isdecimal() and len(text) <= DIGITS_MAX

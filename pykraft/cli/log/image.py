@@ -17,7 +17,7 @@ from pykraft.replay.json_text import json_text
 from pykraft.replay.recorded import RecordedLog
 
 # Every record changes these, so they do not count as a difference.
-_MOVES_ALWAYS: Final = ("offset", "epoch")
+_MOVES_ALWAYS: Final = (("offset",), ("epoch",))
 
 
 def add_image(parser: argparse.ArgumentParser) -> None:
@@ -60,23 +60,16 @@ def add_diff(parser: argparse.ArgumentParser) -> None:
 
 def run_diff(options: argparse.Namespace) -> int:
     """Print the differences between two metadata images."""
+    code = DONE
     try:
-        return CHECK_SAYS_NO if _print_differences(options) else DONE
+        left, right = (_image(str(side)) for side in (options.left, options.right))
+        for difference in differences(left, right):
+            if difference.path not in _MOVES_ALWAYS:
+                code = CHECK_SAYS_NO
+                print(_as_json(difference) if options.json else _as_text(difference))
     except RecursionError:
         raise UsageError("LEFT or RIGHT is nested too deep to be an image") from None
-
-
-def _print_differences(options: argparse.Namespace) -> bool:
-    """Print the differences and return whether there are any."""
-    left, right = (_image(str(side)) for side in (options.left, options.right))
-    for key in _MOVES_ALWAYS:
-        left.pop(key, None)
-        right.pop(key, None)
-    found = False
-    for difference in differences(left, right):
-        found = True
-        print(_as_json(difference) if options.json else _as_text(difference))
-    return found
+    return code
 
 
 def _image(text: str) -> dict[str, Any]:
@@ -96,11 +89,8 @@ def _image(text: str) -> dict[str, Any]:
 
 
 def _as_text(difference: Difference) -> str:
-    lines = []
-    for sign, value in (("-", difference.left), ("+", difference.right)):
-        if value is not ABSENT:
-            lines.append(f"{sign} {'.'.join(difference.path)}: {json_text(value)}")
-    return "\n".join(lines)
+    sides, path = (("-", difference.left), ("+", difference.right)), ".".join(difference.path)
+    return "\n".join(f"{sign} {path}: {json_text(value)}" for sign, value in sides if value is not ABSENT)
 
 
 def _as_json(difference: Difference) -> str:

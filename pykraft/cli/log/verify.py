@@ -9,7 +9,7 @@ from pykraft.cli.log.common import log_argument
 from pykraft.cli.progress import Bar
 from pykraft.replay.json_text import json_text
 from pykraft.replay.recorded import RecordedLog
-from pykraft.replay.verify import Finding, Verifier
+from pykraft.replay.verify import Verifier
 
 
 def add_verify(parser: argparse.ArgumentParser) -> None:
@@ -32,18 +32,11 @@ def run_verify(options: argparse.Namespace) -> int:
         verifier = Verifier(log, bar)
         for finding in verifier.findings():
             found += 1
-            print(_as_json(finding) if options.json else _as_text(finding))
+            path, offset, position, text = finding.path, finding.offset, finding.position, finding.text
+            if options.json:
+                print(json_text({"file": str(path), "offset": offset, "position": position, "finding": text}))
+            else:
+                print(f"{path}: offset {'unknown' if offset is None else offset}, byte {position}: {text}")
     files = len(log.segments) + len(log.checkpoints)
     say(f"{files} files, {verifier.batches} batches, {verifier.records} records: {found or 'no'} findings")
     return CHECK_SAYS_NO if found else DONE
-
-
-def _as_text(finding: Finding) -> str:
-    offset = "unknown" if finding.offset is None else finding.offset
-    return f"{finding.path}: offset {offset}, byte {finding.position}: {finding.text}"
-
-
-def _as_json(finding: Finding) -> str:
-    return json_text(
-        {"file": str(finding.path), "offset": finding.offset, "position": finding.position, "finding": finding.text}
-    )
