@@ -33,15 +33,18 @@ MIGRATION: Final[dict[str, dict[str, Any]]] = {
     "before": {"nargs": "?", "metavar": "STATE", "help": "for hold: a migration state, such as SYNC_KRAFT_TO_ZK"},
 }
 FILTERS: Final = {
-    "words": {"nargs": "*", "metavar": "FIELD=VALUE", "help": "filter by a field; wait_s=SECONDS waits for a match"}
+    "words": {
+        "nargs": "*",
+        "metavar": "FIELD=VALUE",
+        "help": "filter by a JSON field; wait_s=SECONDS waits for a match",
+    }
 }
 KIND: Final = {
-    "kind": {"metavar": "KIND", "help": f"{', '.join(KINDS)}; `on` is for Kafka requests"},
+    "kind": {"metavar": "KIND", "help": "on (Kafka requests), on_zookeeper, on_disk, or crash (of the controller)"},
     "words": {
         "nargs": "+",
         "metavar": "OPTION=VALUE",
-        "help": "options of the rule, with TOML values; the name of the first option can be omitted. "
-        + ". ".join(f"{name}: {', '.join(kind_named(name).words)}" for name in KINDS),
+        "help": "options of the rule, listed below, with TOML values; the name of the first option can be omitted",
     },
 }
 BODY: Final = ("broker", "hold", "before")
@@ -79,6 +82,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     for name, command in add_commands(parser, {name: each.summary for name, each in COMMANDS.items()}).items():
         request, _, example, arguments = COMMANDS[name]
         command.epilog = f"example: pykraft faults {f'{name} {example}'.strip()} --control 127.0.0.1:8080"
+        if arguments is KIND:
+            command.epilog += "".join(f"\n\nOptions of {kind}: {', '.join(kind_named(kind).words)}" for kind in KINDS)
         for argument, settings in arguments.items():
             command.add_argument(argument, **settings)
         command.add_argument(

@@ -45,7 +45,7 @@ SUBCOMMANDS: Final = {
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """Add the subcommands of `lab`."""
     parser.description = (
-        "Run real ZooKeeper, broker and controller processes on this machine. Requires Linux, a JDK (17 or later), and"
+        "Run real ZooKeeper, broker and controller processes on this machine. Requires Linux, JDK 17, and"
         " Maven to download Kafka's jars once."
     )
     parser.epilog = "example: pykraft lab up --release 4.4.0 --brokers 1"

@@ -97,5 +97,5 @@ def run(options: argparse.Namespace) -> int:
     finally:
         logger.setLevel(level)
     if not options.json:
-        print(f"\nHow it ends well: {scenario.ends}")
+        print(f"\nFix: {scenario.ends}")
     return DONE

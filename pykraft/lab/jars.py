@@ -27,7 +27,7 @@ JAVA_SOURCES = Path(__file__).parent / "java"
 FETCH_TIMEOUT_S = 1200.0
 COMPILE_TIMEOUT_S = 120.0
 
-_JDK = "a JDK (17 or later)", "openjdk-17-jdk-headless"
+_JDK = "JDK 17", "openjdk-17-jdk-headless"
 _MAVEN = "Maven", "maven"
 
 _NAMED = re.compile(r"(?P<release>\d+\.\d+)(?:(?P<patch>\.\d+)|-IV\d+)?")

@@ -186,7 +186,7 @@ def test_all_missing_programs_are_named_at_once(command, missing, tmp_path, monk
     monkeypatch.delenv("JAVA_HOME", raising=False)
     assert run(command) == 2
     assert capsys.readouterr().err == (
-        f"pykraft lab: not found on the PATH: {missing}. Install a JDK (17 or later) and Maven, for example:"
+        f"pykraft lab: not found on the PATH: {missing}. Install JDK 17 and Maven, for example:"
         " apt-get install openjdk-17-jdk-headless maven\n"
     )
     assert not list(tmp_path.iterdir())

@@ -13,7 +13,7 @@ SUBCOMMANDS: Final = {
     "explain": ("log.explain", "print a record batch field by field, with its bytes"),
     "image": ("log.image", "print the cluster metadata at an offset or a time, as JSON"),
     "diff": ("log.image", "compare the cluster metadata of two logs, or of one log at two points"),
-    "bisect": ("log.bisect", "find the first offset at which a command of yours fails"),
+    "bisect": ("log.bisect", "find the first offset at which a given command fails"),
     "edit": ("log.edit", "copy a log and drop records, change node ids or hosts, or anonymise it"),
     "export": ("log.export", "write a Parquet table for each record type"),
     "view": ("log.view", "browse the cluster's history in a web browser"),

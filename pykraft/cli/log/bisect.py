@@ -28,8 +28,8 @@ def add_bisect(parser: argparse.ArgumentParser) -> None:
     parser.epilog = (
         "example: pykraft log bisect /var/kafka/metadata --from 1200 -- jq -e '.topics.orders' {}\n"
         "Like `git bisect run`: COMMAND must succeed up to some offset and fail from there on. COMMAND gets the"
-        " cluster metadata at each tested offset, as printed by `pykraft log image`, on stdin and in a file whose path"
-        f" is in ${IMAGE_VARIABLE} and replaces each {{}}. Only the last offset of each batch is tested.\n"
+        " output of `pykraft log image` for each tested offset on stdin. The same JSON is in a file: {} and"
+        f" ${IMAGE_VARIABLE} are its path. Only the last offset of each batch is tested.\n"
         "Exit code: 0 found, 1 COMMAND succeeds at the last offset, 2 error."
     )
     log_argument(parser)
