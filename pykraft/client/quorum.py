@@ -9,8 +9,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
-from importlib import import_module
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple, TypeVar
 
 import trio
 
@@ -20,16 +19,10 @@ from pykraft.errors import PykraftError
 from pykraft.protocol.api import ApiKey, api_name
 from pykraft.protocol.errors import ErrorCode, ProtocolError, error_name
 from pykraft.protocol.message import Message
-from pykraft.protocol.messages import (
-    describe_cluster_request,
-    describe_cluster_response,
-    describe_quorum_request,
-    describe_quorum_response,
-)
+from pykraft.protocol.messages import describe_cluster_request, describe_cluster_response, describe_quorum_response
 from pykraft.protocol.messages.api_versions_response import ApiVersionsResponseData
 from pykraft.protocol.messages.end_quorum_epoch_response import EndQuorumEpochResponseData
-from pykraft.protocol.metadata_topic import METADATA_TOPIC
-from pykraft.raft.requests import end_quorum_epoch
+from pykraft.raft.requests import describe_quorum, end_quorum_epoch
 from pykraft.raft.voter_set import ReplicaKey
 from pykraft.security.client import ClientSecurity
 from pykraft.transport import Connection, FrameError, connect
@@ -145,13 +138,7 @@ async def connected_to_leader(
 
 async def _describe_quorum(node: Node) -> tuple[QuorumFacts | None, list[str]]:
     """Send DescribeQuorum; return the leader's facts, or else None and the addresses of the other controllers."""
-    topic = describe_quorum_request.TopicData(
-        topic_name=METADATA_TOPIC, partitions=[describe_quorum_request.PartitionData(partition_index=0)]
-    )
-    response = await node.ask(
-        describe_quorum_request.DescribeQuorumRequestData(topics=[topic]),
-        describe_quorum_response.DescribeQuorumResponseData,
-    )
+    response = await node.ask(describe_quorum(), describe_quorum_response.DescribeQuorumResponseData)
     if response.error_code not in (ErrorCode.NONE, ErrorCode.NOT_LEADER_OR_FOLLOWER):
         raise AskError(f"{node.address} rejects DescribeQuorum with {error_name(response.error_code)}")
     found = [partition for topic in response.topics for partition in topic.partitions]
@@ -191,10 +178,3 @@ async def call_election(
             as_leader, _named = await _describe_quorum(node)
             if as_leader is None and (error := (await node.ask(request, EndQuorumEpochResponseData)).error_code):
                 raise AskError(f"{address} rejects EndQuorumEpoch with {error_name(error)}")
-
-
-def __getattr__(name: str) -> Any:
-    """Serve the names that moved to `metadata_log`."""
-    if name not in ("LogReader", "read_image"):
-        raise AttributeError(name)
-    return getattr(import_module("pykraft.client.metadata_log"), name)

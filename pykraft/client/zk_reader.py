@@ -6,6 +6,7 @@ Which znodes, and how they are converted: core kafka.zk.ZkMigrationClient and ka
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, AsyncIterator, Iterator, Sequence
+from contextlib import AbstractContextManager, nullcontext, suppress
 from typing import Final, NamedTuple
 
 from pykraft.migration.client_entities import SCRAM_CODES
@@ -126,20 +127,14 @@ async def read_others(port: ZooKeeperPort, passwords: PasswordEncoder, *, strict
     contents.pending_deletions = await children(port, paths.DELETE_TOPICS)
     contents.broker_configs = await _read_configs(port, await _below(port, paths.CONFIG_BROKERS), strict=strict)
     for path, configs in list(contents.broker_configs.items()):
-        try:
+        contents.broker_configs[path] = {}
+        with _unreadable_skipped(strict=strict):
             contents.broker_configs[path] = decode_passwords(path, configs, passwords)
-        except ZnodeError:
-            if strict:
-                raise
-            contents.broker_configs[path] = {}
     contents.client_entities = await _read_configs(port, await _client_entity_paths(port), strict=strict)
     (block,) = await get_data_many(port, [paths.PRODUCER_ID_BLOCK])
-    try:
+    with _unreadable_skipped(strict=strict):
         found = data_of(paths.PRODUCER_ID_BLOCK, block)
         contents.producer_ids = None if found is None else znodes.decode_producer_id_block(found.data)
-    except ZnodeError:
-        if strict:
-            raise
     contents.acls = await _read_acls(port, strict=strict)
     contents.delegation_tokens = await _read_tokens(port, strict=strict)
     return contents
@@ -153,6 +148,10 @@ async def read_contents(port: ZooKeeperPort, passwords: PasswordEncoder, *, stri
     async for chunk in read_topics(port, [*names, *sorted(orphans)], passwords, strict=strict):
         contents.topics |= chunk
     return contents
+
+
+def _unreadable_skipped(*, strict: bool) -> AbstractContextManager[None]:
+    return nullcontext() if strict else suppress(ZnodeError)
 
 
 async def _below(port: ZooKeeperPort, path: str) -> list[str]:
@@ -176,14 +175,11 @@ async def _client_entity_paths(port: ZooKeeperPort) -> list[str]:
 
 
 async def _read_configs(port: ZooKeeperPort, wanted: Sequence[str], *, strict: bool) -> dict[str, dict[str, str]]:
-    configs = {}
+    configs: dict[str, dict[str, str]] = {}
     for path, found in await _read(port, wanted):
-        try:
+        configs[path] = {}
+        with _unreadable_skipped(strict=strict):
             configs[path] = znodes.decode_config(path, found.data)
-        except ZnodeError:
-            if strict:
-                raise
-            configs[path] = {}
     return configs
 
 
@@ -205,14 +201,11 @@ async def _read_acls(port: ZooKeeperPort, *, strict: bool) -> dict[AclResource, 
             for name in await children(port, paths.acl_resource_type(pattern, type_)):
                 resource = AclResource(resource_type, name, pattern)
                 resources[paths.acl_resource(pattern, type_, name)] = resource
-    acls = {}
+    acls: dict[AclResource, list[acl_znodes.AclEntry]] = {}
     for path, found in await _read(port, list(resources)):
-        try:
+        acls[resources[path]] = []
+        with _unreadable_skipped(strict=strict):
             acls[resources[path]] = acl_znodes.decode_acl_entries(path, found.data)
-        except ZnodeError:
-            if strict:
-                raise
-            acls[resources[path]] = []
     return acls
 
 
@@ -220,14 +213,9 @@ async def _read_tokens(port: ZooKeeperPort, *, strict: bool) -> dict[str, acl_zn
     tokens = {}
     for path, found in await _read(port, await _below(port, paths.DELEGATION_TOKENS)):
         token_id = path.rpartition("/")[2]
-        try:
-            token = acl_znodes.decode_delegation_token(token_id, found.data)
-        except ZnodeError:
-            if strict:
-                raise
-            continue
-        if token is not None:
-            tokens[token_id] = token
+        with _unreadable_skipped(strict=strict):
+            if (token := acl_znodes.decode_delegation_token(token_id, found.data)) is not None:
+                tokens[token_id] = token
     return tokens
 
 

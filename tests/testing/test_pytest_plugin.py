@@ -96,7 +96,7 @@ def test_cluster(kafka_cluster_factory):
 
 def test_real_kafka_is_skipped_where_it_cannot_run(tmp_path: Path) -> None:
     printed = run(tmp_path, REAL, "-rs", path=str(tmp_path))
-    assert printed.count("cannot run here: there is no java on the PATH: install a JDK 17") == 3
+    assert printed.count("cannot run here: not found on the PATH: java") == 3
     assert "Kafka 4.4.0 cannot run here" in printed
     assert "3 skipped" in printed
 

@@ -34,7 +34,6 @@ from pykraft.transport import BlockingConnection
 if TYPE_CHECKING:
     from pykraft.fakes.broker.clients import ClientService
 
-Answer = Callable[[Any, Any], Message]
 WAIT_TIMEOUT_S: Final = 10.0
 SWITCH_INTERVAL_S: Final = 0.0001
 """Python's thread switch interval while brokers run in a thread. They exchange requests with a controller in the same
