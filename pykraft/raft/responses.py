@@ -6,6 +6,7 @@ Source: raft/src/main/java/org/apache/kafka/raft/RaftUtil.java, `KafkaRaftClient
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from types import ModuleType
 from typing import Protocol, TypeVar
 
 import msgspec
@@ -112,34 +113,24 @@ def fetch(
 
 
 def vote(leader: Leader, error: ErrorCode, *, granted: bool = False) -> vote_response.VoteResponseData:
-    m = vote_response
-    partition = m.PartitionData(
-        partition_index=METADATA_PARTITION,
-        error_code=error,
-        leader_id=leader.id,
-        leader_epoch=leader.epoch,
-        vote_granted=granted,
-    )
-    topic = m.TopicData(topic_name=METADATA_TOPIC, partitions=[partition])
-    return m.VoteResponseData(topics=[topic], node_endpoints=node_endpoints(leader, m.NodeEndpoint))
+    return _election_response(vote_response, vote_response.VoteResponseData, leader, error, vote_granted=granted)
 
 
 def begin_quorum_epoch(leader: Leader, error: ErrorCode) -> begin_quorum_epoch_response.BeginQuorumEpochResponseData:
     m = begin_quorum_epoch_response
-    partition = m.PartitionData(
-        partition_index=METADATA_PARTITION, error_code=error, leader_id=leader.id, leader_epoch=leader.epoch
-    )
-    topic = m.TopicData(topic_name=METADATA_TOPIC, partitions=[partition])
-    return m.BeginQuorumEpochResponseData(topics=[topic], node_endpoints=node_endpoints(leader, m.NodeEndpoint))
+    return _election_response(m, m.BeginQuorumEpochResponseData, leader, error)
 
 
 def end_quorum_epoch(leader: Leader, error: ErrorCode) -> end_quorum_epoch_response.EndQuorumEpochResponseData:
     m = end_quorum_epoch_response
-    partition = m.PartitionData(
-        partition_index=METADATA_PARTITION, error_code=error, leader_id=leader.id, leader_epoch=leader.epoch
+    return _election_response(m, m.EndQuorumEpochResponseData, leader, error)
+
+
+def _election_response(m: ModuleType, response: Callable[..., T], leader: Leader, error: int, **fields: bool) -> T:
+    partition = m.PartitionData(METADATA_PARTITION, error, leader.id, leader.epoch, **fields)
+    return response(
+        topics=[m.TopicData(METADATA_TOPIC, [partition])], node_endpoints=node_endpoints(leader, m.NodeEndpoint)
     )
-    topic = m.TopicData(topic_name=METADATA_TOPIC, partitions=[partition])
-    return m.EndQuorumEpochResponseData(topics=[topic], node_endpoints=node_endpoints(leader, m.NodeEndpoint))
 
 
 def describe_quorum_error(

@@ -8,7 +8,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import cached_property, partial
-from typing import Any, Final, Protocol, cast
+from typing import Final, cast
 
 import trio
 
@@ -26,38 +26,13 @@ from pykraft.protocol.message import Message
 from pykraft.protocol.messages.fetch_request import FetchRequestData
 from pykraft.protocol.messages.fetch_response import FetchResponseData
 from pykraft.protocol.messages.update_raft_voter_request import UpdateRaftVoterRequestData
-from pykraft.raft import requests
-from pykraft.raft.events import (
-    AppendControlRecords,
-    AppendFetched,
-    Effect,
-    Event,
-    HighWatermarkAdvanced,
-    Ignored,
-    LeaderChanged,
-    LogFlushed,
-    PersistQuorumState,
-    RaftRequest,
-    RaftResponse,
-    Reply,
-    ReplyFetch,
-    RequestDropped,
-    RequestFailed,
-    RequestReceived,
-    ResignRequested,
-    ResponseReceived,
-    SendRequest,
-    ShutdownBegun,
-    Started,
-    StoreSnapshot,
-    Tick,
-    TruncateLog,
-)
+from pykraft.raft import events, requests
+from pykraft.raft.events import Effect, Event, LeaderChanged, LogFlushed, RaftRequest, RaftResponse, ReplyFetch
 from pykraft.raft.node import RaftNode
 from pykraft.raft.roles import Role
 from pykraft.raft.voter_set import Endpoint, VoterNode
 from pykraft.server.quorum.recorded_quorum import voters_in, voters_in_snapshot
-from pykraft.server.quorum.voter_changes import VoterChanges, VoterRequest
+from pykraft.server.quorum.voter_changes import NodeClient, VoterChanges, VoterRequest
 from pykraft.server.services import MetadataWriter
 from pykraft.server.unsent import UnsentAnswers
 from pykraft.server.writer import LeadershipLostError
@@ -85,16 +60,6 @@ class _Waiting:
         self.response: RaftResponse | ReplyFetch | None = None
 
 
-class OtherNodes(Protocol):
-    """Sends requests to other controllers."""
-
-    async def ask(self, endpoint: Endpoint | None, request: Message, /) -> Any:
-        """Send a request and return the response. Raises VoterUnreachableError, UnknownRequestError."""
-
-    def close(self) -> None:
-        """Close all connections."""
-
-
 class QuorumDriver:
     """The only caller of `RaftNode.step`.
 
@@ -112,7 +77,7 @@ class QuorumDriver:
         on_leader_change: Callable[[LeaderChanged], None],
         unsent: UnsentAnswers,
         own: VoterNode,
-        connect: Callable[[], OtherNodes],
+        connect: Callable[[], NodeClient],
         cluster_id: str = "",
         joins: bool = False,
         upgrades_live: bool = False,
@@ -216,7 +181,7 @@ class QuorumDriver:
         return () if voters is None else voters.control_records()
 
     @cached_property
-    def _others(self) -> OtherNodes:
+    def _others(self) -> NodeClient:
         return self._connect()
 
     def _spawn(self, task: Callable[..., Awaitable[None]], *arguments: object) -> None:
@@ -230,7 +195,7 @@ class QuorumDriver:
             nursery.cancel_scope.shield = True
             self._nursery = nursery
             try:
-                await self._step(Started())
+                await self._step(events.Started())
                 task_status.started()
                 nursery.start_soon(self._tick)
                 nursery.start_soon(self._admit_waiting)
@@ -264,7 +229,7 @@ class QuorumDriver:
             with trio.move_on_after(wait_s) as waited:
                 await self._rescheduled.wait()
             if waited.cancelled_caught:
-                await self._step(Tick())
+                await self._step(events.Tick())
 
     async def ask(self, request: RaftRequest, api_version: int, listener: str) -> RaftResponse:
         """Handle a Fetch, Vote, BeginQuorumEpoch, EndQuorumEpoch or DescribeQuorum; a Fetch may wait."""
@@ -275,12 +240,12 @@ class QuorumDriver:
         token = next(self._tokens)
         waiting = self._waiting[token] = _Waiting()
         try:
-            await self._step(RequestReceived(token, request, api_version, listener))
+            await self._step(events.RequestReceived(token, request, api_version, listener))
             await waiting.may_proceed.wait()
         except trio.Cancelled:
             del self._waiting[token]
             with trio.CancelScope(shield=True):
-                await self._step(RequestDropped(token))
+                await self._step(events.RequestDropped(token))
             raise
         except (LogError, OSError) as error:
             # The node's state, such as a vote, is now ahead of the disk: after a restart it could vote twice.
@@ -319,7 +284,7 @@ class QuorumDriver:
 
     async def resign(self, epoch: int) -> None:
         """Give up leadership: the controller cannot continue."""
-        await self._step(ResignRequested(epoch))
+        await self._step(events.ResignRequested(epoch))
 
     async def change_voters(self, request: VoterRequest, writer: MetadataWriter) -> None:
         """Add, remove or update a voter. Raises ApiError."""
@@ -356,8 +321,8 @@ class QuorumDriver:
         if self._nursery is None:
             return  # A killed node sends nothing.
         if self.has_others:
-            await self._step(ResignRequested(self.epoch))
-        await self._step(ShutdownBegun())
+            await self._step(events.ResignRequested(self.epoch))
+        await self._step(events.ShutdownBegun())
         while self._is_resigning:
             await self._progress.wait()
 
@@ -378,15 +343,15 @@ class QuorumDriver:
         try:
             if isinstance(event, LogFlushed) and appended_in is not None and appended_in != self.epoch:
                 event = self._after_leader_change(event, appended_in)
-            events = [event]
-            while events:
-                effects = self._quorum.step(events.pop(0), self._now_ms())
+            pending = [event]
+            while pending:
+                effects = self._quorum.step(pending.pop(0), self._now_ms())
                 # Effects also complete other requests: cancelling this one must not interrupt them.
                 with trio.CancelScope(shield=True):
                     for effect in effects:
                         follow_up = await self._perform(effect)
                         if follow_up is not None:
-                            events.append(follow_up)
+                            pending.append(follow_up)
         finally:
             self._stepping.release()
         self._rescheduled.set()
@@ -399,36 +364,36 @@ class QuorumDriver:
 
     async def _perform(self, effect: Effect) -> Event | None:
         match effect:
-            case Reply(token, response):
+            case events.Reply(token, response):
                 self._respond(token, response)
             case ReplyFetch(token):
                 self._respond(token, effect)
-            case PersistQuorumState(state):
+            case events.PersistQuorumState(state):
                 directory = self._log.directory
                 write = partial(write_quorum_state, directory, state, self._quorum.kraft_version)
                 operation = DiskOperation(DiskStep.REPLACE, directory / FILE_NAME)
                 await trio.to_thread.run_sync(self._log.disk, operation, write)
-            case AppendControlRecords(epoch, records):
+            case events.AppendControlRecords(epoch, records):
                 return await self._append_control(epoch, records)
             case LeaderChanged():
                 self._on_leader_change(effect)
                 self._notify_progress()
-            case HighWatermarkAdvanced():
+            case events.HighWatermarkAdvanced():
                 self._notify_progress()
-            case SendRequest():
+            case events.SendRequest():
                 self._spawn(self._send_request, effect)
-            case AppendFetched(records, epoch):
+            case events.AppendFetched(records, epoch):
                 return await self._append_fetched(records, epoch)
-            case TruncateLog(end_offset):
+            case events.TruncateLog(end_offset):
                 log.info("Truncating the log to offset %d: it diverges from the leader's log.", end_offset)
                 async with self._appending:
                     return LogFlushed(await trio.to_thread.run_sync(self._log.truncate, end_offset))
-            case StoreSnapshot(end_offset, epoch, position, data, is_last):
+            case events.StoreSnapshot(end_offset, epoch, position, data, is_last):
                 store = partial(self._log.receive_snapshot, OffsetAndEpoch(end_offset, epoch), position, data)
                 async with self._appending:
                     stored_to = await trio.to_thread.run_sync(partial(store, is_last=is_last))
                     return LogFlushed(stored_to, voters_in_snapshot(self._log) if is_last else ())
-            case Ignored(reason):
+            case events.Ignored(reason):
                 log.warning("Ignoring an inconsistent response: %s", reason)
         return None
 
@@ -436,7 +401,7 @@ class QuorumDriver:
         self._progress.set()
         self._progress = trio.Event()
 
-    async def _send_request(self, effect: SendRequest) -> None:
+    async def _send_request(self, effect: events.SendRequest) -> None:
         from pykraft.server.quorum.voter_connections import (  # only for several
             UnknownRequestError,
             VoterUnreachableError,
@@ -446,15 +411,15 @@ class QuorumDriver:
             response = await self._others.ask(effect.endpoint, effect.request)
         except VoterUnreachableError as error:
             log.debug("%s", error)
-            await self._step(RequestFailed(effect.request_id))
+            await self._step(events.RequestFailed(effect.request_id))
         except UnknownRequestError:
-            await self._step(RequestFailed(effect.request_id, is_unknown=True))
+            await self._step(events.RequestFailed(effect.request_id, is_unknown=True))
         else:
             if self.role is not Role.LEADER and self._appending.locked():
                 # An append that this node started as the leader must end before it follows or leads on that log.
                 async with self._appending:
                     pass
-            await self._step(ResponseReceived(effect.request_id, response))
+            await self._step(events.ResponseReceived(effect.request_id, response))
         self._notify_progress()
 
     async def _append_fetched(self, records: bytes, epoch: int) -> LogFlushed:

@@ -17,6 +17,7 @@ from pykraft.controller.registration import static_quorum_brokers
 from pykraft.controller.result import ControllerResult, ControlRecord, OperationContext
 from pykraft.image.metadata_version import KRAFT_VERSION
 from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.message import Message
 from pykraft.protocol.messages.add_raft_voter_request import AddRaftVoterRequestData
 from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData
 from pykraft.protocol.messages.remove_raft_voter_request import RemoveRaftVoterRequestData
@@ -39,8 +40,11 @@ VoterRequest: TypeAlias = AddRaftVoterRequestData | RemoveRaftVoterRequestData |
 class NodeClient(Protocol):
     """Sends requests to other controllers."""
 
-    async def ask(self, endpoint: Endpoint | None, request: Any, /) -> Any:
-        """Send a request and return the response. Raises VoterUnreachableError."""
+    async def ask(self, endpoint: Endpoint | None, request: Message, /) -> Any:
+        """Send a request and return the response. Raises VoterUnreachableError, UnknownRequestError."""
+
+    def close(self) -> None:
+        """Close all connections."""
 
 
 class _Write:
