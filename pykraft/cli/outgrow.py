@@ -28,8 +28,9 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     """Add the arguments of `outgrow`."""
     parser.description = (
         "Hand a running cluster over from pykraft to Apache Kafka's controllers. Prints the voters, the observers and"
-        " the next step. With --execute it adds and removes voters until the handover is done or needs you. Brokers"
-        " keep running; stop pykraft after their rolling restart with the addresses of the new controllers."
+        " the next step. With --execute it adds and removes voters until the handover is done or a manual step is"
+        " next. Brokers keep running. Give them the addresses of the new controllers in a rolling restart, then stop"
+        " pykraft."
     )
     parser.epilog = (
         "example: pykraft outgrow --bootstrap-controller localhost:9093 --leaving 1 --execute\n"
