@@ -16,6 +16,7 @@ theme:
     - media: "(prefers-color-scheme: dark)"
       scheme: slate
       primary: black
+extra_css: [site.css]
 hooks: [tools/site_pages.py]
 exclude_docs: |
   conformance/**/*.gz
@@ -51,43 +52,50 @@ validation:
   anchors: warn
   links: {absolute_links: warn, unrecognized_links: warn}
 nav:
-  - Start: README.md
-  - In tests:
-      - A controller in your tests: testing.md
-      - Faults: faults.md
-      - Journal: journal.md
+  - Overview: README.md
+  - Install: install.md
+  - Test:
+      - Test with a controller: testing.md
+      - Fault injection: faults.md
+      - HTTP control interface: control-api.md
       - Real Kafka clusters: lab.md
-      - Conformance: conformance.md
-      - Results: conformance/README.md
-  - By itself:
-      - Run the controller: command-line.md
-      - Quorum: quorum.md
-      - Security: security.md
+      - Conformance suite: conformance.md
+      - Conformance results: conformance/README.md
+  - Run:
+      - Run a controller: command-line.md
+      - Quorum and failover: quorum.md
+      - TLS and SASL: security.md
       - Metrics: metrics.md
-      - Growing out: growing-out.md
-      - Migrate from ZooKeeper: migrating.md
-      - The migration by hand: migration.md
-  - See what happened:
-      - In a browser: ui.md
-      - Recorded logs: recorded-logs.md
-      - In Python: library.md
-      - Messages: messages.md
+      - Handover to Kafka: handover.md
+  - Migrate from ZooKeeper:
+      - Automated: migration-automated.md
+      - Manual: migration-manual.md
+      - In a test: migration-testing.md
+  - Debug:
+      - Troubleshooting: troubleshooting.md
+      - Metadata logs: recorded-logs.md
+      - Request journal: journal.md
+      - Web UI: ui.md
+  - Library:
+      - Logs and frames: library.md
+      - Protocol messages: messages.md
   - Reference:
       - Commands: reference/commands.md
-      - Python: reference/python.md
+      - Python API: reference/python.md
+      - APIs and settings: supported.md
       - Events: events.md
       - Limits: limits.md
-      - What is new: CHANGELOG.md
-  - Change pykraft:
-      - Contribute: CONTRIBUTING.md
-      - Architecture: architecture.md
-      - Decisions: decisions.md
-      - State machines: states.md
-      - Codec: codec.md
-      - Add an API: adding-an-api.md
-      - Add a record: adding-a-record.md
-      - Add a case: adding-a-case.md
-      - Add a release: adding-a-release.md
-      - Speed of the codec: pykraft/protocol/PERFORMANCE.md
-      - Speed of the controller: pykraft/controller/PERFORMANCE.md
-      - Lessons of Kafka's migration: pykraft/migration/CONFORMANCE.md
+      - Performance: performance.md
+      - Stability: stability.md
+      - Changelog: CHANGELOG.md
+  - Internals:
+      - Contributing: CONTRIBUTING.md
+      - Architecture: internals/architecture.md
+      - Design decisions: internals/decisions.md
+      - State machines: internals/states.md
+      - Codec: internals/codec.md
+      - KIP-866 fixes: internals/kip-866.md
+      - Add an API: internals/adding-an-api.md
+      - Add a record: internals/adding-a-record.md
+      - Add a conformance case: internals/adding-a-case.md
+      - Add a Kafka release: internals/adding-a-release.md

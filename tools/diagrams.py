@@ -1,4 +1,4 @@
-"""Draws the state machines of pykraft into docs/states.md, from the tables that the code runs on.
+"""Draws the state machines of pykraft into docs/internals/states.md, from the tables that the code runs on.
 
 python -m tools.diagrams            write the diagrams
 python -m tools.diagrams --check    end with 1 if they are not up to date, or a state is not explained
@@ -16,7 +16,7 @@ from pykraft.migration import states
 from pykraft.raft import roles
 from tools import page_parts
 
-PAGE: Final = Path(__file__).parents[1] / "docs" / "states.md"
+PAGE: Final = Path(__file__).parents[1] / "docs" / "internals" / "states.md"
 SHARED_MIN: Final = 5
 """An arrow that so many states have is drawn once."""
 
@@ -33,7 +33,7 @@ def broker_life() -> Iterator[Arrow]:
         before = [row for row in HEARTBEAT_MOVES[:at] if row.state is move.state and row.wishes & move.wishes]
         yield Arrow(move.state.name, move.next_state.name, _heartbeat(move, before))
     for state, next_state in EXPIRY_MOVES.items():
-        yield Arrow(state.name, next_state.name, "its session ends")
+        yield Arrow(state.name, next_state.name, "session expires")
 
 
 def _heartbeat(move: Move, before: list[Move]) -> str:
@@ -92,4 +92,4 @@ def render(page: str) -> str:
 
 
 if __name__ == "__main__":
-    sys.exit(page_parts.main("tools.diagrams", PAGE, render))
+    sys.exit(page_parts.main("tools.diagrams", {PAGE: render}))

@@ -1,7 +1,7 @@
 """Writes the events of a controller into docs/events.md.
 
 python -m tools.event_words            write the table
-python -m tools.event_words --check    end with 1 if it is not up to date
+python -m tools.event_words --check    exit with 1 if it is out of date
 """
 
 from __future__ import annotations
@@ -12,13 +12,13 @@ from typing import Final
 
 from pykraft.server.events import EVENTS
 from tools import page_parts
-from tools.fault_words import table
+from tools.page_parts import table
 
 PAGE: Final = Path(__file__).parents[1] / "docs" / "events.md"
 
 
 def render(page: str) -> str:
-    """The page with the events of now."""
+    """Return the page with the current events."""
     rows = (
         (f"`{name}`", event.when, ", ".join(f"`{each}`" for each in event.fields)) for name, event in EVENTS.items()
     )
@@ -26,4 +26,4 @@ def render(page: str) -> str:
 
 
 if __name__ == "__main__":
-    sys.exit(page_parts.main("tools.event_words", PAGE, render))
+    sys.exit(page_parts.main("tools.event_words", {PAGE: render}))

@@ -1,4 +1,4 @@
-"""Draws the diagrams of docs/ when the site is built: the theme would load a script for them from another site."""
+"""Draws the diagrams of docs/ when the site is built. The theme would load a script for them from another site."""
 
 from __future__ import annotations
 
@@ -7,11 +7,16 @@ from typing import Any, Final
 import mermaidx
 
 _LABEL_WIDTH: Final = 400
-"""In pixels. A longer name of a state would be cut off."""
+"""In pixels. A longer state name would be cut off."""
+_THEMES: Final = ("default", "dark")
+"""Mermaid's themes. docs/site.css shows the one that fits the colour scheme."""
 
 
 def fence(source: str, language: str, class_name: str, options: Any, markdown: Any, **rest: Any) -> str:
-    """The SVG of a `mermaid` block, as pymdownx.superfences asks for it."""
-    drawn = mermaidx.render(source, config={"flowchart": {"wrappingWidth": _LABEL_WIDTH}}).svg()
-    # Its colours are those of a light page.
-    return f'<div class="{class_name}" style="background: #fff; padding: 8px">{drawn}</div>'
+    """Return the HTML for a `mermaid` block, with one SVG for each theme. Called by pymdownx.superfences."""
+    config = {"flowchart": {"wrappingWidth": _LABEL_WIDTH}}
+    drawn = {theme: mermaidx.render(source, theme=theme, config=config).svg() for theme in _THEMES}
+    # Every SVG has the id my-svg and styles itself by that id, so the last theme on a page would win.
+    return "".join(
+        f'<div class="{class_name} {theme}">{svg.replace("my-svg", theme)}</div>' for theme, svg in drawn.items()
+    )

@@ -1,4 +1,4 @@
-"""Pages of the site that are not in docs/: those beside the code, and the reference, which is made from the code.
+"""Adds the pages that are not in docs/ to the site: the top-level pages, and the reference generated from the code.
 
 Called by mkdocs, see mkdocs.yml.
 """
@@ -9,7 +9,6 @@ import argparse
 import os
 import posixpath
 import re
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Final
 
@@ -18,18 +17,13 @@ from mkdocs.structure.files import File, Files
 from mkdocs.structure.pages import Page
 
 import pykraft.testing
+from pykraft.cli.completion import load_all, subparsers
 from pykraft.cli.main import COMMANDS, make_parser
 
 ROOT: Final = Path(__file__).parents[1]
-BESIDE_THE_CODE: Final = (
-    "README.md",
-    "CONTRIBUTING.md",
-    "CHANGELOG.md",
-    "pykraft/protocol/PERFORMANCE.md",
-    "pykraft/controller/PERFORMANCE.md",
-    "pykraft/migration/CONFORMANCE.md",
-)
+BESIDE_THE_CODE: Final = ("README.md", "CONTRIBUTING.md", "CHANGELOG.md")
 _LINK: Final = re.compile(r"\[([^\]]*)\]\((?!\w+:|#)([^)#]*)(#[^)]*)?\)")
+_LONG_NAME: Final = re.compile(r"<code>\w{30,}")
 
 
 def on_files(files: Files, config: MkDocsConfig) -> Files:
@@ -42,7 +36,7 @@ def on_files(files: Files, config: MkDocsConfig) -> Files:
 
 
 def on_page_markdown(markdown: str, page: Page, config: MkDocsConfig, files: Files) -> str:
-    """Links lead to pages of the site; names of other files in the source are only text."""
+    """Point links to pages of the site, and turn links to other source files into text."""
     name = page.file.src_uri
     folder = posixpath.dirname(name if name in BESIDE_THE_CODE else f"docs/{name}")
 
@@ -56,21 +50,24 @@ def on_page_markdown(markdown: str, page: Page, config: MkDocsConfig, files: Fil
     return _LINK.sub(changed, markdown)
 
 
+def on_page_content(html: str, **rest: Any) -> str:
+    """Let long identifiers break after underscores, so that they do not widen a table."""
+    return _LONG_NAME.sub(lambda name: name[0].replace("_", "_<wbr>"), html)
+
+
 def reference() -> dict[str, str]:
     """The pages that are made from the code, by their names."""
     os.environ["COLUMNS"] = "82"  # as wide as the site shows it
     names = "\n\n".join(f"::: pykraft.testing.{name}" for name in pykraft.testing.__all__)
+    parser = make_parser(COMMANDS)
+    load_all(parser)
     return {
-        "commands": "# Commands\n\n" + "\n\n".join(_commands(make_parser(COMMANDS))),
-        "python": f"# Python\n\nWhat `pykraft.testing` has for tests.\n\n{names}\n",
+        "commands": "# Commands\n\n" + "\n\n".join(map(_help, dict.fromkeys([parser, *subparsers(parser)]))),
+        "python": f"# Python\n\nThe public API of `pykraft.testing`.\n\n{names}\n",
     }
 
 
-def _commands(parser: argparse.ArgumentParser) -> Iterator[str]:
-    """The help of a command, then that of those below it."""
+def _help(parser: argparse.ArgumentParser) -> str:
+    """Return a section with the help of one command."""
     depth = min(4, 1 + len(parser.prog.split()))
-    yield f"{'#' * depth} {parser.prog}\n\n```text\n{parser.format_help().rstrip()}\n```"
-    for action in parser._actions:
-        choices: Any = action.choices if isinstance(action, argparse._SubParsersAction) else {}
-        for each in choices.values():
-            yield from _commands(each)
+    return f"{'#' * depth} {parser.prog}\n\n```text\n{parser.format_help().rstrip()}\n```"

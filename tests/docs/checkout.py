@@ -31,8 +31,14 @@ def blocks(page: str) -> list[Block]:
     return [Block(file or None, language, code) for file, language, code in _BLOCK.findall(text)]
 
 
+def migration_commands() -> list[list[str]]:
+    """The arguments of each `pykraft` command in the page about the automated migration, in order."""
+    lines = [line for block in blocks("migration-automated.md") for line in block.text.splitlines()]
+    return [shlex.split(line)[1:] for line in lines if line.startswith("pykraft ")]
+
+
 class Checkout:
-    """A copy in a temporary folder."""
+    """A copy in a temporary directory."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder

@@ -1,15 +1,19 @@
-"""docs/adding-a-case.md, followed step by step: the case passes, and its mutant is found."""
+"""docs/internals/adding-a-case.md, followed step by step: the case passes, and its mutant is found."""
 
 from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from .checkout import Checkout, blocks
+
+pytestmark = pytest.mark.integration
 
 
 def test_the_steps_of_the_page_add_a_case(tmp_path: Path) -> None:
     checkout = Checkout(tmp_path)
-    code, command = blocks("adding-a-case.md")
+    code, command = blocks("internals/adding-a-case.md")
     assert code.file is not None
     checkout.append(code.file, code.text)
     assert "2 passed" in checkout.run(command.text)

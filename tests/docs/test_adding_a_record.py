@@ -1,16 +1,20 @@
-"""docs/adding-a-record.md, followed step by step: the made-up record passes the tests of every record."""
+"""docs/internals/adding-a-record.md, followed step by step: the made-up record passes the tests of every record."""
 
 from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from .checkout import Checkout, blocks
+
+pytestmark = pytest.mark.integration
 
 
 def test_the_steps_of_the_page_add_a_record(tmp_path: Path) -> None:
     checkout = Checkout(tmp_path)
     printed = []
-    for block in blocks("adding-a-record.md"):
+    for block in blocks("internals/adding-a-record.md"):
         if block.language == "diff":
             assert block.file is not None
             checkout.change(block.file, block.text)

@@ -1,15 +1,19 @@
-"""docs/adding-an-api.md, followed step by step: the made-up API answers."""
+"""docs/internals/adding-an-api.md, followed step by step: the made-up API answers."""
 
 from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from .checkout import Checkout, blocks
+
+pytestmark = pytest.mark.integration
 
 
 def test_the_steps_of_the_page_add_an_api(tmp_path: Path) -> None:
     checkout = Checkout(tmp_path)
-    for block in blocks("adding-an-api.md"):
+    for block in blocks("internals/adding-an-api.md"):
         if block.file is not None:
             checkout.write(block.file, block.text)
         elif block.language == "json":

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Final
 
 import javaproperties
+import pytest
 from ruamel.yaml import YAML
 
 from pykraft.cli.main import parse
@@ -20,6 +21,7 @@ OVERRIDE: Final = "--override="
 BROKERS: Final = ("broker-0", "broker-1", "broker-2")
 
 
+@pytest.mark.integration
 def test_the_linter_has_nothing_to_say() -> None:
     linter = Path(sys.executable).with_name("check-jsonschema")
     command = [str(linter), "--builtin-schema", "vendor.compose-spec", str(FILE)]

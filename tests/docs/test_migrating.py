@@ -1,8 +1,6 @@
-"""What docs/migrating.md shows can be used as it stands there; tests/kafka runs its commands on a real cluster."""
+"""The examples of docs/migration-automated.md work as printed. tests/kafka runs its commands on a real cluster."""
 
 from __future__ import annotations
-
-import shlex
 
 from pykraft.cli.main import parse
 from pykraft.ops.orchestrator.node_properties import Kind, Mode, in_mode
@@ -10,9 +8,10 @@ from pykraft.ops.orchestrator.node_properties import parse as parse_properties
 from pykraft.ops.orchestrator.plan import first_plan, parse_plan
 from pykraft.ops.preflight import Severity
 from pykraft.ops.preflight_properties import check_properties
-from tests.docs.checkout import blocks
+from tests.docs.checkout import blocks, migration_commands
 
-PAGE = "migrating.md"
+PAGE = "migration-automated.md"
+commands = migration_commands
 
 
 def shown(language: str) -> list[str]:
@@ -20,15 +19,9 @@ def shown(language: str) -> list[str]:
     return [block.text for block in blocks(PAGE) if block.language == language]
 
 
-def commands() -> list[list[str]]:
-    """The words of each command of the page after `pykraft`, in order."""
-    lines = [line for text in shown("sh") for line in text.splitlines() if line.startswith("pykraft ")]
-    return [shlex.split(line)[1:] for line in lines]
-
-
 def test_each_command_has_the_options_shown() -> None:
-    actions = [parse(words).action for words in commands()]
-    assert actions == ["preflight", "plan", "run", "rehearse", "run", "run", "run", "back", "agent"]
+    actions = [parse(words).action for words in migration_commands()]
+    assert actions == ["preflight", "plan", "run", "rehearse", "run", "run", "run", "rollback", "agent"]
 
 
 def test_the_parts_of_a_plan_are_right() -> None:

@@ -1,12 +1,10 @@
-"""The examples of README, CONTRIBUTING and docs/ run as they stand there, and what the pages name exists.
+"""The examples of README, CONTRIBUTING and docs/ run exactly as printed, and whatever the pages name exists.
 
-- `python`: the blocks of a page are one test module, which pytest runs.
+- `python`: the blocks of a page form one test module, which pytest runs without a conftest.py.
 - `console`: the commands run in a shell and print what is shown. /var/kafka/metadata is a recorded log.
 - `sh`: the commands and options exist. They need a cluster, as their first line says, or would change the checkout.
-  Those that need a controller with a control interface run with one, as do `java` blocks.
-- `toml`: a plan of fault rules.
-
-A page that another module of these tests names is left to that module.
+  Those that need a controller with the control interface run against one, as do `java` blocks.
+- `toml`: a file of fault rules.
 """
 
 from __future__ import annotations
@@ -22,7 +20,7 @@ import subprocess
 import sys
 import tomllib
 from collections.abc import Iterator
-from contextlib import contextmanager, redirect_stdout, suppress
+from contextlib import contextmanager, redirect_stderr, redirect_stdout, suppress
 from functools import cache
 from pathlib import Path
 from typing import Final
@@ -31,6 +29,7 @@ import pytest
 
 import pykraft.testing
 from pykraft.cli import main
+from pykraft.cli.completion import subparsers
 from pykraft.fakes.broker.broker import SimulatedBroker, running
 from pykraft.faults.plan import load_plan
 from pykraft.faults.rule import Rules
@@ -44,51 +43,15 @@ NEEDS_CONTROL: Final = f"# needs a controller with --control {CONTROL}\n"
 LOCAL: Final = ("tools/", "pip ", "python -m codegen")
 """How a command begins that changes the checkout, or takes minutes."""
 
-CONFTEST: Final = '''
-from contextlib import ExitStack
-from pathlib import Path
-
-import pytest
-
-from pykraft.fakes.broker.broker import SimulatedBroker, running
-
-
-@pytest.fixture(autouse=True)
-def brokers(request):
-    """`start_my_brokers` and `start_my_broker` stand for what a reader has."""
-    with ExitStack() as stack:
-
-        def start_my_broker(properties):
-            formatted = (Path(properties["log.dirs"]) / "meta.properties").read_text()
-            cluster_id = next(line[11:] for line in formatted.splitlines() if line.startswith("cluster.id="))
-            host, port = properties["controller.quorum.voters"].partition("@")[2].split(":")
-            broker = SimulatedBroker(int(properties["node.id"]), cluster_id, (host, int(port)))
-            stack.enter_context(running([broker]))
-
-        request.module.start_my_broker = start_my_broker
-
-        def start_my_brokers(quorum_voters, cluster_id):
-            node_id, _, address = quorum_voters.partition("@")
-            host, _, port = address.rpartition(":")
-            assert node_id == "1"
-            stack.enter_context(running([SimulatedBroker(2, cluster_id, (host, int(port)))]))
-
-        request.module.start_my_brokers = start_my_brokers
-        yield
-'''
-
-
-def own_tests() -> str:
-    """The text of the modules that test a page by themselves."""
-    modules = {*(ROOT / "tests").glob("test_*.py"), *(ROOT / "tests/docs").glob("test_*.py")} - {Path(__file__)}
-    return "".join(module.read_text("utf-8") for module in modules)
-
+FOREIGN_OPTIONS: Final = {"--no-initial-controllers", "--release-version", "--add-scram", "--all", "--mixed", "--quick"}
+"""Options of Kafka's tools and of tools/ that the pages name by themselves."""
 
 ALL: Final = {
     str(path.relative_to(ROOT)): path.read_text("utf-8")
-    for path in [ROOT / "README.md", ROOT / "CONTRIBUTING.md", ROOT / "CHANGELOG.md", *sorted(ROOT.glob("docs/*.md"))]
+    for path in [*sorted(ROOT.glob("*.md")), *sorted(ROOT.glob("docs/*.md")), *sorted(ROOT.glob("docs/internals/*.md"))]
 }
-PAGES: Final = {name: text for name, text in ALL.items() if Path(name).name not in own_tests()}
+PAGES: Final = {name: text for name, text in ALL.items() if not re.search(r"adding-an?-(api|case|record)", name)}
+"""The pages whose blocks are tested here. test_adding_*.py apply the others to a copy of the checkout."""
 
 
 def blocks(text: str, language: str) -> list[str]:
@@ -109,14 +72,16 @@ def with_blocks(language: str, *, needs_kafka: bool = False) -> pytest.MarkDecor
 def run_python(page: str, folder: Path, *, needs_kafka: bool) -> None:
     """Run a page's blocks as one module of tests; blocks without any run when it is imported."""
     found = [block for block in blocks(PAGES[page], "python") if block.startswith(NEEDS) == needs_kafka]
-    (folder / "conftest.py").write_text(CONFTEST)
     (folder / "test_page.py").write_text("\n\n".join([*found, "def test_it_can_be_imported(): pass\n"]))
-    command = [sys.executable, "-m", "pytest", "-q", "-W", "error", "-o", "trio_mode=true", "-p", "no:cacheprovider"]
+    command = [sys.executable, "-m", "pytest", "-q", "-W", "error", "-p", "no:cacheprovider"]
+    if "`trio_mode = true`" in PAGES[page]:
+        command += ["-o", "trio_mode=true"]
     environment = {**os.environ, "PYTHONPATH": str(ROOT)}
     done = subprocess.run([*command, "."], cwd=folder, env=environment, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
 
 
+@pytest.mark.integration
 @with_blocks("python")
 def test_python_examples_run(page: str, tmp_path: Path) -> None:
     run_python(page, tmp_path, needs_kafka=False)
@@ -132,8 +97,10 @@ def test_python_examples_on_real_kafka_run(page: str, tmp_path: Path, kafka_clas
 @pytest.mark.parametrize("version", ["3.9.1", "4.1.2"])
 def test_a_broker_starts_with_the_settings_shown(version: str, tmp_path: Path, kafka_class_path: str) -> None:
     from pykraft.lab import jars, tools
-    from pykraft.lab.cluster import BROKER_HEAP_MB, Lab, free_port
-    from pykraft.lab.process import Process, jvm_command
+    from pykraft.lab.cluster import BROKER_HEAP_MB, Lab
+    from pykraft.lab.jvm import jvm_command
+    from pykraft.lab.ports import free_port
+    from pykraft.lab.process import Process
 
     class_path = jars.ensure(version)
     [settings] = blocks(PAGES["docs/command-line.md"], "properties")
@@ -156,6 +123,7 @@ def test_a_broker_starts_with_the_settings_shown(version: str, tmp_path: Path, k
         c.wait_event("broker_unfenced", TIMEOUT_S, broker_id=2)
 
 
+@pytest.mark.integration
 @with_blocks("console")
 def test_commands_print_what_is_shown(page: str, tmp_path: Path) -> None:
     shutil.copytree(DATA, tmp_path / "metadata")
@@ -194,11 +162,10 @@ def require_events(command: str, shown: list[str], folder: Path) -> None:
     assert (folder / arguments[arguments.index("--data") + 1] / "meta.properties").exists()
 
 
-@with_blocks("toml")
-def test_plans_can_be_loaded(page: str, tmp_path: Path) -> None:
-    for block in blocks(PAGES[page], "toml"):
-        (tmp_path / "plan.toml").write_text(block)
-        load_plan(tmp_path / "plan.toml", Rules())
+def test_the_fault_rules_can_be_loaded(tmp_path: Path) -> None:
+    [block] = blocks(PAGES["docs/faults.md"], "toml")
+    (tmp_path / "plan.toml").write_text(block)
+    load_plan(tmp_path / "plan.toml", Rules())
 
 
 @contextmanager
@@ -230,6 +197,7 @@ def run_with_control(control: str, folder: Path, command: list[str]) -> None:
     assert done.returncode == 0, done.stdout + done.stderr
 
 
+@pytest.mark.integration
 def test_a_running_controller_takes_the_commands_shown(tmp_path: Path) -> None:
     with controlled(tmp_path) as control:
         run_with_control(control, tmp_path, ["pykraft", "faults", "brokers", "id=2", "wait_s=20", "--control", control])
@@ -237,7 +205,7 @@ def test_a_running_controller_takes_the_commands_shown(tmp_path: Path) -> None:
             for block in blocks(page, "sh"):
                 if block.startswith(NEEDS_CONTROL):
                     commands = block.replace("curl ", "curl --fail-with-body ")
-                    run_with_control(control, tmp_path, ["bash", "-e", "-c", commands])
+                    run_with_control(control, tmp_path, ["bash", "-e", "-o", "pipefail", "-c", commands])
 
 
 @pytest.mark.oracle
@@ -251,58 +219,101 @@ def test_java_examples_run(page: str, tmp_path: Path) -> None:
 
 @cache
 def usage(*command: str) -> str:
-    """The help of a command and of those below it."""
+    """The help of a command, or "" if there is no such command."""
     printed = io.StringIO()
-    with redirect_stdout(printed), suppress(SystemExit):
+    with redirect_stdout(printed), redirect_stderr(io.StringIO()), suppress(SystemExit):
         main.main([*command, "--help"])
     return printed.getvalue()
 
 
+def options(*command: str) -> set[str]:
+    """The options that a command's help shows. Old spellings are not among them."""
+    return set(re.findall(r"(?<![\w-])--[a-z-]+", usage(*command)))
+
+
+@cache
 def subcommands(command: str) -> list[str]:
-    """Such as dump, verify, … of `log`; none of `controller`."""
-    found = re.search(r"usage: pykraft \w+ \[-h\]\s+([\w|-]+)(?=\s|$)", usage(command))
-    return found[1].split("|") if found and "|" in found[1] else []
+    names = (each.prog.split() for each in subparsers(main.make_parser(main.COMMANDS)))
+    return [name[2] for name in names if len(name) == 3 and name[1] == command]
 
 
-@pytest.mark.parametrize("page", PAGES)
+def prose(text: str) -> str:
+    return re.sub(r"^```.*?^```$", "", text, flags=re.DOTALL | re.MULTILINE)
+
+
+@pytest.mark.parametrize("page", [name for name in PAGES if name not in ("CHANGELOG.md", "docs/stability.md")])
 def test_every_command_exists_with_its_options(page: str) -> None:
     text = PAGES[page]
-    in_blocks = [line for block in blocks(text, "sh") for line in block.splitlines()]
+    lines = re.findall(r"`((?:pykraft|tools/\w+) [^`]+)`", prose(text))
     for block in blocks(text, "sh"):
         assert block.startswith((NEEDS, *LOCAL)), f"{page}: begin the block with {NEEDS!r}, or make it a console block"
-    prose = re.sub(r"^```.*?^```$", "", text, flags=re.DOTALL | re.MULTILINE)
-    for line in [*in_blocks, *re.findall(r"`((?:pykraft|tools/\w+) [^`]+)`", prose)]:
-        program, *words = shlex.split(line, comments=True) or [""]
+        lines += block.replace("\\\n", "").splitlines()
+    for line in (line for line in lines if line.startswith(("pykraft ", "tools/"))):
+        program, *words = shlex.split(line, comments=True)
         if program.startswith("tools/"):
             assert os.access(ROOT / program, os.X_OK), line
-            program, words = "pykraft", ["lab", "migrate", *words] if program == "tools/demo" else []
-        if program != "pykraft" or not words or words[0].startswith("-"):
-            continue
-        below = re.findall(r"^ {4}(\w+)\b", usage(words[0]), re.MULTILINE) + subcommands(words[0])
-        command = words[: 2 if len(words) > 1 and words[1] in below else 1]
-        assert command[0] in main.COMMANDS, line
-        own = words[: words.index("--")] if "--" in words else words
-        known = usage(*command)
-        assert [word for word in own if word.startswith("--") and word not in known] == [], f"{page}: {line}"
+        elif not words[0].startswith("-"):
+            assert words[0] in main.COMMANDS, line
+            below = subcommands(words[0])
+            command = words[: 2 if below else 1]
+            assert not below or set(command[1:]) <= set(below), line
+            own = words[: words.index("--")] if "--" in words else words
+            assert {word for word in own if word.startswith("--")} <= options(*command), f"{page}: {line}"
+
+
+def test_every_option_that_stands_alone_exists() -> None:
+    commands = [(name, *below) for name in main.COMMANDS for below in [(), *zip(subcommands(name))]]
+    known = FOREIGN_OPTIONS.union(*(options(*command) for command in commands))
+    manual = {name: text for name, text in PAGES.items() if name.startswith("docs/") and name != "docs/stability.md"}
+    named = {(name, option) for name, text in manual.items() for option in re.findall(r"`(--[a-z-]+)", prose(text))}
+    assert len(named) > 50
+    assert {each for each in named if each[1] not in known} == set()
 
 
 def test_the_options_of_the_demo_are_those_it_has() -> None:
     named = set(re.findall(r"^\| `(--[a-z-]+)", PAGES["docs/lab.md"], re.MULTILINE))
     assert len(named) > 5
-    assert {option for option in named if option not in usage("lab", "migrate")} == set()
+    assert named <= options("lab", "migrate")
 
 
-def test_the_readme_says_what_each_dependency_is_for() -> None:
+def test_every_dependency_and_extra_is_explained() -> None:
     project = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["project"]
     wanted = [re.split(r"[^\w-]", dependency)[0] for dependency in project["dependencies"]]
-    assert re.findall(r"^\| \[([\w-]+)\]\(https", ALL["README.md"], re.MULTILINE) == wanted
+    assert re.findall(r"^\| \[([\w-]+)\]\(https", ALL["docs/install.md"], re.MULTILINE) == wanted
+    extras = list(project["optional-dependencies"])
+    assert re.findall(r"^\| `(\w+)` \|", ALL["docs/install.md"], re.MULTILINE) == extras
+    assert [extra for extra in extras if f"`{extra}`" not in ALL["README.md"]] == []
+
+
+def test_the_modules_of_the_architecture_exist() -> None:
+    named = re.findall(r"`((?!pykraft/)[\w/]+(?:\.py|/))`", ALL["docs/internals/architecture.md"])
+    assert len(named) > 50
+    assert [path for path in named if not (ROOT / "pykraft" / path).exists()] == []
+
+
+def test_the_readme_links_to_every_page_of_the_manual() -> None:
+    pages = [str(path.relative_to(ROOT)) for path in ROOT.glob("docs/*.md")]
+    assert [page for page in pages if f"]({page})" not in ALL["README.md"]] == []
+
+
+def test_the_wheel_has_no_markdown() -> None:
+    """The wheel is exactly the package directory."""
+    build = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["tool"]["hatch"]["build"]
+    assert build == {"targets": {"wheel": {"packages": ["pykraft"]}}}
+    assert list((ROOT / "pykraft").rglob("*.md")) == []
+
+
+def test_the_source_points_only_to_pages_that_exist() -> None:
+    paths = [path for name in ("pykraft", "codegen", "tools") for path in (ROOT / name).rglob("*.py")]
+    named = {(path.name, page) for path in paths for page in re.findall(r"\bdocs/[\w/-]+\.md", path.read_text("utf-8"))}
+    assert named
+    assert {each for each in named if not (ROOT / each[1]).exists()} == set()
 
 
 @pytest.mark.parametrize("page", ALL)
 def test_every_link_leads_somewhere(page: str) -> None:
     folder = (ROOT / page).parent
-    text = re.sub(r"^```.*?^```$", "", ALL[page], flags=re.DOTALL | re.MULTILINE)
-    for link in re.findall(r"\]\(([^)\s]+)\)", text):
+    for link in re.findall(r"\]\(([^)\s]+)\)", prose(ALL[page])):
         file, _, anchor = link.partition("#")
         if file.startswith("https://"):
             continue

@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Final
 
 import javaproperties
+import pytest
 
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.protocol.errors import ErrorCode
@@ -20,6 +21,7 @@ from tests.server.process import ControllerProcess
 PAGE: Final = Path(__file__).parents[2] / "docs/security.md"
 
 
+@pytest.mark.integration
 async def test_the_shown_settings(tmp_path: Path) -> None:
     """A controller with the first file is reached by a client with the second one."""
     key_file(tmp_path).rename(tmp_path / "controller.pem")

@@ -1,33 +1,60 @@
-"""docs/ as a site: it is built without warnings, and a page loads nothing from elsewhere."""
-
-from __future__ import annotations
+"""The site builds without warnings, loads nothing from elsewhere, and is readable in both colour schemes."""
 
 import os
 import re
 import subprocess
 import sys
-from pathlib import Path
-from typing import Final
 
-ROOT: Final = Path(__file__).parents[2]
-_LOADED: Final = re.compile(
+import pytest
+from playwright.sync_api import sync_playwright
+
+from tests.docs.checkout import ROOT
+from tools.screenshots import browser_path, launched
+
+pytestmark = pytest.mark.integration
+
+_LOADED = re.compile(
     r"""<(?:script|img|iframe|source)[^>]*\ssrc="([^"]+)|<link[^>]*rel="?(?:stylesheet|preconnect|icon)"?[^>]*>"""
 )
-_ELSEWHERE: Final = re.compile(r"(?:https?:)?//")
+_ELSEWHERE = re.compile(r"(?:https?:)?//")
+_CUT_OFF = """[...document.querySelectorAll("article table, article pre > code")]
+    .filter(each => each.scrollWidth > each.closest("article").clientWidth + 1)
+    .map(each => each.textContent.slice(0, 80))"""
+_DIAGRAM_TEXT_COLOURS = """[...document.querySelectorAll(".diagram svg")]
+    .filter(each => each.checkVisibility()).map(each => getComputedStyle(each).fill)"""
 
 
-def test_the_site_is_built_and_loads_nothing_from_elsewhere(tmp_path: Path) -> None:
-    command = [sys.executable, "-m", "mkdocs", "build", "--quiet", "--site-dir", str(tmp_path)]
+@pytest.fixture(scope="module")
+def site(tmp_path_factory):
+    directory = tmp_path_factory.mktemp("site")
+    command = [sys.executable, "-m", "mkdocs", "build", "--site-dir", str(directory)]
     environment = {**os.environ, "PYTHONPATH": str(ROOT), "NO_MKDOCS_2_WARNING": "1"}
     done = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
-    pages = {str(path.relative_to(tmp_path)): path.read_text("utf-8") for path in tmp_path.rglob("*.html")}
+    return directory
+
+
+def test_the_site_is_complete_and_loads_nothing_from_elsewhere(site):
+    pages = {str(path.relative_to(site)): path.read_text("utf-8") for path in site.rglob("*.html")}
     for name, text in pages.items():
         loaded = [found[1] or found[0] for found in _LOADED.finditer(text)]
         assert loaded, name
         assert [each for each in loaded if _ELSEWHERE.search(each)] == [], name
-    assert "pykraft log view" in pages["reference/commands.html"]
+    assert "--anonymise" in pages["reference/commands.html"]
     assert "broker_session_timeout_ms=1000" in pages["reference/python.html"]
     assert "broker_refused" in pages["events.html"]
-    assert len(re.findall(r'<div class="diagram"[^>]*><svg', pages["states.html"])) == 3
-    assert "orders" in (tmp_path / "search/search_index.json").read_text("utf-8")
+    assert len(re.findall(r'<div class="diagram default"><svg', pages["internals/states.html"])) == 3
+    assert "orders" in (site / "search/search_index.json").read_text("utf-8")
+
+
+@pytest.mark.skipif(browser_path() is None, reason="there is no Chromium: tools/setup installs it")
+def test_tables_fit_and_diagrams_follow_the_colour_scheme(site):
+    with sync_playwright() as playwright, launched(playwright) as browser:
+        page = browser.new_page(viewport={"width": 1440, "height": 900})
+        for name in ("index", "conformance/index", "supported", "performance", "troubleshooting", "internals/kip-866"):
+            page.goto((site / f"{name}.html").as_uri())
+            assert page.evaluate(_CUT_OFF) == [], name
+        for scheme, colour in {"light": "rgb(51, 51, 51)", "dark": "rgb(204, 204, 204)"}.items():
+            page = browser.new_page(color_scheme=scheme)
+            page.goto((site / "internals/states.html").as_uri())
+            assert page.evaluate(_DIAGRAM_TEXT_COLOURS) == [colour] * 3

@@ -1,6 +1,6 @@
 """Every record of the metadata log has its place in the image, in a snapshot, in the JSON and in an anonymised copy.
 
-A record that is added without one of the steps in docs/adding-a-record.md fails here.
+A record that is added without one of the steps in docs/internals/adding-a-record.md fails here.
 """
 
 from __future__ import annotations

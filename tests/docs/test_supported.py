@@ -1,0 +1,37 @@
+"""The hand-written tables of tools/supported.py agree with a controller; `--check` in the lint covers the rest."""
+
+import re
+
+import pytest
+
+import pykraft.testing
+from pykraft.controller.known_keys import KNOWN
+from pykraft.security.settings import SecurityError
+from pykraft.security.zookeeper import ZooKeeperSecurity
+from tests.security.certificates import key_file
+from tools.supported import PAGE, REFUSED_FOR_SECURITY
+
+
+def test_every_known_setting_is_in_exactly_one_table():
+    parts = re.findall(r"<!-- (?:obeyed|defaults|refused|warned|ignored) -->(.*?)<!-- end", PAGE.read_text(), re.DOTALL)
+    assert sorted(re.findall(r"`([\w.]+)`", "".join(parts))) == sorted(KNOWN)
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("key", [key for key in REFUSED_FOR_SECURITY if not key.startswith("zookeeper.")])
+def test_a_listener_setting_is_refused(key, tmp_path):
+    settings = {
+        "listener.security.protocol.map": "CONTROLLER:SASL_SSL",
+        "ssl.keystore.type": "PEM",
+        "ssl.keystore.location": key_file(tmp_path),
+        "sasl.enabled.mechanisms": "SCRAM-SHA-256",
+        f"listener.name.controller.scram-sha-256.{key}" if key.startswith("sasl.") else key: "x",
+    }
+    with pytest.raises(pykraft.testing.ControllerError, match=f"{key}=x"), pykraft.testing.controller(**settings):
+        pass
+
+
+@pytest.mark.parametrize("key", [key for key in REFUSED_FOR_SECURITY if key.startswith("zookeeper.")])
+def test_a_zookeeper_setting_is_refused(key):
+    with pytest.raises(SecurityError, match=f"{key.removeprefix('zookeeper.')}=true"):
+        ZooKeeperSecurity.of({"zookeeper.ssl.client.enable": "true", key: "true"})

@@ -1,0 +1,154 @@
+"""Writes the supported APIs, features and settings into docs/supported.md.
+
+python -m tools.supported            write the tables
+python -m tools.supported --check    exit with 1 if they are out of date
+"""
+
+from __future__ import annotations
+
+import ast
+import logging
+import sys
+from collections.abc import Callable, Iterable, Mapping
+from itertools import groupby
+from logging.handlers import BufferingHandler
+from pathlib import Path
+from typing import Final
+
+from pykraft.controller.configs.controller_config import SETTINGS, ConfigError, ControllerConfig
+from pykraft.controller.configs.group_definitions import group_config_definitions
+from pykraft.controller.configs.topic_definitions import topic_configs
+from pykraft.controller.known_keys import KNOWN
+from pykraft.controller.releases import RELEASES, Release
+from pykraft.protocol.api import ApiKey
+from pykraft.protocol.api_tables import APIS
+from pykraft.security.settings import JVM_PROPERTIES
+from pykraft.server.registry import handler
+from tools import page_parts
+from tools.page_parts import table
+
+ROOT: Final = Path(__file__).parents[1]
+PAGE: Final = ROOT / "docs" / "supported.md"
+
+READERS: Final = ("server/**/*.py", "security/*.py", "controller/*.py", "cli/controller*.py", "cli/controller/*.py")
+"""The modules that read settings by name, in addition to the fields of ControllerConfig."""
+_STORES: Final = [
+    f"ssl.{store}.{part}" for store in ("keystore", "truststore") for part in ("location", "password", "type")
+]
+COMPOSED: Final = (
+    *_STORES,
+    *(f"zookeeper.{key}" for key in (*_STORES, "ssl.client.enable", "ssl.enabled.protocols")),
+    "zookeeper.ssl.endpoint.identification.algorithm",
+    "sasl.jaas.config",
+    "security.inter.broker.protocol",
+    *JVM_PROPERTIES,
+)
+"""The settings whose names those modules build from parts, or that ControllerConfig reads without a field."""
+REFUSED_FOR_SECURITY: Final[Mapping[str, str]] = {
+    "principal.builder.class": "on any listener",
+    "sasl.server.callback.handler.class": "for PLAIN and SCRAM; OAUTHBEARER requires Kafka's validator",
+    "ssl.cipher.suites": "with TLS",
+    "ssl.engine.factory.class": "with TLS",
+    "ssl.provider": "with TLS",
+    "zookeeper.ssl.cipher.suites": "with TLS to ZooKeeper",
+    "zookeeper.ssl.crl.enable": "if true, with TLS to ZooKeeper",
+    "zookeeper.ssl.ocsp.enable": "if true, with TLS to ZooKeeper",
+}
+"""When each is refused. tests/docs/test_supported.py starts a controller with each."""
+
+
+def by_release(versions: Callable[[Release], tuple[int, int] | None]) -> str:
+    """Describe the version range of each run of releases that have the same one."""
+    parts = []
+    for found, group in groupby(RELEASES, versions):
+        first, *rest = group
+        if found is not None:
+            releases = f"{first}-{rest[-1]}" if rest else str(first)
+            parts.append(f"{releases}: **{'-'.join(map(str, dict.fromkeys(found)))}**")
+    return "; ".join(parts)
+
+
+def apis() -> str:
+    def row(key: ApiKey) -> tuple[str, ...]:
+        found = handler(key)
+        note = "not served" if found.handle.__module__.endswith(".not_handled") else "forwardable" * found.forwardable
+        return str(int(key)), APIS[key][0], by_release(lambda release: release.apis.get(key)), note
+
+    keys = sorted({key for release in RELEASES for key in release.apis})
+    return table("key | API | release: **versions** | notes", map(row, keys))
+
+
+def features() -> str:
+    def row(release: Release) -> tuple[str, ...]:
+        first, *_, last = release.metadata_versions
+        others = (f"`{each.name}` {each.min_version}-{each.max_version}" for each in release.features[1:])
+        return str(release), f"{first.text} … {last.text}", ", ".join(others)
+
+    return table("release | metadata.version | other features", map(row, RELEASES))
+
+
+def named_in_source() -> set[str]:
+    """Return the settings that occur as string literals in the modules that read settings."""
+    paths = [path for pattern in READERS for path in (ROOT / "pykraft").glob(pattern)]
+    nodes = (node for path in paths for node in ast.walk(ast.parse(path.read_text("utf-8"))))
+    return {node.value for node in nodes if isinstance(node, ast.Constant) and isinstance(node.value, str)} & KNOWN
+
+
+def topic_and_group_defaults() -> set[str]:
+    """Return the broker settings that provide defaults or bounds for topic and group configs."""
+    found = {"remote.log.storage.system.enable"}
+    for release in RELEASES:
+        found.update(synonym.name for each in topic_configs(release).values() for synonym in each.synonyms)
+        for each in group_config_definitions(release):
+            found.update(bound[0] for bound in (each.minimum, each.maximum) if bound is not None)
+            found.add(each.synonym or "")
+    return found & KNOWN
+
+
+def probe(keys: Iterable[str]) -> tuple[set[str], set[str]]:
+    """Set each key to true in a configuration. Return the keys that are refused, and those that get a warning."""
+    refused, warned = set(), set()
+    log, warnings = logging.getLogger("pykraft"), BufferingHandler(sys.maxsize)
+    log.addHandler(warnings)
+    try:
+        for key in keys:
+            try:
+                ControllerConfig.from_properties({key: "true"})
+            except ConfigError:
+                refused.add(key)
+            if warnings.buffer:
+                warned.add(key)
+                warnings.flush()
+    finally:
+        log.removeHandler(warnings)
+    return refused, warned
+
+
+def listed(keys: Iterable[str]) -> str:
+    """Return a table of the keys, with one row for each first word."""
+    groups = groupby(sorted(keys), lambda key: key.partition(".")[0])
+    return table("prefix | settings", ((word, " ".join(f"`{key}`" for key in group)) for word, group in groups))
+
+
+def render(page: str) -> str:
+    """Return the page with current tables. Every known setting is in exactly one of them."""
+    obeyed = {*SETTINGS, *COMPOSED, *named_in_source()} - REFUSED_FOR_SECURITY.keys()
+    always, warned = probe(KNOWN - obeyed)
+    refused = {**dict.fromkeys(always, "always"), **REFUSED_FOR_SECURITY}
+    defaults = topic_and_group_defaults() - obeyed
+    parts = {
+        "apis": apis(),
+        "features": features(),
+        "obeyed": listed(obeyed),
+        "defaults": listed(defaults),
+        "refused": table("setting | refused", ((f"`{key}`", when) for key, when in sorted(refused.items()))),
+        "warned": "\n".join(f"- `{key}`" for key in sorted(warned)),
+        "ignored": listed(KNOWN - obeyed - defaults - refused.keys() - warned),
+    }
+    for title, part in parts.items():
+        page = page_parts.put(page, title, part)
+    return page
+
+
+if __name__ == "__main__":
+    sys.exit(page_parts.main("tools.supported", {PAGE: render}))
