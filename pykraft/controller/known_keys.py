@@ -26,5 +26,5 @@ def check_keys(keys: Iterable[str], *, others: Iterable[str] = (), separator: st
 
         words = [*others, *(name.replace(".", separator) for name in KNOWN)]
         meant = get_close_matches(key, words, n=1)
-        hint = f"did you mean {meant[0]}?" if meant else "nothing would obey it"
-        raise ConfigError(f"{key} is no setting of Kafka's controllers and brokers: {hint}")
+        hint = f"did you mean {meant[0]}?" if meant else "it would have no effect"
+        raise ConfigError(f"{key} is not a setting of Kafka's controllers or brokers: {hint}")

@@ -92,14 +92,14 @@ def crash_rule(
     makes no sense.
     """
     if at not in POINTS:
-        raise unknown("point of a crash", at, POINTS)
+        raise unknown("crash point", at, POINTS)
     point = POINTS[at]
     given = take(options, ("nth", "probability"))
     match: Match | ZooKeeperMatch | None = None
     if api is not None or options.keys() & set(_WHICH):
         if point is not CrashPoint.REPLY:
             name, value = ("api", api) if api is not None else next(iter(options.items()))
-            raise FaultError(f"{name}={value!r}: only a crash at 'reply' is that of a request")
+            raise FaultError(f"{name}={value!r}: only a crash at 'reply' can select requests")
         match = match_requests(api, **options)
     elif options:
         raise unknown(
@@ -107,7 +107,7 @@ def crash_rule(
         )
     if path is not None:
         if point is not CrashPoint.ZOOKEEPER_WRITE:
-            raise FaultError(f"path={path!r}: only a crash at 'zookeeper-write' has the path of a znode")
+            raise FaultError(f"path={path!r}: only a crash at 'zookeeper-write' can select a znode path")
         match = ZooKeeperMatch(path=path)
     words = description("crash", at=at, before=before, api=api, path=path, **options, **given)
     rule = CrashRule(rules, words, frequency(given), optional=optional)

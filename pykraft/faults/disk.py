@@ -58,9 +58,9 @@ def disk_rule(
     Raises FaultError for what is unknown or makes no sense.
     """
     if op is not None and op not in STEPS:
-        raise unknown("operation on the disk", op, STEPS)
+        raise unknown("disk operation", op, STEPS)
     if error is not None and error not in ERRORS:
-        raise unknown("error of a disk", error, ERRORS)
+        raise unknown("disk error", error, ERRORS)
     delay = Delay(delay_s, hold)
     if error is None and not delay:
         raise FaultError("the rule does nothing: give error, delay_s or hold")

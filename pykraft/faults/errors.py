@@ -21,5 +21,5 @@ def unknown(what: str, word: object, known: Iterable[str]) -> FaultError:
     words = list(known)
     lower = {each.lower(): each for each in words}
     nearest = get_close_matches(str(word).lower(), lower, n=1, cutoff=0.5)
-    hint = f"did you mean {lower[nearest[0]]!r}?" if nearest else f"known are {', '.join(map(repr, words))}"
-    return FaultError(f"{word!r} is no {what}: {hint}")
+    hint = f"did you mean {lower[nearest[0]]!r}?" if nearest else f"use one of {', '.join(map(repr, words))}"
+    return FaultError(f"{word!r} is not a known {what}: {hint}")

@@ -70,7 +70,7 @@ def field_named(struct: type[AnyStruct], name: str, *others: str) -> Field:
             return field
     known = [*others, *(field.attr for field in layout(struct))]
     what = f"field of {struct.__name__.removesuffix('Data')}"
-    raise unknown(f"option, and no {what}" if others else what, name, known)
+    raise unknown(f"option or {what}" if others else what, name, known)
 
 
 def field_value(field: Field, value: object) -> Any:

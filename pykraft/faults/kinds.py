@@ -99,7 +99,7 @@ def _checked(name: str, word: Word | None, value: object) -> object:
     if word is None:
         return value
     if word.form is Form.FUNCTION:
-        raise FaultError(f"{name} is a function, which only Python has: give fields of the request instead")
+        raise FaultError(f"{name} takes a function, so it works only in Python: match fields of the request instead")
     if word.form is Form.TIMES and value in (None, math.inf):
         return None
     is_wrong = isinstance(value, bool) and word.form is not Form.FLAG
@@ -171,83 +171,85 @@ REQUESTS: Final[Words] = {
     "broker": Word(Form.WHOLE, "the broker that sends the request, or that it is sent to"),
     "version": Word(Form.WHOLE, "the version of the request"),
     "client_id": Word(Form.TEXT, "the client id of the request"),
-    "when": Word(Form.FUNCTION, "whether it is true for the request"),
+    "when": Word(Form.FUNCTION, "a predicate that is called with the request"),
 }
 """The options that select requests."""
 
 FREQUENCY: Final[Words] = {
     "times": Word(
-        Form.TIMES, "how often it applies, once unless given; for ever: `inf`, in JSON `null`, in Python `None`"
+        Form.TIMES, "how often the rule fires (default: once); unlimited: `inf`, in JSON `null`, in Python `None`"
     ),
-    "nth": Word(Form.WHOLE, "apply from this one on, counted among those that match"),
-    "every": Word(Form.WHOLE, "apply to one in so many that match"),
-    "probability": Word(Form.NUMBER, "apply to each that matches with this probability, up to 1"),
+    "nth": Word(Form.WHOLE, "fire from the nth match on"),
+    "every": Word(Form.WHOLE, "fire on every nth match"),
+    "probability": Word(Form.NUMBER, "fire on each match with this probability, at most 1"),
 }
 
 COMMON: Final[Words] = {
-    "delay_s": Word(Form.NUMBER, "wait so many seconds first"),
+    "delay_s": Word(Form.NUMBER, "delay by this many seconds"),
     "hold": Word(Form.FLAG, "wait until the rule is released"),
 }
 
-OPTIONAL: Final[Words] = {"optional": Word(Form.FLAG, "do not report it at the end when it never applied")}
+OPTIONAL: Final[Words] = {"optional": Word(Form.FLAG, "do not report the rule at the end if it never fired")}
 
 ON: Final = Kind(
     "on",
-    "Requests: those that come, and those that the controller sends to ZooKeeper-mode brokers.",
+    "Requests that the controller receives, and requests that it sends to ZooKeeper-mode brokers.",
     _request_rule,
     {
         **REQUESTS,
         **FREQUENCY,
         **COMMON,
-        "error": Word(Form.TEXT, "answer with this error of Kafka, such as `NOT_CONTROLLER`"),
-        "drop": Word(Form.FLAG, "never answer, and leave the connection open"),
-        "close": Word(Form.FLAG, "close the connection instead of an answer"),
-        "truncate": Word(Form.WHOLE, "send so many bytes of the response, length included, then close"),
-        "corrupt": Word(Form.TEXT, "damage the `crc`, `length`, `offset` or `epoch` of the batch that a Fetch gets"),
+        "error": Word(Form.TEXT, "respond with this Kafka error, such as `NOT_CONTROLLER`"),
+        "drop": Word(Form.FLAG, "never respond, and leave the connection open"),
+        "close": Word(Form.FLAG, "close the connection instead of responding"),
+        "truncate": Word(Form.WHOLE, "send only this many bytes of the response, length included, then close"),
+        "corrupt": Word(
+            Form.TEXT, "damage the `crc`, `length`, `offset` or `epoch` of the first batch in a Fetch response"
+        ),
         "respond": Word(Form.FIELDS, "the whole response"),
-        "change": Word(Form.FIELDS, "what is different in the usual response"),
-        "change_request": Word(Form.FIELDS, "what is different in the request before it is handled"),
+        "change": Word(Form.FIELDS, "fields to change in the response"),
+        "change_request": Word(Form.FIELDS, "fields to change in the request before it is handled"),
         **OPTIONAL,
     },
 )
 
 ON_ZOOKEEPER: Final = Kind(
     "on_zookeeper",
-    "What the migration asks ZooKeeper.",
+    "The migration's requests to ZooKeeper.",
     zookeeper_rule,
     {
         "op": Word(Form.TEXT, f"{', '.join(f'`{op}`' for op in OPS)}; `multi` is any transaction"),
         "path": Word(Form.TEXT, "the path of the znode, in which `*` stands for any text"),
         **FREQUENCY,
         **COMMON,
-        "error": Word(Form.TEXT, "fail with this error of ZooKeeper, such as `BadVersion` or `ConnectionLoss`"),
-        "applied": Word(Form.FLAG, "ZooKeeper has applied the request when the connection is lost"),
-        "stale": Word(Form.FLAG, "answer a read as the last time"),
+        "error": Word(Form.TEXT, "fail with this ZooKeeper error, such as `BadVersion` or `ConnectionLoss`"),
+        "applied": Word(Form.FLAG, "ZooKeeper applies the request before the connection is lost"),
+        "stale": Word(Form.FLAG, "return the previous result of the same read"),
         **OPTIONAL,
     },
 )
 
 ON_DISK: Final = Kind(
     "on_disk",
-    "What the log does to its files.",
+    "File operations of the metadata log.",
     disk_rule,
     {
         "op": Word(Form.TEXT, ", ".join(f"`{step}`" for step in STEPS)),
         "path": Word(Form.TEXT, "the path of the file, in which `*` stands for any text"),
         **FREQUENCY,
         **COMMON,
-        "error": Word(Form.TEXT, "fail with this error of the system, such as `EIO` or `ENOSPC`"),
+        "error": Word(Form.TEXT, "fail with this errno, such as `EIO` or `ENOSPC`"),
         **OPTIONAL,
     },
 )
 
 CRASH: Final = Kind(
     "crash",
-    "The controller ends, as if its process were killed.",
+    "The controller crashes, as if its process were killed.",
     crash_rule,
     {
-        "at": Word(Form.TEXT, f"the step of its work: {', '.join(f'`{point}`' for point in POINTS)}"),
-        "before": Word(Form.FLAG, "before that step; otherwise after it"),
+        "at": Word(Form.TEXT, f"the crash point: {', '.join(f'`{point}`' for point in POINTS)}"),
+        "before": Word(Form.FLAG, "crash before that step instead of after it"),
         **REQUESTS,
         "path": Word(Form.TEXT, "the path of the znode that is written, in which `*` stands for any text"),
         **{name: word for name, word in FREQUENCY.items() if name in ("nth", "probability")},

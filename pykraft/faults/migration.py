@@ -17,7 +17,7 @@ STATES: Final = {state.name: state for state in MigrationDriverState}
 def state_named(name: str) -> MigrationDriverState:
     """The state of the driver with Kafka's name. Raises FaultError with the nearest one."""
     if name not in STATES:
-        raise unknown("state of the migration", name, STATES)
+        raise unknown("migration state", name, STATES)
     return STATES[name]
 
 

@@ -32,7 +32,7 @@ def planned_rules(path: Path | None) -> Iterator[Rules]:
         try:
             rules.check()
         except UnmetRuleError as error:
-            log.warning("rules that never applied: %s", error)
+            log.warning("rules that never fired: %s", error)
         except Exception as error:
             log.warning("a rule failed: %s", error)
 

@@ -51,11 +51,11 @@ class Match:
         if not self.fields:
             return
         if self.api is None:
-            raise FaultError(f"{next(iter(self.fields))}: name the API that has such a field, too")
+            raise FaultError(f"{next(iter(self.fields))}: also name the API that has this field")
         known = request_class(self.api).__struct_fields__
         for name in self.fields:
             if name not in known:
-                raise unknown(f"option, and no field of {api_name(self.api)}", name, [*OPTIONS, *known])
+                raise unknown(f"option or field of {api_name(self.api)}", name, [*OPTIONS, *known])
 
     def __call__(self, request: Request) -> bool:
         """Return whether the request matches. Raises ProtocolError if `fields` are given and decoding fails."""
@@ -95,14 +95,18 @@ class Action:
         """Raises FaultError for actions that exclude each other, and for none."""
         given = [each.name for each in fields(self) if getattr(self, each.name) != each.default]
         if not given:
-            raise FaultError(f"the rule does nothing: give one of {', '.join(ACTIONS)}; requests() shows what came")
+            raise FaultError(
+                f"the rule does nothing: give one of {', '.join(ACTIONS)}; to only observe requests, use requests()"
+            )
         instead = [name for name in given if name in _INSTEAD]
         usual = [name for name in given if name not in (*_INSTEAD, "delay_s", "hold")]
         if len(instead) > 1 or (instead and usual):
             raise FaultError(f"{' and '.join(instead + usual)} exclude each other: give one of them")
         for name in ("respond", "change", "change_request"):
             if name in given and not callable(getattr(self, name)):
-                raise FaultError(f"{name}={getattr(self, name)!r}: give a function; tables of fields are for files")
+                raise FaultError(
+                    f"{name}={getattr(self, name)!r}: give a function; a table of fields works only in a fault plan"
+                )
         Delay(self.delay_s, self.hold)
         if self.truncate is not None and self.truncate < 0:
             raise FaultError(f"truncate={self.truncate}: give the number of bytes to send")

@@ -45,7 +45,7 @@ class Frequency:
         for name in ("times", "nth", "every"):
             value = getattr(self, name)
             if value is not None and (not isinstance(value, int) or value < 1):
-                raise FaultError(f"{name}={value!r}: give a whole number from 1 on")
+                raise FaultError(f"{name}={value!r}: give a whole number of at least 1")
         if self.probability is not None and not 0 < self.probability <= 1:
             raise FaultError(f"probability={self.probability!r}: give a number above 0, at most 1")
         if self.nth is not None and self.every is not None:
@@ -131,7 +131,7 @@ class Rule(Generic[T]):
             raise self.failure
         if not self.is_done:
             unanswered = self.applied - self.finished - self.held
-            more = f" ({unanswered} without an answer yet)" if unanswered else ""
+            more = f" ({unanswered} without a response yet)" if unanswered else ""
             raise UnmetRuleError(f"{self!r}{more} within {timeout_s} s, {self._rules.seen()}")
 
     def release(self) -> None:
@@ -149,7 +149,7 @@ class Rule(Generic[T]):
     async def hold(self) -> None:
         """Wait for `release` or `remove`. Returns at once if HELD_MAX messages are held already."""
         if not self._rules.may_hold():
-            log.warning("%s: %d messages are held already; this one is not", self.description, HELD_MAX)
+            log.warning("%s: %d messages are held already, so this message is not held", self.description, HELD_MAX)
             return
         event = trio.Event()
         self._held[event] = trio.lowlevel.current_trio_token()
@@ -219,7 +219,7 @@ class Rules:
         unmet = [rule for rule in rules if not rule.applied and not rule.optional]
         if unmet:
             raise UnmetRuleError(
-                f"{', '.join(map(repr, unmet))}; {self.seen()}. Use optional=True for a rule that may never apply"
+                f"{', '.join(map(repr, unmet))}; {self.seen()}. Use optional=True for a rule that may never fire"
             )
 
     def see(self, thing: str) -> None:
@@ -229,10 +229,10 @@ class Rules:
     def seen(self) -> str:
         """Describe the messages that passed the gate since the first rule was added."""
         if not self._seen:
-            return "nothing came"
+            return "no requests arrived"
         most = sorted(self._seen.items(), key=lambda item: -item[1])
         more = f" and {len(most) - SEEN_SHOWN_MAX} other kinds" if len(most) > SEEN_SHOWN_MAX else ""
-        return "there came " + ", ".join(f"{count} {what}" for what, count in most[:SEEN_SHOWN_MAX]) + more
+        return "received: " + ", ".join(f"{count} {what}" for what, count in most[:SEEN_SHOWN_MAX]) + more
 
     def may_hold(self) -> bool:
         return sum(rule.held for rule in self._rules) < HELD_MAX

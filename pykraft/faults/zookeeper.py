@@ -83,7 +83,7 @@ class ZooKeeperMatch:
     def __post_init__(self) -> None:
         """Raises FaultError for an unknown operation, with the nearest one, and for an impossible path."""
         if self.op is not None and self.op not in OPS:
-            raise unknown("operation on ZooKeeper", self.op, OPS)
+            raise unknown("ZooKeeper operation", self.op, OPS)
         if not self.path.startswith(("/", "*")):
             raise FaultError(f"path={self.path!r}: the path of a znode begins with a slash")
 
@@ -161,7 +161,7 @@ def zookeeper_rule(
     """
     match = ZooKeeperMatch(op, path)
     if error is not None and error not in ERRORS:
-        raise unknown("error of ZooKeeper", error, ERRORS)
+        raise unknown("ZooKeeper error", error, ERRORS)
     action = ZooKeeperAction(ERRORS.get(error or "", ZkCode.OK), applied, stale, Delay(delay_s, hold))
     _check(match, action)
     words: dict[str, Any] = {"error": error, "applied": applied, "stale": stale, "delay_s": delay_s, "hold": hold}
@@ -181,9 +181,12 @@ def _check(match: ZooKeeperMatch, action: ZooKeeperAction) -> None:
     if not (error or action.stale or action.delay):
         raise FaultError("the rule does nothing: give error, stale, delay_s or hold")
     if action.applied and error not in _LOST:
-        raise FaultError("applied=True: give error='ConnectionLoss' or 'SessionExpired', the errors that leave it open")
+        raise FaultError(
+            "applied=True: give error='ConnectionLoss' or 'SessionExpired', the errors after which the outcome is"
+            " unknown"
+        )
     if action.stale and (error or not set(match.ops) & set(_READS)):
-        raise FaultError("stale=True: only reads can be stale, and they have no error then")
+        raise FaultError("stale=True: only a read can be stale, and not together with an error")
     if error and error not in _LOST and not any(error in _ERRORS_OF[op] for op in match.ops):
         possible = dict.fromkeys([*(code for op in match.ops for code in _ERRORS_OF[op]), *_LOST])
         raise FaultError(

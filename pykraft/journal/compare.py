@@ -22,7 +22,7 @@ VARYING: Final = re.compile(
     r"cluster_id|.*(epoch|offset|timestamp|watermark).*|host|port|producer_id.*|session_id|throttle_time_ms|timeout_ms"
 )
 """Names of fields that differ in each run: ids, addresses, times, and where the log stood."""
-GIVEN_UP: Final = frozenset({"cancelled", "the journal ends before its answer"})
+GIVEN_UP: Final = frozenset({"cancelled", "the journal ends before the response"})
 """Why requests have no answer when a run ends, which says nothing of the controller."""
 _NEVER: Final = SECRET_FIELDS | {"request_data", "response_data", "unknown_tagged_fields"}
 _encode: Final = msgspec.json.Encoder(order="sorted").encode

@@ -138,7 +138,7 @@ class JournalFile:
         frame, unanswered = request.answer, request.unanswered
         if frame is not None and not self._has_room(len(frame)):
             # There is at most one such line for each request that is open.
-            unanswered = f"its answer of {len(frame)} bytes is left out: the disk was too slow"
+            unanswered = f"the response of {len(frame)} bytes is missing: the disk was too slow"
             frame = None
         duration_ms = round((request.duration_s or 0.0) * 1000, 3)
         self._put(Answered(request.number, duration_ms, frame, unanswered, request.faults, request.records))
@@ -149,7 +149,7 @@ class JournalFile:
         self._queue.put(None)
         self._thread.join(CLOSE_WAIT_S)
         if self._thread.is_alive():
-            log.warning("%s: its last requests are missing: the disk is too slow", self._path)
+            log.warning("%s: the last requests are missing: the disk is too slow", self._path)
 
     def _has_room(self, size: int) -> bool:
         waiting = self._queued_bytes - self._written_bytes
@@ -181,7 +181,7 @@ class JournalFile:
         try:
             self._stream.close()
         except OSError as error:
-            log.warning("%s: its end cannot be written: %s", self._path, error)
+            log.warning("%s: the last entries cannot be written: %s", self._path, error)
 
 
 def _name(key: int) -> str:
@@ -205,7 +205,7 @@ def _open(path: Path) -> BinaryIO:
                 stream.write(b"\n")
     except BlockingIOError:
         stream.close()
-        raise JournalError(f"{path} is written by another process: give each its own journal") from None
+        raise JournalError(f"{path} is being written by another process: give each process its own journal") from None
     except BaseException:
         stream.close()
         raise
@@ -218,9 +218,11 @@ def _check_first(line: bytes, name: str) -> None:
     except msgspec.DecodeError:
         first = None
     if not isinstance(first, Begin):
-        raise JournalError(f"{name} is not a journal: name one, or a new file to write to")
+        raise JournalError(f"{name} is not a journal: name an existing journal, or a new file to write to")
     if first.format > FORMAT:
-        raise JournalError(f"{name} has format {first.format}, this pykraft reads up to {FORMAT}: use a newer one")
+        raise JournalError(
+            f"{name} has format {first.format}, and this pykraft reads up to format {FORMAT}: upgrade pykraft"
+        )
 
 
 def read_journal(
@@ -302,7 +304,7 @@ class _Unfinished:
         requests, self._requests, self._waiting_bytes = self._requests, {}, 0
         for request in requests.values():
             if request.duration_s is None:
-                request.unanswered = "the journal ends before its answer"
+                request.unanswered = "the journal ends before the response"
             yield request
 
 

@@ -229,21 +229,25 @@ class Replay:
 
     def _compared(self, request: Request, answer: bytes | None) -> list[str]:
         if answer is None:
-            return [] if request.answer is None else ["no answer: the connection was closed or nothing came in time"]
+            return [] if request.answer is None else ["no response: the connection closed or the request timed out"]
         try:
             answered: Any = decode_answer(request.header, answer)
         except ProtocolError as error:
-            return [f"the new answer cannot be decoded: {error}"]
+            return [f"the new response cannot be decoded: {error}"]
         if isinstance(answered, FetchResponseData):
             self._position(request).advance(answered)
         if request.header.request_api_key == ApiKey.ENVELOPE:
             self._forwarded[request.sent.peer] = request.message.request_data, answered.response_data
         if request.answer is None:
-            return [] if request.unanswered in GIVEN_UP else [f"an answer instead of none: {request.unanswered}"]
+            return (
+                []
+                if request.unanswered in GIVEN_UP
+                else [f"a response, where the journal has none: {request.unanswered}"]
+            )
         try:
             recorded = request.response
         except ProtocolError:
-            return ["the answer in the journal cannot be decoded"]
+            return ["the response in the journal cannot be decoded"]
         self._substitutes.learn(recorded, answered)
         version = request.version
         old, new = (comparable(each, version, self._ignored) for each in (recorded, answered))

@@ -25,11 +25,11 @@ def sender(request: Request) -> str:
 def outcome(request: Request) -> str:
     """`ok`, the errors in the answer, or why there is none."""
     if request.answer is None:
-        return f"no answer: {request.unanswered}" if request.unanswered else "no answer yet"
+        return f"no response: {request.unanswered}" if request.unanswered else "no response yet"
     try:
         return ", ".join(request.errors) or "ok"
     except ProtocolError as error:
-        return f"an answer that cannot be decoded: {error}"
+        return f"a response that cannot be decoded: {error}"
 
 
 def one_line(request: Request) -> str:
@@ -38,7 +38,7 @@ def one_line(request: Request) -> str:
     try:
         what = f"{sender(request):10} {arrow} {request.api} v{request.version}: {outcome(request)}"
     except ProtocolError as error:
-        what = f"{request.sent.peer:10} {arrow} {len(request.sent.frame)} bytes that are no request: {error}"
+        what = f"{request.sent.peer:10} {arrow} {len(request.sent.frame)} bytes that are not a request: {error}"
     parts = [f"{utc(request.time_ms)} {what}"]
     if request.duration_s is not None:
         parts.append(f"{request.duration_s * 1000:.1f} ms")

@@ -65,7 +65,7 @@ class _BatchOrder:
         if header.base_offset != self._expected:
             reason = f"base offset {header.base_offset}, not {self._expected}"
         elif not self._opened and control_types[:1] != [ControlRecordType.SNAPSHOT_HEADER]:
-            reason = "it does not begin with a snapshot header"
+            reason = "the checkpoint does not begin with a snapshot header"
         elif self._epoch is not None and header.leader_epoch != self._epoch:
             reason = f"leader epoch {header.leader_epoch} after {self._epoch}"
         elif self._closed:
@@ -82,7 +82,9 @@ class _BatchOrder:
     def end(self) -> None:
         if not self._closed:
             size = self._path.stat().st_size
-            raise CorruptLogError(self._path, self._expected, size, "it does not end with a snapshot footer")
+            raise CorruptLogError(
+                self._path, self._expected, size, "the checkpoint does not end with a snapshot footer"
+            )
 
 
 def iter_checkpoint(path: Path) -> Iterator[Batch]:
@@ -134,7 +136,7 @@ def last_contained_timestamp_ms(path: Path) -> int:
         try:
             return SnapshotHeaderRecord.decode(batch.values[0], _CONTROL_RECORD_VERSION).last_contained_log_timestamp
         except ProtocolError as error:
-            raise CorruptLogError(path, 0, 0, f"its snapshot header cannot be read: {error}") from error
+            raise CorruptLogError(path, 0, 0, f"the snapshot header cannot be read: {error}") from error
     raise CorruptLogError(path, 0, 0, "it is empty")
 
 

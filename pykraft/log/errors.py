@@ -39,7 +39,7 @@ class CorruptLogError(LogError):
         self.reason = reason
         repair = "restore the directory from another controller or a backup, nothing was changed"
         if path.suffix == ".log":
-            repair += "; `pykraft controller --truncate-damaged` goes on without this and all later records"
+            repair += "; `pykraft controller --truncate-damaged` discards this and all later records"
         super().__init__(f"{path} is corrupt at byte {position}, offset {offset}: {reason}; {repair}")
 
 

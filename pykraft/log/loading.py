@@ -199,7 +199,7 @@ class _Loader:
             # Without it, records that were acknowledged would be missing.
             raise self._damaged[-1]
         if self._start_offset > 0 and not whole:
-            reason = f"the log starts at offset {self._start_offset} and no checkpoint holds what came before"
+            reason = f"the log starts at offset {self._start_offset} and no checkpoint covers the earlier offsets"
             raise LogStateError(self._directory, reason)
         for path in list(self._directory.iterdir()):
             if path.name.endswith((PART_SUFFIX, DELETED_SUFFIX)):

@@ -87,7 +87,7 @@ def not_torn_because(fd: int, position: int, end: int, expected_offset: int) -> 
     except CorruptBatchError as bad:
         return bad.reason
     if header.size < written:
-        return f"{written - header.size} bytes that are no batch follow"
+        return f"{written - header.size} bytes follow that are not a batch"
     left = end - position
     if header.size > left and batch_crc(os.pread(fd, left, position), 0, left) == header.crc:
         return f"only its length is wrong, the CRC fits the {left} bytes there are"

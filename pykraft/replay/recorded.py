@@ -359,7 +359,8 @@ def base_offset(segment: Path) -> int:
         else:
             return header.base_offset
     raise NotALogError(
-        f"{segment} is no metadata log: {reason}; name the data directory of a controller or broker, or a file of its"
+        f"{segment} is not a metadata log: {reason}; name the data directory of a controller or broker, or a file of"
+        " its"
         f" {METADATA_DIRECTORY}"
     )
 
@@ -376,9 +377,7 @@ def is_unfinished(path: Path, position: int, offset: int) -> bool:
 
 @cache  # one log may be read several times
 def _report_unfinished(path: Path, position: int, reason: str) -> None:
-    log.warning(
-        "%s ends at byte %d with an append that was not finished, which is left out: %s", path, position, reason
-    )
+    log.warning("%s ends at byte %d with an incomplete append, which is skipped: %s", path, position, reason)
 
 
 def _time_text(time_ms: int) -> str:

@@ -32,9 +32,7 @@ from pykraft.replay.batch_walk import Buffer, file_bytes
 from pykraft.replay.control import CONTROL_RECORDS
 from pykraft.replay.recorded import Checkpoint, Progress, RecordedLog, base_offset, is_unfinished
 
-UNFINISHED: Final = (
-    "an append that was not finished, as when a controller is killed or still writes; nothing else is missing"
-)
+UNFINISHED: Final = "an incomplete append, as when a controller is killed or still writes; nothing else is missing"
 
 
 class Finding(NamedTuple):
@@ -78,7 +76,7 @@ class Verifier:
             replay.broken = any(True for _ in self._replayed_checkpoint(start, replay))  # said once already
             self.batches, self.records, self._done = counted
         elif log.start_offset > 0:
-            text = f"the log begins at offset {log.start_offset} and no checkpoint stands for what was before"
+            text = f"the log begins at offset {log.start_offset} and no checkpoint covers the earlier offsets"
             yield Finding(log.segments[0], log.start_offset, 0, text)
             replay.broken = True
         for path in log.segments:
@@ -117,13 +115,13 @@ class Verifier:
         position, end = 0, len(data)
         while position < end:
             if end - position < HEADER_SIZE:
-                yield Finding(path, None, position, f"{end - position} bytes at the end are no batch")
+                yield Finding(path, None, position, f"{end - position} bytes at the end are not a batch")
                 break
             header = read_header(data[position : position + HEADER_SIZE])
             try:
                 check_header(header, position)
             except CorruptBatchError as bad:
-                yield Finding(path, header.base_offset, position, f"{bad.reason}; nothing behind it can be read")
+                yield Finding(path, header.base_offset, position, f"{bad.reason}; the rest of the file cannot be read")
                 break
             if position + header.size > end:
                 text = f"the batch needs {header.size} bytes, the file ends after {end - position}"
@@ -188,9 +186,9 @@ class Verifier:
                 expected = header.next_offset
                 yield from self._records(path, last, batch, replay)
         if not types or types[0][:1] != [ControlRecordType.SNAPSHOT_HEADER]:
-            yield Finding(path, 0, 0, "it does not begin with a snapshot header")
+            yield Finding(path, 0, 0, "the checkpoint does not begin with a snapshot header")
         if not types or types[-1][-1:] != [ControlRecordType.SNAPSHOT_FOOTER]:
-            yield Finding(path, expected, last, "it does not end with a snapshot footer")
+            yield Finding(path, expected, last, "the checkpoint does not end with a snapshot footer")
         replay.image.offset, replay.image.epoch = end.offset - 1, end.epoch
 
     def _files_beside(self) -> Iterator[Finding]:
@@ -200,7 +198,7 @@ class Verifier:
             said = path.read_text(errors="replace")
             if said != self._epochs.text():
                 rows = " ".join(f"{epoch}@{start}" for epoch, start in self._epochs.entries())
-                yield Finding(path, None, 0, f"it does not say what the batches say, epochs {rows}")
+                yield Finding(path, None, 0, f"the file disagrees with the batches, which have the epochs {rows}")
         try:
             state = read_quorum_state(self._log.root)
         except LogStateError as error:

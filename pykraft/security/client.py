@@ -44,7 +44,7 @@ class ClientSecurity:
         """That of a client's file, as Kafka's tools take it with --command-config; None for PLAINTEXT."""
         name = properties.get("security.protocol", "").strip().upper() or "PLAINTEXT"
         if name not in SecurityProtocol.__members__:
-            raise SecurityError(f"security.protocol={name}: it is one of {', '.join(SecurityProtocol.__members__)}")
+            raise SecurityError(f"security.protocol={name}: use one of {', '.join(SecurityProtocol.__members__)}")
         if name == "PLAINTEXT":
             return None
         return cls(SecurityProtocol[name], SecuritySettings(properties, ""), "sasl.mechanism")
@@ -90,6 +90,4 @@ def _scram(mechanism: str, user: str, password: str, *, by_token: bool) -> Messa
         client.set_server_first((yield first.encode()).decode())
         client.set_server_final((yield client.get_client_final().encode()).decode())
     except (ScramException, UnicodeDecodeError):
-        raise HandshakeError(
-            f"it does not prove that it knows the password of {user}: is it the right cluster?"
-        ) from None
+        raise HandshakeError(f"the server's SCRAM signature for {user} is wrong: is this the right cluster?") from None

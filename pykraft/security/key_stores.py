@@ -90,7 +90,7 @@ def load_trusted_certificates(context: ssl.SSLContext, settings: SecuritySetting
         context.load_verify_locations(cadata=trusted)
     except (ssl.SSLError, ValueError):
         source = f"ssl.truststore.location={location}" if location else "ssl.truststore.certificates"
-        raise SecurityError(f"{source} has no certificates that can be read: give those of your CAs") from None
+        raise SecurityError(f"{source} has no readable certificates: give the certificates of your CAs") from None
     # Java trusts what is in the store, be it the last certificate of a chain or not.
     context.verify_flags |= ssl.VerifyFlags.VERIFY_X509_PARTIAL_CHAIN
 
@@ -120,7 +120,7 @@ def _read_pkcs12(settings: SecuritySettings, store: str) -> PKCS12KeyAndCertific
         return pkcs12.load_pkcs12(data, settings.get(f"{store}.password").encode() or None)
     except ValueError:
         raise SecurityError(
-            f"{store}.location={location} cannot be opened: {store}.password is wrong, or it is no PKCS12 file"
+            f"{store}.location={location} cannot be opened: {store}.password is wrong, or the file is not PKCS12"
         ) from None
 
 

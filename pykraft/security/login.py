@@ -44,11 +44,11 @@ class Login:
         """Begin with a mechanism; False if it is not enabled, or another one than before."""
         if mechanism not in self.mechanisms:
             self.failure = (
-                f"it asks for SASL mechanism {mechanism}, which sasl.enabled.mechanisms does not have: it has"
+                f"the client requested the SASL mechanism {mechanism}, and sasl.enabled.mechanisms has only"
                 f" {', '.join(self.mechanisms)}"
             )
         elif self.identity is not None and mechanism != self._mechanism:
-            self.failure = f"it logs in again with {mechanism}, after {self._mechanism}: that has to stay the same"
+            self.failure = f"re-authentication cannot change the mechanism from {self._mechanism} to {mechanism}"
         else:
             self._mechanism, self._server = mechanism, self.mechanisms[mechanism]()
         return self.failure is None
@@ -57,13 +57,13 @@ class Login:
         """The answer to a message of the mechanism; None when the login has failed."""
         try:
             if self._server is None:
-                raise LoginError("it sends SaslAuthenticate before SaslHandshake")
+                raise LoginError("the client sent SaslAuthenticate before SaslHandshake")
             answer = self._server.answer(message)
             self.session_ms = 0
             if self._server.identity is not None:
                 self._admit(self._server.identity, now_ms)
         except LoginError as error:
-            self.failure = f"the login with {self._mechanism or 'SASL'} failed: {error}"
+            self.failure = f"authentication with {self._mechanism or 'SASL'} failed: {error}"
             return None
         return answer
 
@@ -71,7 +71,7 @@ class Login:
         """Raises LoginError."""
         if self.identity is not None and self.identity.principal != identity.principal:
             raise LoginError(
-                f"it logs in again as {identity.principal}, after {self.identity.principal}: that has to stay the same"
+                f"re-authentication cannot change the principal from {self.identity.principal} to {identity.principal}"
             )
         ends_ms = [] if identity.expires_ms is None else [identity.expires_ms]
         if self._session_ms_max > 0:

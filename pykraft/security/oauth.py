@@ -49,7 +49,7 @@ class ProviderKeys:
             return self._keys[key_id or ""]
         except KeyError:
             self._wanted.set()
-            raise LoginError(f"its token is signed with key {key_id}, which {self._url} does not have") from None
+            raise LoginError(f"the token is signed with key {key_id}, which {self._url} does not have") from None
 
     async def run(self) -> None:
         """Read them anew until cancelled."""
@@ -61,14 +61,14 @@ class ProviderKeys:
             try:
                 self._keys = await trio.to_thread.run_sync(self._read, abandon_on_cancel=True)
             except SecurityError as error:
-                log.warning("The keys for OAUTHBEARER stay as they are: %s", error)
+                log.warning("Keeping the current OAUTHBEARER keys: %s", error)
 
     def _read(self) -> jwt.PyJWKSet:
         try:
             with urlopen(self._url, timeout=FETCH_S_MAX) as answer:
                 return jwt.PyJWKSet.from_json(answer.read(KEYS_BYTES_MAX))
         except Exception as error:  # The provider can send anything, and jwt expects an object.
-            raise SecurityError(f"{URL_KEY}={self._url} gives no keys: {error}") from None
+            raise SecurityError(f"{URL_KEY}={self._url} returned no keys: {error}") from None
 
 
 class BearerServer:
@@ -95,7 +95,7 @@ class BearerServer:
                 leeway=int(settings.get("sasl.oauthbearer.clock.skew.seconds", "30")),
             )
         except jwt.PyJWTError as error:
-            raise LoginError(f"its token is refused: {error}") from None
+            raise LoginError(f"the token is rejected: {error}") from None
         self.identity = Identity(f"User:{claims[subject]}", int(claims["exp"] * 1000))
         return b""
 
@@ -109,5 +109,5 @@ def _token(message: bytes) -> str:
     beginning, *pairs = message.decode("latin-1").split("\x01")
     tokens = [found[1] for pair in pairs if (found := _TOKEN.fullmatch(pair)) is not None]
     if _BEGINNING.fullmatch(beginning) is None or pairs[-2:] != ["", ""] or not tokens:
-        raise LoginError("its message is not one of OAUTHBEARER")
+        raise LoginError("the client's message is not valid OAUTHBEARER")
     return tokens[0]

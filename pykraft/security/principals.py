@@ -39,7 +39,8 @@ def principal_rules(text: str) -> list[Rule]:
         found = _RULE.match(text, position)
         if found is None:
             raise SecurityError(
-                f"{KEY}={text}: {text[position:]!r} is no rule; write DEFAULT or RULE:pattern/replacement/, with L or U"
+                f"{KEY}={text}: {text[position:]!r} is not a rule; write DEFAULT or RULE:pattern/replacement/, with L"
+                " or U"
                 " at the end for lower or upper case"
             )
         position = found.end()
@@ -55,7 +56,7 @@ def _rule(text: str, pattern: str, replacement: str, letters: str) -> Rule:
     try:
         compiled = re.compile(pattern)
     except re.error as error:
-        raise SecurityError(f"{KEY}={text}: {pattern!r} is no regular expression: {error}") from None
+        raise SecurityError(f"{KEY}={text}: {pattern!r} is not a regular expression: {error}") from None
 
     if not compiled.groups and any(piece[1] for piece in _GROUP_OR_ESCAPED.finditer(replacement)):
         raise SecurityError(f"{KEY}={text}: {replacement!r} names a group, and {pattern!r} has none: use (…) there")
@@ -90,7 +91,7 @@ def principal_of(certificate: bytes | None, rules: list[Rule]) -> str:
         principal = rule(name)
         if principal is not None:
             return f"User:{principal}"
-    raise HandshakeError(f"no rule of {KEY} applies to its certificate, {name}: add one, such as DEFAULT")
+    raise HandshakeError(f"no rule of {KEY} applies to the client's certificate, {name}: add one, such as DEFAULT")
 
 
 def distinguished_name(name: Name) -> str:

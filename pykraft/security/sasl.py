@@ -69,13 +69,13 @@ class PlainServer:
         try:
             authorization, name, password = message.decode().split("\0")
         except ValueError:
-            raise LoginError("its message is not one of PLAIN") from None
+            raise LoginError("the client's message is not valid PLAIN") from None
         expected = self._passwords.get(name)
         if expected is None:
             raise LoginError(f"there is no user {name}: add user_{name} to the listener's sasl.jaas.config")
         if not hmac.compare_digest(expected.encode(), password.encode()):
-            raise LoginError(f"the password of {name} is not that of the listener's sasl.jaas.config")
+            raise LoginError(f"the password of {name} does not match the listener's sasl.jaas.config")
         if authorization not in ("", name):
-            raise LoginError(f"{name} asks to be {authorization}: nobody can be somebody else")
+            raise LoginError(f"{name} asks to be {authorization}: the authorization id must equal the user name")
         self.identity = Identity(f"User:{name}")
         return b""

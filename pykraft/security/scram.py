@@ -68,7 +68,7 @@ class ScramServer:
     def _cause(self, error: Exception) -> str:
         reason = error.server_error.value if isinstance(error, ScramException) and error.server_error else ""
         if reason == "unknown-user" and self._by_token:
-            return f"there is no delegation token {self._name}: it has expired, or is one of another cluster"
+            return f"there is no delegation token {self._name}: the token has expired, or belongs to another cluster"
         if reason == "unknown-user":
             return (
                 f"user {self._name} has no credential for {self._mechanism.name}: add it with kafka-configs --alter"
@@ -76,4 +76,4 @@ class ScramServer:
             )
         if reason == "invalid-proof":
             return f"the password of {self._name} is wrong"
-        return f"its message is not one of {self._mechanism.name} ({error})"
+        return f"the client's message is not valid {self._mechanism.name} ({error})"

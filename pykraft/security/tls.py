@@ -48,7 +48,7 @@ def server_context(settings: SecuritySettings, protocol: SecurityProtocol) -> ss
     # With SASL the login says who the client is, so only a listener's own setting asks for a certificate too (KIP-684).
     client_auth = (settings.own if protocol.has_sasl else settings.get)("ssl.client.auth").lower() or "none"
     if client_auth not in _CLIENT_AUTH:
-        raise SecurityError(f"ssl.client.auth={client_auth}: it is one of {', '.join(_CLIENT_AUTH)}")
+        raise SecurityError(f"ssl.client.auth={client_auth}: use one of {', '.join(_CLIENT_AUTH)}")
     context.verify_mode = _CLIENT_AUTH[client_auth]
     if context.verify_mode is not ssl.CERT_NONE:
         require_extra("cryptography", "tls", f"ssl.client.auth={client_auth}")
@@ -78,9 +78,11 @@ async def accept_tls(stream: trio.SocketStream, context: ssl.SSLContext) -> TlsS
     """
     first = await stream.socket.recv(1, socket.MSG_PEEK)
     if not first:
-        raise ConnectionResetError("it was closed at once, as checks do that only look for an open port")
+        raise ConnectionResetError("the connection was closed before the TLS handshake, as by a port probe")
     if first[0] != TLS_HANDSHAKE:
-        raise HandshakeError("it speaks no TLS, which this listener needs: give the client security.protocol=SSL")
+        raise HandshakeError(
+            "the client does not use TLS, which this listener requires: give the client security.protocol=SSL"
+        )
     return await _shake_hands(stream, context, None)
 
 
@@ -122,7 +124,7 @@ async def _shake_hands(stream: trio.SocketStream, context: ssl.SSLContext, host:
                         await stream.send_all(outgoing.read())
                 raise
     except trio.TooSlowError:
-        raise HandshakeError(f"its TLS handshake takes longer than {HANDSHAKE_S_MAX:.0f} s") from None
+        raise HandshakeError(f"the TLS handshake took longer than {HANDSHAKE_S_MAX:.0f} s") from None
     except trio.BrokenResourceError as error:
         raise HandshakeError(_cause(error.__cause__)) from error
     return inside
@@ -133,18 +135,18 @@ def _cause(error: BaseException | None) -> str:
     reason = getattr(error, "reason", None) or ""
     if isinstance(error, ssl.SSLCertVerificationError):
         return (
-            f"its certificate is refused ({error.verify_message}): give it another one, or put its CA into"
+            f"the peer's certificate is rejected ({error.verify_message}): replace the certificate, or add its CA to"
             " ssl.truststore"
         )
     if reason == "PEER_DID_NOT_RETURN_A_CERTIFICATE":
-        return "it has no certificate, which ssl.client.auth=required asks for: give the client a keystore"
+        return "the client has no certificate, and ssl.client.auth is required: give the client a keystore"
     if reason in ("UNSUPPORTED_PROTOCOL", "NO_SHARED_CIPHER", "TLSV1_ALERT_PROTOCOL_VERSION"):
-        return f"there is no version of TLS that both sides have ({reason}): see ssl.enabled.protocols"
+        return f"the two sides have no TLS version in common ({reason}): see ssl.enabled.protocols"
     if "ALERT" in reason:
         return (
-            f"it refuses the certificate of this side ({reason}): check that its truststore has the CA, that the"
+            f"the peer rejected pykraft's certificate ({reason}): check that its truststore has the CA, that the"
             " certificate names this host, and that it has not expired"
         )
     if reason == "WRONG_VERSION_NUMBER":
-        return "it speaks no TLS: connect with security.protocol=PLAINTEXT"
+        return "the server does not use TLS: connect with security.protocol=PLAINTEXT"
     return f"the TLS handshake failed ({reason or error or 'the connection was closed'})"

@@ -54,7 +54,8 @@ class ZooKeeperSecurity(NamedTuple):
         security = cls(tls, tls is not None and has_certificate, login, sets_acl)
         if sets_acl and not security.has_certificate and security.login is None:
             raise SecurityError(
-                f"{PREFIX}set.acl=true needs a name at ZooKeeper: set {LOGIN_FILE} to the JAAS file that the brokers"
+                f"{PREFIX}set.acl=true needs authentication to ZooKeeper: set {LOGIN_FILE} to the JAAS file that the"
+                " brokers"
                 f" have in KAFKA_OPTS, or give a certificate with {PREFIX}ssl.keystore.location"
             )
         return security
@@ -75,7 +76,9 @@ def _context(own: dict[str, str]) -> ssl.SSLContext | None:
         return None
     for key in _REFUSED:
         if own.get(key, "").lower() == "true":
-            raise SecurityError(f"{PREFIX}{key}=true: pykraft does not ask whether certificates are revoked; remove it")
+            raise SecurityError(
+                f"{PREFIX}{key}=true: pykraft does not check certificate revocation; remove the setting"
+            )
     stores = dict(own)
     for store in ("ssl.keystore", "ssl.truststore"):
         suffix = PurePath(own.get(f"{store}.location", "")).suffix
@@ -99,8 +102,8 @@ def _login(location: str, own: Mapping[str, str]) -> ZooKeeperLogin | None:
     if module is None:
         return None
     if module.name != DIGEST_MODULE:
-        raise SecurityError(f"{source} has {module.name} in {section}: pykraft logs in with {DIGEST_MODULE}")
+        raise SecurityError(f"{source} has {module.name} in {section}: pykraft supports only {DIGEST_MODULE}")
     if "username" not in module.options or "password" not in module.options:
         raise SecurityError(f"{source} needs both username and password in {section}")
-    require_extra("puresasl", "tls", f"the login of {source}")
+    require_extra("puresasl", "tls", f"authentication with {source}")
     return ZooKeeperLogin(module.options["username"], module.options["password"])

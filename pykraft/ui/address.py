@@ -33,7 +33,7 @@ class Address(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fi
             address = msgspec.convert(given, cls, strict=False)
             for number in msgspec.structs.astuple(address):
                 if isinstance(number, int) and not -1 <= number <= NUMBER_MAX:
-                    raise LinkError(f"this link does not work: {number} is no place in what is shown")
+                    raise LinkError(f"this link does not work: {number} is out of range")
         except msgspec.ValidationError as error:
             raise LinkError(f"this link does not work: {error}") from None
         return address

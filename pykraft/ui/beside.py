@@ -75,7 +75,7 @@ def _send(process: subprocess.Popen[bytes], pipe: Connection, journal: Iterable[
             time.sleep(SEND_INTERVAL_S)
     except OSError:
         if process.wait():
-            log.warning("the page has ended with exit code %d; the controller goes on", process.returncode)
+            log.warning("the UI process exited with code %d; the controller keeps running", process.returncode)
 
 
 def dealt_with(journal: Iterable[Request]) -> Iterator[list[Request]]:
@@ -105,7 +105,7 @@ def _answer(pipe: Connection, ask: Ask) -> None:
             except (KilledError, trio.Cancelled, trio.RunFinishedError):
                 found = None  # It stops, or starts again.
             except Exception as error:
-                log.debug("the page cannot look at the controller: %r", error)
+                log.debug("the UI cannot read the controller's state: %r", error)
                 found = None
             pipe.send(found)
     except (EOFError, OSError):

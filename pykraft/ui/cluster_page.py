@@ -150,7 +150,7 @@ class ClusterPage:
         if second is None:
             title = e("h2", "What happened ", start(address, self._history.offset(number)))
         elif compared is None:
-            title = e("h2", "Choose the other moment ", end(address))
+            title = e("h2", "Choose the point to compare with ", end(address))
         else:
             return comparison(compared, self._history.time_ms(min(number, second)), address)
         return e("section", title, e("ol", *listed), class_="side moments")
@@ -203,7 +203,7 @@ class ClusterPage:
 
 _LIVE: Final = ("quorum", "migration")
 """Tabs with what only a running controller knows."""
-_FILTERS: Final = {"": "All topics", "behind": "Not in sync", "leaderless": "Without leader"}
+_FILTERS: Final = {"": "All topics", "behind": "Under-replicated", "leaderless": "Offline"}
 _FILTER_TONES: Final = {"behind": WARN, "leaderless": BAD}
 
 

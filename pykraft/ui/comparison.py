@@ -33,7 +33,7 @@ def comparison(step: Step, earlier_ms: int, address: ClusterAddress) -> Element:
         clock(time_ms, with_ms=True) if time_ms else "the beginning" for time_ms in (earlier_ms, step.time_ms)
     )
     found = [part for subject in SUBJECTS for part in _subject(subject, step)]
-    nothing = e("p", "Nothing is different.", class_="empty")
+    nothing = e("p", "No differences.", class_="empty")
     title = e("h2", f"From {first} to {last} ", end(address))
     return e("section", title, *(found or [nothing]), class_="side between")
 

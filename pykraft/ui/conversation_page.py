@@ -26,8 +26,8 @@ KEPT_BYTES_MAX: Final = 512 * 1024 * 1024
 """Of memory. When there is more, the older half goes."""
 LINE_BYTES: Final = 1_500
 """What a line takes beside its frames: those of most requests are far smaller."""
-NO_ANSWER: Final = "no answer"
-UNREADABLE: Final = "no request"
+NO_ANSWER: Final = "no response"
+UNREADABLE: Final = "invalid request"
 FENCED: Final = "fenced"
 """A broker that wants to serve is told to wait: when it goes on, it does not read the log."""
 _TONES: Final = {"error": "bad", NO_ANSWER: "warn", FENCED: "warn", "ok": "calm"}
@@ -154,7 +154,7 @@ class ConversationPage:
             _row(lines[number], address.link(at=first + number), is_chosen=number == chosen)
             for number in found[max(0, around - AROUND) : around + AROUND + 1]
         ]
-        shown = e("ol", *rows, class_="lines") if rows else e("p", "No request is like that.", class_="empty")
+        shown = e("ol", *rows, class_="lines") if rows else e("p", "No request matches the filter.", class_="empty")
         where = f"Request {first + chosen + 1:,} of {first + size:,}"
         summary = self._summary
         if summary is None or summary.lines != first + size:
@@ -188,7 +188,7 @@ class ConversationPage:
         yield e("dl", *(part for name, fact in facts.items() if fact for part in (e("dt", name), e("dd", fact))))
         if self._can_send and is_asked:
             newest = ConversationAddress(page="requests", who=line.who, api=line.api)
-            button = e("button", "Send again", title="The controller gets the same bytes once more")
+            button = e("button", "Send again", title="Send the same bytes to the controller again")
             yield e("form", button, method="post", action=f"again?at={number}", data_then=newest.link())
         yield from frame_tables(request)
 
@@ -196,7 +196,7 @@ class ConversationPage:
         """That of a request. Raises LinkError when it is not there any more."""
         first, lines = self._kept
         if not first <= number < first + len(lines):
-            raise LinkError("this request is not kept any more")
+            raise LinkError("this request is no longer in memory")
         return lines[number - first].request.sent.frame
 
 
@@ -256,7 +256,7 @@ def read_line(request: Request) -> Line:
     return Line(request, who, api, text, "ok" if text == "ok" else "error")
 
 
-_CHOICES: Final = {"": "All", "errors": "Errors", "rare": "Without routine", "records": "Changes"}
+_CHOICES: Final = {"": "All", "errors": "Errors", "rare": "Without routine traffic", "records": "Changes"}
 _ROUTINE: Final = frozenset({"Fetch", "BrokerHeartbeat"})
 
 

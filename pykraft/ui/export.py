@@ -41,7 +41,7 @@ def exported(page: Exportable[AddressT], progress: Progress) -> str:
     """The HTML of a page. Raises NothingToShowError, LogError, OSError."""
     steps = page.addresses(STEPS_MAX)
     if not steps:
-        raise NothingToShowError("there is nothing in it that a page could show")
+        raise NothingToShowError("the input is empty, so there is nothing to export")
     nodes = _Nodes({address.link() for addresses in steps.values() for address in addresses})
     views: dict[str, list[int]] = {}
     for number, addresses in steps.items():

@@ -54,7 +54,7 @@ def grid(image: MetadataImage, delta: MetadataDelta, states: Mapping[int, str], 
     )
     yield e("div", e("table", e("thead", head), e("tbody", *rows), class_="grid"), class_="wide")
     if not chosen:
-        nothing = "No topic is like that at this moment." if image.topics_by_name else "There are no topics yet."
+        nothing = "No topic matches the filter at this point." if image.topics_by_name else "There are no topics yet."
         yield e("p", nothing, class_="empty")
     yield from _more(address, len(chosen), len(shown))
 
@@ -203,7 +203,7 @@ def _listed(partitions: Mapping[int, PartitionRegistration], changed: Collection
             e("td", str(state.leader_epoch)),
             class_="changed" if number in changed else None,
         ))  # fmt: skip
-    titles = ("Partition", "Leader", "Replicas", "In sync", "Not in sync", "Leader epoch")
+    titles = ("Partition", "Leader", "Replicas", "In sync", "Under-replicated", "Leader epoch")
     head = e("thead", e("tr", *(e("th", title, scope="col") for title in titles)))
     left = len(order) - len(rows)
     return e("div", e("table", head, e("tbody", *rows)), e("p", f"and {left:,} more") if left else None)

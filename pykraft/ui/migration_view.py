@@ -18,9 +18,9 @@ CHART_WIDTH: Final = 600
 CHART_HEIGHT: Final = 60
 _VERDICTS: Final = {
     "complete": "The migration is complete",
-    "blocked": "The migration does not go on by itself",
+    "blocked": "The migration is blocked",
     "on track": "The migration is on track",
-    "unknown": "What ZooKeeper has is not known here",
+    "unknown": "ZooKeeper's state is unknown",
 }
 _TONES: Final = {StageState.BLOCKED: "bad", StageState.WAITING: "warn", StageState.UNKNOWN: "quiet"}
 
@@ -33,7 +33,7 @@ def migration(image: MetadataImage, elections: Sequence[Election], present: Pres
     if present is None:
         return
     if len(present.lags) > 1:
-        yield e("h3", "ZooKeeper behind the log, in records")
+        yield e("h3", "ZooKeeper's lag behind the log, in records")
         yield _curve(present.lags)
     if present.zookeeper is not None:
         yield from _compared(present.zookeeper)
@@ -90,18 +90,18 @@ def _curve(lags: Sequence[Lag]) -> Element:
 
 
 def _compared(view: ZooKeeperView) -> Iterator[Node]:
-    yield e("h3", "ZooKeeper beside the log ", e("small", f"{view.differences:,}") if view.differences else None)
+    yield e("h3", "ZooKeeper compared with the log ", e("small", f"{view.differences:,}") if view.differences else None)
     if view.problem:
         yield e("p", view.problem, class_="bad")
         return
     if not view.znodes:
-        yield e("p", "Nothing is different.", class_="quiet")
+        yield e("p", "No differences.", class_="quiet")
         return
     head = e("thead", e("tr", *(e("th", title, scope="col") for title in ("Znode", "In ZooKeeper", "In the log"))))
     rows = [e("tr", _cell(each.path), _cell(each.stored), _cell(each.wanted)) for each in view.znodes]
     yield e("div", e("table", head, e("tbody", *rows), class_="list znodes"), class_="wide")
     if view.differences > len(view.znodes):
-        yield e("p", "These are the first; `pykraft zk diff` prints all.", class_="more")
+        yield e("p", "Only the first differences are shown; `pykraft zk diff` prints all.", class_="more")
 
 
 def _cell(text: str | None) -> Element:

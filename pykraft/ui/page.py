@@ -97,7 +97,7 @@ class Reading:
         return e(
             "header",
             e("h1", e("time", time), e("small", f"{day} UTC")) if time_ms else e("h1", "Where the log begins"),
-            e("p", where if self.is_done else f"{where}, reading on …"),
+            e("p", where if self.is_done else f"{where}, still reading …"),
             self._links(address),
             e("p", e("bdi", self.name), class_="source", title=self.name),
             e("p", self.problem, role="alert") if self.problem else None,
@@ -105,7 +105,7 @@ class Reading:
 
     def nothing(self, address: Address, version: int) -> View:
         """While there is nothing to show."""
-        text = self.problem or ("There is nothing in it." if self.is_done else "Reading …")
+        text = self.problem or ("The file has no entries." if self.is_done else "Reading …")
         source = e("p", e("bdi", self.name), class_="source", title=self.name)
         nodes: list[Node] = [e("header", e("h1", text), self._links(address), source)]
         return View(self.name, address.link(), version, nodes, is_opening=not self.is_done)

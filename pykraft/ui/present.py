@@ -17,11 +17,11 @@ from pykraft.migration.operations import ZkOperation
 from pykraft.ops import zk_survey as survey
 from pykraft.ops.status import ZooKeeperFacts
 from pykraft.protocol.errors import ErrorCode
-from pykraft.protocol.messages import describe_quorum_request
 from pykraft.protocol.messages.describe_quorum_response import DescribeQuorumResponseData, PartitionData
-from pykraft.protocol.metadata_topic import METADATA_TOPIC
+from pykraft.raft.requests import describe_quorum
 from pykraft.server.migration.session import Migration
 from pykraft.server.node import Node
+from pykraft.server.scheduler import Scheduling
 from pykraft.zookeeper.errors import ZooKeeperError
 from pykraft.zookeeper.ops import get_data_many
 from pykraft.zookeeper.port import Check, Create, DataResult, Delete
@@ -55,7 +55,7 @@ class Znode(NamedTuple):
 
 
 class ZooKeeperView(NamedTuple):
-    """ZooKeeper beside the log. `differences` counts what must be written, `znodes` has the first of them."""
+    """ZooKeeper compared with the log. `differences` counts what must be written, `znodes` has the first of them."""
 
     facts: ZooKeeperFacts | None = None
     differences: int = 0
@@ -142,11 +142,7 @@ async def look(node: Node, *, is_shown: bool, reads_zookeeper: bool) -> Present:
 
 
 async def _quorum(node: Node) -> PartitionData | None:
-    topic = describe_quorum_request.TopicData(
-        topic_name=METADATA_TOPIC, partitions=[describe_quorum_request.PartitionData(partition_index=0)]
-    )
-    request = describe_quorum_request.DescribeQuorumRequestData(topics=[topic])
-    answer = await node.services.quorum.ask(request, 1, node.services.endpoint.name)
+    answer = await node.services.quorum.ask(describe_quorum(), 1, node.services.endpoint.name)
     assert isinstance(answer, DescribeQuorumResponseData)
     found = answer.topics[0].partitions[0]
     return found if found.error_code == ErrorCode.NONE else None
@@ -157,11 +153,11 @@ async def _zookeeper(node: Node, migration: Migration) -> ZooKeeperView:
         with trio.fail_after(ZOOKEEPER_TIMEOUT_S):
             return await _compared(node, migration)
     except trio.TooSlowError:
-        return ZooKeeperView(problem=f"ZooKeeper did not answer within {ZOOKEEPER_TIMEOUT_S:.0f} s.")
+        return ZooKeeperView(problem=f"ZooKeeper did not respond within {ZOOKEEPER_TIMEOUT_S:.0f} s.")
     except (ZooKeeperError, ZnodeError) as error:
         return ZooKeeperView(problem=f"ZooKeeper cannot be read: {error}")
     except ApiError as error:
-        return ZooKeeperView(problem=f"Only the controller that leads writes to ZooKeeper: {error}")
+        return ZooKeeperView(problem=f"Only the active controller writes to ZooKeeper: {error}")
 
 
 async def _compared(node: Node, migration: Migration) -> ZooKeeperView:
@@ -171,7 +167,9 @@ async def _compared(node: Node, migration: Migration) -> ZooKeeperView:
     facts = await survey.zookeeper_facts(port, before_copy=before_copy, ask_timeout_s=ASK_TIMEOUT_S)
     if state is not ZkMigrationState.MIGRATION:
         return ZooKeeperView(facts)
-    found = await survey.missing_operations(port, partial(writer.read, aside=True), migration.passwords, 0)
+    found = await survey.missing_operations(
+        port, partial(writer.read, scheduling=Scheduling.THREAD), migration.passwords, 0
+    )
     wanted = _wanted(found)
     stored = await get_data_many(port, [*wanted])
     znodes = [
@@ -194,7 +192,7 @@ def _wanted(operations: Sequence[ZkOperation]) -> dict[str, str | None]:
 
 
 def _text(path: str, data: bytes | None) -> str:
-    """The data of a znode, unless it may have secrets."""
+    """The data of a znode, unless may contain secrets."""
     if not path.startswith(_WITHOUT_SECRETS):
-        return "(not shown: it may have secrets)"
+        return "(hidden: may contain secrets)"
     return "(no data)" if data is None else data.decode(errors="backslashreplace")

@@ -14,7 +14,7 @@ COLUMNS: Final = ("Node", "Part", "Log ends at", "Behind", "Last caught up")
 def replicas(quorum: PartitionData | None) -> Iterator[Element]:
     """The answer of DescribeQuorum. None: this controller does not lead."""
     if quorum is None:
-        yield e("p", "Only the page of the leader shows how far the others are.", class_="more")
+        yield e("p", "Only the active controller's page shows the lag of the replicas.", class_="more")
         return
     known = [(each, "voter") for each in quorum.current_voters] + [(each, "observer") for each in quorum.observers]
     head = e("thead", e("tr", *(e("th", title, scope="col") for title in COLUMNS)))

@@ -56,7 +56,7 @@ class Site:
             await self._ask_again(self._send_again, request.query)
             return None
         if request.method != "GET":
-            raise HttpError(HTTPStatus.METHOD_NOT_ALLOWED, "this page only shows: use GET")
+            raise HttpError(HTTPStatus.METHOD_NOT_ALLOWED, "this page is read-only: use GET")
         match request.path:
             case ():
                 return await self._first(request.query)
@@ -84,7 +84,7 @@ class Site:
         except LinkError as error:
             raise HttpError(HTTPStatus.BAD_REQUEST, str(error)) from None
         except OSError as error:
-            raise HttpError(HTTPStatus.GONE, f"the controller does not answer: {error}") from None
+            raise HttpError(HTTPStatus.GONE, f"the controller does not respond: {error}") from None
 
     async def _first(self, query: Mapping[str, str]) -> Content:
         """The page: with its content where that is read within a moment, else the browser asks for it again."""

@@ -46,7 +46,7 @@ def table(found: Table, moment: Moment) -> Iterator[Element]:
     body = e("tbody", *(e("tr", *(e("td", e("bdi", text)) for text in row)) for row in rows[:ROWS_MAX]))
     yield e("div", e("table", head, body, class_="list"), class_="wide")
     if len(rows) > ROWS_MAX:
-        yield e("p", f"These are the first {ROWS_MAX}; `pykraft log image` prints all.", class_="more")
+        yield e("p", f"Only the first {ROWS_MAX} rows are shown; `pykraft log image` prints all.", class_="more")
 
 
 def _configs(moment: Moment) -> Iterator[Row]:

@@ -101,6 +101,6 @@ class RequestFailedError(ZooKeeperError):
 
     def __init__(self, code: ZkCode, doing: str, path: str | None = None) -> None:
         where = f" {path}" if path is not None else ""
-        super().__init__(f"{doing}{where}: ZooKeeper answered {code.name} ({int(code)})")
+        super().__init__(f"{doing}{where}: ZooKeeper returned {code.name} ({int(code)})")
         self.code = code
         self.path = path

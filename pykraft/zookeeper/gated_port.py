@@ -103,7 +103,7 @@ class GatedPort:
             except ZooKeeperError as error:
                 results.append(error)
                 if not isinstance(error, RequestFailedError):
-                    unsent = NotConnectedError("a transaction before this one got no answer")
+                    unsent = NotConnectedError("an earlier transaction got no response")
         return results
 
     async def _pass(self, request: RequestT, deliver: Callable[[RequestT], Awaitable[AnswerT]]) -> AnswerT:

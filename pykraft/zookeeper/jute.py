@@ -160,7 +160,7 @@ def decode_multi_read(body: bytes, offset: int, count: int) -> list[ReadResult]:
         elif kind == ERROR:
             append(ReadError(ZkCode(number)))
         else:
-            raise ValueError(f"a multiRead answered with a result of type {kind}")
+            raise ValueError(f"a multiRead returned a result of type {kind}")
     if not _header.unpack_from(body, offset)[1]:
         raise ValueError(f"a multiRead of {count} requests has more results")
     return results

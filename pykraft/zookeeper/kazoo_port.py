@@ -186,7 +186,7 @@ class KazooPort:
         if scope.cancelled_caught:
             state = self.session.status.state
             if state is SessionState.AUTH_FAILED:
-                raise AuthError(f"ZooKeeper at {self._hosts} refused our credentials: check them")
+                raise AuthError(f"ZooKeeper at {self._hosts} rejected pykraft's credentials: check the JAAS file")
             raise ConnectTimeoutError(
                 f"no ZooKeeper at {self._hosts} within {self._config.connection_timeout_ms} ms "
                 f"(session {state.value}): check zookeeper.connect, and that ZooKeeper runs"
@@ -329,7 +329,7 @@ class KazooPort:
             if connection is None:
                 self._connection_is_down()
                 raise NotConnectedError(f"no connection to ZooKeeper at {self._hosts}: nothing was sent")
-            raise NotConnectedError("a transaction before this one was lost: this one was not sent")
+            raise NotConnectedError("an earlier transaction was lost, so this transaction was not sent")
         return request
 
     def _delivered(self, request: Request[Any], value: Any, error: Exception | None) -> None:
@@ -431,7 +431,7 @@ def _report_refused_logins(connection: Any) -> None:
         try:
             log_in(host, timeout_s)
         except SessionClosedRequireSaslError:
-            raise AuthFailedError("the login was refused") from None
+            raise AuthFailedError("authentication failed") from None
 
     connection._authenticate_with_sasl = authenticate
 

@@ -132,10 +132,10 @@ def translated(error: Exception, request: Request[Any]) -> ZooKeeperError:
         case ZkCode.SESSION_EXPIRED:
             return SessionExpiredError("the ZooKeeper session expired with requests in flight")
         case ZkCode.AUTH_FAILED:
-            return AuthError("ZooKeeper refused our credentials: check them")
+            return AuthError("ZooKeeper rejected pykraft's credentials: check the JAAS file")
         case ZkCode.SESSION_CLOSED_REQUIRE_SASL_AUTH:
             return AuthError(
-                "ZooKeeper takes only clients that log in: set java.security.auth.login.config to the JAAS file that"
+                "ZooKeeper requires SASL authentication: set java.security.auth.login.config to the JAAS file that"
                 " the brokers have in KAFKA_OPTS"
             )
         case known:

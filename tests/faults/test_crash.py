@@ -99,13 +99,13 @@ def test_a_reply_inside_an_envelope_still_leaves(c: Controller, broker: Simulate
 @pytest.mark.parametrize(
     ("options", "message"),
     [
-        ({"at": "fsnc"}, "'fsnc' is no point of a crash: did you mean 'fsync'?"),
-        ({"at": "fsync", "api": "Fetch"}, "api='Fetch': only a crash at 'reply' is that of a request"),
-        ({"at": "fsync", "broker": 1}, "broker=1: only a crash at 'reply' is that of a request"),
-        ({"at": "reply", "api": "Fetsch"}, "'Fetsch' is no API: did you mean 'Fetch'?"),
-        ({"at": "reply", "path": "/a"}, "path='/a': only a crash at 'zookeeper-write' has the path of a znode"),
-        ({"at": "reply", "brocker": 1}, "'brocker' is no option: did you mean 'broker'?"),
-        ({"at": "reply", "nth": 0}, "nth=0: give a whole number from 1 on"),
+        ({"at": "fsnc"}, "'fsnc' is not a known crash point: did you mean 'fsync'?"),
+        ({"at": "fsync", "api": "Fetch"}, "api='Fetch': only a crash at 'reply' can select requests"),
+        ({"at": "fsync", "broker": 1}, "broker=1: only a crash at 'reply' can select requests"),
+        ({"at": "reply", "api": "Fetsch"}, "'Fetsch' is not a known API: did you mean 'Fetch'?"),
+        ({"at": "reply", "path": "/a"}, "path='/a': only a crash at 'zookeeper-write' can select a znode path"),
+        ({"at": "reply", "brocker": 1}, "'brocker' is not a known option: did you mean 'broker'?"),
+        ({"at": "reply", "nth": 0}, "nth=0: give a whole number of at least 1"),
     ],
 )
 def test_what_makes_no_sense_is_refused(options: dict[str, Any], message: str) -> None:

@@ -51,10 +51,10 @@ def test_small_files_are_chosen_by_their_path(c: Controller) -> None:
 @pytest.mark.parametrize(
     ("op", "options", "message"),
     [
-        ("fsnc", {"error": "EIO"}, "'fsnc' is no operation on the disk: did you mean 'fsync'?"),
-        ("fsync", {"error": "EOI"}, "'EOI' is no error of a disk: did you mean 'EIO'?"),
+        ("fsnc", {"error": "EIO"}, "'fsnc' is not a known disk operation: did you mean 'fsync'?"),
+        ("fsync", {"error": "EOI"}, "'EOI' is not a known disk error: did you mean 'EIO'?"),
         ("fsync", {}, "the rule does nothing: give error, delay_s or hold"),
-        ("fsync", {"hold": True, "tims": 2}, "'tims' is no option: did you mean 'times'?"),
+        ("fsync", {"hold": True, "tims": 2}, "'tims' is not a known option: did you mean 'times'?"),
     ],
 )
 def test_what_makes_no_sense_is_refused(op: str, options: dict[str, Any], message: str) -> None:

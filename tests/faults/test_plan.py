@@ -99,12 +99,12 @@ change.responses.partitions = { error_code = "KAFKA_STORAGE_ERROR", current_lead
     [
         (
             "[[on]]\napi = 'BrokerHartbeat'",
-            "[[on]] number 1: 'BrokerHartbeat' is no API: did you mean 'BrokerHeartbeat'?",
+            "[[on]] number 1: 'BrokerHartbeat' is not a known API: did you mean 'BrokerHeartbeat'?",
         ),
         (
             "[[on_disk]]\nop = 'append'\nhold = true\nrules = 3",
             (
-                "[[on_disk]] number 1: 'rules' is no option: known are 'error', 'delay_s', 'hold',"
+                "[[on_disk]] number 1: 'rules' is not a known option: known are 'error', 'delay_s', 'hold',"
                 " 'times', 'nth', 'every', 'probability', 'optional'"
             ),
         ),
@@ -112,7 +112,7 @@ change.responses.partitions = { error_code = "KAFKA_STORAGE_ERROR", current_lead
             "[[on]]\napi = 'Fetch'\ndrop = true\n[[on]]\nerror = 'X'",
             "[[on]] number 2: missing a required argument: 'api'",
         ),
-        ("[[onn]]\napi = 'Fetch'", "'onn' is no kind of rule: did you mean 'on'?"),
+        ("[[onn]]\napi = 'Fetch'", "'onn' is not a known kind of rule: did you mean 'on'?"),
         ("[on]\napi = 'Fetch'", "begin each rule with [[on]], on a line of its own"),
         ("[[on]]\napi = Fetch", "Invalid value (at line 2, column 7)"),
         ("[[on]]\napi = 'Fetch'\nbroker = '2'", "[[on]] number 1: broker: expected whole number, got '2'"),
@@ -121,19 +121,19 @@ change.responses.partitions = { error_code = "KAFKA_STORAGE_ERROR", current_lead
         ("[[on]]\napi = 'Fetch'\nrespond = 5", "[[on]] number 1: respond: expected table of fields, got 5"),
         (
             "[[on]]\napi = 'Fetch'\nwhen = 'x'",
-            "[[on]] number 1: when is a function, which only Python has: give fields of the request instead",
+            "[[on]] number 1: when takes a function, so it works only in Python: match fields of the request instead",
         ),
         (
             "[[on]]\napi = 'Fetch'\ndelay = 1",
-            "[[on]] number 1: 'delay' is no option, and no field of FetchRequest: did you mean 'delay_s'?",
+            "[[on]] number 1: 'delay' is not a known option or field of FetchRequest: did you mean 'delay_s'?",
         ),
         (
             "[[on]]\napi = 'Fetch'\nchange.responses.partitions.erorr_code = 1",
-            "[[on]] number 1: 'erorr_code' is no field of Partition: did you mean 'error_code'?",
+            "[[on]] number 1: 'erorr_code' is not a known field of Partition: did you mean 'error_code'?",
         ),
         (
             "[[on]]\napi = 'Fetch'\nrespond.error_code = 'NOT_CONTROLER'",
-            "[[on]] number 1: 'NOT_CONTROLER' is no error: did you mean 'NOT_CONTROLLER'?",
+            "[[on]] number 1: 'NOT_CONTROLER' is not a known error: did you mean 'NOT_CONTROLLER'?",
         ),
         (
             "[[on]]\napi = 'Fetch'\nrespond.responses = 5",
@@ -227,7 +227,7 @@ hold = true
         process.send_signal(signal.SIGTERM)
         _, log = process.communicate(timeout=30)
     assert process.returncode == 0
-    assert b"rules that never applied: <on('Fetch', hold=True): applied to 0 of 0>" in log
+    assert b"rules that never fired: <on('Fetch', hold=True): applied to 0 of 0>" in log
 
 
 def test_a_process_is_killed_where_a_plan_says_so(tmp_path: Path) -> None:

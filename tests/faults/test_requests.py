@@ -224,7 +224,7 @@ def test_records_are_corrupted(c: Controller, corrupt: Any) -> None:
 @pytest.mark.parametrize(
     ("api", "options", "message"),
     [
-        ("BrokerHartbeat", {"drop": True}, "'BrokerHartbeat' is no API: did you mean 'BrokerHeartbeat'"),
+        ("BrokerHartbeat", {"drop": True}, "'BrokerHartbeat' is not a known API: did you mean 'BrokerHeartbeat'"),
         ("Fetch", {"error": "NOT_CONTROLER"}, "did you mean 'NOT_CONTROLLER'"),
         ("Fetch", {"tiems": 2, "drop": True}, "did you mean 'times'"),
         ("BrokerHeartbeat", {"want_fense": True, "drop": True}, "did you mean 'want_fence'"),
@@ -233,7 +233,7 @@ def test_records_are_corrupted(c: Controller, corrupt: Any) -> None:
         ("Fetch", {}, "the rule does nothing"),
         ("Fetch", {"drop": True, "close": True}, "drop and close exclude each other"),
         ("Fetch", {"change": {"error_code": 6}}, "give a function"),
-        ("Fetch", {"drop": True, "times": 0}, "times=0: give a whole number from 1 on"),
+        ("Fetch", {"drop": True, "times": 0}, "times=0: give a whole number of at least 1"),
         ("Fetch", {"drop": True, "probability": 2}, "above 0, at most 1"),
     ],
 )
@@ -248,7 +248,7 @@ def test_a_rule_that_never_applied_fails_the_test() -> None:
         c.on("BrokerRegistration", broker=2, drop=True)
         with connect(c) as connection:
             heartbeat(connection)
-        with pytest.raises(UnmetRuleError, match=r"BrokerRegistration.*there came 1 BrokerHeartbeat of broker 2"):
+        with pytest.raises(UnmetRuleError, match=r"BrokerRegistration.*received: 1 BrokerHeartbeat of broker 2"):
             stack.close()
 
 

@@ -111,16 +111,16 @@ async def test_a_rule_that_met_nothing_says_what_came_instead(side: Side) -> Non
 @pytest.mark.parametrize(
     ("op", "options", "message"),
     [
-        ("sett", {"error": "BadVersion"}, "'sett' is no operation on ZooKeeper: did you mean 'set'?"),
-        ("set", {"error": "BadVersoin"}, "'BadVersoin' is no error of ZooKeeper: did you mean 'BadVersion'?"),
+        ("sett", {"error": "BadVersion"}, "'sett' is not a known ZooKeeper operation: did you mean 'set'?"),
+        ("set", {"error": "BadVersoin"}, "'BadVersoin' is not a known ZooKeeper error: did you mean 'BadVersion'?"),
         ("set", {"error": "NotEmpty"}, "'set' never fails with NotEmpty, but with NoNode, NoAuth, BadVersion"),
         ("get", {"error": "BadVersion"}, "'get' never fails with BadVersion, but with NoNode, NoAuth, Conn"),
         ("set", {}, "the rule does nothing: give error, stale, delay_s or hold"),
         ("set", {"error": "NoAuth", "applied": True}, "applied=True: give error='ConnectionLoss' or 'SessionExpired'"),
-        ("set", {"stale": True}, "only reads can be stale"),
+        ("set", {"stale": True}, "only a read can be stale"),
         ("get", {"stale": True, "path": "a"}, "path='a': the path of a znode begins with a slash"),
-        ("get", {"hold": True, "tims": 2}, "'tims' is no option: did you mean 'times'?"),
-        ("get", {"hold": True, "times": 0}, "times=0: give a whole number from 1 on"),
+        ("get", {"hold": True, "tims": 2}, "'tims' is not a known option: did you mean 'times'?"),
+        ("get", {"hold": True, "times": 0}, "times=0: give a whole number of at least 1"),
         ("get", {"delay_s": -1}, "delay_s=-1: give the seconds to wait"),
     ],
 )

@@ -52,7 +52,7 @@ def test_what_is_written_can_be_read(tmp_path: Path) -> None:
     assert not gaps
     assert (first.sent.frame, first.time_ms, first.answer) == (HEARTBEAT.frame, 1_700_000_000_001, ANSWER)
     assert (first.duration_s, first.records, first.faults) == (0.0015, [(4, 7)], ["on('BrokerHeartbeat', delay_s=1.5)"])
-    assert (unanswered.number, unanswered.unanswered) == (2, "the journal ends before its answer")
+    assert (unanswered.number, unanswered.unanswered) == (2, "the journal ends before the response")
     assert (third.number, later.number) == (3, 1)
     assert path.stat().st_mode & 0o077 == 0
     assert [json.loads(line)["type"] for line in path.read_text().splitlines()][:3] == ["journal", "request", "answer"]
@@ -112,7 +112,7 @@ def test_a_slow_disk_leaves_requests_out_and_says_so(monkeypatch: pytest.MonkeyP
     assert [each.number for each in requests] == [1, 2, 3, 6]
     assert gaps == ["2 requests are missing: the disk was too slow"]
     assert [each.unanswered for each in requests] == [
-        *["its answer of 15 bytes is left out: the disk was too slow"] * 3,
+        *["the response of 15 bytes is missing: the disk was too slow"] * 3,
         None,
     ]
 

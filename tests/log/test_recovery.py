@@ -102,7 +102,7 @@ def test_a_bad_crc_before_what_is_no_batch_is_never_cut(tmp_path: Path) -> None:
     content = bytearray(KEPT + LAST)
     content[-10] ^= 1
     reason = assert_corrupt(tmp_path, bytes(content) + b"garbage", len(KEPT), 3)
-    assert "7 bytes that are no batch follow" in reason
+    assert "7 bytes follow that are not a batch" in reason
 
 
 @given(at=st.integers(0, len(KEPT + LAST) - 1), bit=st.integers(0, 7))

@@ -131,7 +131,7 @@ def test_errors_say_where(tmp_path: Path) -> None:
     (tmp_path / "empty").mkdir()
     with pytest.raises(NotALogError, match="holds neither segments"):
         RecordedLog.at(tmp_path / "empty")
-    with pytest.raises(NotALogError, match="is no metadata log: it begins with magic 58"):
+    with pytest.raises(NotALogError, match="is not a metadata log: it begins with magic 58"):
         RecordedLog.at(CONTROLLER_DATA / "meta.properties")
 
 
@@ -155,7 +155,7 @@ def test_the_log_of_a_killed_controller_is_read_to_its_last_whole_batch(
         log = RecordedLog.at(path)
         assert log.image().offset == last.base_offset - 1
         assert [record.offset for record in log][-1] == last.base_offset - 1
-        assert "ends at byte 11270 with an append that was not finished" in caplog.text
+        assert "ends at byte 11270 with an incomplete append" in caplog.text
 
 
 def test_the_cluster_before_damage(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:

@@ -107,7 +107,7 @@ def test_offsets_epochs_and_the_end(tmp_path: Path) -> None:
     path = write(tmp_path / SEGMENT, record, tail=batches(record, 2, epoch=0))
     assert one(path)[2] == "leader epoch 0 after 1"
     path = write(tmp_path / SEGMENT, record, tail=b"half")
-    assert one(path)[2] == f"4 bytes at the end are no batch: {UNFINISHED}"
+    assert one(path)[2] == f"4 bytes at the end are not a batch: {UNFINISHED}"
     path = write(tmp_path / SEGMENT, record, tail=batches(record, 2)[:-3])
     assert one(path)[2] == f"the batch needs 72 bytes, the file ends after 69: {UNFINISHED}"
     path = write(tmp_path / SEGMENT, [(BeginTransactionRecord(name="x"), 0)])
@@ -123,14 +123,14 @@ def test_the_files_beside(tmp_path: Path) -> None:
     state.leader_epoch = 0
     write_quorum_state(directory, state)
     assert [(finding.path.name, finding.text.partition(",")[0]) for finding in findings(tmp_path / "data")] == [
-        ("leader-epoch-checkpoint", "it does not say what the batches say"), ("quorum-state", "leader epoch 0"),
+        ("leader-epoch-checkpoint", "the file disagrees with the batches"), ("quorum-state", "leader epoch 0"),
     ]  # fmt: skip
 
 
 def test_a_log_that_nothing_stands_before(tmp_path: Path) -> None:
     path = tmp_path / f"{7:020d}.log"
     path.write_bytes(batches([(NoOpRecord(), 0), (FenceBrokerRecord(id=4, epoch=9), 0)], 7))
-    assert "no checkpoint stands for what was before" in one(path)[2]
+    assert "no checkpoint covers the earlier offsets" in one(path)[2]
 
 
 def test_a_checkpoint_without_its_end(tmp_path: Path) -> None:
@@ -139,4 +139,4 @@ def test_a_checkpoint_without_its_end(tmp_path: Path) -> None:
     content = source.read_bytes()
     last = list(iter_headers(content))[-1]
     path.write_bytes(content[: last[0]])
-    assert one(path)[2] == "it does not end with a snapshot footer"
+    assert one(path)[2] == "the checkpoint does not end with a snapshot footer"

@@ -31,7 +31,7 @@ from tests.security.test_tls_listener import reported
 def test_a_message_without_a_token_is_refused_at_once(message: bytes) -> None:
     server = BearerServer(cast("Any", None), SecuritySettings({}, "CONTROLLER"))
     begun_s = process_time()
-    with pytest.raises(LoginError, match="not one of OAUTHBEARER"):
+    with pytest.raises(LoginError, match="not valid OAUTHBEARER"):
         server.answer(message)
     assert process_time() - begun_s < 0.5
 
@@ -53,5 +53,5 @@ async def test_keys_that_cannot_be_read_change_nothing(
     nursery.start_soon(keys.run)
     with pytest.raises(LoginError):
         keys.find("another")
-    await reported(caplog, "The keys for OAUTHBEARER stay as they are")
+    await reported(caplog, "Keeping the current OAUTHBEARER keys")
     assert keys.find(KEY_ID) is known

@@ -129,7 +129,7 @@ async def test_each_mechanism_gives_its_users_their_rights(
         (
             login("PLAIN", "admin", "guessed"),
             "invalid credentials",
-            "the password of admin is not that of the listener",
+            "the password of admin does not match the listener",
         ),
         (login("PLAIN", "bob", "guessed"), "invalid credentials", "there is no user bob: add user_bob"),
         (login("SCRAM-SHA-256", "alice", "guessed"), "invalid credentials", "the password of alice is wrong"),
@@ -157,7 +157,7 @@ async def test_a_mechanism_that_is_not_enabled(nursery: trio.Nursery, caplog: py
     with pytest.raises(HandshakeError, match="has no SASL mechanism SCRAM-SHA-256, but PLAIN"):
         async with logged_in(node, login("SCRAM-SHA-256", "alice", ALICES)):
             pass
-    await logged(caplog, "it asks for SASL mechanism SCRAM-SHA-256")
+    await logged(caplog, "the client requested the SASL mechanism SCRAM-SHA-256")
 
 
 async def test_a_client_that_does_not_log_in(
@@ -244,7 +244,7 @@ async def test_logging_in_again(nursery: trio.Nursery, caplog: pytest.LogCapture
         assert await again(admin, "admin") == 60_000
         assert await create_topic(admin) == ErrorCode.INVALID_REPLICATION_FACTOR
         assert await again(admin, "other") == ErrorCode.SASL_AUTHENTICATION_FAILED
-    await logged(caplog, "it logs in again as User:other, after User:admin")
+    await logged(caplog, "re-authentication cannot change the principal from User:admin to User:other")
     for settings, code in ((sasl(), ErrorCode.ILLEGAL_SASL_STATE), (sasl(connections_max_reauth_ms=1), None)):
         node = await serve_controller(nursery, **settings)
         async with logged_in(node, ADMIN) as admin:

@@ -52,16 +52,16 @@ async def test_all_else_of_tls(tmp_path: Path) -> None:
     cases: dict[str, dict[str, object]] = {
         "pykraft uses OpenSSL": {"ssl.cipher.suites": "TLS_AES_128_GCM_SHA256"},
         "TLSv1 is not one of TLSv1.2, TLSv1.3": {"ssl.enabled.protocols": "TLSv1,TLSv1.2"},
-        "it is one of none, requested, required": {"ssl.client.auth": "want"},
-        "has no certificates that can be read": {
+        "use one of none, requested, required": {"ssl.client.auth": "want"},
+        "has no readable certificates": {
             "ssl.client.auth": "required", "ssl.truststore.type": "PEM", "ssl.truststore.certificates": "nothing",
         },
         "remove one": {
             "ssl.client.auth": "required", "ssl.truststore.type": "PEM", "ssl.truststore.certificates": "both",
             "ssl.truststore.location": trust_file(tmp_path),
         },
-        "is no rule": {"ssl.principal.mapping.rules": "RULE:x"},
-        "is no regular expression": {"ssl.principal.mapping.rules": "RULE:(/x/"},
+        "is not a rule": {"ssl.principal.mapping.rules": "RULE:x"},
+        "is not a regular expression": {"ssl.principal.mapping.rules": "RULE:(/x/"},
     }  # fmt: skip
     for reason, settings in cases.items():
         assert reason in refusal("SSL", {**keys, **settings}), reason

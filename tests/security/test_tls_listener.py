@@ -121,7 +121,7 @@ async def test_a_client_without_tls(nursery: trio.Nursery, tmp_path: Path, caplo
     async with connected(node) as client:
         with pytest.raises(EOFError):
             await client.ask(HELLO)
-    await logged(caplog, "it speaks no TLS")
+    await logged(caplog, "does not use TLS")
 
 
 async def test_checks_of_the_port_are_not_reported(
@@ -137,9 +137,9 @@ async def test_checks_of_the_port_are_not_reported(
 @pytest.mark.parametrize(
     ("certificate", "reason"),
     [
-        (None, "it has no certificate"),
+        (None, "the client has no certificate"),
         (client_certificate("late", expired=True), "certificate has expired"),
-        (trustme.CA().issue_cert("stranger.example"), "put its CA into ssl.truststore"),
+        (trustme.CA().issue_cert("stranger.example"), "add its CA to ssl.truststore"),
     ],
     ids=["none", "expired", "of another CA"],
 )
@@ -162,10 +162,10 @@ async def test_a_client_that_refuses_the_controllers_certificate(
 ) -> None:
     node = await serve_controller(nursery, **tls(tmp_path, ssl_keystore_location=key_file(tmp_path, *names)))
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT) if names == (HOST,) else trusting()
-    with pytest.raises(HandshakeError, match="its certificate is refused"):
+    with pytest.raises(HandshakeError, match="certificate is rejected"):
         async with secured(node, context):
             pass
-    await logged(caplog, "it refuses the certificate of this side")
+    await logged(caplog, "the peer rejected pykraft's certificate")
 
 
 async def reported(caplog: pytest.LogCaptureFixture, text: str) -> None:
@@ -252,7 +252,7 @@ async def test_many_unfinished_handshakes_hold_up_nobody(
         mock_clock.jump(HANDSHAKE_S_MAX)
         for stream in half:
             assert await stream.receive_some() == b""
-    assert sum("takes longer than 10 s" in line for line in caplog.messages) == UNFINISHED
+    assert sum("took longer than 10 s" in line for line in caplog.messages) == UNFINISHED
 
 
 async def test_a_dynamic_config_holds_after_a_restart(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:

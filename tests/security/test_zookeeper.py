@@ -64,14 +64,14 @@ def test_who_does_not_log_in(login_file: dict[str, str]) -> None:
 
 def test_what_is_refused(login_file: dict[str, str]) -> None:
     cases = {
-        "needs a name at ZooKeeper": {"zookeeper.set.acl": "true"},
+        "needs authentication to ZooKeeper": {"zookeeper.set.acl": "true"},
         "cannot be read: No such file": {LOGIN_FILE: "/absent"},
-        f"Krb5LoginModule in Other: pykraft logs in with {DIGEST}": {
+        f"Krb5LoginModule in Other: pykraft supports only {DIGEST}": {
             **login_file, "zookeeper.sasl.clientconfig": "Other",
         },
         "needs both username and password in Nameless": {**login_file, "zookeeper.sasl.clientconfig": "Nameless"},
         "Broken in java.security.auth.login.config": {**login_file, "zookeeper.sasl.clientconfig": "Broken"},
-        "remove it": {"zookeeper.ssl.client.enable": "true", "zookeeper.ssl.crl.enable": "true"},
+        "remove the setting": {"zookeeper.ssl.client.enable": "true", "zookeeper.ssl.crl.enable": "true"},
     }  # fmt: skip
     for reason, settings in cases.items():
         with pytest.raises(SecurityError) as refused:

@@ -21,7 +21,7 @@ def test_a_file_can_be_rewound(tmp_path: Path, open_page: Open) -> None:
     expect(page.locator("header")).to_contain_text("Change 33 of 33")
     page.get_by_label("Moment").fill("22")
     expect(page.locator(".grid")).to_contain_text("controlled shutdown")
-    page.get_by_role("link", name="Without leader 1").click()
+    page.get_by_role("link", name="Offline 1").click()
     expect(page.locator(".grid tbody th")).to_have_text([re.compile("topic-1")])
     page.get_by_role("link", name="ACLs").click()
     page.keyboard.press("ArrowLeft")
@@ -76,4 +76,4 @@ def test_a_journal_can_be_attached_to_a_ticket(tmp_path: Path, open_page: Open) 
 def test_an_empty_log_is_said_to_be(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     (tmp_path / f"{0:020}.log").touch()
     assert main(["log", "view", "--export", str(tmp_path / "cluster.html"), str(tmp_path)]) == 2
-    assert "there is nothing in it" in capsys.readouterr().err
+    assert "nothing to export" in capsys.readouterr().err

@@ -53,7 +53,7 @@ def test_everything_shows_the_moment_of_the_slider(link: str, open_page: Open) -
 def test_a_link_keeps_moment_and_filter(link: str, open_page: Open) -> None:
     page = open_page(link)
     slide(page, SHUTDOWN_STEP)
-    page.get_by_role("link", name="Without leader 1").click()
+    page.get_by_role("link", name="Offline 1").click()
     expect(page.locator(".grid tbody th")).to_have_text([re.compile("topic-1")])
     expect(page).to_have_url(re.compile(r"\?at=86&only=leaderless$"))
     other = open_page(page.url)
@@ -103,7 +103,7 @@ def test_it_works_without_scripts(link: str, open_page: Open) -> None:
 def test_two_moments_can_be_compared(link: str, open_page: Open) -> None:
     page = open_page(link + "?at=60")
     page.get_by_role("link", name="Compare").click()
-    expect(page.locator(".moments")).to_contain_text("Choose the other moment")
+    expect(page.locator(".moments")).to_contain_text("Choose the point to compare with")
     slide(page, SHUTDOWN_STEP)
     compared = page.locator(".between")
     expect(compared).to_contain_text("From 09:29:49.942 to 09:29:50.196")

@@ -31,7 +31,7 @@ def test_it_shows_what_to_do_and_where_zookeeper_differs(cluster: MigratingClust
     write(cluster, "/config/users/u", '{"config":{"producer_byte_rate":"77"}}')
     row = page.locator(".znodes tr", has_text="/config/topics/old")
     expect(row).to_contain_text("by hand")
-    expect(page.locator(".znodes tr", has_text="/config/users/u")).to_contain_text("it may have secrets")
+    expect(page.locator(".znodes tr", has_text="/config/users/u")).to_contain_text("may contain secrets")
     assert "77" not in page.locator(".znodes").inner_text()
     check_readable(page)
     page.goto("about:blank")

@@ -100,7 +100,7 @@ async def test_a_request_for_a_lost_connection_is_not_sent_on_another(nursery: t
             with pytest.raises(ConnectionLossError):
                 await port.multi([Check("/", 0)])
             await port.session.wait_connected()
-            with pytest.raises(NotConnectedError, match="was lost: this one was not sent"):
+            with pytest.raises(NotConnectedError, match="was lost, so this transaction was not sent"):
                 await port._send(port._multi_request([Check("/", 0)]), sent.connection)
             assert server.asked[MULTI] == 2
     nursery.cancel_scope.cancel()
@@ -129,7 +129,7 @@ async def test_refused_credentials_are_reported_and_tried_again(
     credentials = (("digest", "u:p"),)
     with trio.fail_after(DEADLINE_S):
         config = ZooKeeperConfig(connect=server.address, credentials=credentials, connection_timeout_ms=500)
-        with pytest.raises(AuthError, match="check them"):
+        with pytest.raises(AuthError, match="check the JAAS file"):
             async with open_zookeeper(config):
                 pass
         monkeypatch.setattr(kazoo_port, "RESTART_INTERVAL_S", 0.05)

@@ -1,4 +1,4 @@
-"""A real ZooKeeper that takes TLS, or only clients that log in, or both."""
+"""A real ZooKeeper that takes TLS, or requires SASL authentication, or both."""
 
 from __future__ import annotations
 
@@ -45,4 +45,4 @@ async def test_a_secured_zookeeper(tmp_path: Path, kafka_class_path: str, protoc
                 assert isinstance(refused.value, AuthError)
                 assert "check them" in str(refused.value)
             elif not lab.security.protocol.has_tls:
-                assert "only clients that log in" in str(refused.value)
+                assert "requires SASL authentication" in str(refused.value)

@@ -112,7 +112,7 @@ async function follow() {
       const { version } = await ask(`more?version=${view.dataset.version}`);
       if (String(version) !== view.dataset.version) await show(place(), "none");
     } catch {
-      notice.textContent = "pykraft does not answer any more: start it again to go on";
+      notice.textContent = "pykraft no longer responds: restart it to continue";
       await new Promise((resolve) => { setTimeout(resolve, RETRY_MS); });
     }
   }
