@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 from pykraft.cli.common import CANNOT_RUN, DONE, UsageError, alias, host_port, load_properties, set_up_logging
 from pykraft.errors import is_expected, root_causes
 from pykraft.gate import KilledError
+from pykraft.server.event_loop import favour_event_loop, importing
 
 if TYPE_CHECKING:
     from pykraft.controller.configs.controller_config import ControllerConfig
@@ -110,6 +111,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help="serve a web page with the cluster's metadata, requests and responses. The `ready` event has the link",
     )  # fmt: skip
     alias(parser, "--release", "--release-version")
+    alias(parser, "--cluster-id", "--c")
     parser.set_defaults(func=run)
 
 
@@ -121,14 +123,13 @@ def _key_value(text: str) -> tuple[str, str]:
 
 
 def run(options: argparse.Namespace) -> int:
-    """Run the controller; 0 after SIGTERM or SIGINT, 2 when it cannot start or go on."""
-    from pykraft.server.event_loop import favour_event_loop
+    """Run the controller. Returns 0 after SIGTERM or SIGINT, and 2 when the controller cannot start or fails."""
+    favour_event_loop()
+    with importing():
+        import trio
 
-    favour_event_loop()  # Before the imports, in which the garbage collector finds nothing either.
-
-    import trio
-
-    from pykraft.server.events import EventWriter
+        import pykraft.server.node  # noqa: F401 - every run needs it; see `_serve`
+        from pykraft.server.events import EventWriter
 
     set_up_logging()
     emit = EventWriter(sys.stdout.buffer)
@@ -136,7 +137,7 @@ def run(options: argparse.Namespace) -> int:
     try:
         trio.run(_main, options, emit)
     except* KilledError:
-        os.kill(os.getpid(), signal.SIGKILL)  # So that whoever watches this process sees what the rule wanted.
+        os.kill(os.getpid(), signal.SIGKILL)  # The parent process must see the crash that the rule injects.
     except* Exception as errors:
         failed = True
         _report(errors)
@@ -182,12 +183,12 @@ async def _serve(options: argparse.Namespace, config: ControllerConfig, settings
 
 
 def read_token(path: Path | None) -> str | None:
-    """The token in a file, None without one. Raises UsageError, OSError."""
+    """Return the token in a file, or None without a file. Raises UsageError, OSError."""
     if path is None:
         return None
     token = path.read_text("utf-8").strip()
     if not token:
-        raise UsageError(f"{path} is empty: write a token into it")
+        raise UsageError(f"{path} is empty: write a token into the file")
     return token
 
 

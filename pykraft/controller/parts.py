@@ -1,7 +1,7 @@
-"""Long operations do their work in parts, so that others need not wait for all of it.
+"""Splits a long operation into time slices ("parts"), so that other operations need not wait for all of it.
 
-An operation is a generator then: it yields where others may have their turn, and goes on with the metadata as they are
-after that. Small requests are worked out in one part.
+The operation is a generator: it yields where others may run, and continues with the metadata as they are afterwards. A
+small request takes one time slice. pykraft.server.scheduler decides when the next one runs.
 """
 
 from __future__ import annotations
@@ -26,24 +26,24 @@ Judge: TypeAlias = Callable[[OperationContext], Callable[[EntryT], Records]]
 Parts: TypeAlias = Generator[None, None, T]
 
 PART_US: Final = 25_000
-"""How long a part may take, by these estimates:"""
+"""How long a time slice may take, by these estimates:"""
 JUDGED_US: Final = 10
 """for an entry of a request, which costs 5 to 20 µs,"""
 WRITTEN_US: Final = 6
 """for a record that is encoded and applied,"""
 ANSWERED_US: Final = 1
-"""and for the answer to an entry."""
+"""and for the response to an entry."""
 
 
 class Refusal(msgspec.Struct, frozen=True, gc=False):
-    """What an ApiError says. The error itself would keep the frames that it passed."""
+    """The code and message of an ApiError. The error itself would keep its stack frames alive."""
 
     code: ErrorCode
     message: str
 
 
 class Turn:
-    """The part that an operation is in: `ctx` has the metadata as they are now."""
+    """The current time slice of an operation: `ctx` has the metadata as they are now."""
 
     def __init__(self, ctx: OperationContext) -> None:
         self.ctx = ctx
@@ -101,7 +101,7 @@ def judged(
     entry may depend on another one. `admit` may refuse an entry when its records are to be written: it is called once
     for each.
 
-    What is refused in one of many parts has its answer. What is written is judged again when the metadata have changed
+    What is refused in one of many parts stays rejected. What is written is judged again when the metadata have changed
     since the first part; if only partitions have other leaders or replicas, only where `reads_partitions`. Raises
     TooManyRecordsError.
     """

@@ -1,8 +1,8 @@
 """Contains the failures of diagnostics: code that only reports on a node must never end the node or fail a request.
 
-Events, refusal reports, metrics, the journal, the control interface and the page are attached through these wrappers,
-which log an exception with its traceback. `Writer` does the same for its publishers. Cancellation and a crash that a
-fault rule injects are no `Exception`, and pass.
+Events, reports of rejected brokers, metrics, the journal, the control interface and the page are attached through
+these wrappers, which log an exception with its traceback. `Writer` does the same for its publishers. Cancellation and a
+crash that a fault rule injects are no `Exception`, and pass.
 """
 
 from __future__ import annotations

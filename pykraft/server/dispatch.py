@@ -36,16 +36,16 @@ log = logging.getLogger(__name__)
 T = TypeVar("T")
 
 ERROR_MESSAGE_MAX: Final = 1_000
-_BEFORE_LOGIN: Final = (ApiKey.API_VERSIONS, ApiKey.SASL_HANDSHAKE, ApiKey.SASL_AUTHENTICATE)
+_BEFORE_AUTHENTICATION: Final = (ApiKey.API_VERSIONS, ApiKey.SASL_HANDSHAKE, ApiKey.SASL_AUTHENTICATE)
 
 
 class BadRequestError(PykraftError):
-    """A request that Kafka answers by closing the connection; the message says what it was and what to do."""
+    """A request for which Kafka closes the connection. The message names the request and says what to do."""
 
 
 class Connection(msgspec.Struct):
-    """One accepted connection: the peer as `host:port`, the listener it came in on, whom its certificate names, and its
-    login where the listener has SASL."""
+    """One accepted connection: the peer as `host:port`, the listener's name, the principal of the peer's certificate,
+    and the SASL exchange if the listener has SASL."""
 
     peer: str
     host: str
@@ -55,21 +55,21 @@ class Connection(msgspec.Struct):
 
     @property
     def principal(self) -> str:
-        """Who the peer proved to be."""
+        """The authenticated principal."""
         return self.certified if self.login is None or self.login.identity is None else self.login.identity.principal
 
     @property
     def has_token(self) -> bool:
-        """Whether a delegation token proved it."""
+        """Whether the peer authenticated with a delegation token."""
         return self.login is not None and self.login.identity is not None and self.login.identity.by_token
 
     @property
-    def must_log_in(self) -> bool:
-        """Whether the peer still has to log in."""
+    def must_authenticate(self) -> bool:
+        """Whether the peer still has to authenticate."""
         return self.login is not None and self.login.identity is None
 
 
-class Answer(NamedTuple):
+class EncodedResponse(NamedTuple):
     """A response, decoded and as a frame, and the error of the whole request."""
 
     response: Any
@@ -82,8 +82,8 @@ class Answer(NamedTuple):
         return getattr(self.response, "throttle_time_ms", 0)
 
 
-async def answer(services: Services, request: KafkaRequest, connection: Connection) -> Answer:
-    """The response to a request. Raises BadRequestError where Kafka closes the connection."""
+async def handle_request(services: Services, request: KafkaRequest, connection: Connection) -> EncodedResponse:
+    """Return the response to a request. Raises BadRequestError where Kafka closes the connection."""
     frame = request.frame
     is_large_request.set(len(frame) > SMALL_REQUEST_BYTES_MAX)
     header, position = request_header(frame)
@@ -95,15 +95,14 @@ async def answer(services: Services, request: KafkaRequest, connection: Connecti
         token_authenticated=connection.has_token,
         listener=connection.listener,
     )
-    if connection.login is not None and key not in _BEFORE_LOGIN:
-        _check_login(connection.login, key, services.now_ms())
+    if connection.login is not None and key not in _BEFORE_AUTHENTICATION:
+        _check_authenticated(connection.login, key, services.now_ms())
     versions = services.apis.get(key)
     if versions is None:
         raise BadRequestError(f"{key.name} is not offered on a controller listener; send it to a broker")
     if not versions[0] <= version <= versions[1] and key is not ApiKey.API_VERSIONS:
         raise BadRequestError(
-            f"{key.name} version {version}, this controller has {versions[0]} to {versions[1]}; ask with ApiVersions"
-            " first"
+            f"{key.name} version {version}, this controller has {versions[0]} to {versions[1]}; send ApiVersions first"
         )
     if key is ApiKey.API_VERSIONS and not versions[0] <= version <= versions[1]:
         body: Any = None
@@ -115,13 +114,13 @@ async def answer(services: Services, request: KafkaRequest, connection: Connecti
                 f"{key.name} version {version} cannot be decoded ({error}); the sender's codec is at fault"
             ) from error
     context = RequestContext(services, key, version, requester, connection.peer, connection.login)
-    answered = answer_decoded(context, header.correlation_id, body, request)
-    del body  # It can be large, and nobody needs it when the answer is encoded.
-    return await answered
+    handling = handle_decoded(context, header.correlation_id, body, request)
+    del body  # It can be large, and nobody needs it when the response is encoded.
+    return await handling
 
 
-def _check_login(login: Login, key: ApiKey, now_ms: int) -> None:
-    """Raises BadRequestError for a peer that has not logged in, or not again in time."""
+def _check_authenticated(login: Login, key: ApiKey, now_ms: int) -> None:
+    """Raises BadRequestError for a peer that has not authenticated, or not re-authenticated in time."""
     if login.identity is None:
         raise BadRequestError(
             f"{key.name} before a login, which this listener needs: give the client security.protocol=SASL_PLAINTEXT,"
@@ -169,29 +168,31 @@ def request_header(frame: bytes) -> tuple[RequestHeaderData, int]:
     return header, position
 
 
-async def answer_decoded(context: RequestContext, correlation_id: int, body: Any, request: KafkaRequest) -> Answer:
+async def handle_decoded(
+    context: RequestContext, correlation_id: int, body: Any, request: KafkaRequest
+) -> EncodedResponse:
     """Call the handler, unless the request has an error already; an error of the whole request is placed where Kafka's
     getErrorResponse has it. `body` is what `request` holds."""
     services = context.services
     handle, place_error, _, needed, _ = services.handler(context.api_key)
-    code, refused = ErrorCode.NONE, None
+    code, rejected = ErrorCode.NONE, None
     try:
         if request.error:
-            raise ApiError(request.error, _asked_for(request.error))
+            raise ApiError(request.error, _injected(request.error))
         if needed is not None:
             context.check_cluster_operation(needed)
         response = await handle(context, body)
     except ApiError as error:
         code = error.code
-        refused = RequestError(error.code, error.message)
+        rejected = RequestError(error.code, error.message)
     except (BadRequestError, UnansweredError):
         raise
     except Exception:
         log.exception("Unexpected error handling request %s from %s", context.api_key.name, context.requester)
         code = ErrorCode.UNKNOWN_SERVER_ERROR
-        refused = RequestError(code, None)
-    if refused is not None:
-        response = await _in_thread_if_large(partial(place_error, context, body, refused))
+        rejected = RequestError(code, None)
+    if rejected is not None:
+        response = await _in_thread_if_large(partial(place_error, context, body, rejected))
     version = context.api_version
     if context.api_key is ApiKey.API_VERSIONS and body is None:
         version = 0
@@ -205,15 +206,15 @@ async def answer_decoded(context: RequestContext, correlation_id: int, body: Any
             shorten_error_messages(response)
             return encode_response(context.api_key, version, correlation_id, response)
 
-    return Answer(response, await _in_thread_if_large(encode), code)
+    return EncodedResponse(response, await _in_thread_if_large(encode), code)
 
 
-def _asked_for(error: ErrorCode) -> str:
-    return f"{error.name} was asked for by a fault rule."
+def _injected(error: ErrorCode) -> str:
+    return f"{error.name} was injected by a fault rule."
 
 
 def refusal(request: KafkaRequest) -> bytes:
-    """The response to a request that a proxy refuses with its `error`. Raises BadRequestError."""
+    """Return the response to a request that a proxy rejects with its `error`. Raises BadRequestError."""
     header, position = request_header(request.frame)
     key, version = ApiKey(header.request_api_key), header.request_api_version
     try:
@@ -222,7 +223,7 @@ def refusal(request: KafkaRequest) -> bytes:
         raise BadRequestError(f"{key.name} version {version} cannot be decoded: {error}") from error
     # No handler places errors with more than the API and its version.
     context = RequestContext(cast("Services", None), key, version, Requester(client_id=header.client_id), request.peer)
-    response = handler(key).place_error(context, body, RequestError(request.error, _asked_for(request.error)))
+    response = handler(key).place_error(context, body, RequestError(request.error, _injected(request.error)))
     return encode_response(key, version, header.correlation_id, response)
 
 

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import gc
 import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Final
 
 COLLECTED_OBJECTS_MIN: Final = 20_000
@@ -14,7 +16,18 @@ requests are worked on takes the loop 5 ms."""
 
 
 def favour_event_loop() -> None:
-    """For a process that answers others while its worker threads have much to do."""
+    """Tune the interpreter for a process that must respond quickly while its worker threads are busy."""
     # These create tens of thousands of objects and drop them again: collecting meanwhile finds no garbage.
     gc.set_threshold(COLLECTED_OBJECTS_MIN, *gc.get_threshold()[1:])
     sys.setswitchinterval(SWITCH_INTERVAL_S)
+
+
+@contextmanager
+def importing() -> Iterator[None]:
+    """Keep the garbage collector from scanning the modules that the block imports, now and later."""
+    gc.disable()
+    try:
+        yield
+    finally:
+        gc.freeze()
+        gc.enable()

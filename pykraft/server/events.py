@@ -20,7 +20,7 @@ log = logging.getLogger(__name__)
 EVENTS_QUEUED_MAX: Final = 1_000
 LOG_LINES_QUEUED_MAX: Final = 10_000
 MESSAGE_LENGTH_MAX: Final = 10_000
-"""A peer that has not logged in can choose a name of 500 KB, which the log quotes."""
+"""A peer that has not authenticated can choose a name of 500 KB, which the log quotes."""
 CLOSE_WAIT_S = 2.0
 
 
@@ -33,23 +33,21 @@ class Event(NamedTuple):
 
 EVENTS: Final[Mapping[str, Event]] = {
     "ready": Event(
-        "it listens, and knows the leader",
+        "the controller listens and knows the leader",
         ("node_id", "cluster_id", "listener", "metrics", "control", "control_token", "ui", "epoch", "end_offset"),
     ),
-    "leader": Event("it leads the cluster, in this epoch", ("epoch",)),
-    "broker_registered": Event("a broker has started", ("broker_id", "is_migrating_zk_broker", "epoch", "recorded")),
+    "leader": Event("the controller has become the active controller of this epoch", ("epoch",)),
+    "broker_registered": Event("a broker has registered", ("broker_id", "is_migrating_zk_broker", "epoch", "recorded")),
     "broker_refused": Event(
-        "a broker tries to join and cannot, and why: it has another cluster id, for instance", ("broker_id", "reason")
+        "a broker cannot join the cluster, for instance because of a wrong cluster id", ("broker_id", "reason")
     ),
-    "broker_unfenced": Event("the broker has read the metadata and serves clients", ("broker_id",)),
-    "broker_fenced": Event(
-        "its heartbeats stopped, or it asked for it: other brokers take over its partitions", ("broker_id",)
-    ),
-    "broker_unregistered": Event("it was removed from the cluster", ("broker_id",)),
-    "migration_state": Event("the migration from ZooKeeper took a step", ("state", "previous", "time_ms")),
-    "migration_waiting": Event("the migration cannot go on, and why", ("reason",)),
+    "broker_unfenced": Event("a broker has caught up with the metadata and serves clients", ("broker_id",)),
+    "broker_fenced": Event("a broker's session expired, or the broker requested fencing", ("broker_id",)),
+    "broker_unregistered": Event("a broker was removed from the cluster", ("broker_id",)),
+    "migration_state": Event("the migration driver has changed its state", ("state", "previous", "time_ms")),
+    "migration_waiting": Event("the migration is blocked", ("reason",)),
     "migration_copied": Event(
-        "the metadata of ZooKeeper is in the log",
+        "the metadata was copied from ZooKeeper to the log",
         ("records", "batches", "topics", "partitions", "duration_ms", "read_ms"),
     ),
     "zk_writes": Event("changes were written to ZooKeeper", ("operations", "offset", "lag", "duration_ms", "snapshot")),

@@ -1,4 +1,4 @@
-"""Brokers that a test takes out of the cluster."""
+"""Fences brokers on behalf of a test."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from pykraft.server.writer import Writer
 
 
 class FencedBrokers:
-    """Ends the sessions of brokers, and has `rules` keep some out until they may come back."""
+    """Ends the sessions of brokers, and adds rules that keep held brokers fenced."""
 
     def __init__(self, rules: Rules) -> None:
         self._rules = rules

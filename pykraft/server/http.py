@@ -1,7 +1,7 @@
 """An HTTP/1.1 server for JSON, pages and metrics, small enough to stand beside a controller.
 
 When there are too many connections, a new one takes the place of the one that has kept the server waiting the longest:
-for a request, or for room to write an answer.
+for a request, or for room to write a response.
 """
 
 from __future__ import annotations
@@ -27,12 +27,12 @@ CONNECTIONS_MAX: Final = 100
 HEAD_BYTES_MAX: Final = 16 * 1024
 BODY_BYTES_MAX: Final = 256 * 1024
 WAITING_S_MAX: Final = 60.0
-"""How long a client may take to send a request or to read an answer, and keep a connection that it does not use."""
+"""How long a client may take to send a request or to read a response, and keep a connection that it does not use."""
 RECEIVE_BYTES_MAX: Final = 64 * 1024
 
 
 class HttpError(PykraftError):
-    """A request that is refused; the message is for its sender, and so are `details`."""
+    """A request that is rejected. The message and `details` go to the client."""
 
     def __init__(self, status: HTTPStatus, message: str, **details: object) -> None:
         super().__init__(message)
@@ -52,28 +52,27 @@ class HttpRequest:
 
 @dataclass(frozen=True, slots=True)
 class Content:
-    """An answer that is no JSON. `type` is its media type."""
+    """A response that is not JSON. `type` is its media type."""
 
     type: str
     body: bytes
     headers: Mapping[str, str] = field(default_factory=dict)
 
 
-Answer: TypeAlias = Callable[[HttpRequest], Awaitable[object]]
-"""Gives the answer: Content, or what it has as JSON, None for an empty object. Raises HttpError."""
+Handle: TypeAlias = Callable[[HttpRequest], Awaitable[object]]
+"""Returns the response: Content, a value to encode as JSON, or None for an empty object. Raises HttpError."""
 
 
 class HttpServer:
-    """Answers with what `answer` gives. With a `token`, only requests that have it: `Authorization: Bearer TOKEN`, or
-    as the first part of their path, for browsers.
+    """Serves the responses of `handle`. With a `token`, a request needs `Authorization: Bearer TOKEN` or, for browsers,
+    the token as the first part of its path.
 
-    Without one, requests that a web page makes are refused unless it came from here: it could be anyone's. What
-    `is_public` anybody may ask.
+    Without a token, requests from other web pages are rejected. With `is_public`, every request is accepted.
     """
 
-    def __init__(self, answer: Answer, token: str | None, *, is_public: bool = False) -> None:
+    def __init__(self, handle: Handle, token: str | None, *, is_public: bool = False) -> None:
         self._is_public = is_public
-        self._answer = answer
+        self._handle = handle
         self._token = token
         self._connections = 0
         self._waiting: dict[trio.CancelScope, None] = {}
@@ -84,12 +83,12 @@ class HttpServer:
         await trio.serve_listeners(self.talk, listeners)
 
     async def talk(self, stream: trio.abc.Stream) -> None:
-        """Answer the requests of a connection until it ends."""
+        """Handle the requests of a connection until it ends."""
         async with stream:
             if self._connections >= CONNECTIONS_MAX:
                 oldest = next(iter(self._waiting), None)
                 if oldest is None:
-                    log.warning("HTTP: connection refused: %d are in use", self._connections)
+                    log.warning("HTTP: connection rejected: %d connections are in use", self._connections)
                     return
                 del self._waiting[oldest]
                 oldest.cancel()
@@ -137,7 +136,7 @@ class HttpServer:
             else:
                 self._check_sender({name: value.decode("latin-1") for name, value in head.headers})
             content = msgspec.json.decode(body) if body else None
-            answer = await self._answer(HttpRequest(method, parts, dict(parse_qsl(query, True)), content))
+            response = await self._handle(HttpRequest(method, parts, dict(parse_qsl(query, True)), content))
         except HttpError:
             raise
         except (msgspec.DecodeError, RecursionError) as error:
@@ -145,10 +144,10 @@ class HttpServer:
         except Exception:
             log.exception("HTTP: %s /%s failed", method, "/".join(parts))  # without the token
             raise HttpError(HTTPStatus.INTERNAL_SERVER_ERROR, "unexpected error, see the controller's log") from None
-        return HTTPStatus.OK, {} if answer is None else answer
+        return HTTPStatus.OK, {} if response is None else response
 
     def _check_sender(self, headers: Mapping[bytes, str]) -> None:
-        """Raises HttpError for a sender that may not ask."""
+        """Raises HttpError for a client that is not allowed."""
         if self._is_public:
             return
         if self._token is not None:
@@ -160,7 +159,7 @@ class HttpServer:
         if headers.get(b"origin", f"http://{host}") != f"http://{host}" or not _is_local(host):
             raise HttpError(
                 HTTPStatus.FORBIDDEN,
-                "only with a token, unless the URL has localhost or 127.0.0.1 and no other web page asks",
+                "without a token, the URL must name localhost or 127.0.0.1, and no other web page may send the request",
             )
 
 
@@ -181,7 +180,7 @@ def _is_local(host: str) -> bool:
 
 
 class _Connection:
-    """Reads requests from a stream and writes answers."""
+    """Reads requests from a stream and writes responses."""
 
     def __init__(self, stream: trio.abc.Stream) -> None:
         self._stream = stream
@@ -189,7 +188,7 @@ class _Connection:
         self._wants_body = True
 
     async def read(self) -> tuple[h11.Request, bytes] | None:
-        """The next request and its body; None when there is no more. Raises HttpError for one that is refused."""
+        """The next request and its body; None when there is no more. Raises HttpError for a rejected request."""
         http, head, body = self._http, None, bytearray()
         while True:
             try:
@@ -217,7 +216,7 @@ class _Connection:
                     return None
 
     async def write(self, status: HTTPStatus, body: object) -> bool:
-        """Send an answer; whether the connection can be used for another request."""
+        """Send a response, and return whether the connection can be used for another request."""
         http = self._http
         if not isinstance(body, Content):
             body = Content("application/json", msgspec.json.encode(body) + b"\n")

@@ -43,13 +43,13 @@ class Metrics(Collector):
         ProcessCollector(registry=self._registry)
         self._requests = Counter(
             "kafka_network_requestmetrics_requests",
-            "Requests answered, by API and version.",
+            "Requests handled, by API and version.",
             ["request", "version"],
             registry=self._registry,
         )
         self._times = Histogram(
             "kafka_network_requestmetrics_totaltimems",
-            "How long an answer took, in ms, by API.",
+            "Time from request to response in ms, by API.",
             ["request"],
             registry=self._registry,
             buckets=TIMES_MS,
@@ -64,19 +64,19 @@ class Metrics(Collector):
         self._image = image
 
     def record_request(self, frame: bytes, duration_s: float) -> None:
-        """Count a request that took so long to answer."""
+        """Count a request and the time until its response."""
         header = decode_request_header(frame)[0]
         name, form = api_name(header.request_api_key), request_class(header.request_api_key)
         version = header.request_api_version
-        # ApiVersions of an unknown version is answered in version 0. Otherwise anybody could add 65 000 metrics.
+        # ApiVersions of an unknown version gets a response in version 0. Otherwise anybody could add 65 000 metrics.
         self._requests.labels(name, version if form.MIN_VERSION <= version <= form.MAX_VERSION else 0).inc()
         self._times.labels(name).observe(duration_s * 1000)
 
     async def serve(self, listeners: list[trio.SocketListener]) -> None:
-        """Answer `/metrics`, `/healthz` and `/readyz` to anybody, until cancelled."""
-        await HttpServer(self._answer, None, is_public=True).serve(listeners)
+        """Serve `/metrics`, `/healthz` and `/readyz` without authentication, until cancelled."""
+        await HttpServer(self._handle, None, is_public=True).serve(listeners)
 
-    async def _answer(self, request: HttpRequest) -> object:
+    async def _handle(self, request: HttpRequest) -> object:
         match request.method, request.path:
             case "GET", ("metrics",):
                 return Content(CONTENT_TYPE_PLAIN_0_0_4, generate_latest(self._registry))
@@ -87,7 +87,7 @@ class Metrics(Collector):
                     raise HttpError(HTTPStatus.SERVICE_UNAVAILABLE, "the quorum has no leader yet")
                 return {"status": "ok", "leader": self._quorum.leader_id}
             case _:
-                raise HttpError(HTTPStatus.NOT_FOUND, "there are GET /metrics, /healthz and /readyz")
+                raise HttpError(HTTPStatus.NOT_FOUND, "the routes are GET /metrics, /healthz and /readyz")
 
     def collect(self) -> Iterator[Metric]:
         """The gauges as they are now."""

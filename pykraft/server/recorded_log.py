@@ -170,27 +170,27 @@ class ServedQuorum:
         self._moved = trio.Event()
 
     async def ask(self, request: RaftRequest, api_version: int, listener: str) -> RaftResponse:
-        """The answer to a Fetch; no other request of the quorum is offered."""
+        """Return the response to a Fetch; no other request of the quorum is offered."""
         assert isinstance(request, FetchRequestData)
         if request.cluster_id is not None and request.cluster_id != self._cluster_id:
             return FetchResponseData(error_code=ErrorCode.INCONSISTENT_CLUSTER_ID)
         if not responses.fetches_metadata_partition(request):
             return FetchResponseData(error_code=ErrorCode.INVALID_REQUEST)
-        asked = request.topics[0].partitions[0]
-        if asked.current_leader_epoch != self.epoch:
-            is_old = asked.current_leader_epoch < self.epoch
+        wanted = request.topics[0].partitions[0]
+        if wanted.current_leader_epoch != self.epoch:
+            is_old = wanted.current_leader_epoch < self.epoch
             error = ErrorCode.FENCED_LEADER_EPOCH if is_old else ErrorCode.UNKNOWN_LEADER_EPOCH
-            return self._answer(api_version, error)
-        verdict = fetch_verdict(self._log, asked.fetch_offset, asked.last_fetched_epoch)
+            return self._response(api_version, error)
+        verdict = fetch_verdict(self._log, wanted.fetch_offset, wanted.last_fetched_epoch)
         if not isinstance(verdict, Valid):
-            return self._answer(api_version, ErrorCode.NONE, verdict)
-        if asked.fetch_offset >= self._log.end_offset:
+            return self._response(api_version, ErrorCode.NONE, verdict)
+        if wanted.fetch_offset >= self._log.end_offset:
             with trio.move_on_after(max(0, request.max_wait_ms) / 1000):
                 await self._moved.wait()
-        response = self._answer(api_version, ErrorCode.NONE)
-        if asked.fetch_offset < self._log.end_offset:
+        response = self._response(api_version, ErrorCode.NONE)
+        if wanted.fetch_offset < self._log.end_offset:
             partition = response.responses[0].partitions[0]
-            partition.records = self._log.read(asked.fetch_offset, min(request.max_bytes, FETCH_BYTES_MAX))
+            partition.records = self._log.read(wanted.fetch_offset, min(request.max_bytes, FETCH_BYTES_MAX))
         return response
 
     async def change_voters(self, request: object, writer: MetadataWriter) -> None:
@@ -199,7 +199,7 @@ class ServedQuorum:
     async def upgrade_kraft_version(self, writer: MetadataWriter) -> None:
         raise _no_changes()
 
-    def _answer(self, api_version: int, error: ErrorCode, verdict: Verdict | None = None) -> FetchResponseData:
+    def _response(self, api_version: int, error: ErrorCode, verdict: Verdict | None = None) -> FetchResponseData:
         leader = self._leader if api_version >= 17 else msgspec.structs.replace(self._leader, endpoint=None)
         return responses.fetch(
             leader, error, log_start_offset=self._log.start_offset, high_watermark=self._log.end_offset, verdict=verdict
@@ -224,7 +224,7 @@ def _no_changes() -> ApiError:
 
 
 class RecordedBrokers:
-    """Answers registrations with the epochs in the log, and heartbeats with what the broker wants."""
+    """Gives a registering broker its recorded epoch, and grants the state that a heartbeat requests."""
 
     def __init__(self, image: MetadataImage, served: ServedLog, cluster_id: str, emit: Emit) -> None:
         self._image = image

@@ -41,7 +41,7 @@ class Refusals:
         self._registering: set[int] = set()
 
     def report(self, broker_id: int, host: str, reason: str) -> None:
-        """Log and emit why a broker was refused, unless that was done lately."""
+        """Log and emit why a broker was rejected, unless that was done lately."""
         key, now_ms = (broker_id, reason), monotonic_ms()
         if now_ms < self._reported.get(key, now_ms - REPEAT_MS) + REPEAT_MS:
             return
@@ -52,7 +52,7 @@ class Refusals:
         self._emit("broker_refused", broker_id=broker_id, reason=reason)
 
     def note_fetch(self, request: FetchRequestData, error: int, host: str) -> None:
-        """Find out from a Fetch, and the error that it was answered with, whether its sender can join."""
+        """Find out from a Fetch, and the error of its response, whether its sender can join."""
         node = request.replica_id if request.replica_id != -1 else request.replica_state.replica_id
         if node < 0:
             return
@@ -69,11 +69,11 @@ class Refusals:
             self._readers.setdefault(node, (monotonic_ms(), host))
 
     def note_registration(self, frame: bytes) -> None:
-        """Find out from a BrokerRegistration who asks for it. A fault rule may keep it from being handled.
+        """Note the sender of a BrokerRegistration, before a fault rule can keep it from being handled.
 
         Only the id is read, with which every version begins: the rest can be as large as a request may be.
         """
-        with suppress(ProtocolError):  # Who sent it gets an answer.
+        with suppress(ProtocolError):  # The handler reports that to the sender.
             position = decode_request_header(frame)[2]
             broker_id = int.from_bytes(frame[position : position + BROKER_ID_BYTES], "big", signed=True)
             self._readers.pop(broker_id, None)

@@ -1,6 +1,6 @@
 """The handler of each API, and the decorator that registers it.
 
-The module `pykraft.server.handlers.create_topics` answers CREATE_TOPICS; it is imported with the first such request.
+The module `pykraft.server.handlers.create_topics` handles CREATE_TOPICS; it is imported with the first such request.
 """
 
 from __future__ import annotations

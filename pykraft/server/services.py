@@ -95,7 +95,7 @@ class Quorum(Protocol):
         """Where clients of this listener reach the leader, None when that is unknown."""
 
     async def ask(self, request: RaftRequest, api_version: int, listener: str) -> RaftResponse:
-        """The answer to a Fetch, Vote, BeginQuorumEpoch, EndQuorumEpoch or DescribeQuorum; a Fetch may wait."""
+        """Handle a Fetch, Vote, BeginQuorumEpoch, EndQuorumEpoch or DescribeQuorum; a Fetch may wait."""
 
     async def change_voters(
         self,
@@ -139,8 +139,8 @@ class FinalizedFeatures:
 
 class Services(msgspec.Struct, frozen=True):
     """What handlers may use. `endpoint` is where others reach the listener; `apis` has the (lowest, highest) version
-    of each API offered, `handler` what answers it; `now_ms` is the wall clock, in ms since 1970, and never goes back.
-    Every message passes `gate`. A recorded log refuses nobody and has no `refusals`.
+    of each API offered, `handler` finds its handler; `now_ms` is the wall clock, in ms since 1970, and never goes back.
+    Every message passes `gate`. A recorded log rejects no broker and has no `refusals`.
     """
 
     config: ControllerConfig
@@ -161,8 +161,8 @@ class Services(msgspec.Struct, frozen=True):
 
 
 class RequestContext(msgspec.Struct, frozen=True):
-    """A request as handlers see it: what they may use, the API and its version, who asks, the other side of the
-    connection as `host:port`, and its login where the listener has SASL."""
+    """A request as handlers see it: the services, the API and its version, the requester, the peer as `host:port`,
+    and the SASL exchange if the listener has SASL."""
 
     services: Services
     api_key: ApiKey
@@ -211,7 +211,7 @@ CheckBody: TypeAlias = Callable[..., None]
 
 
 class Handler(NamedTuple):
-    """How an API is answered.
+    """How an API is handled.
 
     `place_error` places an error of the whole request in the response (Kafka's getErrorResponse); `check_body` refuses
     a body that decodes but that Kafka does not parse. `needs` is the cluster operation that the requester must be

@@ -1,4 +1,4 @@
-"""Limits the memory for answers that their readers have not taken yet."""
+"""Limits the memory for responses that their clients have not read yet."""
 
 from __future__ import annotations
 
@@ -8,24 +8,24 @@ import trio
 
 UNSENT_BYTES_MAX: Final = 32 * 1024 * 1024
 RECORDS_BYTES_MAX: Final = 1024 * 1024
-"""Kafka sends up to 8 MB, from the page cache. Here each answer is copied several times while others wait."""
+"""Kafka sends up to 8 MB, from the page cache. Here each response is copied several times while others wait."""
 RECORDS_BYTES_MIN: Final = 64 * 1024
 
 
 class UnsentAnswers:
-    """Counts the bytes of answers that are being sent. The more there are, the fewer records a new answer gets.
+    """Counts the bytes of responses that are being sent. The more there are, the fewer records a new response gets.
 
-    So one reader gets RECORDS_BYTES_MAX at a time, and many that do not read their answers take not much more than
+    So one reader gets RECORDS_BYTES_MAX at a time, and many that do not read their responses take not much more than
     UNSENT_BYTES_MAX together. Readers fetch what is left with their next request.
     """
 
     def __init__(self) -> None:
         self.size = 0
-        """Bytes of the answers that are being sent."""
+        """Bytes of the responses that are being sent."""
         self.reading = trio.Lock()
-        """To be held while records are read from the disk: two answers must not take the same room."""
+        """To be held while records are read from the disk: two responses must not take the same room."""
 
     @property
     def records_bytes_max(self) -> int:
-        """How many bytes of records the next answer may have."""
+        """How many bytes of records the next response may have."""
         return max((UNSENT_BYTES_MAX - self.size) * RECORDS_BYTES_MAX // UNSENT_BYTES_MAX, RECORDS_BYTES_MIN)

@@ -1,4 +1,4 @@
-"""Worker threads for what requests cost. They are not those that the log needs for each append: trio has 40 for all."""
+"""Worker threads for requests, limited separately so that they never use up the 40 of trio that the log needs."""
 
 from __future__ import annotations
 
@@ -28,6 +28,6 @@ class WorkerThreads:
 
 
 LARGE_REQUESTS: Final = WorkerThreads(1)
-"""Where large requests are decoded and answered, one at a time."""
+"""Decodes large requests and encodes their responses, one at a time."""
 HOST_NAMES: Final = WorkerThreads(10)
-"""Where names are resolved. That can take half a minute each."""
+"""Resolves host names, each of which can take half a minute."""

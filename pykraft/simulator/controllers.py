@@ -37,7 +37,7 @@ LEADER_CHANGE: Final = 2
 
 
 class MigrationWorld(World, Protocol):
-    """What surrounds a controller that migrates."""
+    """The environment of a migrating controller."""
 
     batches: dict[int, Batch | None]
     """By the value of a record, the batch that ends with it; None for the other records of a batch."""
@@ -49,7 +49,7 @@ class MigrationWorld(World, Protocol):
         """Let a process deal with what it was given."""
 
     async def ask(self, voter_id: int, request: Message) -> Any:
-        """The answer of another controller. Raises VoterUnreachableError."""
+        """Return the response of another controller. Raises VoterUnreachableError."""
 
     def zookeeper(self, node_id: int) -> BreakablePort:
         """A session."""
@@ -175,8 +175,8 @@ class Controller(Process):
     async def announce(self, request: Message) -> int:
         """As `QuorumDriver.announce`."""
         assert self.quorum.leader_id is not None
-        answer = await self._around.ask(self.quorum.leader_id, request)
-        return int(answer.error_code)
+        response = await self._around.ask(self.quorum.leader_id, request)
+        return int(response.error_code)
 
     async def append(self, batches: Sequence[bytes]) -> None:
         """As `QuorumDriver.append`."""

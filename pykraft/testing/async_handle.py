@@ -1,4 +1,4 @@
-"""The handle of a controller for asyncio and trio: what waits is awaitable."""
+"""The handle of a controller for asyncio and trio, with awaitable methods instead of blocking ones."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ U = TypeVar("U")
 
 
 async def in_thread(function: Callable[[], T]) -> T:
-    """The result of a function that blocks. When the task is cancelled nobody waits for it any more."""
+    """Call a blocking function in a thread and return its result. Cancellation abandons the thread."""
     if trio.lowlevel.in_trio_run():
         return await trio.to_thread.run_sync(function, abandon_on_cancel=True)
     loop = asyncio.get_running_loop()
@@ -55,7 +55,7 @@ def _awaitable(function: Callable[P, T]) -> Callable[P, Awaitable[T]]:
 
 
 class AsyncRule:
-    """What `AsyncController.on` gives: `await rule.wait()`; all else as the rule itself, `sync`."""
+    """A rule of `AsyncController.on`, whose `wait` is awaitable. `sync` is the underlying rule."""
 
     def __init__(self, rule: RequestRule) -> None:
         self.sync = rule
@@ -64,15 +64,15 @@ class AsyncRule:
 
     @property
     def requests(self) -> list[Request]:
-        """The requests it applied to, oldest first."""
+        """The requests that the rule applied to, oldest first."""
         return self.sync.requests
 
 
 class AsyncController:
-    """A running controller for asynchronous tests. It has what most tests need of `Controller`; what waits there is
-    awaitable here.
+    """A running controller for asynchronous tests. It has the common methods of `Controller`; those that block there
+    are awaitable here.
 
-    `sync` has all the rest, such as crashes and the migration: call what waits there with `in_thread`.
+    `sync` is the `Controller`, for crashes, the migration and the rest. Call its blocking methods with `in_thread`.
     """
 
     def __init__(self, handle: Controller) -> None:
@@ -87,7 +87,7 @@ class AsyncController:
         self.wait_event, self.wait_request = _awaitable(handle.wait_event), _awaitable(handle.wait_request)
 
     def on(self, api: str, **options: Any) -> AsyncRule:
-        """`Controller.on`, with a rule whose `wait` is awaitable."""
+        """Inject a fault as `Controller.on` does, and return a rule whose `wait` is awaitable."""
         return AsyncRule(self.sync.on(api, **options))
 
 
@@ -109,7 +109,7 @@ def _asynchronous(
 
 
 async def _uninterrupted(function: Callable[[], T]) -> T:
-    """The result of a function whose end is awaited whatever is cancelled: nobody else could undo what it does."""
+    """Call a function and wait for its end even if cancelled: nothing else could undo its effects."""
     if trio.lowlevel.in_trio_run():
         with trio.CancelScope(shield=True):
             return await trio.to_thread.run_sync(function)
@@ -131,7 +131,7 @@ def _simulated_brokers(
 
 
 async_simulated_brokers = _asynchronous(_simulated_brokers, list)
-"""`simulated_brokers` for asyncio and trio. Methods of brokers that wait are called with `in_thread`.
+"""`simulated_brokers` for asyncio and trio. Call blocking methods of the brokers with `in_thread`.
 
 >>> async with pykraft.testing.async_simulated_brokers(c, 3) as brokers:
 ...     await pykraft.testing.in_thread(brokers[0].shut_down)

@@ -1,4 +1,4 @@
-"""What goes wrong in a test's controller."""
+"""The error of a test's controller."""
 
 from __future__ import annotations
 
@@ -6,4 +6,4 @@ from pykraft.errors import PykraftError
 
 
 class ControllerError(PykraftError):
-    """A controller did not start, failed or ended, or what a test waits for did not come in time."""
+    """A controller did not start, failed or ended, or a wait timed out."""

@@ -1,4 +1,4 @@
-"""The handle of a controller in a thread of its own: what a test does with it and asks of it."""
+"""The handle of a controller that runs in a thread of its own: fault injection, waits and lifecycle."""
 
 from __future__ import annotations
 
@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     import trio
 
     from pykraft.controller.configs.controller_config import ControllerConfig
+    from pykraft.fakes.broker.mode import BrokerMode
     from pykraft.faults.crash import CrashRule
     from pykraft.faults.disk import DiskRule
     from pykraft.faults.requests import Change, RequestRule, Respond, When
@@ -41,9 +42,9 @@ T = TypeVar("T")
 class Controller:
     """A running controller. Its methods may be called from any thread but the controller's own.
 
-    `address` is `host:port` for `controller.quorum.voters` or `bootstrap.controllers`; `events` are the events so far,
-    as `pykraft controller` prints them (the latest EVENTS_KEPT_MAX); `journal` has the requests so far;
-    `migration` holds the migration from ZooKeeper where a test wants it.
+    `address` is `host:port` for `controller.quorum.voters` or `bootstrap.controllers`. `events` has the latest 10,000
+    events, as `pykraft controller` prints them. `journal` has the latest requests. `migration` pauses and resumes the
+    migration from ZooKeeper.
     """
 
     def __init__(self, settings: NodeSettings, config: ControllerConfig) -> None:
@@ -95,22 +96,22 @@ class Controller:
         optional: bool = False,
         **fields: object,
     ) -> RequestRule:
-        """Do something else than usual to requests of an API, once unless `times` says more (None: for ever).
+        """Inject a fault into requests of an API: once, or `times` times (None: always).
 
-        Works both ways: for requests that come, and for those that the controller sends to ZooKeeper-mode brokers.
+        The rule applies to incoming requests, and to the requests that the controller sends to ZooKeeper-mode brokers.
 
-        Which: of `broker` (its id), in `version`, of `client_id`, with these values in `fields` of the request, for
-        which `when(request)` is true; from the `nth` on, one in `every` so many, or each with a `probability`.
+        Select requests by `broker` (its id), `version`, `client_id`, the values of request `fields`, or a predicate
+        `when(request)`. Apply the rule from the `nth` match on, to one match in `every`, or with a `probability`.
 
-        What: answer with an `error` (its name); wait `delay_s` seconds before it is handled, or `hold` it until
-        `release()`; `drop` it (never answered); `close` the connection; send `truncate` bytes of the answer and close;
-        `corrupt` the records in the answer to a Fetch; let `respond(request)` give the whole response,
-        `change(request, response)` the changed one, `change_request(request)` the changed request. A function that
-        returns None has changed what it was given.
+        Faults: respond with an `error` (its name); wait `delay_s` seconds before handling the request, or `hold` it
+        until `release()`; `drop` the request without a response; `close` the connection; send `truncate` bytes of the
+        response and close; `corrupt` the records of a Fetch response. `respond(request)` returns the whole response,
+        `change(request, response)` a changed response, and `change_request(request)` a changed request; a function that
+        returns None has changed its argument in place.
 
-        Rules for a limited number of times come before others, older before newer; the first that applies is the only
-        one. A rule that never applied fails the test at its end, unless it is `optional`.
-        Raises FaultError, a ValueError, for what is unknown or makes no sense.
+        Only the first matching rule applies: rules with limited `times` come first, then older before newer. A rule
+        that never applied fails the test at its end, unless the rule is `optional`.
+        Raises FaultError, a ValueError, for an unknown name or contradictory options.
 
         >>> c.on("BrokerHeartbeat", broker=2, error="NOT_CONTROLLER")
         """
@@ -140,18 +141,17 @@ class Controller:
         probability: float | None = None,
         optional: bool = False,
     ) -> ZooKeeperRule:
-        """Do something else than usual to requests of the migration to ZooKeeper, once unless `times` says more.
+        """Inject a fault into the migration's requests to ZooKeeper. `times` and the like are as in `on`.
 
-        Which: those with an operation `op` (`get`, `children`, `acl`, `create`, `set`, `delete`, `check`; `multi` for
-        any transaction; None for any request) on a znode like `path`, in which `*` stands for any text.
+        Select requests by operation `op` (`get`, `children`, `acl`, `create`, `set`, `delete`, `check`; `multi` for any
+        transaction; None for any request) and by znode `path`, in which `*` matches any text.
 
-        What: fail with an `error`, as ZooKeeper names it. `ConnectionLoss` and `SessionExpired` break the connection
-        before the request is sent or, with `applied`, after it was applied. Another error, such as `BadVersion` or
-        `NoAuth`, is that of the operation; with `op="multi"` of the one in the middle of the transaction, of which
-        nothing is applied then. With `stale`, a read is answered as it was the last time. `delay_s` and `hold` come
-        first.
+        `error` is ZooKeeper's name of an error. `ConnectionLoss` and `SessionExpired` break the connection before the
+        request is sent or, with `applied`, after it was applied. Any other error, such as `BadVersion` or `NoAuth`,
+        fails the operation; with `op="multi"` it fails the middle operation, and with it the whole transaction. With
+        `stale`, a read returns its previous result. `delay_s` and `hold` take effect first.
 
-        Raises FaultError, a ValueError, for what is unknown or makes no sense.
+        Raises FaultError, a ValueError, for an unknown name or contradictory options.
 
         >>> c.on_zookeeper("set", "/brokers/topics/*", error="ConnectionLoss", applied=True)
         """
@@ -185,15 +185,14 @@ class Controller:
         probability: float | None = None,
         optional: bool = False,
     ) -> DiskRule:
-        """Let the disk fail with an `error` of the system, such as `EIO` or `ENOSPC`, or be slow, once unless `times`
-        says more.
+        """Delay a disk operation, or fail it with an `error` such as `EIO` or `ENOSPC`. `times` is as in `on`.
 
-        `append` writes records to the log and `fsync` makes them durable; `replace` gives a small file new content,
-        such as `*/quorum-state`; `snapshot` writes part of one, `delete` removes old ones. `path` is that of the file,
-        in which `*` stands for any text.
+        `append` writes records to the log and `fsync` makes them durable; `replace` rewrites a small file, such as
+        `*/quorum-state`; `snapshot` writes part of a snapshot; `delete` removes old snapshots. `path` selects the file,
+        and `*` in it matches any text.
 
         A controller that cannot write its log ends: `wait_end()` waits for that, and `restart()` starts it again.
-        Raises FaultError, a ValueError, for what is unknown or makes no sense.
+        Raises FaultError, a ValueError, for an unknown name or contradictory options.
 
         >>> c.on_disk("fsync", error="EIO")
         """
@@ -218,16 +217,16 @@ class Controller:
         optional: bool = False,
         **fields: object,
     ) -> CrashRule:
-        """End the controller after a step of its work, or `before` it, as if its process were killed there.
+        """Crash the controller after a step of its work, or `before` the step, as if its process were killed there.
 
-        Nothing more is written, answered or sent. `wait_end()` waits for it, `restart()` starts it again on the same
-        port and data.
+        Nothing more is written or sent. `wait_end()` waits for the crash, and `restart()` starts the controller again
+        on the same port and data.
 
-        A change goes through `append` (its records are written), `fsync` (they are durable), `commit` (they count) and
-        `reply`; the latter can be that to certain requests, with the options that `on` has to choose them. The
-        migration then does a `zookeeper-write`, which can be one to a znode like `path`.
+        A change goes through `append` (its records are written), `fsync` (they are durable), `commit` (they are
+        committed) and `reply`; for `reply`, select requests with the options of `on`. The migration then does a
+        `zookeeper-write`, for which `path` selects the znode.
 
-        Raises FaultError, a ValueError, for what is unknown or makes no sense.
+        Raises FaultError, a ValueError, for an unknown name or contradictory options.
 
         >>> c.crash(at="fsync", before=True)
         """
@@ -251,7 +250,7 @@ class Controller:
         when: When | None = None,
         **fields: object,
     ) -> list[Request]:
-        """The requests of an API so far, oldest first; the options are those of `on`. Raises FaultError."""
+        """Return the requests of an API so far, oldest first; the options are as in `on`. Raises FaultError."""
         from pykraft.faults.requests import match_requests
 
         match = match_requests(api, broker=broker, version=version, client_id=client_id, when=when, **fields)
@@ -268,10 +267,10 @@ class Controller:
         when: When | None = None,
         **fields: object,
     ) -> Request:
-        """The first request like that, past or to come, once it is dealt with: `message` and `response` are decoded.
+        """Return the first matching request, past or future, once it is handled; `message` and `response` are decoded.
 
-        The options are those of `on`. Raises ControllerError after `timeout_s`, with the requests that came instead,
-        FaultError.
+        The options are as in `on`. Raises FaultError for a wrong option, and ControllerError after `timeout_s`, listing
+        the requests that came instead.
         """
         from pykraft.faults.requests import match_requests
 
@@ -280,7 +279,7 @@ class Controller:
 
         def found() -> Request | None:
             nonlocal passed
-            is_complete = when is None  # What a function says may change.
+            is_complete = when is None  # A predicate's result may change.
             for each in self.journal:
                 if each.number <= passed:
                     continue
@@ -300,7 +299,7 @@ class Controller:
         return request
 
     def wait_event(self, event: str, timeout_s: float = 10.0, **fields: object) -> dict[str, object]:
-        """The first event of that name with those fields, past or to come. Raises ControllerError after `timeout_s`."""
+        """Return the first event with this name and these fields, past or future; ControllerError after `timeout_s`."""
         wanted = {"event": event, **fields}
         match = self._wait_for(
             lambda: next((each for each in self.events if wanted.items() <= each.items()), None), timeout_s
@@ -318,9 +317,9 @@ class Controller:
         return match
 
     def wait(self, condition: Callable[[MetadataImage], T], timeout_s: float = 10.0) -> T:
-        """The result of `condition`, called with the committed image after each change, once it is true.
+        """Call `condition` with the committed image after each change, and return its first true result.
 
-        Raises ControllerError after `timeout_s`, and what `condition` raises.
+        Raises ControllerError after `timeout_s`, and the errors of `condition`.
 
         >>> c.wait(lambda image: 2 in image.brokers and "orders" in image.topics_by_name)
         """
@@ -342,39 +341,38 @@ class Controller:
         return result
 
     def read(self, fn: Callable[[MetadataImage], T]) -> T:
-        """The result of `fn`, called with the committed image in the controller's thread."""
+        """Call `fn` with the committed image in the controller's thread, and return the result."""
         result: T = self._run_in_controller(partial(self._node.writer.read, fn))
         return result
 
     def fence(self, broker: int, *, hold: bool = False) -> None:
-        """End the session of a broker, as if it had sent no heartbeat: it loses its leaderships.
+        """Fence a broker as if its session had expired: the broker loses its partition leaderships.
 
-        Its next heartbeat brings it back; with `hold`, only one after `unfence`. Raises FaultError for a broker that is
-        not registered.
+        The broker's next heartbeat unfences it; with `hold`, only a heartbeat after `unfence` does. Raises FaultError
+        for a broker that is not registered.
         """
         self._run_in_controller(partial(self._runner.fenced.fence, self._node.writer, broker, hold=hold))
 
     def unfence(self, broker: int) -> None:
-        """Let a broker that `fence(…, hold=True)` keeps out come back with its next heartbeat. Raises FaultError."""
+        """End the hold of `fence(…, hold=True)`, so that the next heartbeat unfences the broker. Raises FaultError."""
         self._runner.fenced.unfence(broker)
 
-    def broker_properties(
-        self, node_id: int, *, mode: Literal["kraft", "zk"] = "kraft", **overrides: object
-    ) -> BrokerProperties:
-        """The properties of a broker that registers with this controller; `str()` of them is a server.properties.
+    def broker_properties(self, node_id: int, *, mode: BrokerMode = "kraft", **overrides: object) -> BrokerProperties:
+        """Return the properties of a broker for this controller; `str()` turns them into a server.properties.
 
-        It has a free port and a formatted data folder of its own, removed with the controller's. `mode="zk"` is for a
-        broker of the cluster that the controller migrates. `overrides` are Kafka's keys with `_` for `.`.
+        The broker gets a free port and a formatted log directory, which `stop` removes. `mode="zk"`, or
+        `"zookeeper"`, is for a broker of the cluster that the controller migrates.
+        `overrides` are Kafka's keys with `_` for `.`.
         """
         if self._brokers is None:
             self._brokers = tempfile.TemporaryDirectory(prefix="pykraft-brokers-", ignore_cleanup_errors=True)
-        folder = Path(self._brokers.name) / str(node_id)
-        return broker_properties(self._node.services, folder, node_id, mode, overrides)
+        directory = Path(self._brokers.name) / str(node_id)
+        return broker_properties(self._node.services, directory, node_id, mode, overrides)
 
     def ui(self) -> str:
-        """Show the cluster and the requests live in a browser, for a test that is debugged; gives the link.
+        """Open a live page of the cluster and the requests in a browser, for debugging a test. Returns the link.
 
-        The page is there until the process ends.
+        The page is served until the process ends.
 
         >>> c.ui()
         >>> breakpoint()
@@ -393,21 +391,21 @@ class Controller:
 
     @property
     def is_active(self) -> bool:
-        """Whether it is the active controller: among several of a quorum, one is."""
+        """Whether this controller is the active controller of its quorum."""
         return self.is_running and self._runner.node is not None and self._node.writer.is_active
 
     @property
     def leader_epoch(self) -> int:
-        """The latest leader epoch that it knows."""
+        """The latest leader epoch that this controller knows."""
         return 0 if self._runner.node is None else self._node.services.quorum.epoch
 
     @property
     def is_running(self) -> bool:
-        """Whether it runs: not after `stop`, nor once it has ended by itself."""
+        """Whether the controller runs: False after `stop`, `kill`, a crash or a failure."""
         return self._thread is not None and self._thread.is_alive() and self._error is None
 
     def wait_end(self, timeout_s: float = 10.0) -> None:
-        """Until the controller has ended by itself, of a crash or because its log cannot be written.
+        """Wait until the controller ends by itself, through a crash or because its log cannot be written.
 
         Raises ControllerError after `timeout_s`.
         """
@@ -417,7 +415,7 @@ class Controller:
                 raise ControllerError(f"the controller at {self.address} still runs after {timeout_s} s")
 
     def check(self) -> None:
-        """Raises ControllerError if the controller has failed."""
+        """Raise ControllerError if the controller has failed."""
         if self._error is not None:
             from pykraft.errors import root_causes
 
@@ -425,20 +423,20 @@ class Controller:
             raise ControllerError(f"the controller of {self.data_directory} failed: {causes}") from self._error
 
     def restart(self) -> None:
-        """Stop it and start it again on the same port and data, as the leader of a new epoch. Rules and the journal
-        stay. Raises ControllerError."""
+        """Stop the controller and start it again on the same port and data, in a new leader epoch. Rules and the
+        journal are kept. Raises ControllerError."""
         self._stop()
         self.start()
 
     def kill(self) -> None:
-        """End it as SIGKILL would; what it acknowledged is in `data_directory`, and `start` goes on from there."""
+        """End the controller as SIGKILL would. Acknowledged changes stay in `data_directory`, for the next `start`."""
         if self._runner.gate is not None:
             self._runner.gate.kill()
             self._ended_on_purpose = True
             self._stop()
 
     def stop(self) -> None:
-        """Stop it cleanly, as SIGTERM would; what it acknowledged is in `data_directory`. Raises ControllerError."""
+        """Shut the controller down cleanly, as SIGTERM would, and remove all rules. Raises ControllerError."""
         self.rules.clear()
         try:
             self._stop()
@@ -447,7 +445,7 @@ class Controller:
                 self._brokers.cleanup()
 
     def start(self) -> None:
-        """Run it in a thread and wait until it is ready. Raises ControllerError."""
+        """Start the controller in a thread and wait until it is ready. Raises ControllerError."""
         self._error, self._ended_on_purpose = None, False
         self.migration.state = "UNINITIALIZED"
         started = threading.Event()
@@ -510,10 +508,10 @@ class Controller:
         try:
             return trio.from_thread.run(function, trio_token=self._token)
         except (KilledError, trio.Cancelled, trio.RunFinishedError) as error:
-            raise ControllerError(f"the controller at {self.address} ended meanwhile") from error
+            raise ControllerError(f"the controller at {self.address} ended during the call") from error
 
     def _wait_for(self, found: Callable[[], T | None], timeout_s: float) -> T | None:
-        """What `found` gives, asked after each event and request; None after `timeout_s`."""
+        """Poll `found` after each event and request, and return its first result; None after `timeout_s`."""
         deadline_s = time.monotonic() + timeout_s
         while True:
             alive, changes = self.is_running, self._changes
@@ -522,7 +520,7 @@ class Controller:
                 return match
             if not alive:
                 self.check()
-                raise ControllerError("the controller stopped before that came")
+                raise ControllerError("the controller stopped during the wait")
             with self._changed:
                 # The lock is free during a search: the controller must not wait for it.
                 while self._changes == changes:
@@ -536,7 +534,7 @@ class Controller:
         for request in self.journal:
             counts[request.summary] = counts.get(request.summary, 0) + 1
         if not counts:
-            return "no request came at all"
+            return "no request arrived"
         shown = sorted(counts.items(), key=lambda item: -item[1])[:SEEN_SHOWN_MAX]
         return "there were " + ", ".join(f"{count} {what}" for what, count in shown)
 

@@ -1,4 +1,4 @@
-"""What a test does with the migration of its controller."""
+"""Pauses, steps and resumes the migration of a test's controller."""
 
 from __future__ import annotations
 
@@ -14,10 +14,10 @@ if TYPE_CHECKING:
 
 
 class MigrationControl:
-    """Stops the migration before states of its driver, which have Kafka's names, and lets it go on.
+    """Pauses the migration before states of its driver, which have Kafka's names, and resumes it.
 
-    The driver enters the state, but does nothing in it. Before `DUAL_WRITE` it stops writing to ZooKeeper; brokers are
-    still informed.
+    The driver enters a held state but does no work in it. Held at `DUAL_WRITE`, the driver stops writing to ZooKeeper
+    and still sends metadata to the brokers.
     """
 
     def __init__(
@@ -26,17 +26,17 @@ class MigrationControl:
         run: Callable[[Callable[[], Awaitable[None]]], None],
         wait_for: Callable[[Callable[[], str | None], float], str | None],
     ) -> None:
-        """`run` calls a function in the controller's thread; `wait_for` asks one after each event, until a time-out."""
+        """`run` calls a function in the controller's thread; `wait_for` polls one after each event, until a timeout."""
         self._hold = hold
         self._run = run
         self._wait_for = wait_for
         self.state = "UNINITIALIZED"
-        """That of the driver."""
+        """The driver's current state."""
 
     def hold(self, *, before: str) -> None:
-        """Stop before this state, also after a restart of the controller, until `go`.
+        """Pause before this state until `go`, even across restarts of the controller.
 
-        Raises FaultError, a ValueError, for an unknown state, with the nearest one.
+        Raises FaultError, a ValueError, for an unknown state.
 
         >>> c.migration.hold(before="SYNC_KRAFT_TO_ZK")
         """
@@ -45,7 +45,7 @@ class MigrationControl:
         self._set(self._hold.before | {state_named(before)})
 
     def wait_held(self, timeout_s: float = 10.0) -> str:
-        """The state before whose work the migration stands, once it does. Raises ControllerError after `timeout_s`."""
+        """Wait until the migration is paused, and return its state. Raises ControllerError after `timeout_s`."""
 
         def held() -> str | None:
             return self.state if self.state in {state.name for state in self._hold.before} else None
@@ -65,9 +65,9 @@ class MigrationControl:
             raise ControllerError(f"the migration is in {self.state} after {timeout_s} s, not in {wanted}")
 
     def step(self, timeout_s: float = 10.0) -> str:
-        """Do the work of the state before which the migration stands, and stop before the next one; returns that.
+        """Run the state at which the migration is paused, pause before the next state, and return that state.
 
-        From `DUAL_WRITE`, the last one, it just goes on. Raises ControllerError after `timeout_s`.
+        At `DUAL_WRITE`, the last state, the migration resumes. Raises ControllerError after `timeout_s`.
         """
         from pykraft.faults.migration import STATES
 
@@ -76,10 +76,10 @@ class MigrationControl:
         return done if done == "DUAL_WRITE" else self.wait_held(timeout_s)
 
     def go(self) -> None:
-        """Go on, and stop nowhere."""
+        """Resume the migration and remove all holds."""
         self._set(frozenset())
 
     def _set(self, before: frozenset[MigrationDriverState]) -> None:
         self._hold.before = before
-        with suppress(ControllerError):  # One that has ended finds it when it starts again.
+        with suppress(ControllerError):  # A controller that has ended applies the hold at its next start.
             self._run(self._hold.apply)

@@ -1,16 +1,16 @@
-"""Several controllers of one quorum, for tests of what happens when one of them fails."""
+"""Several controllers of one quorum, for tests of failover."""
 
 from __future__ import annotations
 
 import random
 import socket
-import time
 from collections.abc import Collection, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
+from pykraft.polling import poll
 from pykraft.testing.errors import ControllerError
 from pykraft.testing.handle import Controller
 from pykraft.testing.start import controller
@@ -23,9 +23,9 @@ HOST: Final = "127.0.0.1"
 LEADER_TIMEOUT_S: Final = 30.0
 POLL_INTERVAL_S: Final = 0.005
 QUICK: Final = {"controller_quorum_election_timeout_ms": 150, "controller_quorum_fetch_timeout_ms": 1000}
-"""A tenth of a second instead of one until there is a leader, one second instead of two until a dead one is missed."""
+"""Shorter than Kafka's 1 s and 2 s, so that tests get a leader, and notice a dead one, sooner."""
 AMONG_VOTERS: Final = ("Vote", "BeginQuorumEpoch", "EndQuorumEpoch", "Fetch")
-"""What controllers of a quorum ask each other."""
+"""The APIs that the controllers of a quorum send each other."""
 
 
 class Quorum:
@@ -45,28 +45,26 @@ class Quorum:
 
     @property
     def leader(self) -> Controller:
-        """The active controller, waiting for one if need be. Raises ControllerError after LEADER_TIMEOUT_S."""
+        """The active controller; waits for an election if necessary. Raises ControllerError after 30 s."""
         return self.wait_leader()
 
     def wait_leader(self, *, other_than: Controller | None = None, timeout_s: float = LEADER_TIMEOUT_S) -> Controller:
-        """The active controller, once there is one `other_than` this. Raises ControllerError."""
-        deadline_s = time.monotonic() + timeout_s
-        while time.monotonic() < deadline_s:
-            # One that is cut off believes for a while that it still leads: the latest epoch counts.
-            active = [each for each in self.controllers.values() if each.is_active and each is not other_than]
-            if active:
-                return max(active, key=lambda each: each.leader_epoch)
-            time.sleep(POLL_INTERVAL_S)
-        raise ControllerError(f"no other controller became active within {timeout_s} s")
+        """Wait for an active controller besides `other_than`, and return it. Raises ControllerError on a timeout."""
+        candidates = [each for each in self.controllers.values() if each is not other_than]
+        active = poll(lambda: [each for each in candidates if each.is_active], timeout_s, interval_s=POLL_INTERVAL_S)
+        if not active:
+            raise ControllerError(f"no other controller became active within {timeout_s} s")
+        # A partitioned leader stays active for a while: the latest epoch counts.
+        return max(active, key=lambda each: each.leader_epoch)
 
     def kill_leader(self) -> Controller:
-        """End the active controller as SIGKILL would; `start()` brings it back. Returns it."""
+        """Kill the active controller as SIGKILL would, and return it. Its `start()` brings it back."""
         leader = self.leader
         leader.kill()
         return leader
 
     def partition(self, *sides: Collection[int]) -> None:
-        """Controllers of different sides cannot reach each other from now on; brokers reach all of them."""
+        """Cut the network between the sides, each a collection of node ids. Brokers still reach all controllers."""
         for one, other in ((one, other) for one in sides for other in sides if one is not other):
             unreachable = {self[node_id].address for node_id in other}
             for node_id in one:
@@ -76,7 +74,7 @@ class Quorum:
                 ]
 
     def heal(self) -> None:
-        """All reach each other again."""
+        """End all network partitions."""
         cuts, self._cuts = self._cuts, []
         for rule in cuts:
             rule.remove()
@@ -88,11 +86,11 @@ def _is_sent_to(addresses: Collection[str], request: Request) -> bool:
 
 @contextmanager
 def quorum(controllers: int = 3, *, node_id: int = 1, seed: int | None = None, **options: Any) -> Iterator[Quorum]:
-    """Runs several controllers that elect a leader among them, until the end of the block.
+    """Run a quorum of several controllers until the end of the block.
 
     Their ids count from `node_id`; `options` are those of `pykraft.testing.controller`. Elections are quicker than
-    Kafka's defaults unless options say otherwise. With `zookeeper` they migrate its cluster, and have its id. Raises as
-    `controller` does.
+    Kafka's defaults unless options say otherwise. With `zookeeper` they migrate that cluster and take its id. Raises
+    the errors of `controller`.
 
     >>> with quorum(3) as q:
     ...     q.kill_leader()

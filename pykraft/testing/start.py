@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from pykraft.server.settings import NodeSettings
 
 started: Final[WeakSet[Controller]] = WeakSet()
-"""All that were started and are not forgotten: for the report of a failed test."""
+"""The controllers that were started and are still referenced, for the report of a failed test."""
 
 
 @contextmanager
@@ -40,18 +40,19 @@ def controller(
     seed: int | None = None,
     **overrides: object,
 ) -> Iterator[Controller]:
-    """Runs a controller in a thread of its own until the end of the block.
+    """Run a controller in a thread of its own until the end of the block.
 
-    `release` is the Kafka release that it behaves like, and the metadata.version of a new cluster unless
-    `inter_broker_protocol_version` gives another; without `data_directory` it keeps its data in a temporary one;
-    `zookeeper` is the connect string of a cluster to migrate, or a `pykraft.fakes.zookeeper.fake.FakeZooKeeper`;
-    `seed` makes random values repeatable; `overrides`
-    are Kafka's keys with `_` for `.`, such as `broker_session_timeout_ms=1000`.
-    Raises ConfigError for an invalid release or override and for a key that Kafka does not have, ControllerError with
-    the cause when it does not start or stop, UnmetRuleError at the end of the block for a rule that never applied.
+    `release` is the Kafka release to behave like, and the metadata.version of a new cluster unless
+    `inter_broker_protocol_version` sets another. Without `data_directory` the data is in a temporary directory.
+    `zookeeper` is the connect string of a cluster to migrate, or a `FakeZooKeeper` such as `small_zookeeper()`.
+    `seed` makes random values repeatable. `overrides` are Kafka's keys with `_` for `.`, such as
+    `broker_session_timeout_ms=1000`.
 
-    >>> with pykraft.testing.controller(release="3.9-IV0") as c:
-    ...     start_my_brokers(voters=f"{c.node_id}@{c.address}", cluster_id=c.cluster_id)
+    Raises ConfigError for an invalid release, key or value, ControllerError when the controller does not start or stop,
+    and UnmetRuleError at the end of the block for a rule that never applied.
+
+    >>> with pykraft.testing.controller(release="3.9-IV0") as c, pykraft.testing.simulated_brokers(c, 3):
+    ...     assert len(c.read(lambda image: image.brokers)) == 3
     """
     config = _config(release, node_id, zookeeper, overrides)
     with _directory(data_directory) as directory:
@@ -80,7 +81,7 @@ async def serve_controller(
     emit: Callable[..., None] = lambda event, **fields: None,
     **overrides: object,
 ) -> Node:
-    """`controller` for a trio test: starts the node in `nursery` and returns it when ready; cancelling stops it."""
+    """Start a controller in a trio nursery and return its node once it is ready. The options are as in `controller`."""
     import trio
 
     from pykraft.server.node import run_node
@@ -90,7 +91,8 @@ async def serve_controller(
     async def serve(task_status: trio.TaskStatus[Node] = trio.TASK_STATUS_IGNORED) -> None:
         with _directory(data_directory) as directory:
             settings = _settings(directory, host, port, cluster_id, seed, zookeeper)
-            await run_node(config, settings, emit, task_status=task_status)
+            async with trio.open_nursery() as inner:  # Callers rely on getting every error in an ExceptionGroup.
+                task_status.started(await inner.start(run_node, config, settings, emit))
 
     node: Node = await nursery.start(serve)
     return node

@@ -13,7 +13,7 @@ import trio
 import trio.testing
 
 from pykraft.protocol.frame import encode_request
-from pykraft.server.dispatch import answer
+from pykraft.server.dispatch import handle_request
 from pykraft.server.network.arrivals import ARRIVALS_AT_ONCE, Arrivals
 from pykraft.server.node import Node
 from tests.server.client import connected, fetch, header
@@ -89,9 +89,9 @@ async def test_only_some_fetches_are_read_in_one_turn_of_the_loop(node: Node, mo
     async def counted(*args: Any) -> Any:
         nonlocal asked
         asked += 1
-        return await answer(*args)
+        return await handle_request(*args)
 
-    monkeypatch.setattr("pykraft.server.network.listener.answer", counted)
+    monkeypatch.setattr("pykraft.server.network.listener.handle_request", counted)
     request = fetch(node, 0)
     async with AsyncExitStack() as stack:
         replicas = [await stack.enter_async_context(connected(node)) for _ in range(5 * ARRIVALS_AT_ONCE)]

@@ -8,8 +8,7 @@ from typing import Any
 import pytest
 import trio
 
-from pykraft.cli.common import UsageError
-from pykraft.cli.faults import ask
+from pykraft.client.control import ControlRequestError, send
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.fakes.broker.broker import SimulatedBroker
 from pykraft.fakes.zookeeper.fake import FakeZooKeeper
@@ -54,7 +53,7 @@ class Controlled:
         return host, int(port)
 
     async def ask(self, method: str, path: str, body: object = None, token: str | None = None) -> Any:
-        return await trio.to_thread.run_sync(ask, self.address, method, path, body, token, abandon_on_cancel=True)
+        return await trio.to_thread.run_sync(send, self.address, method, path, body, token, abandon_on_cancel=True)
 
     def broker(self, number: int) -> SimulatedBroker:
         host, _, port = self.events[0]["listener"].rpartition(":")
@@ -101,7 +100,7 @@ async def test_rules_are_released_and_removed(c: Controlled, nursery: trio.Nurse
     assert [rule["rule"] for rule in await c.ask("GET", "/rules")] == [1, 3]
     await c.ask("DELETE", "/rules")
     assert await c.ask("GET", "/rules") == []
-    with pytest.raises(UsageError, match="there is no rule 3"):
+    with pytest.raises(ControlRequestError, match="there is no rule 3"):
         await c.ask("DELETE", "/rules/3")
 
 
@@ -113,7 +112,7 @@ async def test_a_broker_is_fenced_until_it_may_come_back(c: Controlled, nursery:
     assert [broker["fenced"] for broker in await c.ask("GET", "/brokers")] == [True]
     await c.ask("POST", "/unfence", {"broker": 2})
     await c.ask("GET", "/brokers?id=2&fenced=false&wait_s=10")
-    with pytest.raises(UsageError, match=r"broker 3 is not registered; \[2\] are"):
+    with pytest.raises(ControlRequestError, match=r"broker 3 is not registered; \[2\] are"):
         await c.ask("POST", "/fence", {"broker": 3})
 
 
@@ -137,9 +136,9 @@ async def test_the_migration_is_held_step_by_step(nursery: trio.Nursery, tmp_pat
 
     await nursery.start(c.run, ControlSettings(HOST, 0))
     await reach("WAIT_FOR_BROKERS")
-    with pytest.raises(UsageError, match="the migration is not held: it is in WAIT_FOR_BROKERS"):
+    with pytest.raises(ControlRequestError, match="the migration is not held: it is in WAIT_FOR_BROKERS"):
         await c.ask("POST", "/migration/step")
-    with pytest.raises(UsageError, match="did you mean 'DUAL_WRITE'"):
+    with pytest.raises(ControlRequestError, match="did you mean 'DUAL_WRITE'"):
         await c.ask("POST", "/migration/hold", {"before": "DUAL_WRITES"})
     await c.ask("POST", "/migration/hold", {"before": "WAIT_FOR_CONTROLLER_QUORUM"})
     await c.ask("POST", "/restart")
@@ -147,7 +146,7 @@ async def test_the_migration_is_held_step_by_step(nursery: trio.Nursery, tmp_pat
     await c.ask("POST", "/migration/step")
     await reach("WAIT_FOR_BROKERS")
     await c.ask("POST", "/migration/step")
-    with pytest.raises(UsageError, match="the migration is not held"):
+    with pytest.raises(ControlRequestError, match="the migration is not held"):
         await c.ask("POST", "/migration/step")
 
 
@@ -159,14 +158,14 @@ async def test_it_leads_again_after_a_restart(c: Controlled) -> None:
 
 async def test_a_topic_can_be_waited_for(c: Controlled) -> None:
     assert await c.ask("GET", "/topics") == []
-    with pytest.raises(UsageError, match=r"nothing like that within 0\.01 s; there is \[\]"):
+    with pytest.raises(ControlRequestError, match=r"no match within 0\.01 s; there is \[\]"):
         await c.ask("GET", "/topics?name=orders&wait_s=0.01")
 
 
 async def test_a_wait_in_vain_says_what_came(c: Controlled, nursery: trio.Nursery) -> None:
     await nursery.start(c.broker(2).serve)
     await c.ask("GET", "/brokers?id=2&wait_s=10")
-    with pytest.raises(UsageError, match=r'there is \{.*"BrokerRegistration of broker 2": 1'):
+    with pytest.raises(ControlRequestError, match=r'there is \{.*"BrokerRegistration of broker 2": 1'):
         await c.ask("GET", "/requests?api=BrokerRegistration&broker=3&wait_s=0")
 
 
@@ -185,6 +184,6 @@ async def test_a_wait_in_vain_says_what_came(c: Controlled, nursery: trio.Nurser
     ],
 )
 async def test_what_is_wrong_is_said(c: Controlled, request_: tuple[Any, ...], message: str) -> None:
-    with pytest.raises(UsageError) as refused:
+    with pytest.raises(ControlRequestError) as refused:
         await c.ask(*request_)
     assert message in str(refused.value)

@@ -76,4 +76,4 @@ async def test_damaged_records_are_asked_for_again(
     spoiled = Spoiled(damage)
     leader.services.gate.interceptors = (spoiled,)
     await join(nursery, tmp_path, 2, leader)
-    assert caplog.text.count("The leader sent records that are damaged") == 1
+    assert caplog.text.count("The leader sent corrupt records") == 1

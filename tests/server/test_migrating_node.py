@@ -358,4 +358,4 @@ async def test_simulated_brokers_in_zookeeper_mode_migrate(
         assert broker.live_brokers == {1, 2}
         assert broker.leaders == {("t", 0): 1}
         assert broker.partitions["t", 0].isr == [1, 2]
-    assert "Broker 1 refused LeaderAndIsr: STALE_BROKER_EPOCH" in caplog.text
+    assert "Broker 1 rejected LeaderAndIsr: STALE_BROKER_EPOCH" in caplog.text

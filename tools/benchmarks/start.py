@@ -1,7 +1,7 @@
-"""From process start to the first answer, and the memory held then: pykraft's controller beside Kafka's.
+"""From process start to the first response, and the memory held then: pykraft's controller beside Kafka's.
 
 A controller alone in its quorum, on a new directory (Kafka's is formatted before). Time: from the start of the process
-to the last byte of its answer to ApiVersions, asked for again and again until it comes. Memory: VmRSS when it has been
+to the last byte of its ApiVersions response; the request is retried until then. Memory: VmRSS when it has been
 idle for a while. pykraft runs from bytecode, as pip installs it and as every second start from a checkout does, unless
 PYTHONDONTWRITEBYTECODE keeps it from being kept.
 """
@@ -22,14 +22,14 @@ from pykraft.protocol.messages.api_versions_response import ApiVersionsResponseD
 from pykraft.transport import BlockingConnection
 from tools.benchmarks.compare import AS_INSTALLED, Figure, alternating_runs, parser, progress, report, work_folder
 
-ANSWER_TIMEOUT_S = 60.0
+RESPONSE_TIMEOUT_S = 60.0
 RETRY_INTERVAL_S = 0.002
 HELLO = ApiVersionsRequestData(client_software_name="bench", client_software_version="1")
 
 
-def ask(node: Node) -> None:
-    """Ask until there is a whole answer. Raises LabError at the deadline, or when the process ends before."""
-    deadline = node.process.begun + ANSWER_TIMEOUT_S
+def wait_for_response(node: Node) -> None:
+    """Send ApiVersions until a response arrives. Raises LabError at the deadline, or when the process has ended."""
+    deadline = node.process.begun + RESPONSE_TIMEOUT_S
     while True:
         try:
             with BlockingConnection(HOST, node.port, "bench", 5.0) as connection:
@@ -38,9 +38,9 @@ def ask(node: Node) -> None:
         except OSError:
             pass  # not listening yet, or closed while it starts
         if not node.process.running:
-            raise node.process.failure(f"ended with {node.process.returncode} before it answered")
+            raise node.process.failure(f"ended with {node.process.returncode} before it responded")
         if time.monotonic() > deadline:
-            raise node.process.failure(f"has not answered ApiVersions within {ANSWER_TIMEOUT_S:.0f} s")
+            raise node.process.failure(f"has not responded to ApiVersions within {RESPONSE_TIMEOUT_S:.0f} s")
         time.sleep(RETRY_INTERVAL_S)
 
 
@@ -53,12 +53,12 @@ def resident_mb(pid: int, which: str = "VmRSS") -> float:
 
 
 def start(lab: Lab, impl: str) -> tuple[Node, float]:
-    """Start one implementation's controller; the node and the seconds until it answered."""
+    """Start one implementation's controller; the node and the seconds until it responded."""
     if impl == "pykraft":
         node: Node = lab.pykraft(3000, cluster_id=new_cluster_id(), wait=False)
     else:
         node = lab.kraft_controller(3000, new_cluster_id(), jvm_options=AS_INSTALLED, wait=False)
-    ask(node)
+    wait_for_response(node)
     return node, time.monotonic() - node.process.begun
 
 
@@ -69,7 +69,7 @@ def main() -> int:
     args = options.parse_args()
     jars.ensure(args.kafka, progress)
     compileall.compile_dir(Path(pykraft.__file__).parent, quiet=1)
-    time_figure = Figure("start to first ApiVersions answer", "s", ratio_max=1 / 4)
+    time_figure = Figure("start to first ApiVersions response", "s", ratio_max=1 / 4)
     memory_figure = Figure("resident memory", "MB", ratio_max=1 / 3)
     for run, impl in alternating_runs(args):
         with work_folder() as folder, Lab(folder, args.kafka) as lab:

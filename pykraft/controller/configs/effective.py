@@ -1,8 +1,8 @@
 """Which value of a config applies: the topic's, this node's, the cluster's, the one given at start, or the default.
 
 Sources: metadata/.../KafkaConfigSchema.java and .../controller/ConfigurationControlManager.java (what CreateTopics
-answers and what the controller itself uses), core/.../KafkaConfig.scala extractLogConfigMap (what topics are
-checked against and what DescribeConfigs answers).
+returns and what the controller itself uses), core/.../KafkaConfig.scala extractLogConfigMap (what topics are
+checked against and what DescribeConfigs returns).
 """
 
 from __future__ import annotations
@@ -124,7 +124,7 @@ def static_min_insync_replicas(config: ControllerConfig) -> int:
 def describe_topic_configs(
     image: MetadataImage, config: ControllerConfig, own: Mapping[str, str]
 ) -> list[CreatableTopicConfigs]:
-    """Every config of a topic whose own configs are `own`, by name, as CreateTopics v5 and later answers it."""
+    """Every config of a topic whose own configs are `own`, by name, as CreateTopics v5 and later returns it."""
     layers = _dynamic_and_static(image, config)
     described = []
     for definition in listed_topic_configs(config.release, own):

@@ -7,8 +7,6 @@ from __future__ import annotations
 
 import logging
 
-from pykraft.controller.configs.client_metrics import CLIENT_METRICS_CONFIGS
-from pykraft.controller.configs.group_definitions import group_config_definitions
 from pykraft.controller.configs.topic_definitions import topic_configs
 from pykraft.controller.releases import Release
 from pykraft.image.metadata_image import MetadataImage
@@ -22,8 +20,12 @@ def drop_unsupported_configs(image: MetadataImage, release: Release) -> None:
 
     They would be in the way of every later change of their resource. Configs of brokers may have any name.
     """
-    if not release.drops_unsupported_configs:
+    if not release.drops_unsupported_configs or not image.configs:
         return
+    # A new cluster starts without loading these tables.
+    from pykraft.controller.configs.client_metrics import CLIENT_METRICS_CONFIGS
+    from pykraft.controller.configs.group_definitions import group_config_definitions
+
     known = {
         ResourceType.TOPIC: topic_configs(release).keys(),
         ResourceType.CLIENT_METRICS: CLIENT_METRICS_CONFIGS.keys(),

@@ -1,4 +1,4 @@
-"""What the control interface has, and what it does."""
+"""The routes of the control interface."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ WAIT_S_MAX: Final = 600.0
 NUMBER_DIGITS_MAX: Final = 10
 INSTEAD_SHOWN_MAX: Final = 20
 LOOK_INTERVAL_S: Final = 0.02
-"""Much can change at once: who waits looks at most so often."""
+"""Changes come in bursts: a waiting request polls at most this often."""
 
 
 class Route(NamedTuple):
@@ -48,7 +48,7 @@ class Route(NamedTuple):
 
 
 class Control:
-    """Answers the requests of the control interface of a node."""
+    """Handles the requests of the control interface of a node."""
 
     def __init__(self, runner: NodeRunner, rules: Rules, journal: Journal) -> None:
         self._runner = runner
@@ -60,7 +60,7 @@ class Control:
         self._searches = trio.CapacityLimiter(1)
 
     async def respond(self, request: HttpRequest) -> object:
-        """What a request asks for. Raises HttpError."""
+        """Return the response to a request. Raises HttpError."""
         numbers = [int(part) for part in request.path if _is_number(part)]
         path = "/" + "/".join("N" if _is_number(part) else part for part in request.path)
         methods = [method for method, known in ROUTES if known == path]
@@ -76,7 +76,9 @@ class Control:
         except FaultError as error:
             raise HttpError(HTTPStatus.BAD_REQUEST, str(error)) from None
         except ApiError as error:
-            raise HttpError(HTTPStatus.SERVICE_UNAVAILABLE, f"the controller does not lead: {error}") from None
+            raise HttpError(
+                HTTPStatus.SERVICE_UNAVAILABLE, f"this controller is not the active controller: {error}"
+            ) from None
 
     async def node(self, options: Options) -> Json:
         node = await self._runner.running()
@@ -191,7 +193,7 @@ class Control:
                 changed = self._changes.next()
                 found = await look(self, options)
             return found
-        raise HttpError(HTTPStatus.NOT_FOUND, f"nothing like that within {wait_s} s", instead=await self._instead(look))
+        raise HttpError(HTTPStatus.NOT_FOUND, f"no match within {wait_s} s", instead=await self._instead(look))
 
     async def _instead(self, look: Look) -> object:
         """What there is, for the error that says what there is not."""
@@ -242,9 +244,12 @@ def rule_to_json(rule: Rule[Any]) -> Json:
 
 Look: TypeAlias = Callable[[Control, Options], Awaitable[object]]
 
-BROKER: Final[Words] = {"broker": Word(Form.WHOLE, "its id")}
+BROKER: Final[Words] = {"broker": Word(Form.WHOLE, "the broker id")}
 BEFORE: Final[Words] = {"before": Word(Form.TEXT, "a state of the migration")}
-FENCE: Final[Words] = {**BROKER, "hold": Word(Form.FLAG, "until it is unfenced; otherwise its next heartbeat ends it")}
+FENCE: Final[Words] = {
+    **BROKER,
+    "hold": Word(Form.FLAG, "keep the broker fenced until unfence; otherwise its next heartbeat unfences it"),
+}
 
 
 def _list(look: Look, meaning: str) -> Route:
@@ -258,7 +263,7 @@ def _add(kind: Kind) -> Route:
     async def function(control: Control, options: Options) -> object:
         return await control.add(kind, options)
 
-    return Route(function, f"add a rule with the words of `{kind.name}`")
+    return Route(function, f"add a rule with the options of `{kind.name}`")
 
 
 ROUTES: Final[Mapping[tuple[str, str], Route]] = {
@@ -266,17 +271,19 @@ ROUTES: Final[Mapping[tuple[str, str], Route]] = {
     **{("POST", f"/{name}"): _add(kind) for name, kind in KINDS.items()},
     ("GET", "/rules"): _list(Control.rules, "the rules; `done` when they applied as often as `times` says"),
     ("DELETE", "/rules"): Route(Control.clear, "remove all rules"),
-    ("DELETE", "/rules/N"): Route(Control.remove, "remove rule N; what it holds is released"),
-    ("POST", "/rules/N/release"): Route(Control.release, "release what rule N holds"),
-    ("GET", "/requests"): _list(Control.requests, "requests with their answers, filtered with the words of a rule"),
+    ("DELETE", "/rules/N"): Route(Control.remove, "remove rule N and release the requests that it holds"),
+    ("POST", "/rules/N/release"): Route(Control.release, "release the requests that rule N holds"),
+    ("GET", "/requests"): _list(Control.requests, "requests with their responses, filtered with the options of a rule"),
     ("GET", "/events"): _list(Control.events, "the events so far, as on stdout"),
     ("GET", "/brokers"): _list(Control.brokers, "the registered brokers"),
     ("GET", "/topics"): _list(Control.topics, "the topics with their partitions"),
-    ("POST", "/fence"): Route(Control.fence, "end the session of a `broker`; with `hold` until it is unfenced"),
-    ("POST", "/unfence"): Route(Control.unfence, "let a `broker` come back that is held"),
-    ("POST", "/migration/hold"): Route(Control.hold_migration, "stop the migration `before` a state"),
-    ("POST", "/migration/step"): Route(Control.step_migration, "do the work of that state, stop before the next"),
-    ("POST", "/migration/go"): Route(Control.let_migration_go, "let the migration go on"),
+    ("POST", "/fence"): Route(Control.fence, "fence a `broker`; with `hold`, keep it fenced until `/unfence`"),
+    ("POST", "/unfence"): Route(Control.unfence, "let a held `broker` be unfenced by its next heartbeat"),
+    ("POST", "/migration/hold"): Route(Control.hold_migration, "pause the migration `before` a state"),
+    ("POST", "/migration/step"): Route(
+        Control.step_migration, "run the state at which the migration is paused, and pause before the next"
+    ),
+    ("POST", "/migration/go"): Route(Control.let_migration_go, "resume the migration"),
     ("POST", "/restart"): Route(Control.restart, "stop the controller and start it on the same port and data"),
 }
 """Method and path, in which N is a number."""

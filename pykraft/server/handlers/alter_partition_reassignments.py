@@ -45,9 +45,9 @@ def _place_error(
 async def handle(
     context: RequestContext, request: AlterPartitionReassignmentsRequestData
 ) -> AlterPartitionReassignmentsResponseData:
-    refused = partition_limit_error(topic.partitions for topic in request.topics)
-    if refused is not None:
-        return AlterPartitionReassignmentsResponseData(error_code=refused.code, error_message=refused.message)
+    error = partition_limit_error(topic.partitions for topic in request.topics)
+    if error is not None:
+        return AlterPartitionReassignmentsResponseData(error_code=error.code, error_message=error.message)
     return await context.services.writer.write(
         lambda ctx: alter_partition_reassignments(ctx, request),
         name="alterPartitionReassignments",

@@ -1,8 +1,8 @@
 """ApiVersions (18): v0–3, from release 3.9 on v0–4, from 4.4 on v0–5. What the configured release offers.
 
-- Any other version gets a v0 answer with UNSUPPORTED_VERSION (35) and the one entry for ApiVersions (KIP-511).
+- Any other version gets a v0 response with UNSUPPORTED_VERSION (35) and the one entry for ApiVersions (KIP-511).
 - v3+: a client software name or version that is not [a-zA-Z0-9] with dots and dashes inside gets 42.
-- Features with minimum 0 (kraft.version) only in v4 answers: clients before 3.9 refuse them.
+- Features with minimum 0 (kraft.version) only in v4 responses: clients before 3.9 reject them.
 - v5: one of ClusterId and NodeId without the other gets 42. They are not compared with this node's: brokers do that.
 - ZkMigrationReady is `zookeeper.metadata.migration.enable`, from 3.5 on. Finalized features are listed from 3.6 on,
   without those at level 0.

@@ -1,7 +1,7 @@
 """BeginQuorumEpoch (53): v0–1. A new leader announces itself.
 
 - Handled by `pykraft.raft.node`; errors of the partition name the leader and its epoch.
-- The only voter of a quorum refuses a later epoch of another node with INCONSISTENT_VOTER_SET (94), where Kafka 3.9 and
+- The only voter of a quorum rejects a later epoch of another node with INCONSISTENT_VOTER_SET (94), where Kafka 3.9 and
   later step down.
 - Needs CLUSTER_ACTION on the cluster.
 """

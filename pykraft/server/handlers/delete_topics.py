@@ -2,7 +2,7 @@
 
 - Waits at most the request's timeoutMs for its turn.
 - Errors of the whole request: at every topic, without a message.
-- Needs DELETE on the cluster or the topic; without DESCRIBE the answer does not show whether a topic exists.
+- Needs DELETE on the cluster or the topic; without DESCRIBE the response does not show whether a topic exists.
 - Limited by the controller mutation quota of the requester's user and client id: from v5 on with
   THROTTLING_QUOTA_EXCEEDED, before that only with throttleTimeMs.
 """

@@ -27,9 +27,9 @@ CONFIGS_DESCRIBED_MAX: Final = 200_000
 """Those of 6 000 topics."""
 RESOURCES_PER_READ: Final = 10
 """Others are served between two reads. A broker has 300 configs, a topic 30."""
-REFUSED_AT_ONCE: Final = 2_000
+REJECTED_AT_ONCE: Final = 2_000
 DISTINCT_AT_ONCE: Final = 20_000
-"""The same for resources that are refused, or compared: some 5 ms."""
+"""The same for resources that are rejected, or compared: some 5 ms."""
 
 
 def _place_error(
@@ -58,7 +58,7 @@ async def handle(context: RequestContext, request: DescribeConfigsRequestData) -
         if results:
             await trio.lowlevel.checkpoint()
         if described >= CONFIGS_DESCRIBED_MAX:
-            results += _refused(resources[len(results) : len(results) + REFUSED_AT_ONCE], described)
+            results += _rejected(resources[len(results) : len(results) + REJECTED_AT_ONCE], described)
             continue
         part = replace(request, resources=resources[len(results) : len(results) + RESOURCES_PER_READ])
         response = await writer.read(
@@ -79,11 +79,11 @@ async def _distinct(request: DescribeConfigsRequestData) -> list[DescribeConfigs
     return [*found.values()]
 
 
-def _refused(resources: Iterable[DescribeConfigsResource], described: int) -> Iterator[DescribeConfigsResult]:
+def _rejected(resources: Iterable[DescribeConfigsResource], described: int) -> Iterator[DescribeConfigsResult]:
     for resource in resources:
         yield DescribeConfigsResult(
             error_code=ErrorCode.INVALID_REQUEST,
-            error_message=f"The answer has {described} configs already: ask for this resource in another request",
+            error_message=f"The response has {described} configs already: describe this resource in another request",
             resource_type=resource.resource_type,
             resource_name=resource.resource_name,
         )

@@ -42,9 +42,9 @@ def _place_error(
 
 @handles(ApiKey.ELECT_LEADERS, place_error=_place_error, needs=AclOperation.ALTER, forwardable=True)
 async def handle(context: RequestContext, request: ElectLeadersRequestData) -> ElectLeadersResponseData:
-    refused = partition_limit_error(topic.partitions for topic in request.topic_partitions or ())
-    if refused is not None:
-        return ElectLeadersResponseData(error_code=refused.code if context.api_version >= 1 else 0)
+    error = partition_limit_error(topic.partitions for topic in request.topic_partitions or ())
+    if error is not None:
+        return ElectLeadersResponseData(error_code=error.code if context.api_version >= 1 else 0)
     return await context.services.writer.write(
         lambda ctx: elect_leaders(ctx, request), name="electLeaders", timeout_ms=request.timeout_ms
     )

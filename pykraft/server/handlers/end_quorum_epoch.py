@@ -1,7 +1,7 @@
-"""EndQuorumEpoch (54): v0–1. A leader resigns and names who should follow.
+"""EndQuorumEpoch (54): v0–1. A leader resigns and names its preferred successors.
 
 - Handled by `pykraft.raft.node`; errors of the partition name the leader and its epoch.
-- The only voter of a quorum refuses a later epoch of another node with INCONSISTENT_VOTER_SET (94), where Kafka 3.9 and
+- The only voter of a quorum rejects a later epoch of another node with INCONSISTENT_VOTER_SET (94), where Kafka 3.9 and
   later step down.
 - Needs CLUSTER_ACTION on the cluster.
 """

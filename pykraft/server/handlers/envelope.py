@@ -1,9 +1,9 @@
-"""Envelope (58): v0. A broker forwards a client's request, with who sent it.
+"""Envelope (58): v0. A broker forwards a client's request, with the client's principal.
 
 - Checks in Kafka's order: principal (97), client address (42), inner header (35), whether the inner API may be
   forwarded (42), inner body (35). These errors are the Envelope's own; response data is null then.
 - Errors of the inner request are inside the response data, under an Envelope without error; only NOT_CONTROLLER
-  (and NOT_LEADER_OR_FOLLOWER of DescribeQuorum) makes the Envelope answer 41, so that the broker asks again.
+  (and NOT_LEADER_OR_FOLLOWER of DescribeQuorum) gives the Envelope error 41, so that the broker retries.
 - The request inside passes the gate, too, as that of the broker that forwards it.
 - Needs CLUSTER_ACTION on the cluster.
 Source: EnvelopeUtils.scala, RequestChannel.scala (shouldReturnNotController).
@@ -24,7 +24,7 @@ from pykraft.protocol.messages.describe_quorum_response import DescribeQuorumRes
 from pykraft.protocol.messages.envelope_request import EnvelopeRequestData
 from pykraft.protocol.messages.envelope_response import EnvelopeResponseData
 from pykraft.protocol.messages.request_header import RequestHeaderData
-from pykraft.server.dispatch import BadRequestError, answer_decoded, decode_body, inner_context, request_header
+from pykraft.server.dispatch import BadRequestError, decode_body, handle_decoded, inner_context, request_header
 from pykraft.server.registry import handles
 from pykraft.server.services import RequestContext, Services
 from pykraft.transport import KafkaRequest, broker_of
@@ -38,19 +38,19 @@ async def handle(context: RequestContext, request: EnvelopeRequestData) -> Envel
     except ValueError as error:
         raise ApiError(ErrorCode.INVALID_REQUEST, "Failed to parse client address from envelope") from error
 
-    async def answer_inner(inner: KafkaRequest) -> bytes:
-        return await _answer_inner(context, inner, principal, host)
+    async def handle_inner(inner: KafkaRequest) -> bytes:
+        return await _handle_inner(context, inner, principal, host)
 
     forwarded = KafkaRequest(request.request_data, context.peer, True, broker_of(context.requester.client_id))
     return EnvelopeResponseData(
-        response_data=await context.services.gate.pass_on(forwarded, answer_inner, is_incoming=True)
+        response_data=await context.services.gate.pass_on(forwarded, handle_inner, is_incoming=True)
     )
 
 
-async def _answer_inner(
+async def _handle_inner(
     context: RequestContext, request: KafkaRequest, principal: DefaultPrincipalData, host: str
 ) -> bytes:
-    """The frame of the response to a forwarded request. Raises ApiError for what the Envelope itself answers."""
+    """The frame of the response to a forwarded request. Raises ApiError for an error of the Envelope itself."""
     try:
         header, position = request_header(request.frame)
     except BadRequestError as error:
@@ -69,7 +69,7 @@ async def _answer_inner(
         listener=context.requester.listener,
     )
     inner = inner_context(context, key, header.request_api_version, requester)
-    response, frame, code = await answer_decoded(inner, header.correlation_id, body, request)
+    response, frame, code = await handle_decoded(inner, header.correlation_id, body, request)
     if code is ErrorCode.NOT_CONTROLLER or (key is ApiKey.DESCRIBE_QUORUM and _not_leader(response)):
         raise ApiError(ErrorCode.NOT_CONTROLLER, "this node is not the active controller")
     return frame

@@ -2,8 +2,8 @@
 
 - Only `__cluster_metadata`-0 by its topic id; anything else, and so any version below 13, gets 42 at the top.
 - Which records, a divergence or a snapshot: pykraft.raft.divergence. Waits up to MaxWaitMs for the log or the high
-  watermark to move; the leader is named in every answer.
-- Up to RECORDS_BYTES_MAX (1 MB) of records, less while many answers are not read; always a whole batch.
+  watermark to move; the leader is named in every response.
+- Up to RECORDS_BYTES_MAX (1 MB) of records, less while many responses are not read; always a whole batch.
 - Errors of the whole request: the code at the top, below v13 also at every partition. What a raft leader says of its
   epoch is always an error of the partition (KafkaRaftClient.java).
 - Needs CLUSTER_ACTION on the cluster.

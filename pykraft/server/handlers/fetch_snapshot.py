@@ -1,9 +1,9 @@
 """FetchSnapshot (59): v0–1. A piece of a snapshot file.
 
 - SNAPSHOT_NOT_FOUND (98) for one that is not here (and for the bootstrap snapshot 0-0), POSITION_OUT_OF_RANGE (99)
-  outside the file, 3 for any other partition; 74, 75 and 6 as a Fetch. The leader is named in every answer, from v1
+  outside the file, 3 for any other partition; 74, 75 and 6 as a Fetch. The leader is named in every response, from v1
   on with its address.
-- A piece has at most the request's MaxBytes and RECORDS_BYTES_MAX (1 MB), less while many answers are not read.
+- A piece has at most the request's MaxBytes and RECORDS_BYTES_MAX (1 MB), less while many responses are not read.
 - Errors of the whole request: the code at the top.
 - Needs CLUSTER_ACTION on the cluster.
 Source: KafkaRaftClient.java (handleFetchSnapshotRequest).
@@ -35,55 +35,55 @@ async def handle(
 ) -> responses.FetchSnapshotResponseData:
     if request.cluster_id is not None and request.cluster_id != context.services.cluster_id:
         return responses.FetchSnapshotResponseData(error_code=ErrorCode.INCONSISTENT_CLUSTER_ID)
-    asked = [(topic.name, partition) for topic in request.topics for partition in topic.partitions]
-    if len(request.topics) != 1 or len(asked) != 1:
+    requested = [(topic.name, partition) for topic in request.topics for partition in topic.partitions]
+    if len(request.topics) != 1 or len(requested) != 1:
         return responses.FetchSnapshotResponseData(error_code=ErrorCode.INVALID_REQUEST)
-    name, partition = asked[0]
+    name, partition = requested[0]
     quorum = context.services.quorum
     endpoint = quorum.leader_endpoint(context.requester.listener) if context.api_version >= 1 else None
     leader = Leader(-1 if quorum.leader_id is None else quorum.leader_id, quorum.epoch, endpoint)
-    answer = responses.PartitionSnapshot(
+    result = responses.PartitionSnapshot(
         index=partition.partition,
         current_leader=responses.LeaderIdAndEpoch(leader_id=leader.id, leader_epoch=leader.epoch),
         unaligned_records=b"",
     )
     if name != METADATA_TOPIC or partition.partition != METADATA_PARTITION:
-        answer.error_code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+        result.error_code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
     else:
-        await _fill(context, partition, request.max_bytes, answer)
-    topics = [responses.TopicSnapshot(name=name, partitions=[answer])]
+        await _fill(context, partition, request.max_bytes, result)
+    topics = [responses.TopicSnapshot(name=name, partitions=[result])]
     return responses.FetchSnapshotResponseData(
         topics=topics, node_endpoints=node_endpoints(leader, responses.NodeEndpoint)
     )
 
 
 async def _fill(
-    context: RequestContext, asked: requests.PartitionSnapshot, bytes_max: int, answer: responses.PartitionSnapshot
+    context: RequestContext, requested: requests.PartitionSnapshot, bytes_max: int, result: responses.PartitionSnapshot
 ) -> None:
     services = context.services
     quorum = services.quorum
-    answer.error_code = _leader_error(asked.current_leader_epoch, quorum.epoch, quorum.leads)
-    if answer.error_code:
+    result.error_code = _leader_error(requested.current_leader_epoch, quorum.epoch, quorum.leads)
+    if result.error_code:
         return
-    wanted = OffsetAndEpoch(asked.snapshot_id.end_offset, asked.snapshot_id.epoch)
+    wanted = OffsetAndEpoch(requested.snapshot_id.end_offset, requested.snapshot_id.epoch)
     if wanted not in services.log.snapshots or wanted == BOOTSTRAP_SNAPSHOT:
-        answer.error_code = ErrorCode.SNAPSHOT_NOT_FOUND
+        result.error_code = ErrorCode.SNAPSHOT_NOT_FOUND
         return
     path = services.log.directory / checkpoint_name(wanted)
     try:
         async with services.unsent.reading:
             bytes_max = max(0, min(bytes_max, services.unsent.records_bytes_max))  # -1 would read the whole file
-            size, piece = await trio.to_thread.run_sync(_read, path, asked.position, bytes_max)
+            size, piece = await trio.to_thread.run_sync(_read, path, requested.position, bytes_max)
     except FileNotFoundError:
         # The retention removed it after the check above.
-        answer.error_code = ErrorCode.SNAPSHOT_NOT_FOUND
+        result.error_code = ErrorCode.SNAPSHOT_NOT_FOUND
         return
-    answer.snapshot_id = responses.SnapshotId(end_offset=wanted.offset, epoch=wanted.epoch)
-    answer.size, answer.position = size, asked.position
-    if not 0 <= asked.position < size:
-        answer.error_code = ErrorCode.POSITION_OUT_OF_RANGE
+    result.snapshot_id = responses.SnapshotId(end_offset=wanted.offset, epoch=wanted.epoch)
+    result.size, result.position = size, requested.position
+    if not 0 <= requested.position < size:
+        result.error_code = ErrorCode.POSITION_OUT_OF_RANGE
         return
-    answer.unaligned_records = piece
+    result.unaligned_records = piece
 
 
 def _leader_error(epoch: int, ours: int, leads: bool) -> ErrorCode:

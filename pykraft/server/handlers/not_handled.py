@@ -1,7 +1,7 @@
 """ControlledShutdown (7) v0–3, DescribeDelegationToken (41) v0–3, DescribeUserScramCredentials (50) v0: advertised,
 never served by a KRaft controller.
 
-- Kafka's controller lists them and answers UNKNOWN_SERVER_ERROR (−1); brokers serve the describes from their image.
+- Kafka's controller lists them and returns UNKNOWN_SERVER_ERROR (−1); brokers serve the describes from their image.
 Source: ControllerApis.scala (the "Unsupported ApiKey" branch).
 """
 

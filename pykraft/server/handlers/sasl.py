@@ -1,8 +1,8 @@
-"""SaslHandshake (17) v0–1 and SaslAuthenticate (36) v0–2: a peer logs in, where the listener has SASL.
+"""SaslHandshake (17) v0–1 and SaslAuthenticate (36) v0–2: a peer authenticates, if the listener has SASL.
 
-- Elsewhere, and after the login, both answer ILLEGAL_SASL_STATE (34). With connections.max.reauth.ms a peer can log in
-  again.
-- A mechanism that is not enabled answers UNSUPPORTED_SASL_MECHANISM (33), a failed login SASL_AUTHENTICATION_FAILED
+- Elsewhere, and once authenticated, both get ILLEGAL_SASL_STATE (34). With connections.max.reauth.ms a peer can
+  re-authenticate.
+- A mechanism that is not enabled gets UNSUPPORTED_SASL_MECHANISM (33), failed authentication SASL_AUTHENTICATION_FAILED
   (58) after connection.failed.authentication.delay.ms; the connection closes after both.
 Left out: SaslHandshake v0, after which messages have no header; clients before 1.0 use it.
 Source: SaslServerAuthenticator.java, ControllerApis.scala (handleSaslHandshakeRequest, handleSaslAuthenticateRequest).
@@ -46,9 +46,9 @@ async def handle_authenticate(
         raise ApiError(
             ErrorCode.ILLEGAL_SASL_STATE, "SaslAuthenticate request received after successful authentication"
         )
-    answer = login.answer(request.auth_bytes, context.services.now_ms())
-    if answer is None:
+    challenge = login.answer(request.auth_bytes, context.services.now_ms())
+    if challenge is None:
         await trio.sleep(context.services.config.connection_failed_authentication_delay_ms / 1000)
         # Whether there is such a user is for the log, not for strangers.
         raise ApiError(ErrorCode.SASL_AUTHENTICATION_FAILED, "Authentication failed: invalid credentials")
-    return SaslAuthenticateResponseData(auth_bytes=answer, session_lifetime_ms=login.session_ms)
+    return SaslAuthenticateResponseData(auth_bytes=challenge, session_lifetime_ms=login.session_ms)

@@ -1,11 +1,11 @@
 """Channels to ZooKeeper-mode brokers: one connection and one bounded queue for each unfenced one.
 
 Source: core/src/main/scala/kafka/controller/ControllerChannelManager.scala (Kafka 3.9). Requests of one broker are
-sent in order, one in flight, and again until the broker answers or its registration changes. A broker that falls
+sent in order, one in flight, and again until the broker responds or its registration changes. A broker that falls
 behind by more than QUEUED_REQUESTS_MAX loses its queue and gets all metadata once instead.
 
 Brokers before 3.6.1 do not detect deleted topics in a FULL request: the old log would stay, and a new topic of the same
-name could not be served. So a deletion is kept for each broker until it has answered, and is sent first when its
+name could not be served. So a deletion is kept for each broker until it has responded, and is sent first when its
 channel is back. The kept deletions are lost when the controller stops; Kafka does not keep any.
 """
 
@@ -78,7 +78,7 @@ Connect: TypeAlias = Callable[..., AbstractAsyncContextManager[BrokerConnection]
 
 @dataclass(frozen=True, slots=True)
 class ChannelStatistics:
-    """One channel: requests waiting, requests answered, times the queue overflowed, whether it is connected."""
+    """One channel: requests waiting, requests acknowledged, times the queue overflowed, whether it is connected."""
 
     queued: int
     answered: int
@@ -137,7 +137,7 @@ class BrokerChannels:
         self._connect = connect
         self._channels: dict[int, _Channel] = {}
         self._zk_controller_epoch = -1
-        self._unanswered_deletions: dict[int, dict[Uuid, TopicDelta]] = {}
+        self._pending_deletions: dict[int, dict[Uuid, TopicDelta]] = {}
         self._unsent: deque[MetadataDelta] = deque()
         self._more = trio.Event()
         self._nursery: trio.Nursery | None = None
@@ -190,7 +190,7 @@ class BrokerChannels:
         self._unsent.clear()
         for broker_id in list(self._channels):
             self._remove(broker_id)
-        self._unanswered_deletions.clear()
+        self._pending_deletions.clear()
 
     def statistics(self) -> dict[int, ChannelStatistics]:
         return {
@@ -204,22 +204,22 @@ class BrokerChannels:
             return
         for broker in image.brokers.values():
             if broker.is_migrating_zk_broker:
-                kept = self._unanswered_deletions.setdefault(broker.id, {})
+                kept = self._pending_deletions.setdefault(broker.id, {})
                 kept.update(deleted)
                 for topic_id in list(kept)[: max(0, len(kept) - MISSED_DELETIONS_MAX)]:
                     del kept[topic_id]
 
-    def _forget_deletions(self, broker_id: int, answered: ControlRequest) -> None:
-        """Drops the deletions that the broker has answered. A StopReplica has no topic id: sent again, it could delete
-        a newer topic of the same name. So an answered one drops all deletions of its topic names."""
-        kept = self._unanswered_deletions.get(broker_id)
+    def _forget_deletions(self, broker_id: int, request: ControlRequest) -> None:
+        """Drop the deletions that the broker has acknowledged. A StopReplica has no topic id: sent again, it could
+        delete a newer topic of the same name. So an acknowledged one drops all deletions of its topic names."""
+        kept = self._pending_deletions.get(broker_id)
         if not kept:
             return
-        if isinstance(answered, StopReplicaRequestData):
-            names = {topic.topic_name for topic in answered.topic_states}
+        if isinstance(request, StopReplicaRequestData):
+            names = {topic.topic_name for topic in request.topic_states}
             done = [topic_id for topic_id, change in kept.items() if change.name in names]
-        elif isinstance(answered, UpdateMetadataRequestData):
-            done = [topic.topic_id for topic in answered.topic_states]
+        elif isinstance(request, UpdateMetadataRequestData):
+            done = [topic.topic_id for topic in request.topic_states]
         else:
             return
         for topic_id in done:
@@ -228,8 +228,8 @@ class BrokerChannels:
     def _sync(self, image: MetadataImage) -> None:
         zk_brokers = {broker.id: broker for broker in image.brokers.values() if broker.is_migrating_zk_broker}
         wanted = {id_: broker for id_, broker in zk_brokers.items() if not broker.fenced}
-        for broker_id in self._unanswered_deletions.keys() - zk_brokers.keys():
-            del self._unanswered_deletions[broker_id]  # In KRaft mode a broker reads deletions from the log.
+        for broker_id in self._pending_deletions.keys() - zk_brokers.keys():
+            del self._pending_deletions[broker_id]  # In KRaft mode a broker reads deletions from the log.
         for broker_id, channel in list(self._channels.items()):
             broker = wanted.get(broker_id)
             if broker is None or broker.epoch != channel.epoch or self._endpoint(broker) != channel.endpoint:
@@ -284,16 +284,16 @@ class BrokerChannels:
                 await trio.sleep(RETRY_PAUSE_MS / 1000)
 
     async def _serve(self, channel: _Channel, connection: BrokerConnection) -> None:
-        """Send the queued requests, one at a time; a request leaves the queue only once it is answered."""
+        """Send the queued requests, one at a time; a request leaves the queue only with its response."""
         while True:
             if channel.needs_full:
                 await self._fill(channel)
             while channel.queue:
                 request = channel.queue[0]
-                version, response = _FORMS[type(request)]
+                version, response_class = _FORMS[type(request)]
                 with trio.fail_after(self._request_timeout_ms / 1000):
-                    answer = await connection.ask(request, version, response)
-                _log_errors(channel.broker_id, answer)
+                    response = await connection.ask(request, version, response_class)
+                _log_errors(channel.broker_id, response)
                 channel.answered += 1
                 self._forget_deletions(channel.broker_id, request)
                 if channel.queue and channel.queue[0] is request:
@@ -311,7 +311,7 @@ class BrokerChannels:
             if broker is None or broker.epoch != channel.epoch:
                 return
             channel.needs_full = False
-            missed = MetadataDelta(topics=self._unanswered_deletions.get(broker_id, {}))
+            missed = MetadataDelta(topics=self._pending_deletions.get(broker_id, {}))
             deletions = self._propagator.delta(image, missed, [broker_id], epoch).get(broker_id, [])
             if full := self._propagator.full(image, [broker_id], epoch).get(broker_id):
                 channel.queue.extend([*deletions, *full])
@@ -326,17 +326,17 @@ _FORMS: Final[dict[type[ControlRequest], tuple[int, type[ControlResponse]]]] = {
     UpdateMetadataRequestData: (UPDATE_METADATA_VERSION, UpdateMetadataResponseData),
     StopReplicaRequestData: (STOP_REPLICA_VERSION, StopReplicaResponseData),
 }
-"""The version in which each request is sent, and its answer."""
+"""The version in which each request is sent, and its response."""
 
 
 def _log_errors(broker_id: int, body: ControlResponse) -> None:
     if isinstance(body, UpdateMetadataResponseData):
         if body.error_code:
-            log.warning("Broker %d refused UpdateMetadata: %s", broker_id, error_name(body.error_code))
+            log.warning("Broker %d rejected UpdateMetadata: %s", broker_id, error_name(body.error_code))
         return
     if body.error_code:
         what = "LeaderAndIsr" if isinstance(body, LeaderAndIsrResponseData) else "StopReplica"
-        log.warning("Broker %d refused %s: %s", broker_id, what, error_name(body.error_code))
+        log.warning("Broker %d rejected %s: %s", broker_id, what, error_name(body.error_code))
     if isinstance(body, LeaderAndIsrResponseData):
         partitions = [p for topic in body.topics for p in topic.partition_errors]
     else:

@@ -378,7 +378,7 @@ class MigrationRunner:
             case events.ZkFailure.AUTH:
                 return (
                     f"ZooKeeper at {self._zookeeper_connect} refused the credentials ({error}): give this controller"
-                    " the same ZooKeeper login as the brokers"
+                    " the same ZooKeeper credentials as the brokers"
                 )
             case events.ZkFailure.FENCED:
                 return (
@@ -388,7 +388,7 @@ class MigrationRunner:
             case events.ZkFailure.ZNODE | events.ZkFailure.REFUSED:
                 return f"ZooKeeper: {error}"
             case events.ZkFailure.METADATA:
-                return f"the metadata log refused the records ({error}): look in this controller's log"
+                return f"the metadata log rejected the records ({error}): look in this controller's log"
             case events.ZkFailure.DEFECT:
                 return (
                     f"an unexpected error ({type(error).__name__}: {error}): report it with this"

@@ -1,4 +1,4 @@
-"""Connections whose next request can wait are heard a few at a time: new ones, and those of replicas."""
+"""Throttles the connections whose next request can wait, so that a few are read at a time: new ones, and replicas."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ class Arrivals:
     """Lets connections go on once their peers have sent something, or closed them.
 
     If each waited for its own socket, thousands that are closed together would all go on in one turn of the event loop,
-    and so would hundreds of replicas, which all ask for more when they have got a record. Heartbeats would wait for
+    and so would hundreds of replicas, which all fetch again when they have got a record. Heartbeats would wait for
     them.
     """
 

@@ -1,6 +1,6 @@
-"""A listener: accepts connections and answers their requests, each connection's in order, one at a time.
+"""A listener: accepts connections and handles their requests, each connection's in order, one at a time.
 
-As in Kafka, a connection's next request is read once the last one is answered. So at most one response waits for a
+As in Kafka, a connection's next request is read once the last one has its response. So at most one response waits for a
 peer that does not read. A throttled connection is not read until its throttle time is over. A bad frame closes only
 its own connection.
 
@@ -11,6 +11,7 @@ connection of an address that has as many as `max.connections.per.ip` allows.
 
 from __future__ import annotations
 
+import errno
 import logging
 import resource
 from collections import Counter, OrderedDict
@@ -26,7 +27,7 @@ from pykraft.image.model import Endpoint
 from pykraft.protocol.api import ApiKey
 from pykraft.security.settings import HandshakeError
 from pykraft.server.diagnostics import diagnostic
-from pykraft.server.dispatch import BadRequestError, Connection, answer
+from pykraft.server.dispatch import BadRequestError, Connection, handle_request
 from pykraft.server.network.arrivals import ARRIVALS_AT_ONCE, HANDSHAKES_AT_ONCE, Arrivals
 from pykraft.server.network.connection_limits import ConnectionLimits, ListenError
 from pykraft.server.services import Services
@@ -44,7 +45,7 @@ DESCRIPTORS_RESERVED: Final = 64
 IDLE_S_MIN: Final = 10.0
 """A connection without a request for so long can be closed for another one. Brokers send heartbeats more often."""
 LOGIN_S_MAX: Final = 10.0
-"""How long a peer that has not logged in may take for its next request."""
+"""How long a peer that has not authenticated may take for its next request."""
 _FETCH: Final = ApiKey.FETCH.to_bytes(2)
 """How a Fetch begins. The connection on which a replica sends one has nothing but Fetches."""
 _REGISTRATION: Final = ApiKey.BROKER_REGISTRATION.to_bytes(2)
@@ -55,7 +56,7 @@ _Waiting: TypeAlias = OrderedDict[trio.CancelScope, tuple[str, float]]
 
 
 class BoundListener(NamedTuple):
-    """One of Kafka's listeners: where it is bound, where others reach it, and what peers must prove, if anything."""
+    """One of Kafka's listeners: its sockets, its advertised endpoint, and its TLS and SASL, if any."""
 
     sockets: list[trio.SocketListener]
     endpoint: Endpoint
@@ -72,7 +73,7 @@ class Listener:
         limits: ConnectionLimits,
         on_response: Callable[[bytes, float], None] | None = None,
     ) -> None:
-        """`on_response` is called with each request that was answered, and how long that took, in seconds."""
+        """`on_response` is called with each handled request and the time until its response, in seconds."""
         self._services = services
         self._config = services.config
         self._bound = bound
@@ -87,7 +88,7 @@ class Listener:
         self._silent: _Waiting = OrderedDict()
         """Connections that have not sent a request yet."""
         self._idle: _Waiting = OrderedDict()
-        """Connections whose last request is answered, or that do not read the answer."""
+        """Connections whose last request is handled, or that do not read the response."""
 
     @property
     def connections(self) -> int:
@@ -95,7 +96,7 @@ class Listener:
         return self._connections
 
     async def serve(self) -> None:
-        """Accept connections and answer them."""
+        """Accept connections and handle their requests."""
         with closing(self._arrivals):
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._arrivals.run)
@@ -161,14 +162,14 @@ class Listener:
                 del waiting[first]
                 first.cancel()
                 log.warning(
-                    "%s: connection closed: no request for %d s, and others need the place (%s)",
+                    "%s: connection closed: no request for %d s, and a new connection needs the slot (%s)",
                     idle_peer,
                     idle_s,
                     limit,
                 )
                 return True
         log.warning(
-            "%s: refused, %d connections are open already (%s); close some or raise the limit",
+            "%s: connection rejected: %d connections are open already (%s); close some or raise the limit",
             peer,
             self._connections,
             limit,
@@ -184,11 +185,11 @@ class Listener:
         async def respond(request: KafkaRequest) -> bytes:
             nonlocal throttle_time_ms
             begun_s = trio.current_time()
-            answered = await answer(self._services, request, connection)
+            handled = await handle_request(self._services, request, connection)
             if self._on_response is not None:
                 self._on_response(request.frame, trio.current_time() - begun_s)
-            throttle_time_ms = answered.throttle_time_ms
-            return answered.frame
+            throttle_time_ms = handled.throttle_time_ms
+            return handled.frame
 
         # How long a peer may leave a frame unfinished, send nothing or not read a response; negative for no limit.
         idle_ms_max = self._config.connections_max_idle_ms
@@ -202,7 +203,7 @@ class Listener:
                 await self._arrivals.wait_readable(stream.socket)
                 frames = await self._open(stream, connection, security)
                 while True:
-                    idle.deadline = trio.current_time() + (LOGIN_S_MAX if connection.must_log_in else idle_s_max)
+                    idle.deadline = trio.current_time() + (LOGIN_S_MAX if connection.must_authenticate else idle_s_max)
                     if can_wait and self._connections > ARRIVALS_AT_ONCE and not frames.has_more:
                         await self._arrivals.wait_readable(stream.socket)
                     frame = await frames.read()
@@ -243,7 +244,7 @@ class Listener:
             finally:
                 waiting.pop(idle, None)
         if trio.current_time() >= idle.deadline:
-            if connection.must_log_in:
+            if connection.must_authenticate:
                 raise HandshakeError(f"it has not logged in within {LOGIN_S_MAX:.0f} s")
             log.info("%s: connection closed: idle for %d ms (connections.max.idle.ms)", connection.peer, idle_ms_max)
 
@@ -259,11 +260,12 @@ class Listener:
         inside, connection.certified, connection.login = await security.accept(stream)
         config = self._config
         return FrameStream(
-            inside, config.sasl_server_max_receive_size if connection.must_log_in else config.socket_request_max_bytes
+            inside,
+            config.sasl_server_max_receive_size if connection.must_authenticate else config.socket_request_max_bytes,
         )
 
     def _check(self, login: Login, frames: FrameStream) -> None:
-        """Called after each answer to a peer that has to log in. Raises HandshakeError when it has failed."""
+        """Follow the SASL exchange after each response. Raises HandshakeError when authentication has failed."""
         if login.failure is not None:
             raise HandshakeError(login.failure)
         if login.identity is not None:
@@ -275,7 +277,7 @@ async def bind(host: str, port: int) -> list[trio.SocketListener]:
     try:
         return await trio.open_tcp_listeners(port, host=host or None, backlog=LISTEN_BACKLOG)
     except OSError as error:
+        remedy = "stop the process that uses the port, or " if error.errno == errno.EADDRINUSE else ""
         raise ListenError(
-            f"cannot listen on {host}:{port}: {error.strerror or error}; stop the process that uses it, or give another"
-            " address"
+            f"cannot listen on {host}:{port}: {error.strerror or error}; {remedy}give another address"
         ) from error

@@ -1,4 +1,4 @@
-"""What the controller's listener asks of its peers before it serves them: TLS, a certificate, a login."""
+"""Authentication on a controller listener: TLS, client certificates and SASL."""
 
 from __future__ import annotations
 
@@ -118,7 +118,7 @@ class ListenerSecurity:
                 self._context = await trio.to_thread.run_sync(
                     server_context, settings, self._config.protocol_of(settings.listener), abandon_on_cancel=True
                 )
-                log.info("New connections get the certificate that has changed in the settings or on the disk")
+                log.info("Reloaded the TLS certificate for new connections: the settings or the files have changed")
             except Exception as error:  # Not only SecurityError: who may alter configs can have anything read here.
                 log.warning("New connections get the certificate from before: %s", error)
 

@@ -1,6 +1,6 @@
-"""Puts other addresses of controllers into their answers, so that brokers and clients stay with a proxy.
+"""Puts other addresses of controllers into their responses, so that brokers and clients stay with a proxy.
 
-A broker connects to the leader at the address that the answer to a Fetch names (NodeEndpoints, KIP-853) and, with
+A broker connects to the leader at the address that the response to a Fetch names (NodeEndpoints, KIP-853) and, with
 kraft.version 1, at the one in the KRaftVotersRecord of the log; with kraft.version 0 at that of
 controller.quorum.voters. Admin clients take those of DescribeCluster and DescribeQuorum.
 Source: KafkaRaftClient.java, NodeToControllerChannelManager.scala.
@@ -48,23 +48,23 @@ class ControllerAddresses:
         self._growth: dict[OffsetAndEpoch, int] = {}
         """By how many bytes a snapshot has grown through its voters' addresses."""
 
-    def replaced(self, request: bytes, answer: bytes) -> bytes:
-        """The answer to a request, with other addresses in it; the same object when it names none of them."""
+    def replaced(self, request: bytes, response: bytes) -> bytes:
+        """The response to a request, with other addresses in it; the same object when it names none of them."""
         header = decode_request_header(request)[0]
         if header.request_api_key not in _ADDRESSES_IN:
-            return answer
+            return response
         key, version = header.request_api_key, header.request_api_version
         try:
-            answered, header_version, body = decode_response(answer, key, version)
+            response_header, header_version, body = decode_response(response, key, version)
         except ProtocolError as error:
-            log.warning("an answer to %s cannot be read: its addresses stay: %s", ApiKey(key).name, error)
-            return answer
+            log.warning("a response to %s cannot be read: its addresses stay: %s", ApiKey(key).name, error)
+            return response
         changed = [self._replace(each) for each in _endpoints(body)]
         if isinstance(body, FetchResponseData):
             changed += [self._replace_in_log(each) for topic in body.responses for each in topic.partitions]
         elif isinstance(body, FetchSnapshotResponseData):
             changed += [self._replace_in_snapshot(each) for topic in body.topics for each in topic.partitions]
-        return answered.encode(header_version) + body.encode(version) if any(changed) else answer
+        return response_header.encode(header_version) + body.encode(version) if any(changed) else response
 
     def asked(self, request: bytes) -> bytes:
         """The request as the controller understands it: with its own positions in snapshots."""

@@ -1,4 +1,4 @@
-"""A proxy between brokers and controllers: all that they say passes a gate."""
+"""A proxy between brokers and controllers: every request and response passes a gate."""
 
 from __future__ import annotations
 
@@ -39,12 +39,12 @@ class Route(NamedTuple):
     controller: Address
 
 
-class _RefusedEnvelopeError(Exception):
-    """An Envelope was answered with an error of its own, so that the request inside has no answer."""
+class _RejectedEnvelopeError(Exception):
+    """An Envelope got an error of its own, so the request inside has no response."""
 
-    def __init__(self, answer: bytes) -> None:
-        super().__init__("the Envelope was refused")
-        self.answer = answer
+    def __init__(self, response: bytes) -> None:
+        super().__init__("the Envelope was rejected")
+        self.response = response
 
 
 async def run_proxy(
@@ -116,21 +116,21 @@ class _Connection:
     def __init__(
         self, stream: trio.abc.Stream, onward: trio.abc.Stream, peer: str, gate: Gate, addresses: ControllerAddresses
     ) -> None:
-        self._asked, self._answered = FrameStream(stream), FrameStream(onward)
+        self._client, self._controller = FrameStream(stream), FrameStream(onward)
         self._peer = peer
         self._gate = gate
         self._addresses = addresses
 
     async def serve(self) -> None:
         """Pass on requests one after the other, as Kafka handles those of a connection, until the broker closes it."""
-        while (frame := await self._asked.read()) is not None:
+        while (frame := await self._client.read()) is not None:
             request = KafkaRequest(frame, self._peer, is_incoming=True)
             try:
-                answer = await self._gate.pass_on(request, self._deliver, is_incoming=True)
+                response = await self._gate.pass_on(request, self._deliver, is_incoming=True)
             except UnansweredError as fault:
-                await self._asked.break_off(fault)
+                await self._client.break_off(fault)
                 return
-            await self._asked.write(answer)
+            await self._client.write(response)
 
     async def _deliver(self, request: KafkaRequest) -> bytes:
         if request.error:
@@ -142,30 +142,30 @@ class _Connection:
         assert isinstance(envelope, EnvelopeRequestData)
 
         async def deliver_inner(inner: KafkaRequest) -> bytes:
-            if inner.error is ErrorCode.NOT_CONTROLLER:  # It makes the broker ask again, unless it is inside.
-                raise _RefusedEnvelopeError(refusal(replace(request, error=inner.error)))
+            if inner.error is ErrorCode.NOT_CONTROLLER:  # It makes the broker retry, unless it is inside.
+                raise _RejectedEnvelopeError(refusal(replace(request, error=inner.error)))
             if inner.error:
                 return refusal(inner)
             envelope.request_data = inner.frame
-            answer = await self._exchange(encode_request(header, envelope))
-            body: Any = decode_response(answer, ApiKey.ENVELOPE, header.request_api_version).body
+            response = await self._exchange(encode_request(header, envelope))
+            body: Any = decode_response(response, ApiKey.ENVELOPE, header.request_api_version).body
             if body.response_data is None:
-                raise _RefusedEnvelopeError(answer)
+                raise _RejectedEnvelopeError(response)
             data: bytes = body.response_data
             return data
 
         forwarded = KafkaRequest(envelope.request_data, self._peer, True, broker_of(header.client_id))
         try:
             data = await self._gate.pass_on(forwarded, deliver_inner, is_incoming=True)
-        except _RefusedEnvelopeError as refused:
-            return refused.answer
-        response = EnvelopeResponseData(response_data=data, error_code=ErrorCode.NONE)
-        return encode_response(ApiKey.ENVELOPE, header.request_api_version, header.correlation_id, response)
+        except _RejectedEnvelopeError as rejected:
+            return rejected.response
+        wrapped = EnvelopeResponseData(response_data=data, error_code=ErrorCode.NONE)
+        return encode_response(ApiKey.ENVELOPE, header.request_api_version, header.correlation_id, wrapped)
 
     async def _exchange(self, frame: bytes) -> bytes:
         """Raises trio.BrokenResourceError when the controller closes the connection."""
-        await self._answered.write(self._addresses.asked(frame))
-        answer = await self._answered.read()
-        if answer is None:
+        await self._controller.write(self._addresses.asked(frame))
+        response = await self._controller.read()
+        if response is None:
             raise trio.BrokenResourceError("the controller closed the connection")
-        return self._addresses.replaced(frame, answer)
+        return self._addresses.replaced(frame, response)

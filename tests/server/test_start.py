@@ -1,0 +1,47 @@
+"""A controller without optional features starts without importing them."""
+
+import json
+import subprocess
+import sys
+
+import pytest
+
+from pykraft.address import HostPort
+from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData
+from pykraft.protocol.messages.api_versions_response import ApiVersionsResponseData
+from pykraft.transport import BlockingConnection
+
+LIBRARIES = (
+    "asyncio cryptography h11 http importlib.metadata javaproperties jwt kazoo multiprocessing prometheus_client"
+)
+PACKAGES = "client conformance fakes faults lab migration ops replay scenarios simulator testing ui zookeeper"
+MODULES = """
+controller.configs.client_metrics controller.configs.group_definitions
+controller.election controller.topics journal.file journal.journal security.client security.tls server.control
+server.http server.metrics server.migration server.network.listener_security server.quorum.standby
+server.quorum.voter_connections
+"""
+NOT_IMPORTED = {*LIBRARIES.split(), *(f"pykraft.{name}" for name in f"{PACKAGES} {MODULES}".split())}
+CODE = """
+import sys, threading
+from pykraft.cli.main import main
+threading.Thread(target=lambda: (input(), print(*sys.modules, flush=True)), daemon=True).start()
+main(sys.argv[1:])
+"""
+
+
+@pytest.mark.integration
+def test_modules_loaded_at_the_first_response(tmp_path):
+    command = [sys.executable, "-c", CODE, "controller", "--listen", "127.0.0.1:0", "--data", tmp_path]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
+        try:
+            address = HostPort.parse(json.loads(process.stdout.readline())["listener"])
+            assert json.loads(process.stdout.readline())["event"] == "leader"
+            with BlockingConnection(*address, "test", 60) as connection:
+                assert connection.ask(ApiVersionsRequestData(), 0, ApiVersionsResponseData).error_code == 0
+            print(file=process.stdin, flush=True)
+            modules = set(process.stdout.readline().split())
+        finally:
+            process.kill()
+    assert {name for name in modules if ".handlers." in name} == {"pykraft.server.handlers.api_versions"}
+    assert modules & NOT_IMPORTED == set()
