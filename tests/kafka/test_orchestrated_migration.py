@@ -12,7 +12,7 @@ from pykraft.lab.clients import require_whole
 from pykraft.lab.cluster import HOST
 from pykraft.lab.facts import read_tree
 from pykraft.ops.orchestrator.plan import parse_plan
-from tests.docs.test_migrating import commands
+from tests.docs.checkout import migration_commands
 
 from .orchestrated_cluster import TOPIC, orchestrated
 from .own_process import NIGHTLY
@@ -30,7 +30,7 @@ def test_from_zookeeper_to_kraft_as_documented(tmp_path: Path, monkeypatch: pyte
     with orchestrated(tmp_path / "lab", path) as cluster:
         workload = cluster.start_clients()
         monkeypatch.chdir(tmp_path)
-        check, plan, dry, rehearse, dual_write, kraft, finalize, *_ = commands()
+        check, plan, dry, rehearse, dual_write, kraft, finalize, *_ = migration_commands()
         for command in (check, plan):
             assert main([word.replace("zk:2181", cluster.zookeeper.address) for word in command]) == 0
         assert parse_plan(Path("PLAN.toml").read_text()).brokers.hosts == {0: HOST, 1: HOST}

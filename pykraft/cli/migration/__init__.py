@@ -20,7 +20,7 @@ SUBCOMMANDS: Final = {
     "run": ("migration.run", "migrate the cluster of a plan, with rolling restarts"),
     "rollback": ("migration.run", "roll a migration back to ZooKeeper, unless it is finalized"),
     "back": ("migration.run", "the same as rollback"),
-    "agent": ("migration.agent", "run on each node's host, to migrate without a central machine"),
+    "agent": ("migration.agent", "run on each node's host, so that the migration needs no ssh from a central machine"),
 }
 
 

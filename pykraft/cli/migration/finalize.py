@@ -18,8 +18,8 @@ def add_finalize(parser: argparse.ArgumentParser) -> None:
         " controller on a private port, without zookeeper.metadata.migration.enable, until POST_MIGRATION is in the"
         " log.\n"
         "With --bootstrap-controller it only checks. To finalize, restart the controllers without that setting.\n"
-        "/controller stays in ZooKeeper, as with Apache Kafka: the znode prevents a broker that is started in ZooKeeper"
-        " mode by mistake from becoming a controller."
+        "The znode /controller stays in ZooKeeper, as with Apache Kafka. It keeps a broker that is accidentally started"
+        " in ZooKeeper mode from becoming the controller."
     )
     parser.epilog = (
         "example: pykraft migration finalize --data ./pykraft-data\n"

@@ -42,7 +42,7 @@ def add_rehearse(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--pykraft", action="store_true", help="with --release: use pykraft controllers")
     parser.add_argument(
         "--faults", type=Path, metavar="FILE",
-        help="without --release: a fault plan for the controllers, as for `pykraft controller --faults`",
+        help="without --release: a TOML file of fault injection rules for the controllers",
     )  # fmt: skip
     add_run_options(parser, TIMEOUT_S, FINALIZED)
     parser.set_defaults(func=_rehearse)
