@@ -12,7 +12,7 @@ from urllib.parse import urlencode
 
 from pykraft.cli.common import DONE, UsageError, add_commands, host_port, json_option
 from pykraft.cli.controller import read_token
-from pykraft.client.control import ControlRequestError, send
+from pykraft.client.control import send
 from pykraft.faults.kinds import KINDS, kind_named, options_from_text
 
 
@@ -124,11 +124,3 @@ def _words(words: list[str], first: str | None = None) -> dict[str, str]:
             name, value = first, each
         found[name] = value
     return found
-
-
-def ask(address: tuple[str, int], method: str, path: str, body: object = None, token: str | None = None) -> Any:
-    """Call `send`. Raises UsageError."""
-    try:
-        return send(address, method, path, body, token)
-    except ControlRequestError as error:
-        raise UsageError(str(error)) from error

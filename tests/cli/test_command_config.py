@@ -54,9 +54,9 @@ def test_a_journal_is_replayed(secured: tuple[Controller, Path], capsys: pytest.
     c, settings = secured
     command = ["journal", "replay", str(JOURNAL), "--to", c.address, "--api", "ApiVersions"]
     assert main(command) == 1
-    assert "no answer" in capsys.readouterr().out
+    assert "no response" in capsys.readouterr().out
     main([*command, "--command-config", str(settings)])
-    assert "no answer" not in capsys.readouterr().out
+    assert "no response" not in capsys.readouterr().out
 
 
 async def test_a_proxy_logs_in(secured: tuple[Controller, Path], nursery: trio.Nursery) -> None:
@@ -72,7 +72,7 @@ async def test_a_proxy_logs_in(secured: tuple[Controller, Path], nursery: trio.N
 @pytest.mark.parametrize(
     ("text", "reason"),
     [
-        ("security.protocol=TLS", "it is one of PLAINTEXT, SSL"),
+        ("security.protocol=TLS", "use one of PLAINTEXT, SSL"),
         ("security.protocol=SASL_PLAINTEXT", "sasl.mechanism=GSSAPI is not supported"),
         ("security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.jaas.config=secret", "cannot be read"),
         ("security.protocol=SSL\nssl.truststore.location=absent", "ssl.truststore.location=absent cannot be read"),

@@ -49,7 +49,7 @@ def test_rules_from_the_command_line(control: list[str], capsys: pytest.CaptureF
 @pytest.mark.parametrize(
     ("words", "message"),
     [
-        ("add onn Fetch", "'onn' is no kind of rule: did you mean 'on'?"),
+        ("add onn Fetch", "'onn' is not a known kind of rule: did you mean 'on'?"),
         ("add on Fetch drop", "'drop' is not NAME=VALUE"),
         ("add on Fetch change=1 change.error_code=2", "change.error_code: change has a value already"),
         ("list", "no control interface at 127.0.0.1:1: [Errno 111] Connection refused"),

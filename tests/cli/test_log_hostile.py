@@ -163,7 +163,7 @@ def test_no_log_at_all(tmp_path: Path, reader: list[str]) -> None:
     foreign = tmp_path / "notes.txt"
     foreign.write_text("notes")
     assert "holds neither segments nor checkpoints" in refused(*words(reader, tmp_path))
-    assert "is no metadata log: it has only 5 bytes" in refused(*words(reader, foreign))
+    assert "is not a metadata log: it has only 5 bytes" in refused(*words(reader, foreign))
     assert "does not exist" in refused(*words(reader, tmp_path / "absent"))
 
 
