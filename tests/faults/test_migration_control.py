@@ -57,7 +57,9 @@ def test_a_topic_that_is_marked_for_deletion_while_it_is_copied_is_deleted() -> 
 
 def test_a_state_that_there_is_not_and_one_that_does_not_come() -> None:
     with pykraft.testing.controller() as c:
-        with pytest.raises(FaultError, match=r"'DUAL_WRITES' is not a known migration state: did you mean 'DUAL_WRITE'\?"):
+        with pytest.raises(
+            FaultError, match=r"'DUAL_WRITES' is not a known migration state: did you mean 'DUAL_WRITE'\?"
+        ):
             c.migration.hold(before="DUAL_WRITES")
         c.migration.hold(before="DUAL_WRITE")
         with pytest.raises(ControllerError, match=r"is in UNINITIALIZED after 0.01 s; it is held before DUAL_WRITE"):

@@ -104,7 +104,7 @@ change.responses.partitions = { error_code = "KAFKA_STORAGE_ERROR", current_lead
         (
             "[[on_disk]]\nop = 'append'\nhold = true\nrules = 3",
             (
-                "[[on_disk]] number 1: 'rules' is not a known option: known are 'error', 'delay_s', 'hold',"
+                "[[on_disk]] number 1: 'rules' is not a known option: use one of 'error', 'delay_s', 'hold',"
                 " 'times', 'nth', 'every', 'probability', 'optional'"
             ),
         ),
