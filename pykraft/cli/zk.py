@@ -5,134 +5,130 @@ from __future__ import annotations
 import argparse
 import sys
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
+
+import msgspec
 
 from pykraft.cli.cluster_common import image_options, read_image, zookeeper, zookeeper_option
-from pykraft.cli.common import CHECK_SAYS_NO, DONE, in_trio, json_option, load_properties
+from pykraft.cli.common import CHECK_SAYS_NO, DONE, add_commands, alias, in_trio, json_option, load_properties, say
+from pykraft.migration.operations import ZkOperation
+from pykraft.migration.passwords import password_encoder
+from pykraft.migration.zk_contents import PlainPasswords
+from pykraft.ops.zk_survey import Compare, missing_operations
+from pykraft.zookeeper.dump import FORMAT, dump_tree, tree_to_json, typed_line
+from pykraft.zookeeper.errors import ZkCode
+from pykraft.zookeeper.port import Op
 
-SETTLE_S: Final = 5.0
+TIMEOUT_S: Final = 5.0
+SUBCOMMANDS: Final = {"dump": "print every znode as JSON", "diff": "compare ZooKeeper with the metadata log"}
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """Arguments of `zk`."""
-    parser.description = "Read the ZooKeeper of a Kafka cluster. Never changes it."
+    """Add the subcommands of `zk`."""
+    parser.description = "Read the ZooKeeper of a Kafka cluster. These commands never write to ZooKeeper."
     parser.epilog = "example: pykraft zk dump --zookeeper localhost:2181 --path /brokers/topics"
-    actions = parser.add_subparsers(dest="action", required=True, metavar="dump|diff")
-    _add_dump(actions)
-    _add_diff(actions)
+    commands = add_commands(parser, SUBCOMMANDS)
+    _add_dump(commands["dump"])
+    _add_diff(commands["diff"])
 
 
-def _add_dump(actions: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
-    parser = actions.add_parser(
-        "dump", help="print every znode as JSON",
-        description="Print every znode as one JSON object per line: path, version, whether it is ephemeral, the kind"
-        " of its content under Kafka's name, and the content. `error` gives the reason where the content cannot be"
-        " read. Secrets are printed as ZooKeeper holds them.",
-        epilog="example: pykraft zk dump --zookeeper localhost:2181 --path /brokers/topics | jq -c .value",
-    )  # fmt: skip
+def _add_dump(parser: argparse.ArgumentParser) -> None:
+    parser.description = (
+        "Print one JSON object per znode: `path`, `version`, `ephemeral`, the `kind` of data under Kafka's name, and"
+        " the decoded `value`. A znode that cannot be read or decoded has `error` instead. Secrets are not redacted."
+    )
+    parser.epilog = (
+        "example: pykraft zk dump --zookeeper localhost:2181 --path /brokers/topics | jq -c .value\n"
+        "Exit code: 0 success, 1 the --raw dump lacks znodes that ZooKeeper denied access to, 2 error."
+    )
     zookeeper_option(parser, required=True)
-    parser.add_argument("--path", default="/", metavar="PATH", help="print only this znode and those below it")
+    parser.add_argument("--path", default="/", metavar="PATH", help="print only this znode and its descendants")
     parser.add_argument(
         "--raw", action="store_true",
-        help="print one object from paths to data in base64, version and access list, which can be loaded again",
+        help="print one JSON object that maps each path to its data in base64, version and ACL; the input of"
+        " `pykraft migration rehearse --dump`",
     )  # fmt: skip
     json_option(parser, argparse.SUPPRESS)
     parser.set_defaults(func=in_trio(run_dump))
 
 
 async def run_dump(options: argparse.Namespace) -> int:
-    """0, the znodes on stdout."""
-    import msgspec
-
-    from pykraft.zookeeper.dump import dump_tree, tree_to_json
-
+    """Print the znodes and return the exit code."""
+    denied: dict[str, ZkCode] = {}
     async with zookeeper(options) as port:
-        refused: dict[str, Any] = {}
-        tree = await dump_tree(port, with_acls=options.raw, refused=refused)
-    root = options.path.rstrip("/")
-    tree = {path: node for path, node in tree.items() if path == root or path.startswith(f"{root}/")}
+        tree = await dump_tree(port, with_acls=options.raw, refused=denied)
+    root = options.path.rstrip("/") + "/"
+    tree = {path: node for path, node in tree.items() if f"{path}/".startswith(root)}
     if options.raw:
         sys.stdout.buffer.write(tree_to_json(tree) + b"\n")
-        return DONE
+        missing = sorted(
+            path for path in denied if f"{path}/".startswith(root) or root.startswith(path.rstrip("/") + "/")
+        )
+        for path in missing:
+            say(
+                f"the dump lacks {path}: ZooKeeper returned {denied[path].name}; authenticate with --zk-tls-config-file"
+            )
+        return CHECK_SAYS_NO if missing else DONE
     for path, node in sorted(tree.items()):
-        sys.stdout.buffer.write(msgspec.json.encode(_line(path, node)) + b"\n")
-    for path, code in sorted(refused.items()):
-        sys.stdout.buffer.write(msgspec.json.encode({"path": path, "error": f"ZooKeeper answers {code.name}"}) + b"\n")
+        _print_json(typed_line(path, node))
+    for path, code in sorted(denied.items()):
+        _print_json({"path": path, "error": f"ZooKeeper returned {code.name}", "format": FORMAT})
     return DONE
 
 
-def _line(path: str, node: Any) -> dict[str, object]:
-    from pykraft.zookeeper.typed import typed
-    from pykraft.zookeeper.znodes import ZnodeError
-
-    line: dict[str, object] = {"path": path, "version": node.version, "ephemeral": node.ephemeral}
-    try:
-        kind, value = typed(path, node.data)
-    except ZnodeError as error:
-        text = None if node.data is None else node.data.decode(errors="backslashreplace")
-        return line | {"error": error.reason, "text": text}
-    return line | {"kind": kind, "value": value}
-
-
-def _add_diff(actions: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
-    parser = actions.add_parser(
-        "diff", help="print how ZooKeeper differs from the metadata log",
-        description="Print what must be written to ZooKeeper to make it match the metadata log: topics, partitions,"
-        " configs, quotas, credentials, ACLs, delegation tokens, producer ids. A migration does not write the rest, so"
-        " that is not compared: registrations, features, partition epochs, log directories.",
-        epilog="examples:\n"
+def _add_diff(parser: argparse.ArgumentParser) -> None:
+    parser.description = (
+        "Print the writes that would make ZooKeeper match the metadata log. Compares the metadata that a controller"
+        " writes in dual-write mode: topics, partitions, configs, quotas, SCRAM credentials, ACLs, delegation tokens"
+        " and producer ids. Ignores broker registrations, features, partition epochs and log directories."
+    )
+    parser.epilog = (
+        "examples:\n"
         "  pykraft zk diff --zookeeper localhost:2181 --bootstrap-controller localhost:9093\n"
         "  pykraft zk diff --zookeeper localhost:2181 --data /var/kafka/metadata\n"
-        "Exit code: 0 equal, 1 different, 2 error.",
-    )  # fmt: skip
+        "Exit code: 0 equal, 1 different, 2 error."
+    )
     zookeeper_option(parser, required=True)
     image_options(parser)
     parser.add_argument(
         "--properties", type=Path, metavar="FILE",
-        help="a controller's server.properties, needed if it has a password.encoder.secret",
+        help="a controller's server.properties; required if the cluster uses password.encoder.secret",
     )  # fmt: skip
     parser.add_argument(
-        "--settle", type=float, default=SETTLE_S, metavar="SECONDS",
-        help="compare again for this long while they differ, as the controller may be writing (default: %(default)s)",
+        "--timeout", type=float, default=TIMEOUT_S, metavar="SECONDS",
+        help="wait at most this long for ZooKeeper to catch up with the log (default: %(default)g)",
     )  # fmt: skip
+    alias(parser, "--timeout", "--settle")
     json_option(parser, "print one JSON object for each difference")
     parser.set_defaults(func=in_trio(run_diff))
 
 
 async def run_diff(options: argparse.Namespace) -> int:
-    """0 same, 1 different."""
-    from pykraft.migration.passwords import password_encoder
-    from pykraft.migration.zk_contents import PlainPasswords
-    from pykraft.ops import zk_survey as survey
-
+    """Print the differences and return the exit code."""
     properties = {} if options.properties is None else load_properties(options.properties)
     passwords = password_encoder(properties.get("password.encoder.secret", "")) or PlainPasswords()
 
-    async def read(compare: survey.Compare) -> list[Any]:
+    async def read(compare: Compare) -> list[ZkOperation]:
         return compare(await read_image(options))
 
     async with zookeeper(options) as port:
-        operations = await survey.missing_operations(port, read, passwords, options.settle)
+        operations = await missing_operations(port, read, passwords, options.timeout)
     for operation in operations:
-        _print_operation(operation, as_json=options.json)
+        writes = [_write(op) for op in operation.ops]
+        if options.json:
+            _print_json({"type": operation.type.value, "subject": operation.subject, "writes": writes})
+            continue
+        print(f"{operation.type.value} {operation.subject}")
+        for write in writes:
+            print(f"    {write['op']} {write['path']}" + (f"  {write['data']}" if write.get("data") else ""))
     return CHECK_SAYS_NO if operations else DONE
 
 
-def _print_operation(operation: Any, *, as_json: bool) -> None:
-    import msgspec
-
-    writes = [_write(op) for op in operation.ops]
-    if as_json:
-        line = {"type": operation.type.value, "subject": operation.subject, "writes": writes}
-        sys.stdout.buffer.write(msgspec.json.encode(line) + b"\n")
-        sys.stdout.buffer.flush()
-        return
-    print(f"{operation.type.value} {operation.subject}")
-    for write in writes:
-        print(f"    {write['op']} {write['path']}" + (f"  {write['data']}" if write.get("data") else ""))
-
-
-def _write(op: Any) -> dict[str, object]:
+def _write(op: Op) -> dict[str, object]:
     data = getattr(op, "data", None)
     found: dict[str, object] = {"op": type(op).__name__, "path": op.path}
     return found if data is None else found | {"data": data.decode(errors="backslashreplace")}
+
+
+def _print_json(value: object) -> None:
+    sys.stdout.buffer.write(msgspec.json.encode(value) + b"\n")

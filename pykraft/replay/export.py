@@ -1,7 +1,8 @@
 """A recorded log as tables, one for each record type, in Parquet files for DuckDB, Spark and their like.
 
 Each table has the columns offset, epoch, timestamp (ms since 1970, UTC) and version, then the record's own fields under
-Kafka's names; a field that a version lacks holds its default, a uuid is its text.
+Kafka's names; a field that a version lacks holds its default, a uuid is its text. The key `format` in a file's
+metadata is the format version.
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ from pykraft.protocol.uuids import uuid_to_text
 from pykraft.replay.record_text import type_name
 from pykraft.replay.recorded import Progress, RecordedLog
 
+FORMAT: Final = 1
 ROWS_PER_GROUP: Final = 65_536
 _TYPES: Final = {
     "bool": "bool_", "int8": "int8", "int16": "int16", "uint16": "uint16", "int32": "int32", "uint32": "uint32",
@@ -27,7 +29,7 @@ _TYPES: Final = {
 
 
 def export_parquet(log: RecordedLog, directory: Path, progress: Progress | None = None) -> dict[str, int]:
-    """Write the tables to `directory`; the number of rows by table. MissingExtraError, CorruptLogError, OSError."""
+    """Write the tables and return the number of rows of each. Raises MissingExtraError, CorruptLogError, OSError."""
     require_extra("pyarrow", "parquet", "export --parquet")
     arrow, parquet = import_module("pyarrow"), import_module("pyarrow.parquet")
     directory.mkdir(parents=True, exist_ok=True)
@@ -63,7 +65,7 @@ class _Table:
         # A record may have a field of its own that is named as one of ours.
         own = [(f"{field.name}_" if field.name in dict(head) else field.name, _arrow_type(arrow, field))
                for field in self._fields]  # fmt: skip
-        self._schema = arrow.schema(head + own)
+        self._schema = arrow.schema(head + own, metadata={"format": str(FORMAT)})
         self._writer = parquet.ParquetWriter(path, self._schema)
         self._columns: list[list[Any]] = [[] for _ in self._schema]
 

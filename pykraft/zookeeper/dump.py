@@ -1,8 +1,9 @@
 """A whole ZooKeeper tree as a value: read it, write it to a file and back, load it into a ZooKeeper.
 
-The file is JSON, path to `{"data": base64 or null, "text": text or null, "version", "ephemeral", "acl"}` with
-access entries as `[scheme, id, permission bits]`. Loading gives each znode the version it had, because
-Kafka takes a partition's epoch from it, and continues the counters of sequential znodes.
+The file is JSON, path to `{"data": base64 or null, "text": text or null, "version", "ephemeral", "acl", "format"}`
+with ACL entries as `[scheme, id, permission bits]`. The format version is in each entry, because readers take every
+top-level key for a path. Loading gives each znode the version it had, because Kafka takes a partition's epoch from it,
+and continues the counters of sequential znodes.
 """
 
 import enum
@@ -12,6 +13,7 @@ from typing import Final
 
 import msgspec
 
+from pykraft.formats import check_format_version
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.acls import ZkAcls
 from pykraft.zookeeper.errors import RequestFailedError, ZkCode
@@ -27,7 +29,11 @@ from pykraft.zookeeper.port import (
     ZooKeeperPort,
     request_bytes,
 )
+from pykraft.zookeeper.typed import typed
 from pykraft.zookeeper.znodes import ZnodeError
+
+FORMAT: Final = 1
+"""The format version of raw and of typed dumps."""
 
 OPS_PER_MULTI_MAX: Final = 500
 """Operations that loading puts in one transaction."""
@@ -118,9 +124,26 @@ def _znode(result: DataResult, acls: ZkAcls | ReadError | None) -> ZnodeDump:
 
 
 def tree_to_json(tree: Mapping[str, ZnodeDump]) -> bytes:
-    """The file format, one line, paths sorted."""
-    content = {path: msgspec.to_builtins(node) | {"text": _text(node.data)} for path, node in tree.items()}
-    return msgspec.json.encode(dict(sorted(content.items())))
+    """Return the raw dump: one line, paths sorted."""
+    return msgspec.json.encode(
+        {
+            path: msgspec.to_builtins(tree[path]) | {"text": _text(tree[path].data), "format": FORMAT}
+            for path in sorted(tree)
+        }
+    )
+
+
+def typed_line(path: str, node: ZnodeDump) -> dict[str, object]:
+    """Return the line of a typed dump: the decoded value of a znode, or its text and the reason why it has no value."""
+    line: dict[str, object] = {"path": path, "version": node.version, "ephemeral": node.ephemeral}
+    try:
+        line["kind"], line["value"] = typed(path, node.data)
+    except ZnodeError as error:
+        line |= {
+            "error": error.reason,
+            "text": None if node.data is None else node.data.decode(errors="backslashreplace"),
+        }
+    return line | {"format": FORMAT}
 
 
 def _text(data: bytes | None) -> str | None:
@@ -132,12 +155,20 @@ def _text(data: bytes | None) -> str | None:
         return None
 
 
+class _Versioned(msgspec.Struct):
+    format: object = None
+
+
 def tree_from_json(content: bytes, source: str) -> TreeDump:
-    """Read the file format. Raises ZnodeError, which names `source` (a file name), for invalid content."""
+    """Read a raw dump from the file named `source`. Raises FormatVersionError, and ZnodeError for invalid content."""
     try:
+        for entry in msgspec.json.decode(content, type=dict[str, _Versioned]).values():
+            check_format_version(entry.format, FORMAT, source)
         tree = msgspec.json.decode(content, type=TreeDump)
     except msgspec.DecodeError as error:
-        raise ZnodeError(source, f"is no dump of a ZooKeeper tree ({error})", "dump the tree again") from None
+        raise ZnodeError(
+            source, f"is not a raw ZooKeeper dump ({error})", "write one with `pykraft zk dump --raw`"
+        ) from None
     return dict(sorted(tree.items()))
 
 

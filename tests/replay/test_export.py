@@ -30,6 +30,7 @@ def test_tables(tmp_path: Path) -> None:
     assert broker["endPoints"][1] == {
         "name": "SASL_PLAINTEXT", "host": "127.0.0.1", "port": 54899, "securityProtocol": 2,
     }  # fmt: skip
+    assert parquet.read_metadata(tmp_path / "topic_record.parquet").metadata[b"format"] == b"1"
     assert broker["logDirs"] == ["PwjIZ1YjdQKKlwg0IbUzqw"]
 
 

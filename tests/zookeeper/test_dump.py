@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from pykraft.formats import FormatVersionError
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.acls import WORLD_ALL
 from pykraft.zookeeper.dump import (
@@ -17,6 +18,7 @@ from pykraft.zookeeper.dump import (
 from pykraft.zookeeper.errors import RequestFailedError
 from pykraft.zookeeper.ops import create_sequential, get_data
 from pykraft.zookeeper.znodes import ZnodeError
+from tools.surface.samples import in_memory_zookeeper, run
 
 from .fixture_trees import TREES, tree, tree_path
 from .harness import Harness
@@ -25,12 +27,29 @@ from .harness import Harness
 @pytest.mark.parametrize("name", TREES)
 def test_a_dump_file_reads_and_is_written_the_same(name: str) -> None:
     dumped = tree_from_json(tree_path(name).read_bytes(), name)
-    assert json.loads(tree_to_json(dumped)) == tree(name)
+    assert json.loads(tree_to_json(dumped)) == {path: node | {"format": 1} for path, node in tree(name).items()}
 
 
 def test_a_file_that_is_no_dump_is_refused() -> None:
-    with pytest.raises(ZnodeError, match=r"broken\.json is no dump"):
+    with pytest.raises(ZnodeError, match=r"broken\.json is not a raw ZooKeeper dump"):
         tree_from_json(b'{"/a": {"data": 3}}', "broken.json")
+
+
+def test_a_dump_states_its_format_and_a_newer_one_is_rejected() -> None:
+    written = tree_to_json({"/a": ZnodeDump(b"x", 0, False)})
+    assert written.endswith(b'"format":1}}')
+    with pytest.raises(FormatVersionError, match=r"new\.json has format version 2.*upgrade pykraft"):
+        tree_from_json(b'{"/a": {"data": 3, "format": 2}}', "new.json")
+
+
+def test_a_raw_dump_without_a_denied_znode_exits_with_1(tmp_path, capsys) -> None:
+    private = ZnodeDump(b"x", 0, False, (("sasl", "kafka", 31),))
+    (tmp_path / "tree.json").write_bytes(tree_to_json({"/open": ZnodeDump(b"x", 0, False), "/private": private}))
+    with in_memory_zookeeper(tmp_path / "tree.json") as (_, zookeeper):
+        result = run("zk", "dump", "--raw", "--zookeeper", zookeeper)
+        assert (result.code, list(result.documents()[0])) == (1, ["/open"])
+        assert "the dump lacks /private: ZooKeeper returned NO_AUTH" in capsys.readouterr().err
+        assert run("zk", "dump", "--raw", "--zookeeper", zookeeper, "--path", "/open").code == 0
 
 
 @pytest.mark.parametrize("name", TREES)
