@@ -1,13 +1,15 @@
 """Today's public surface includes that of every release. The listings are in released/, one directory a release."""
 
-from functools import cache
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
 
-from tools.surface import PARTS, list_part, read
+from tools.surface import PARTS, read
 from tools.surface.compare import breaks
 
+ROOT = Path(__file__).parents[2]
 RELEASES = sorted(path for path in (Path(__file__).parent / "released").iterdir() if path.is_dir())
 
 MOVED_FIELDS = {
@@ -32,22 +34,26 @@ NO_BREAKS = {
 }
 """Differences from f04b79b that no program can notice."""
 
-TO_RESTORE = {
-    "pykraft lab migrate --controller",
-    "pykraft lab up --controller",
-    "serve_controller().finalized_features",
-    "serve_controller().leader_id",
-}
-
-current = cache(list_part)
-
 
 @pytest.mark.integration
-@pytest.mark.parametrize("release", RELEASES, ids=lambda path: path.name)
 @pytest.mark.parametrize("part", PARTS)
-def test_nothing_released_is_gone_or_narrower(part, release):
-    released = read(release / f"{part}.txt")
-    assert released
-    accepted = (MOVED_FIELDS | NO_BREAKS if release.name == "f04b79b" else set()) | TO_RESTORE
-    found = [f"{name} {reason}" for name, reason in breaks(released, current(part)).items() if name not in accepted]
-    assert not found, f"programs written against {release.name} break:\n" + "\n".join(found)
+def test_nothing_released_is_gone_or_narrower(part, tmp_path):
+    subprocess.run([sys.executable, "-m", "tools.surface", ROOT, tmp_path, "--part", part], cwd=ROOT, check=True)
+    current = read(tmp_path / f"{part}.txt")
+    found = []
+    for release in RELEASES:
+        released = read(release / f"{part}.txt")
+        assert released
+        accepted = MOVED_FIELDS | NO_BREAKS if release.name == "f04b79b" else set()
+        found += [
+            f"{release.name}: {name} {why}" for name, why in breaks(released, current).items() if name not in accepted
+        ]
+    assert not found, "programs written against a release break:\n" + "\n".join(found)
+
+
+def test_the_exceptions_are_exactly_the_differences_between_the_first_two_releases():
+    differences = {}
+    for part in ("commands", "messages", "names"):
+        differences |= breaks(*(read(RELEASES[0].with_name(name) / f"{part}.txt") for name in ("f04b79b", "9c3c5b1")))
+    assert {name for name, why in differences.items() if why != "is gone"} == MOVED_FIELDS | NO_BREAKS
+    assert len(MOVED_FIELDS) == 9

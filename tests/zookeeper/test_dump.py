@@ -107,5 +107,5 @@ async def test_loading_over_what_is_there_names_the_znode(harness: Harness) -> N
     original = {"/a": ZnodeDump(b"", 0, False)}
     async with harness.open() as port:
         await load_tree(port, original)
-        with pytest.raises(RequestFailedError, match="/a: ZooKeeper answered NODE_EXISTS"):
+        with pytest.raises(RequestFailedError, match="/a: ZooKeeper returned NODE_EXISTS"):
             await load_tree(port, original)

@@ -6,14 +6,31 @@ The parts import pykraft only inside their functions, so that they can list any 
 
 from __future__ import annotations
 
+import argparse
+import sys
 from importlib import import_module
 from pathlib import Path
 from typing import Final, TypeAlias
 
 Listing: TypeAlias = dict[str, str]
 
-PARTS: Final = ("commands", "handles", "messages", "names")
+PARTS: Final = ("commands", "handles", "messages", "names", "outputs", "server")
 """Each is a module of this package with a function `listing()`."""
+
+
+def checkout_arguments(program: str, description: str | None, *, parts: bool) -> argparse.Namespace:
+    """Parse the command line, create its directory, and have this process import pykraft from its checkout."""
+    parser = argparse.ArgumentParser(program, description=description, formatter_class=argparse.RawTextHelpFormatter)
+    parser.add_argument("checkout", type=Path, help="the root of a checkout of pykraft, of any release")
+    parser.add_argument("directory", type=Path, help="the directory to write to")
+    if parts:
+        parser.add_argument("--part", action="append", choices=PARTS, help="write this part only; repeatable")
+    options = parser.parse_args()
+    if not (options.checkout / "pykraft" / "__init__.py").is_file():
+        parser.error(f"{options.checkout} is not a checkout of pykraft")
+    sys.path.insert(0, str(options.checkout.resolve()))
+    options.directory.mkdir(parents=True, exist_ok=True)
+    return options
 
 
 def list_part(part: str) -> Listing:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+from functools import cache
 from unittest.mock import patch
 
 from tools.surface import Listing
@@ -12,6 +13,7 @@ class _Help(BaseException):
     """Carries a parser out of `--help`."""
 
 
+@cache
 def listing() -> Listing:
     return _command([])
 

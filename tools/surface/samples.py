@@ -1,9 +1,132 @@
-"""The inputs on which the parts of a listing run commands."""
+"""Runs the commands of any release on small samples, without a JVM."""
 
 from __future__ import annotations
 
+import io
+import json
+import os
+import socket
+import subprocess
+import sys
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, contextmanager, redirect_stdout
 from pathlib import Path
-from typing import Final
+from typing import Any, Final, NamedTuple
+
+import trio
 
 DATA: Final = Path(__file__).resolve().parents[2] / "tests" / "data"
 RECORDED_LOG: Final = DATA / "log" / "controller-3.9.1"
+TREE: Final = DATA / "zookeeper" / "zookeeper-before.json"
+TIMEOUT_S: Final = 60.0
+_MESSAGES: Final = ("request", "response", "answers")
+"""Keys of Kafka messages, whose own keys depend on which messages were sent."""
+
+
+class Result(NamedTuple):
+    """The exit code and the standard output of a command."""
+
+    code: int
+    output: str
+
+    def documents(self) -> list[Any]:
+        """Return the JSON documents of the output, be they one a line or one over many lines."""
+        decoder, rest, found = json.JSONDecoder(), self.output.lstrip(), []
+        while rest:
+            assert rest[0] in "{[", f"not JSON: {rest[:500]}"
+            document, end = decoder.raw_decode(rest)
+            found.append(document)
+            rest = rest[end:].lstrip()
+        return found
+
+
+def run(*words: object) -> Result:
+    """Run `pykraft WORDS` in this process."""
+    from pykraft.cli.main import main
+
+    output = io.TextIOWrapper(written := io.BytesIO(), "utf-8", write_through=True)
+    with redirect_stdout(output):
+        code = main([str(word) for word in words])
+    return Result(code, written.getvalue().decode())
+
+
+@contextmanager
+def started(*words: object) -> Iterator[Iterator[Any]]:
+    """Run `pykraft WORDS` in a process of its own until the end of the block. Yields the JSON lines that it prints."""
+    import pykraft
+
+    environment = os.environ | {"PYTHONPATH": str(Path(pykraft.__file__).parents[1]), "PYKRAFT_LOG": "WARNING"}
+    command = [sys.executable, "-P", "-m", "pykraft", *map(str, words)]
+    with subprocess.Popen(command, env=environment, stdout=subprocess.PIPE, stdin=subprocess.DEVNULL) as process:
+        assert process.stdout is not None
+        try:
+            yield map(json.loads, process.stdout)
+        finally:
+            process.terminate()
+
+
+@contextmanager
+def in_memory_zookeeper(dump: Path) -> Iterator[tuple[Any, str]]:
+    """Load a raw dump into a FakeZooKeeper, to which every ZooKeeper client of this process connects in the block.
+
+    Yields the server, and a connect string for commands: a reserved port on which nothing listens.
+    """
+    from pykraft.testing.fake_zookeeper import FakeZooKeeper
+    from pykraft.zookeeper.dump import Ephemerals, load_tree, tree_from_json
+    from pykraft.zookeeper.kazoo_port import open_zookeeper
+
+    server, tree = FakeZooKeeper(), tree_from_json(dump.read_bytes(), dump.name)
+
+    async def load() -> None:
+        await load_tree(server.connect(), tree, ephemerals=Ephemerals.EPHEMERAL)
+
+    @asynccontextmanager
+    async def connect(*_: object, **__: object) -> AsyncIterator[Any]:
+        port = server.connect()
+        try:
+            yield port
+        finally:
+            server.close(port)
+
+    trio.run(load)
+    _replace(open_zookeeper, connect)
+    try:
+        with socket.socket() as reserved:
+            reserved.bind(("127.0.0.1", 0))
+            yield server, f"127.0.0.1:{reserved.getsockname()[1]}"
+    finally:
+        _replace(connect, open_zookeeper)
+
+
+def _replace(old: object, new: object) -> None:
+    """Replace a function in every module of pykraft that has imported it."""
+    for name, module in list(sys.modules.items()):
+        if name.startswith("pykraft."):
+            vars(module).update({key: new for key, value in vars(module).items() if value is old})
+
+
+def rehearsal_arguments(dump: Path, directory: Path) -> list[object]:
+    """Return the arguments to rehearse the first stage on a raw dump, less the ACLs and tokens, which need settings."""
+    tree = json.loads(dump.read_text())
+    kept = {path: node for path, node in tree.items() if not path.startswith(("/kafka-acl", "/delegation_token"))}
+    (directory / "dump.json").write_text(json.dumps(kept))
+    return ["--dump", directory / "dump.json", "--until", "quorum", "--timeout", TIMEOUT_S]
+
+
+def key_paths(document: object, path: str = "") -> Iterator[str]:
+    """Yield the path of every key in a JSON document, as jq writes it. `*` stands for a name in the sample."""
+    if isinstance(document, list):
+        for item in document:
+            yield from key_paths(item, f"{path}[]")
+    elif isinstance(document, dict):
+        for key, value in document.items():
+            is_name = not key.isidentifier() or path.endswith(".topics")
+            inner = f"{path}.{'*' if is_name else key}"
+            yield inner
+            if key not in _MESSAGES:
+                yield from key_paths(value, inner)
+
+
+def keys(name: str, documents: list[Any]) -> dict[str, str]:
+    """List the keys of JSON documents."""
+    return {f"{name} {path}": "" for document in documents for path in key_paths(document)}

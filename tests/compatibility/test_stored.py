@@ -1,0 +1,213 @@
+"""Everything that a release stored opens whole. `python -m tools.surface.stored` had each release write its samples."""
+
+import gzip
+import json
+import re
+import shutil
+import subprocess
+import tomllib
+from pathlib import Path
+from xml.etree import ElementTree as ET
+
+import pytest
+
+import pykraft
+from pykraft.journal.file import read_journal
+from pykraft.ops.orchestrator import znodes
+from pykraft.ops.orchestrator.node_files import NodeFile
+from pykraft.ops.orchestrator.node_properties import Kind, Mode
+from pykraft.testing import controller
+from tools.surface.samples import DATA, TREE, in_memory_zookeeper, rehearsal_arguments, run, started
+from tools.surface.stored import CLUSTER_ID, PROPERTIES, create_topic
+
+RELEASES = sorted(path.name for path in (DATA / "released").iterdir())
+every_release = pytest.mark.parametrize("stored", RELEASES, indirect=True)
+since_9c3c5b1 = pytest.mark.parametrize("stored", [name for name in RELEASES if name != "f04b79b"], indirect=True)
+
+
+@pytest.fixture
+def stored(request, tmp_path):
+    """A copy of the samples of one release."""
+    return Path(shutil.copytree(DATA / "released" / request.param, tmp_path / "stored"))
+
+
+def assert_is_the_sample_cluster(image, host):
+    assert [listener.host for listener in image.brokers[7].listeners] == [host]
+    assert [each.replicas for each in image.topics_by_name["orders"].partitions.values()] == [(7,), (7,)]
+    assert image.topic_configs("orders") == {"retention.ms": "1000"}
+
+
+@every_release
+@pytest.mark.parametrize(("name", "host"), [("data", "broker"), ("edited", "renamed")])
+def test_segments_and_checkpoints(stored, name, host):
+    (segment,), (checkpoint,) = (list(stored.glob(f"{name}/*/*.{suffix}")) for suffix in ("log", "checkpoint"))
+    for path in (stored / name, segment, checkpoint):
+        assert_is_the_sample_cluster(pykraft.open_log(path).image(), host)
+    assert run("log", "verify", stored / name).code == 0
+
+
+@every_release
+@pytest.mark.parametrize(("name", "host"), [("data", "broker"), ("edited", "renamed")])
+def test_a_controller_continues_on_the_data_directory(stored, name, host):
+    """The cluster id is in meta.properties, the epoch in quorum-state."""
+    epoch = json.loads((stored / name / "__cluster_metadata-0" / "quorum-state").read_text())["leaderEpoch"]
+    with controller(data_directory=stored / name) as c:
+        assert c.cluster_id == CLUSTER_ID
+        assert c.wait_event("leader")["epoch"] > epoch
+        c.read(lambda image: assert_is_the_sample_cluster(image, host))
+
+
+def includes(new, old):
+    """Whether a JSON value has all of another one, and perhaps more keys."""
+    if isinstance(old, dict):
+        return isinstance(new, dict) and all(key in new and includes(new[key], old[key]) for key in old)
+    if isinstance(old, list):
+        return isinstance(new, list) and len(new) == len(old) and all(map(includes, new, old))
+    return new == old
+
+
+@every_release
+def test_zookeeper_dumps(stored):
+    """pykraft reads only raw dumps. Programs read typed lines, so today's lines must have all that those had."""
+    raw = json.loads((stored / "zk-raw.json").read_text())
+    typed = [json.loads(line) for line in (stored / "zk-typed.jsonl").read_text().splitlines()]
+    assert raw.keys() == json.loads(TREE.read_text()).keys()
+    with in_memory_zookeeper(stored / "zk-raw.json") as (_, zookeeper):
+        (raw_again,) = run("zk", "dump", "--zookeeper", zookeeper, "--raw").documents()
+        typed_again = run("zk", "dump", "--zookeeper", zookeeper, "--path", "/brokers").documents()
+    assert raw_again.keys() == raw.keys()
+    assert includes(raw_again, raw)
+    assert includes(typed_again, typed)
+    assert {each["format"] for each in (*raw_again.values(), *typed_again)} == {1}
+
+
+@pytest.mark.integration
+@every_release
+def test_a_migration_is_rehearsed_with_a_plan_and_a_raw_dump(stored):
+    plan = stored / "plan.toml"
+    if not plan.exists():
+        shutil.copy(DATA / "released" / "9c3c5b1" / "plan.toml", plan)
+    assert tomllib.loads(plan.read_text())["controllers"]["hosts"] == {"3000": "c1"}
+    result = run("migration", "rehearse", plan, "--json", *rehearsal_arguments(stored / "zk-raw.json", stored))
+    assert includes(result.documents(), [{"reached": True, "stages": [{"stage": "quorum", "restarts": 1}]}])
+
+
+@pytest.mark.integration
+@every_release
+def test_tables(stored):
+    """pykraft does not read tables. Queries do, so today's tables must have the same columns, types and rows."""
+    parquet = pytest.importorskip("pyarrow.parquet")
+    assert run("log", "export", "--parquet", stored / "again", stored / "data").code == 0
+    assert parquet.read_table(stored / "tables" / "topic_record.parquet")["name"].to_pylist() == ["orders"]
+    for path in (stored / "tables").iterdir():
+        old, new = parquet.read_table(path), parquet.read_table(stored / "again" / path.name)
+        assert includes(new.to_pylist(), old.to_pylist())
+        assert all(new.schema.field(each.name).type == each.type for each in old.schema if not each.type.num_fields)
+
+
+@every_release
+def test_lab_json(stored):
+    """The process of the sample has ended, so a child of this test takes its place."""
+    state = json.loads((stored / "lab.json").read_text())
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as child:
+        began = Path(f"/proc/{child.pid}/stat").read_text().rpartition(")")[2].split()[19]
+        state["processes"][0] |= {"pid": child.pid, "began": began}
+        (stored / "lab.json").write_text(json.dumps(state))
+        result = run("lab", "down", "--folder", stored)
+        assert (result.code, child.poll()) == (0, -15)
+    assert "broker-0" in result.output
+
+
+@since_9c3c5b1
+def test_journal(stored):
+    with (stored / "controller.journal").open("rb") as stream:
+        requests = list(read_journal(stream, "sample", on_gap=pytest.fail))
+    assert [each.api for each in requests] == ["BrokerRegistration", "BrokerHeartbeat", "CreateTopics", "CreateTopics"]
+    assert requests[0].message.broker_id == 7
+    assert [each.response.topics[0].error_code for each in requests[2:]] == [41, 0]
+    assert [bool(each.faults) for each in requests[2:]] == [True, False]
+
+
+@pytest.mark.integration
+@since_9c3c5b1
+def test_fault_plan(stored):
+    arguments = ("--cluster-id", CLUSTER_ID, "--faults", stored / "faults.toml", "--control", "127.0.0.1:0")
+    with started("controller", "--listen", "127.0.0.1:0", "--data", stored / "new", *arguments) as events:
+        ready = next(event for event in events if event["event"] == "ready")
+        create_topic(ready["listener"])
+        rules = run("faults", "list", "--json", "--control", ready["control"]).documents()
+    assert [rule["applied"] for rule in rules] == [1, 0]
+    assert "fsync" in rules[1]["description"]
+
+
+@pytest.mark.integration
+@since_9c3c5b1
+@pytest.mark.parametrize("name", ["report.json", "report.json.gz"])
+def test_conformance_report(stored, name):
+    matrix = run("conformance", "matrix", stored / name, "--json")
+    assert re.search(r'"C-PID-01".*?"fail"', matrix.output, re.DOTALL)
+    with controller(cluster_id=json.loads((stored / "report.json").read_text())["target"]["cluster_id"]) as c:
+        run("conformance", "replay", stored / name, "--case", "C-REG-01", "--to", c.address)
+        assert c.requests("BrokerRegistration")
+
+
+@pytest.mark.integration
+@since_9c3c5b1
+def test_known_failures_and_junit_xml(stored):
+    """pykraft does not read JUnit XML. CI servers do, and identify a test by its class name."""
+
+    def tests(path):
+        return {case.get("classname"): case.find("failure") is not None for case in ET.parse(path).iter("testcase")}
+
+    with controller() as c:
+        c.on("AllocateProducerIds", error="UNKNOWN_SERVER_ERROR", times=None)
+        cases = (
+            "conformance",
+            "controller",
+            "--bootstrap-controller",
+            c.address,
+            "--run",
+            "C-REG-01",
+            "--run",
+            "C-PID-01",
+        )
+        assert run(*cases, "--junit-xml", stored / "again.xml").code == 1
+        assert run(*cases, "--known-failures", stored / "known.txt").code == 0
+    assert tests(stored / "again.xml") == tests(stored / "junit.xml")
+    assert sorted(tests(stored / "junit.xml").values()) == [False, True]
+
+
+@since_9c3c5b1
+def test_files_beside_server_properties(stored):
+    properties = NodeFile(stored / "server.properties", Kind.BROKER).read()
+    assert (properties.before, properties.is_due) == (PROPERTIES, True)
+    assert properties.text == PROPERTIES + "zookeeper.metadata.migration.enable=true\n"
+
+
+@since_9c3c5b1
+def test_znodes_of_a_migration(stored):
+    contents = json.loads((stored / "znodes.json").read_text())
+    state, owner, report = (
+        znodes.decode(path, contents[path].encode(), kind)
+        for path, kind in [
+            (znodes.ROOT, znodes.SharedState),
+            (znodes.LOCK, znodes.LockOwner),
+            (znodes.report_path(0), znodes.AgentReport),
+        ]
+    )
+    assert (state.node_id, state.mode, state.controller) == (
+        0,
+        Mode.MIGRATION,
+        {"controller.listener.names": "CONTROLLER"},
+    )
+    assert owner.who.startswith("host, process ")
+    assert (report.runs, report.settings.kind, report.settings.is_due) == (True, Kind.BROKER, True)
+    for path, content in [(znodes.ROOT, state), (znodes.LOCK, owner), (znodes.report_path(0), report)]:
+        assert includes(json.loads(znodes.encode(content)), json.loads(contents[path]))
+
+
+@since_9c3c5b1
+def test_an_exported_page_needs_no_other_file(stored):
+    page = gzip.decompress((stored / "page.html.gz").read_bytes()).decode()
+    assert "orders" in page
+    assert not re.search(r'<(script|link|img)[^>]* (src|href)="(?!data:)', page)

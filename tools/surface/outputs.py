@@ -1,0 +1,120 @@
+"""The exit codes and JSON keys of commands, and the ids of conformance cases and scenarios."""
+
+from __future__ import annotations
+
+import dataclasses
+import inspect
+import shutil
+import tempfile
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any, Final, get_args, get_type_hints
+
+from tools.surface import Listing, commands
+from tools.surface.members import find
+from tools.surface.samples import (
+    DATA,
+    RECORDED_LOG,
+    TIMEOUT_S,
+    TREE,
+    in_memory_zookeeper,
+    keys,
+    rehearsal_arguments,
+    run,
+)
+
+JOURNAL: Final = DATA / "journal" / "kafka-3.9.1.journal"
+SEGMENT: Final = RECORDED_LOG / "__cluster_metadata-0" / "00000000000000000000.log"
+Command = tuple[object, ...]
+
+
+def listing() -> Listing:
+    from pykraft.testing import controller
+
+    with tempfile.TemporaryDirectory() as name, in_memory_zookeeper(TREE) as (_, zookeeper), controller() as c:
+        found = printed(*_on_files(zookeeper, Path(name)), *_on_controller(c.address, zookeeper, Path(name)))
+    return found | _ids("case", "id", "conformance") | _ids("scenario", "name", "scenario") | _lab_report() | _seed()
+
+
+def printed(*lines: Command) -> Listing:
+    """Run each command line that the checkout has a command for, and list its exit code and the keys of its output."""
+    known = commands.listing()
+    found: Listing = {}
+    for command, *arguments in lines:
+        name, _, _ = str(command).partition(" (")
+        if f"pykraft {name}" in known:
+            result = run(*name.split(), *["--json"] * (f"pykraft {name} --json" in known), *arguments)
+            assert result.code in (0, 1), f"pykraft {command} cannot run"
+            found |= {f"{command} exit code": f"= {result.code}"} | keys(str(command), result.documents())
+    return found
+
+
+def _on_files(zookeeper: str, directory: Path) -> Iterator[Command]:
+    damaged = shutil.copy(SEGMENT, directory)
+    Path(damaged).write_bytes(SEGMENT.read_bytes()[:200] + b"damage" + SEGMENT.read_bytes()[206:])
+    properties = directory / "server.properties"
+    properties.write_text("broker.id=0\nzookeeper.connect=zk:2181\n")
+    yield "log bisect", RECORDED_LOG, "--", "sh", "-c", '! grep -q orders "$0"', "{}"
+    yield "log diff", f"{RECORDED_LOG}@80", f"{RECORDED_LOG}@120"
+    yield "log dump", SEGMENT
+    yield "log edit", "--anonymise", RECORDED_LOG, directory / "edited"
+    yield "log explain", 75, RECORDED_LOG
+    yield "log export", "--parquet", directory / "tables", RECORDED_LOG
+    yield "log image", RECORDED_LOG
+    yield "log verify", RECORDED_LOG
+    yield "log verify (damaged)", damaged
+    yield "journal show", JOURNAL
+    yield "journal diff", JOURNAL, DATA / "released" / "9c3c5b1" / "controller.journal"
+    yield "journal stats", JOURNAL
+    yield "migration preflight", "--zookeeper", zookeeper, "--properties", properties
+    yield "zk diff", "--zookeeper", zookeeper, "--data", RECORDED_LOG, "--settle", 0
+    yield "zk dump", "--zookeeper", zookeeper
+    yield "zk dump (raw)", "--zookeeper", zookeeper, "--raw"
+    yield "migration rehearse", _plan(zookeeper, directory), *rehearsal_arguments(TREE, directory)
+    yield ("conformance list",)
+    yield ("scenario list",)
+    yield "scenario run", "wait-for-broker"
+
+
+def _plan(zookeeper: str, directory: Path) -> Path:
+    if "pykraft migration plan" in commands.listing():
+        run("migration", "plan", directory / "plan.toml", "--zookeeper", zookeeper, "--controllers", "3000@c1")
+    return directory / "plan.toml"
+
+
+def _on_controller(address: str, zookeeper: str, directory: Path) -> Iterator[Command]:
+    bootstrap = ("--bootstrap-controller", address)
+    report = directory / "report.json"
+    yield "migration status", *bootstrap, "--zookeeper", zookeeper
+    yield "migration wait", *bootstrap, "--stage", "quorum", "--timeout", TIMEOUT_S
+    yield "migration finalize", *bootstrap
+    yield "outgrow", *bootstrap, "--leaving", 1
+    yield "conformance controller", *bootstrap, "--run", "C-REG-01", "--verbose", "--report", report
+    yield "conformance replay", report, "--case", "C-REG-01", "--to", address
+    yield "journal replay", "--to", address, "--api", "BrokerRegistration", JOURNAL
+
+
+def _ids(kind: str, key: str, command: str) -> Listing:
+    if f"pykraft {command}" not in commands.listing():
+        return {}
+    return {f"{kind} {each[key]}": "" for each in run(command, "list", "--json").documents()}
+
+
+def _lab_report() -> Listing:
+    """`lab migrate` needs Kafka, so this fills in the report that the command prints."""
+    report = find("pykraft.lab.report:Report")
+    types = get_type_hints(report)
+    stage, check, accounts = (_blank(get_args(types[name])[0]) for name in ("stages", "checks", "messages"))
+    filled = dataclasses.replace(_blank(report), stages=[stage], checks=[check], messages=accounts, driver=[("", 0.0)])
+    return keys("lab migrate", [filled.to_json()])
+
+
+def _blank(cls: Any) -> Any:
+    parameters = inspect.signature(cls).parameters.values()
+    return cls(**{each.name: ("pykraft",) for each in parameters if each.default is each.empty})
+
+
+def _seed() -> Listing:
+    """`simulate` prints only seeds that fail, so this lists the fields of what it would print."""
+    outcome = find("pykraft.simulator.seeds:Outcome")
+    return {} if outcome is None else keys("simulate", [outcome(1)._asdict()])

@@ -1,0 +1,164 @@
+"""Have a checkout write a small sample of every format that it stores, for tests/compatibility/test_stored.py.
+
+example: python -m tools.surface.stored . tests/data/released/0.2.0
+"""
+
+from __future__ import annotations
+
+import gzip
+import json
+import os
+import socket
+import time
+from contextlib import chdir
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any, Final
+from unittest.mock import patch
+
+import trio
+
+from tools.surface import checkout_arguments, commands
+from tools.surface.members import find
+from tools.surface.samples import TIMEOUT_S, TREE, in_memory_zookeeper, run, started
+
+CLUSTER_ID: Final = "MkU3OEVBNTcwNTJENDM2Qg"
+FAULT_PLAN: Final = '[[on]]\napi = "CreateTopics"\nerror = "NOT_CONTROLLER"\n\n[[crash]]\nat = "fsync"\nnth = 1000\n'
+PROPERTIES: Final = "# Zürich\nbroker.id=0\nzookeeper.connect=zk:2181\n"
+
+
+def main() -> None:
+    options = checkout_arguments("python -m tools.surface.stored", __doc__, parts=False)
+    has_later_formats = "pykraft journal" in commands.listing()  # f04b79b has no journal, conformance or orchestrator.
+    with chdir(options.directory), in_memory_zookeeper(TREE) as (server, zookeeper):
+        if any(Path().iterdir()):
+            raise SystemExit(f"{options.directory} is not empty")
+        _data_directory(has_later_formats)
+        _must("log", "edit", "--map-host", "broker=renamed", "data", "edited")
+        _must("log", "export", "--parquet", "tables", "data")
+        Path("zk-raw.json").write_text(_must("zk", "dump", "--zookeeper", zookeeper, "--raw"))
+        Path("zk-typed.jsonl").write_text(_must("zk", "dump", "--zookeeper", zookeeper, "--path", "/brokers"))
+        _lab()
+        if has_later_formats:
+            _conformance()
+            _must("migration", "plan", "plan.toml", "--zookeeper", zookeeper, "--controllers", "3000@c1")
+            with patch("socket.gethostname", return_value="host"):
+                trio.run(_migration, server.connect())
+            _must("log", "view", "--export", "page.html", "data")
+            _compress(Path("page.html")).unlink()
+        for lock in Path().rglob(".lock"):
+            lock.unlink()
+
+
+def _must(*words: object) -> str:
+    result = run(*words)
+    assert result.code == 0, f"pykraft {words} failed"
+    return result.output
+
+
+def _compress(path: Path) -> Path:
+    path.with_name(f"{path.name}.gz").write_bytes(gzip.compress(path.read_bytes(), mtime=0))
+    return path
+
+
+def _data_directory(with_journal: bool) -> None:
+    """Run a controller until it has a broker, the topic `orders` and a snapshot."""
+    arguments = ["--override", "metadata.log.max.record.bytes.between.snapshots=100"]
+    if with_journal:
+        Path("faults.toml").write_text(FAULT_PLAN)
+        arguments += ["--journal", "controller.journal", "--faults", "faults.toml"]
+    with started(
+        "controller", "--listen", "127.0.0.1:0", "--data", "data", "--cluster-id", CLUSTER_ID, *arguments
+    ) as events:
+        address = next(event for event in events if event["event"] == "ready")["listener"]
+        next(event for event in events if event["event"] == "leader")
+        create_topic(address)
+        deadline_s = time.monotonic() + TIMEOUT_S
+        while not any(not each.name.startswith("0" * 20) for each in Path("data").glob("*/*.checkpoint")):
+            assert time.monotonic() < deadline_s, "the controller writes no snapshot"
+            time.sleep(0.05)
+
+
+def create_topic(address: str) -> None:
+    """Register broker 7 and create the topic `orders`, with nothing but the message classes of every release."""
+    from pykraft.protocol.messages import broker_registration_request as registration
+    from pykraft.protocol.messages import create_topics_request as topics
+    from pykraft.protocol.messages.broker_heartbeat_request import BrokerHeartbeatRequestData
+
+    features = [registration.Feature("metadata.version", 1, 21), registration.Feature("kraft.version", 0, 1)]
+    broker = registration.BrokerRegistrationRequestData(
+        7, CLUSTER_ID, b"i" * 16, [registration.Listener("PLAINTEXT", "broker", 9092)], features, log_dirs=[b"d" * 16]
+    )
+    epoch = _send(address, broker, 4).broker_epoch
+    _send(address, BrokerHeartbeatRequestData(7, epoch, epoch), 1)
+    topic = topics.CreatableTopic("orders", 2, 1, configs=[topics.CreatableTopicConfig("retention.ms", "1000")])
+    create = topics.CreateTopicsRequestData([topic], 10_000)
+    assert any(_send(address, create, 7).topics[0].error_code == 0 for _ in range(2))  # The fault plan rejects one.
+
+
+def _send(address: str, request: Any, version: int) -> Any:
+    from pykraft.protocol.api import response_class
+    from pykraft.protocol.messages.request_header import RequestHeaderData
+
+    host, _, port = address.rpartition(":")
+    frame = RequestHeaderData(request.API_KEY, version, 1, "sample").encode(2) + request.encode(version)
+    with socket.create_connection((host, int(port)), TIMEOUT_S) as connection, connection.makefile("rb") as stream:
+        connection.sendall(len(frame).to_bytes(4) + frame)
+        return response_class(request.API_KEY).decode(stream.read(int.from_bytes(stream.read(4)))[5:], version)
+
+
+def _lab() -> None:
+    """Write lab.json for one stand-in of a broker: this process, which has ended when anybody reads the file."""
+    process = SimpleNamespace(running=True, pid=os.getpid(), release=lambda: None)
+    node = SimpleNamespace(name="broker-0", address="127.0.0.1:9092", process=process)
+    find("pykraft.lab.state:leave_running")(SimpleNamespace(nodes={0: node}, folder=Path(), version="3.9.1"))
+
+
+def _conformance() -> None:
+    """Run one case that passes and one that fails."""
+    from pykraft.testing import controller
+
+    with controller() as c:
+        c.on("AllocateProducerIds", error="UNKNOWN_SERVER_ERROR", times=None)
+        cases = (
+            "conformance",
+            "controller",
+            "--bootstrap-controller",
+            c.address,
+            "--run",
+            "C-REG-01",
+            "--run",
+            "C-PID-01",
+        )
+        assert run(*cases, "--report", "report.json", "--junit-xml", "junit.xml").code == 1
+        _must(*cases, "--known-failures", "known.txt", "--rewrite-known")
+    _compress(Path("report.json"))
+
+
+async def _migration(port: Any) -> None:
+    """Begin to restart broker 0 in migration mode. No command stops at that moment, so this calls internals,
+    under their names in 9c3c5b1 or under the current ones."""
+    files, agents, lock = (
+        find(f"pykraft.client.{old}") or find(f"pykraft.ops.orchestrator.{new}")
+        for old, new in (("node_files", "node_files"), ("agents", "agents"), ("conductors", "lock"))
+    )
+    await trio.Path("server.properties").write_text(PROPERTIES, "latin-1")
+    file = files.NodeFile(Path("server.properties"), files.Kind.BROKER)
+    file.begin(PROPERTIES + "zookeeper.metadata.migration.enable=true\n")
+
+    async def runs() -> bool:
+        return True
+
+    with trio.move_on_after(1):
+        await agents.Agent(SimpleNamespace(node_id=0, settings=file.read, runs=runs), "zk:2181").serve(port)
+    owner = (getattr(lock, "MigrationLock", None) or lock.Seat)()
+    await (getattr(owner, "acquire", None) or owner.take)(port)
+    begin = getattr(owner, "begin_change", None) or owner.begin
+    await begin(port, 0, files.Mode.MIGRATION, {"controller.listener.names": "CONTROLLER"}, is_new=False)
+    tree = await find("pykraft.zookeeper.dump:dump_tree")(port)
+    znodes = {path: node.data.decode() for path, node in tree.items() if path.startswith("/pykraft") and node.data}
+    await trio.Path("znodes.json").write_text(json.dumps(znodes, indent=1) + "\n")
+
+
+if __name__ == "__main__":
+    main()
