@@ -43,7 +43,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help="Kafka's configuration file; keys that do not concern a controller are ignored",
     )  # fmt: skip
     option(
-        "--override", action="append", default=[], metavar="K=V", type=_key_value,
+        "--override", action="append", default=[], metavar="KEY=VALUE", type=_key_value,
         help="set a configuration key; takes precedence over the file, and can be repeated",
     )  # fmt: skip
     option(
@@ -96,15 +96,15 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     option(
         "--control", type=host_port, metavar="HOST:PORT",
         help="serve the HTTP control interface, with which `pykraft faults` injects faults, lists requests and fences"
-        " brokers. The `ready` event has the address and the generated token",
-    )  # fmt: skip
-    option(
-        "--metrics", type=host_port, metavar="HOST:PORT",
-        help="serve Prometheus metrics at /metrics, and the probes /healthz and /readyz",
+        " brokers. The `ready` event has the address and the token, if one is generated",
     )  # fmt: skip
     option(
         "--control-token", type=Path, metavar="FILE",
         help="read the bearer token for --control from this file (default: none on loopback, else a generated token)",
+    )  # fmt: skip
+    option(
+        "--metrics", type=host_port, metavar="HOST:PORT",
+        help="serve Prometheus metrics at /metrics, and the probes /healthz and /readyz",
     )  # fmt: skip
     option(
         "--ui", type=host_port, metavar="HOST:PORT",
@@ -118,7 +118,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def _key_value(text: str) -> tuple[str, str]:
     key, equals, value = text.partition("=")
     if not equals or not key.strip():
-        raise argparse.ArgumentTypeError(f"{text!r} is not K=V")
+        raise argparse.ArgumentTypeError(f"{text!r} is not KEY=VALUE")
     return key.strip(), value
 
 

@@ -239,8 +239,3 @@ def shorten_error_messages(message: object) -> None:
                 setattr(message, name, shortened(value, ERROR_MESSAGE_MAX))
             else:
                 shorten_error_messages(value)
-
-
-def inner_context(context: RequestContext, key: ApiKey, version: int, requester: Requester) -> RequestContext:
-    """The context of a request that came inside an Envelope."""
-    return msgspec.structs.replace(context, api_key=key, api_version=version, requester=requester)

@@ -44,7 +44,7 @@ from pykraft.server.quorum.leadership import FollowsImage, LeadershipTask
 from pykraft.server.quorum.recorded_quorum import recorded_voters
 from pykraft.server.refusals import Refusals
 from pykraft.server.registry import handler
-from pykraft.server.services import FinalizedFeatures, Services
+from pykraft.server.services import Services
 from pykraft.server.settings import WILDCARD_HOSTS, FurtherListener, NodeSettings
 from pykraft.server.snapshots import Snapshots
 from pykraft.server.storage import GrownImage, Storage, open_storage, replay
@@ -111,7 +111,6 @@ class Node:
             writer=self.writer,
             quorum=quorum,
             log=log,
-            features=FinalizedFeatures(),
             authorizer=Authorizer(config),
             mutation_quotas=ControllerMutationQuotas(
                 config.controller_quota_window_num, config.controller_quota_window_size_seconds * 1000
@@ -370,10 +369,7 @@ def _own_security(config: ControllerConfig, listener: str) -> ClientSecurity | N
 
 
 async def _unregistered(writer: Writer, nodes: frozenset[int]) -> frozenset[int]:
-    def absent(image: MetadataImage) -> frozenset[int]:
-        return nodes - image.brokers.keys() - image.controllers.keys()
-
-    return await writer.read(absent)
+    return nodes.difference(await writer.read(lambda image: [*image.brokers, *image.controllers]))
 
 
 async def _bind(host: str, port: int, stack: ExitStack) -> list[trio.SocketListener]:

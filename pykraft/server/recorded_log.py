@@ -44,7 +44,6 @@ from pykraft.server.network.listener import BoundListener, Listener, bind
 from pykraft.server.registry import handler, top_level_code
 from pykraft.server.scheduler import Scheduling
 from pykraft.server.services import (
-    FinalizedFeatures,
     Handler,
     MetadataWriter,
     Operation,
@@ -274,6 +273,7 @@ class ReplayServer:
         quorum = ServedQuorum(self._log, leader, settings.cluster_id)
         endpoint = Endpoint(settings.listener_name, settings.host, port, SecurityProtocol.PLAINTEXT)
         services = self._services(quorum, endpoint)
+        services.features.load(self._image)
         listener = Listener(services, [BoundListener(sockets, endpoint)], ConnectionLimits(services.config))
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._show, quorum)
@@ -291,8 +291,6 @@ class ReplayServer:
             ApiKey.BROKER_REGISTRATION: Handler(brokers.register, top_level_code),
             ApiKey.BROKER_HEARTBEAT: Handler(brokers.heartbeat, top_level_code),
         }
-        features = FinalizedFeatures()
-        features.load(self._image)
         return Services(
             config=config,
             cluster_id=self._settings.cluster_id,
@@ -302,7 +300,6 @@ class ReplayServer:
             writer=RecordedMetadata(self._image),
             quorum=quorum,
             log=self._log,
-            features=features,
             authorizer=Authorizer(config),
             mutation_quotas=ControllerMutationQuotas(1, 1),
             now_ms=wall_clock(),

@@ -151,13 +151,13 @@ class Services(msgspec.Struct, frozen=True):
     writer: MetadataWriter
     quorum: Quorum
     log: SnapshotFiles
-    features: FinalizedFeatures
     authorizer: Authorizer
     mutation_quotas: ControllerMutationQuotas
     now_ms: Callable[[], int]
     unsent: UnsentAnswers
     gate: Gate
     refusals: Refusals | None = None
+    features: FinalizedFeatures = msgspec.field(default_factory=FinalizedFeatures)
 
 
 class RequestContext(msgspec.Struct, frozen=True):

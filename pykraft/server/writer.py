@@ -194,10 +194,8 @@ class Writer:
             request.records += task.records
         return response
 
-    async def read(self, fn: ReadImage[T], /, scheduling: Scheduling = Scheduling.INLINE, *, aside: bool = False) -> T:
+    async def read(self, fn: ReadImage[T], /, scheduling: Scheduling = Scheduling.INLINE) -> T:
         """Run `fn` on the committed image, never on a state that may still be lost."""
-        if aside:
-            scheduling = Scheduling.THREAD
         if scheduling is Scheduling.INLINE and self._is_settled:
             return fn(self._image)
         return await self._scheduler.submit(Task("read", scheduling, read=fn))

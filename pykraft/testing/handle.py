@@ -5,31 +5,36 @@ from __future__ import annotations
 import tempfile
 import threading
 import time
+from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Literal, TypeVar, cast
 
+import trio
+
+from pykraft.controller.configs.controller_config import ControllerConfig
+from pykraft.errors import root_causes
+from pykraft.faults.crash import CrashRule, crash_rule
+from pykraft.faults.disk import DiskRule, disk_rule
+from pykraft.faults.interceptors import ends_by_rule
+from pykraft.faults.requests import Change, RequestRule, Respond, When, match_requests, request_rule
+from pykraft.faults.rule import Rules
+from pykraft.faults.zookeeper import ZooKeeperRule, zookeeper_rule
+from pykraft.gate import KilledError
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.journal.journal import Journal
+from pykraft.journal.request import Request
+from pykraft.server.control.runs import NodeRunner
+from pykraft.server.node import Node
+from pykraft.server.settings import NodeSettings
 from pykraft.testing.broker_properties import BrokerProperties, broker_properties
 from pykraft.testing.errors import ControllerError
 from pykraft.testing.migration_control import MigrationControl
 
 if TYPE_CHECKING:
-    import trio
-
-    from pykraft.controller.configs.controller_config import ControllerConfig
     from pykraft.fakes.broker.mode import BrokerMode
-    from pykraft.faults.crash import CrashRule
-    from pykraft.faults.disk import DiskRule
-    from pykraft.faults.requests import Change, RequestRule, Respond, When
-    from pykraft.faults.rule import Rules
-    from pykraft.faults.zookeeper import ZooKeeperRule
-    from pykraft.image.metadata_image import MetadataImage
-    from pykraft.journal.journal import Journal
-    from pykraft.journal.request import Request
-    from pykraft.server.node import Node
-    from pykraft.server.settings import NodeSettings
     from pykraft.ui.present import Look, Present
 
 START_TIMEOUT_S: Final = 30.0
@@ -48,10 +53,6 @@ class Controller:
     """
 
     def __init__(self, settings: NodeSettings, config: ControllerConfig) -> None:
-        from pykraft.faults.rule import Rules
-        from pykraft.journal.journal import Journal
-        from pykraft.server.control.runs import NodeRunner
-
         self.node_id = config.node_id
         self.broker_session_timeout_ms = config.broker_session_timeout_ms
         self.data_directory: Path = settings.data_directory
@@ -115,8 +116,6 @@ class Controller:
 
         >>> c.on("BrokerHeartbeat", broker=2, error="NOT_CONTROLLER")
         """
-        from pykraft.faults.requests import request_rule
-
         options: dict[str, Any] = {
             "broker": broker, "version": version, "client_id": client_id, "when": when,
             "times": times, "nth": nth, "every": every, "probability": probability,
@@ -155,21 +154,9 @@ class Controller:
 
         >>> c.on_zookeeper("set", "/brokers/topics/*", error="ConnectionLoss", applied=True)
         """
-        from pykraft.faults.zookeeper import zookeeper_rule
-
         options: dict[str, Any] = {"times": times, "nth": nth, "every": every, "probability": probability}
-        return zookeeper_rule(
-            self.rules,
-            op,
-            path,
-            error=error,
-            applied=applied,
-            stale=stale,
-            delay_s=delay_s,
-            hold=hold,
-            optional=optional,
-            **options,
-        )
+        options |= {"error": error, "applied": applied, "stale": stale, "delay_s": delay_s, "hold": hold}
+        return zookeeper_rule(self.rules, op, path, optional=optional, **options)
 
     def on_disk(
         self,
@@ -196,8 +183,6 @@ class Controller:
 
         >>> c.on_disk("fsync", error="EIO")
         """
-        from pykraft.faults.disk import disk_rule
-
         options: dict[str, Any] = {"times": times, "nth": nth, "every": every, "probability": probability}
         return disk_rule(self.rules, op, path, error=error, delay_s=delay_s, hold=hold, optional=optional, **options)
 
@@ -230,8 +215,6 @@ class Controller:
 
         >>> c.crash(at="fsync", before=True)
         """
-        from pykraft.faults.crash import crash_rule
-
         options: dict[str, Any] = {
             "api": api, "broker": broker, "version": version, "client_id": client_id, "when": when, "path": path,
             "nth": nth, "probability": probability,
@@ -251,8 +234,6 @@ class Controller:
         **fields: object,
     ) -> list[Request]:
         """Return the requests of an API so far, oldest first; the options are as in `on`. Raises FaultError."""
-        from pykraft.faults.requests import match_requests
-
         match = match_requests(api, broker=broker, version=version, client_id=client_id, when=when, **fields)
         return [each for each in self.journal if each.is_readable and match(each)]
 
@@ -272,8 +253,6 @@ class Controller:
         The options are as in `on`. Raises FaultError for a wrong option, and ControllerError after `timeout_s`, listing
         the requests that came instead.
         """
-        from pykraft.faults.requests import match_requests
-
         match = match_requests(api, broker=broker, version=version, client_id=client_id, when=when, **fields)
         passed = 0  # Requests up to this number need not be looked at again.
 
@@ -323,7 +302,6 @@ class Controller:
 
         >>> c.wait(lambda image: 2 in image.brokers and "orders" in image.topics_by_name)
         """
-        import trio
 
         async def until_true() -> T | None:
             with trio.move_on_after(timeout_s):
@@ -417,8 +395,6 @@ class Controller:
     def check(self) -> None:
         """Raise ControllerError if the controller has failed."""
         if self._error is not None:
-            from pykraft.errors import root_causes
-
             causes = "; ".join(str(cause) or type(cause).__name__ for cause in root_causes(self._error))
             raise ControllerError(f"the controller of {self.data_directory} failed: {causes}") from self._error
 
@@ -456,8 +432,6 @@ class Controller:
         self.check()
 
     def _stop(self) -> None:
-        import trio
-
         thread, self._thread = self._thread, None
         if thread is None:
             return
@@ -471,20 +445,15 @@ class Controller:
             self.check()
 
     def _run(self, started: threading.Event) -> None:
-        import trio
-
         try:
             trio.run(self._main, started)
         except BaseException as error:
-            from pykraft.faults.interceptors import ends_by_rule
-
             self._error, self._ended_on_purpose = error, ends_by_rule(error, self.rules)
         finally:
             started.set()
             self._notify()
 
     async def _main(self, started: threading.Event) -> None:
-        import trio
 
         def on_start(node: Node) -> None:
             self.address, self.cluster_id = node.address, node.cluster_id
@@ -500,10 +469,6 @@ class Controller:
         return self._runner.node
 
     def _run_in_controller(self, function: Callable[[], Any]) -> Any:
-        import trio
-
-        from pykraft.gate import KilledError
-
         self.check()
         try:
             return trio.from_thread.run(function, trio_token=self._token)
@@ -530,13 +495,8 @@ class Controller:
                     self._changed.wait(left_s)
 
     def _seen(self) -> str:
-        counts: dict[str, int] = {}
-        for request in self.journal:
-            counts[request.summary] = counts.get(request.summary, 0) + 1
-        if not counts:
-            return "no request arrived"
-        shown = sorted(counts.items(), key=lambda item: -item[1])[:SEEN_SHOWN_MAX]
-        return "there were " + ", ".join(f"{count} {what}" for what, count in shown)
+        counts = Counter(request.summary for request in self.journal).most_common(SEEN_SHOWN_MAX)
+        return f"there were {', '.join(f'{count} {api}' for api, count in counts) or 'no requests'}"
 
     def _emit(self, event: str, **fields: object) -> None:
         if event == "migration_state":

@@ -4,13 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
+from pykraft.faults.migration import STATES, MigrationHold, state_named
+from pykraft.migration.states import MigrationDriverState
 from pykraft.testing.errors import ControllerError
-
-if TYPE_CHECKING:
-    from pykraft.faults.migration import MigrationHold
-    from pykraft.migration.states import MigrationDriverState
 
 
 class MigrationControl:
@@ -40,8 +37,6 @@ class MigrationControl:
 
         >>> c.migration.hold(before="SYNC_KRAFT_TO_ZK")
         """
-        from pykraft.faults.migration import state_named
-
         self._set(self._hold.before | {state_named(before)})
 
     def wait_held(self, timeout_s: float = 10.0) -> str:
@@ -58,8 +53,6 @@ class MigrationControl:
 
     def wait(self, state: str, timeout_s: float = 10.0) -> None:
         """Wait until the driver is in this state. Raises ControllerError after `timeout_s`, FaultError."""
-        from pykraft.faults.migration import state_named
-
         wanted = state_named(state).name
         if self._wait_for(lambda: wanted if self.state == wanted else None, timeout_s) is None:
             raise ControllerError(f"the migration is in {self.state} after {timeout_s} s, not in {wanted}")
@@ -69,8 +62,6 @@ class MigrationControl:
 
         At `DUAL_WRITE`, the last state, the migration resumes. Raises ControllerError after `timeout_s`.
         """
-        from pykraft.faults.migration import STATES
-
         done = self.wait_held(timeout_s)
         self._set(frozenset(STATES.values()) - {STATES[done]})
         return done if done == "DUAL_WRITE" else self.wait_held(timeout_s)

@@ -8,16 +8,15 @@ from collections.abc import Collection, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
+from pykraft.faults.requests import RequestRule
+from pykraft.journal.request import Request
 from pykraft.polling import poll
+from pykraft.protocol.uuids import random_uuid, uuid_to_text
 from pykraft.testing.errors import ControllerError
 from pykraft.testing.handle import Controller
 from pykraft.testing.start import controller
-
-if TYPE_CHECKING:
-    from pykraft.faults.requests import RequestRule
-    from pykraft.journal.request import Request
 
 HOST: Final = "127.0.0.1"
 LEADER_TIMEOUT_S: Final = 30.0
@@ -96,8 +95,6 @@ def quorum(controllers: int = 3, *, node_id: int = 1, seed: int | None = None, *
     ...     q.kill_leader()
     ...     q.leader.read(lambda image: image.topics_by_name)
     """
-    from pykraft.protocol.uuids import random_uuid, uuid_to_text
-
     ports = dict(enumerate(_free_ports(controllers), node_id))
     voters = ",".join(f"{node_id}@{HOST}:{port}" for node_id, port in ports.items())
     cluster_id = None if "zookeeper" in options else uuid_to_text(random_uuid(random.Random(seed)))

@@ -1,27 +1,26 @@
-"""Starts a controller for a test: in a thread for any test, in a nursery for a trio test.
-
-The server's modules are imported when the first controller starts, so that loading the pytest plugin is fast.
-"""
+"""Starts a controller for a test: in a thread for any test, in a nursery for a trio test."""
 
 from __future__ import annotations
 
 import inspect
 import tempfile
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 from weakref import WeakSet
 
+import trio
+
+from pykraft.controller.configs.controller_config import ControllerConfig
+from pykraft.controller.known_keys import check_keys
+from pykraft.server.node import Node, run_node
+from pykraft.server.settings import NodeSettings
 from pykraft.testing.handle import Controller
 
 if TYPE_CHECKING:
-    import trio
-
-    from pykraft.controller.configs.controller_config import ControllerConfig
     from pykraft.fakes.zookeeper.fake import FakeZooKeeper
-    from pykraft.server.node import Node
-    from pykraft.server.settings import NodeSettings
+    from pykraft.server.migration.session import ZooKeeperClient
 
 started: Final[WeakSet[Controller]] = WeakSet()
 """The controllers that were started and are still referenced, for the report of a failed test."""
@@ -54,9 +53,9 @@ def controller(
     >>> with pykraft.testing.controller(release="3.9-IV0") as c, pykraft.testing.simulated_brokers(c, 3):
     ...     assert len(c.read(lambda image: image.brokers)) == 3
     """
-    config = _config(release, node_id, zookeeper, overrides)
+    config, client = _config(release, node_id, zookeeper, overrides), _client(zookeeper)
     with _directory(data_directory) as directory:
-        settings = _settings(directory, host, port, cluster_id, seed, zookeeper)
+        settings = NodeSettings(Path(directory), host, port, cluster_id=cluster_id, seed=seed, zookeeper=client)
         handle = Controller(settings, config)
         started.add(handle)
         try:
@@ -82,15 +81,11 @@ async def serve_controller(
     **overrides: object,
 ) -> Node:
     """Start a controller in a trio nursery and return its node once it is ready. The options are as in `controller`."""
-    import trio
-
-    from pykraft.server.node import run_node
-
-    config = _config(release, node_id, zookeeper, overrides)
+    config, client = _config(release, node_id, zookeeper, overrides), _client(zookeeper)
 
     async def serve(task_status: trio.TaskStatus[Node] = trio.TASK_STATUS_IGNORED) -> None:
         with _directory(data_directory) as directory:
-            settings = _settings(directory, host, port, cluster_id, seed, zookeeper)
+            settings = NodeSettings(Path(directory), host, port, cluster_id=cluster_id, seed=seed, zookeeper=client)
             async with trio.open_nursery() as inner:  # Callers rely on getting every error in an ExceptionGroup.
                 task_status.started(await inner.start(run_node, config, settings, emit))
 
@@ -98,27 +93,13 @@ async def serve_controller(
     return node
 
 
-def _settings(
-    directory: Path,
-    host: str,
-    port: int,
-    cluster_id: str | None,
-    seed: int | None,
-    zookeeper: str | FakeZooKeeper | None,
-) -> NodeSettings:
-    from pykraft.server.settings import NodeSettings
-
-    return NodeSettings(
-        directory, host, port, cluster_id=cluster_id, seed=seed, zookeeper=getattr(zookeeper, "client", None)
-    )
+def _client(zookeeper: str | FakeZooKeeper | None) -> Callable[[], ZooKeeperClient] | None:
+    return None if zookeeper is None or isinstance(zookeeper, str) else zookeeper.client
 
 
 def _config(
     release: str, node_id: int, zookeeper: str | FakeZooKeeper | None, overrides: dict[str, object]
 ) -> ControllerConfig:
-    from pykraft.controller.configs.controller_config import ControllerConfig
-    from pykraft.controller.known_keys import check_keys
-
     check_keys(overrides, others=inspect.signature(controller).parameters, separator="_")
     properties = {"inter.broker.protocol.version": release, "node.id": str(node_id)}
     if zookeeper is not None:
@@ -130,10 +111,5 @@ def _config(
     return ControllerConfig.from_properties(properties, release)
 
 
-@contextmanager
-def _directory(given: Path | str | None) -> Iterator[Path]:
-    if given is not None:
-        yield Path(given)
-        return
-    with tempfile.TemporaryDirectory(prefix="pykraft-") as temporary:
-        yield Path(temporary)
+def _directory(given: Path | str | None) -> AbstractContextManager[Path | str]:
+    return tempfile.TemporaryDirectory(prefix="pykraft-") if given is None else nullcontext(given)

@@ -174,7 +174,8 @@ async def test_an_unanswered_request_is_sent_again_on_a_new_connection() -> None
         assert [key for key, _ in cluster.broker.received[2:]] == [ApiKey.LEADER_AND_ISR, ApiKey.UPDATE_METADATA]
 
 
-async def test_a_queue_that_overflows_is_replaced_by_everything(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_queue_that_overflows_is_replaced_by_everything(monkeypatch: pytest.MonkeyPatch, caplog) -> None:
+    caplog.set_level("INFO", "pykraft")
     monkeypatch.setattr(broker_channels, "QUEUED_REQUESTS_MAX", 10)
     async with running() as cluster:
         cluster.channels.publish_full(cluster.image, 6)
@@ -183,9 +184,9 @@ async def test_a_queue_that_overflows_is_replaced_by_everything(monkeypatch: pyt
         for _ in range(50):
             cluster.publish(shrink())
         with trio.fail_after(30):
-            while not cluster.channels.statistics()[1].overflows:
+            while "Broker 1 is too far behind" not in caplog.text:
                 await trio.lowlevel.checkpoint()
-        assert cluster.channels.statistics()[1].queued in (0, 2), "nothing yet, or everything"
+        assert len(cluster.channels._channels[1].queue) in (0, 2), "nothing yet, or everything"
         cluster.broker.silent = False
         await cluster.broker.wait_for(
             lambda: [b.type for _, b in cluster.broker.received[2:]] == [RequestType.FULL, RequestType.FULL]
@@ -198,7 +199,7 @@ async def test_c42_a_fenced_broker_has_no_channel_and_a_new_registration_gets_ev
         cluster.channels.publish_full(cluster.image, 6)
         await cluster.broker.wait_for(lambda: len(cluster.broker.received) == 2)
         cluster.publish(BrokerRegistrationChangeRecord(broker_id=1, broker_epoch=10, fenced=1))
-        assert cluster.channels.statistics() == {}
+        assert cluster.channels._channels == {}
         cluster.register(epoch=11)
         cluster.publish()
         await cluster.broker.wait_for(lambda: len(cluster.broker.received) == 4)
@@ -214,15 +215,15 @@ async def test_c13_only_unfenced_brokers_in_zookeeper_mode_have_a_channel() -> N
         cluster.register(30, broker_id=3)
         cluster.apply(BrokerRegistrationChangeRecord(broker_id=3, broker_epoch=30, fenced=1))
         cluster.channels.publish_full(cluster.image, 6)
-        assert cluster.channels.statistics().keys() == {1}
+        assert cluster.channels._channels.keys() == {1}
         cluster.publish(BrokerRegistrationChangeRecord(broker_id=3, broker_epoch=30, fenced=-1))
-        assert cluster.channels.statistics().keys() == {1, 3}
+        assert cluster.channels._channels.keys() == {1, 3}
         cluster.register(40, broker_id=1, zk=False)
         cluster.publish()
-        assert cluster.channels.statistics().keys() == {3}, "a broker that came back in KRaft mode reads the log"
+        assert cluster.channels._channels.keys() == {3}, "a broker that came back in KRaft mode reads the log"
         cluster.register(50, broker_id=1)
         cluster.publish()
-        assert cluster.channels.statistics().keys() == {1, 3}, "and one that went back to ZooKeeper mode does not"
+        assert cluster.channels._channels.keys() == {1, 3}, "and one that went back to ZooKeeper mode does not"
 
 
 async def test_c18_requests_have_the_versions_of_every_level_that_can_migrate() -> None:
@@ -253,7 +254,7 @@ async def test_c59_brokers_are_reached_on_their_inter_broker_listener(caplog: py
             cluster.register(12, *ends)
             caplog.clear()
             cluster.publish()
-            assert cluster.channels.statistics() == {}
+            assert cluster.channels._channels == {}
             assert "Broker 1 has no listener PLAINTEXT with PLAINTEXT" in caplog.text
 
 

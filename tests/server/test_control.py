@@ -174,12 +174,12 @@ async def test_a_wait_in_vain_says_what_came(c: Controlled, nursery: trio.Nurser
     [
         (("GET", "/rles"), "'/rles' is no path: did you mean '/rules'?"),
         (("POST", "/rules"), "/rules takes GET and DELETE"),
-        (("POST", "/on", {"api": "Fetsh"}), "'Fetsh' is no API: did you mean 'Fetch'?"),
+        (("POST", "/on", {"api": "Fetsh"}), "'Fetsh' is not a known API: did you mean 'Fetch'?"),
         (("POST", "/on", ["Fetch"]), "the body must be an object"),
         (("POST", "/fence"), "missing a required argument: 'broker'"),
         (("POST", "/fence", {"broker": "2"}), "broker: expected whole number, got '2'"),
         (("GET", "/requests?api=Fetch&borker=2"), "did you mean 'broker'"),
-        (("GET", "/requests?want_fence=true"), "want_fence: name the API that has such a field, too"),
+        (("GET", "/requests?want_fence=true"), "want_fence: also name the API that has this field"),
         (("GET", "/rules?rule=1&wait_s=soon"), "wait_s=soon: give up to 600 seconds"),
     ],
 )

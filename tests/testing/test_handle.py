@@ -54,7 +54,7 @@ def test_release_and_overrides(monkeypatch: pytest.MonkeyPatch) -> None:
 )
 def test_a_misspelt_option_is_refused(misspelt: str, meant: str) -> None:
     options: dict[str, Any] = {misspelt: 1}
-    with pytest.raises(ConfigError, match=f"{misspelt} is no setting .*: did you mean {meant}?"):
+    with pytest.raises(ConfigError, match=f"{misspelt} is not a setting .*: did you mean {meant}?"):
         pykraft.testing.controller(**options).__enter__()
 
 

@@ -114,7 +114,7 @@ class Control:
         self._hold.before = states
         await self._hold.apply()
 
-    async def add(self, kind: Kind, options: Options) -> Json:
+    async def add(self, options: Options, kind: Kind) -> Json:
         return rule_to_json(kind.make(self._rules, options))
 
     async def clear(self, options: Options) -> None:
@@ -175,7 +175,7 @@ class Control:
         except ApiError:  # It stops.
             return []
 
-    async def wait(self, look: Look, options: Options) -> object:
+    async def wait(self, options: Options, look: Look) -> object:
         """What `look` finds; with `wait_s`, once that is anything."""
         options = dict(options)
         text = options.pop("wait_s", None)
@@ -253,17 +253,11 @@ FENCE: Final[Words] = {
 
 
 def _list(look: Look, meaning: str) -> Route:
-    async def function(control: Control, options: Options) -> object:
-        return await control.wait(look, options)
-
-    return Route(function, meaning)
+    return Route(partial(Control.wait, look=look), meaning)
 
 
 def _add(kind: Kind) -> Route:
-    async def function(control: Control, options: Options) -> object:
-        return await control.add(kind, options)
-
-    return Route(function, f"add a rule with the options of `{kind.name}`")
+    return Route(partial(Control.add, kind=kind), f"add a rule with the options of `{kind.name}`")
 
 
 ROUTES: Final[Mapping[tuple[str, str], Route]] = {

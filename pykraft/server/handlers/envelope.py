@@ -14,6 +14,8 @@ from __future__ import annotations
 from ipaddress import ip_address
 from typing import Any
 
+from msgspec.structs import replace
+
 from pykraft.controller.authorizer import AclOperation
 from pykraft.controller.errors import ApiError
 from pykraft.controller.result import Requester
@@ -24,7 +26,7 @@ from pykraft.protocol.messages.describe_quorum_response import DescribeQuorumRes
 from pykraft.protocol.messages.envelope_request import EnvelopeRequestData
 from pykraft.protocol.messages.envelope_response import EnvelopeResponseData
 from pykraft.protocol.messages.request_header import RequestHeaderData
-from pykraft.server.dispatch import BadRequestError, decode_body, handle_decoded, inner_context, request_header
+from pykraft.server.dispatch import BadRequestError, decode_body, handle_decoded, request_header
 from pykraft.server.registry import handles
 from pykraft.server.services import RequestContext, Services
 from pykraft.transport import KafkaRequest, broker_of
@@ -68,7 +70,7 @@ async def _handle_inner(
         token_authenticated=principal.token_authenticated,
         listener=context.requester.listener,
     )
-    inner = inner_context(context, key, header.request_api_version, requester)
+    inner = replace(context, api_key=key, api_version=header.request_api_version, requester=requester)
     response, frame, code = await handle_decoded(inner, header.correlation_id, body, request)
     if code is ErrorCode.NOT_CONTROLLER or (key is ApiKey.DESCRIBE_QUORUM and _not_leader(response)):
         raise ApiError(ErrorCode.NOT_CONTROLLER, "this node is not the active controller")

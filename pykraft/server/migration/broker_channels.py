@@ -76,16 +76,6 @@ Connect: TypeAlias = Callable[..., AbstractAsyncContextManager[BrokerConnection]
 """Opens a connection, as `pykraft.transport.connect`."""
 
 
-@dataclass(frozen=True, slots=True)
-class ChannelStatistics:
-    """One channel: requests waiting, requests acknowledged, times the queue overflowed, whether it is connected."""
-
-    queued: int
-    answered: int
-    overflows: int
-    connected: bool
-
-
 @dataclass(eq=False)
 class _Channel:
     broker_id: int
@@ -93,9 +83,6 @@ class _Channel:
     endpoint: Endpoint
     queue: deque[ControlRequest] = field(default_factory=deque)
     needs_full: bool = True
-    answered: int = 0
-    overflows: int = 0
-    connected: bool = False
     wake: trio.Event = field(default_factory=trio.Event)
     scope: trio.CancelScope = field(default_factory=trio.CancelScope)
 
@@ -104,7 +91,7 @@ class _Channel:
             return
         if len(self.queue) + len(requests) > QUEUED_REQUESTS_MAX:
             self.resend_everything()
-            self.overflows += 1
+            log.info("Broker %d is too far behind: it gets all metadata instead of its queued requests", self.broker_id)
             return
         self.queue.extend(requests)
         self.wake.set()
@@ -192,12 +179,6 @@ class BrokerChannels:
             self._remove(broker_id)
         self._pending_deletions.clear()
 
-    def statistics(self) -> dict[int, ChannelStatistics]:
-        return {
-            broker_id: ChannelStatistics(len(channel.queue), channel.answered, channel.overflows, channel.connected)
-            for broker_id, channel in self._channels.items()
-        }
-
     def _keep_deletions(self, image: MetadataImage, delta: MetadataDelta) -> None:
         deleted = {topic_id: change for topic_id, change in delta.topics.items() if change.removed is not None}
         if not deleted:
@@ -268,7 +249,6 @@ class BrokerChannels:
                     async with self._connect(
                         endpoint.host, endpoint.port, self._client_id, self._gate, channel.broker_id, self._security
                     ) as connection:
-                        channel.connected = True
                         await self._serve(channel, connection)
                 except (OSError, trio.BrokenResourceError, trio.TooSlowError, FrameError, ProtocolError) as error:
                     log.info(
@@ -279,8 +259,6 @@ class BrokerChannels:
                         str(error) or type(error).__name__,
                         RETRY_PAUSE_MS,
                     )
-                finally:
-                    channel.connected = False
                 await trio.sleep(RETRY_PAUSE_MS / 1000)
 
     async def _serve(self, channel: _Channel, connection: BrokerConnection) -> None:
@@ -294,7 +272,6 @@ class BrokerChannels:
                 with trio.fail_after(self._request_timeout_ms / 1000):
                     response = await connection.ask(request, version, response_class)
                 _log_errors(channel.broker_id, response)
-                channel.answered += 1
                 self._forget_deletions(channel.broker_id, request)
                 if channel.queue and channel.queue[0] is request:
                     channel.queue.popleft()
@@ -330,22 +307,11 @@ _FORMS: Final[dict[type[ControlRequest], tuple[int, type[ControlResponse]]]] = {
 
 
 def _log_errors(broker_id: int, body: ControlResponse) -> None:
-    if isinstance(body, UpdateMetadataResponseData):
-        if body.error_code:
-            log.warning("Broker %d rejected UpdateMetadata: %s", broker_id, error_name(body.error_code))
-        return
+    api = type(body).__name__.removesuffix("ResponseData")
     if body.error_code:
-        what = "LeaderAndIsr" if isinstance(body, LeaderAndIsrResponseData) else "StopReplica"
-        log.warning("Broker %d rejected %s: %s", broker_id, what, error_name(body.error_code))
-    if isinstance(body, LeaderAndIsrResponseData):
-        partitions = [p for topic in body.topics for p in topic.partition_errors]
-    else:
-        partitions = []
-    for partition in partitions:
-        if partition.error_code:
-            log.warning(
-                "Broker %d: LeaderAndIsr of partition %d: %s",
-                broker_id,
-                partition.partition_index,
-                error_name(partition.error_code),
-            )
+        log.warning("Broker %d rejected %s: %s", broker_id, api, error_name(body.error_code))
+    for topic in body.topics if isinstance(body, LeaderAndIsrResponseData) else ():
+        for partition in topic.partition_errors:
+            if partition.error_code:
+                error = error_name(partition.error_code)
+                log.warning("Broker %d: %s of partition %d: %s", broker_id, api, partition.partition_index, error)

@@ -12,7 +12,7 @@ from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import aclosing
 from random import Random
-from typing import NamedTuple, TypeVar
+from typing import TypeVar
 
 import trio
 
@@ -57,16 +57,12 @@ COPY_RECORDS_PER_WRITE_MIN = 1_000
 T = TypeVar("T")
 
 
-class OffsetAndEpoch(NamedTuple):
-    offset: int
-    epoch: int
-
-
 async def copy_metadata(
     port: ZooKeeperPort, writer: MetadataWriter, passwords: PasswordEncoder, rng: Random, batch_records_min: int
-) -> tuple[OffsetAndEpoch, Manifest]:
+) -> tuple[tuple[int, int], Manifest]:
     """Copy ZooKeeper into the log, as one metadata transaction where metadata.version has them.
 
+    Returns the offset and the epoch of the last record, and the manifest.
     Raises ZooKeeperError, ZnodeError for a znode that cannot be read, ApiError when the log refuses the records.
     """
     manifest = Manifest()
@@ -177,15 +173,15 @@ def _begin(ctx: OperationContext) -> ControllerResult[bool]:
     return ControllerResult(False, leftover_records(ctx.image))
 
 
-def _complete_without_transaction(ctx: OperationContext) -> ControllerResult[OffsetAndEpoch]:
+def _complete_without_transaction(ctx: OperationContext) -> ControllerResult[tuple[int, int]]:
     record = ApiMessageAndVersion(ZkMigrationStateRecord(zk_migration_state=ZkMigrationState.MIGRATION), 0)
-    return ControllerResult(OffsetAndEpoch(ctx.next_offset, ctx.image.epoch), [record])
+    return ControllerResult((ctx.next_offset, ctx.image.epoch), [record])
 
 
-def _complete(ctx: OperationContext) -> ControllerResult[OffsetAndEpoch]:
+def _complete(ctx: OperationContext) -> ControllerResult[tuple[int, int]]:
     records = _complete_without_transaction(ctx).records
     records.append(ApiMessageAndVersion(EndTransactionRecord(), 0))
-    return ControllerResult(OffsetAndEpoch(ctx.next_offset + 1, ctx.image.epoch), records)
+    return ControllerResult((ctx.next_offset + 1, ctx.image.epoch), records)
 
 
 async def _try_to_abort(writer: MetadataWriter) -> None:

@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from functools import partial
 from random import Random
-from typing import Final, Protocol
+from typing import Final
 
 import trio
 
@@ -29,6 +29,7 @@ from pykraft.migration.states import MigrationDriverState
 from pykraft.migration.zk_contents import PasswordEncoder, PlainPasswords
 from pykraft.protocol.errors import ErrorCode
 from pykraft.server.events import Emit
+from pykraft.server.migration.broker_channels import BrokerChannels
 from pykraft.server.migration.fenced_writes import FencedError, MigrationZooKeeper
 from pykraft.server.migration.jobs import copy_metadata, reconcile
 from pykraft.server.scheduler import Scheduling
@@ -61,16 +62,6 @@ _AUTH_CODES: Final = (ZkCode.NO_AUTH, ZkCode.AUTH_FAILED, ZkCode.SESSION_CLOSED_
 _LOST: Final = (ConnectionLossError, NotConnectedError, SessionExpiredError)
 
 
-class Channels(Protocol):
-    """What the migration needs of the broker channels."""
-
-    def publish_full(self, image: MetadataImage, zk_controller_epoch: int) -> None: ...
-
-    def publish_delta(self, image: MetadataImage, delta: MetadataDelta, zk_controller_epoch: int) -> None: ...
-
-    def stop_all(self) -> None: ...
-
-
 @dataclass(slots=True)
 class MigrationMetrics:
     """Kafka's gauges, with Kafka's meaning; times are in ms, of the last write of their kind."""
@@ -90,7 +81,7 @@ class MigrationRunner:
         *,
         port: ZooKeeperPort,
         writer: MetadataWriter,
-        channels: Channels,
+        channels: BrokerChannels,
         config: ControllerConfig,
         voter_ids: frozenset[int],
         rng: Random,

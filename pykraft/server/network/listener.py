@@ -90,11 +90,6 @@ class Listener:
         self._idle: _Waiting = OrderedDict()
         """Connections whose last request is handled, or that do not read the response."""
 
-    @property
-    def connections(self) -> int:
-        """How many connections are open."""
-        return self._connections
-
     async def serve(self) -> None:
         """Accept connections and handle their requests."""
         with closing(self._arrivals):
