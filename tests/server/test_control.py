@@ -172,7 +172,7 @@ async def test_a_wait_in_vain_says_what_came(c: Controlled, nursery: trio.Nurser
 @pytest.mark.parametrize(
     ("request_", "message"),
     [
-        (("GET", "/rles"), "'/rles' is no path: did you mean '/rules'?"),
+        (("GET", "/rles"), "'/rles' is not a known path: did you mean '/rules'?"),
         (("POST", "/rules"), "/rules takes GET and DELETE"),
         (("POST", "/on", {"api": "Fetsh"}), "'Fetsh' is not a known API: did you mean 'Fetch'?"),
         (("POST", "/on", ["Fetch"]), "the body must be an object"),
