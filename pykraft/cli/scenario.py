@@ -5,6 +5,7 @@ from __future__ import annotations
 import argparse
 import json
 import logging
+import sys
 from contextlib import nullcontext
 from typing import Final
 
@@ -92,7 +93,7 @@ def run(options: argparse.Namespace) -> int:
         with real_cluster(options.release) if options.release else nullcontext() as cluster:
             scenario.play(Stage(show, cluster))
     except ScenarioError as error:
-        print(error)
+        print(error, file=sys.stderr if options.json else sys.stdout)
         return CHECK_SAYS_NO
     finally:
         logger.setLevel(level)

@@ -16,8 +16,7 @@ from pathlib import Path
 from typing import IO, Any, Self
 
 from pykraft.lab.errors import LabError
-from pykraft.lab.jvm import jvm_command as jvm_command
-from pykraft.lab.ports import is_open as is_open
+from pykraft.lab.ports import is_open
 from pykraft.polling import poll
 
 POLL_INTERVAL_S = 0.05

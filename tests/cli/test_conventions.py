@@ -1,0 +1,145 @@
+"""All commands have one spelling for one meaning, keep the released spellings, and help with slips."""
+
+from __future__ import annotations
+
+import argparse
+import re
+from collections import defaultdict
+from pathlib import Path
+
+import pytest
+
+from pykraft.cli import main
+from pykraft.cli.common import Parser, alias, table
+from pykraft.cli.completion import load_all, subparsers
+
+PARSER = main.make_parser(main.COMMANDS)
+load_all(PARSER)
+COMMANDS = {each.prog: each for each in (PARSER, *subparsers(PARSER))}
+GROUPS = [name for name, parser in COMMANDS.items() if parser._subparsers is not None]
+LISTINGS = sorted((Path(__file__).parents[1] / "compatibility/released").glob("*/commands.txt"))
+
+METAVARS = {
+    "--bootstrap-controller": {"HOST:PORT,…"},
+    "--broker-list": {"ID,…"},
+    "--brokers": {"N"},
+    "--controllers": {"N", "N|NAME,…"},
+    "--data": {"DIR"},
+    "--from": {"OFFSET|TIME", "TIME"},
+    "--listen": {"HOST:PORT"},
+    "--node-id": {"ID"},
+    "--release": {"RELEASE", "RELEASE,…"},
+    "--timeout": {"SECONDS"},
+    "--to": {"HOST:PORT"},
+    "--until": {"OFFSET|TIME", "TIME", "STAGE"},
+    "--voters": {"ID@HOST:PORT,…", "ID@HOST,…"},
+}
+"""The values that a flag takes in every command that has the flag."""
+RETIRED = {"--apply", "--controller", "--folder", "--kafka", "--like-kafka", "--node", "--patience", "--run"}
+RETIRED |= {"--settle", "--silence", "--stage"}
+WITHOUT_JSON_FLAG = {"controller", "log serve", "log view", "journal view"}
+WITHOUT_JSON_FLAG |= {"protocol decode", "protocol encode", "protocol frame"}
+"""The commands whose stdout is always JSON."""
+
+
+def flags() -> list[tuple[str, str, argparse.Action]]:
+    """Return (command, flag, action) for each flag that a help shows."""
+    actions = [(name, action) for name, parser in COMMANDS.items() for action in parser._actions]
+    return [(name, flag, action) for name, action in actions for flag in action.option_strings]
+
+
+def error_of(words: str, capsys) -> str:
+    with pytest.raises(SystemExit, match="2"):
+        main.main(words.split())
+    return capsys.readouterr().err
+
+
+def test_a_flag_takes_the_same_kind_of_value_everywhere() -> None:
+    assert [
+        (name, flag, action.metavar)
+        for name, flag, action in flags()
+        if action.metavar not in METAVARS.get(flag, {action.metavar} - {"S", "VERSION", "RELEASE"})
+    ] == []
+
+
+def test_no_help_shows_an_old_spelling() -> None:
+    assert [
+        (name, word)
+        for name, parser in COMMANDS.items()
+        for word in re.findall(r"--[a-z-]+", f"{parser.format_usage()} {parser.description} {parser.epilog}")
+        if word in RETIRED
+    ] == []
+    assert [(name, flag) for name, flag, action in flags() if set(re.split("[^a-z-]", action.help)) & RETIRED] == []
+
+
+def test_every_argument_has_help_and_no_help_points_to_a_file_of_the_checkout() -> None:
+    for name, parser in COMMANDS.items():
+        assert all(each.help or isinstance(each, argparse._SubParsersAction) for each in parser._actions), name
+        assert not re.search(r"\.md\b|docs/|tools/", parser.format_help()), name
+
+
+def test_every_command_can_print_json() -> None:
+    leaves = {name: parser for name, parser in COMMANDS.items() if name not in GROUPS}
+    without = {name for name, parser in leaves.items() if "--json" not in parser._option_string_actions}
+    assert {name.removeprefix("pykraft ") for name in without} == WITHOUT_JSON_FLAG
+
+
+@pytest.mark.parametrize("listing", LISTINGS, ids=lambda path: path.parent.name)
+def test_released_flags_and_their_abbreviations_keep_their_meaning(listing: Path) -> None:
+    released = defaultdict(lambda: {"--help"})
+    for name, flag in re.findall(r"^(pykraft[a-z ]*) (--[a-z-]+)\t", listing.read_text(), re.MULTILINE):
+        released[name].add(flag)
+    assert len(released) > 15
+    lost = []
+    for name, known in released.items():
+        parser = COMMANDS[name]
+        actions = parser._option_string_actions
+        for flag, word in ((each, each[:end]) for each in known for end in range(3, len(each))):
+            if [each for each in known if each.startswith(word)] == [flag]:
+                found = [actions[word]] if word in actions else [each[0] for each in parser._get_option_tuples(word)]
+                if found != [actions[flag]]:
+                    lost.append(f"{name} {word} ({flag})")
+    # The second release gave that word to a flag of its own.
+    assert set(lost) <= {"pykraft lab up --control (--controller)"}, sorted(lost)
+
+
+def test_an_alias_is_accepted_but_not_shown() -> None:
+    parser = Parser()
+    for flag in ("--release", "--rate"):
+        parser.add_argument(flag)
+    alias(parser, "--release", "--kafka")
+    for words in ("--kafka 1 --r 2", "--k=1 --ra 2", "--re 1 --rate 2"):
+        assert vars(parser.parse_args(words.split())) == {"release": "1", "rate": "2"}
+    assert "--kafka" not in parser.format_help()
+
+
+@pytest.mark.parametrize("name", GROUPS)
+def test_a_bare_group_lists_its_commands(name: str, capsys) -> None:
+    printed = " ".join(error_of(name.removeprefix("pykraft"), capsys).split())
+    (commands,) = (each for each in COMMANDS[name]._actions if isinstance(each, argparse._SubParsersAction))
+    assert commands._choices_actions
+    for each in commands._choices_actions:
+        assert f"{each.metavar} {each.help.split()[0]}" in printed
+
+
+@pytest.mark.parametrize(
+    ("words", "message"),
+    [
+        ("contoller", "invalid choice: 'contoller'; did you mean 'controller'?"),
+        ("log veiw x", "invalid choice: 'veiw'; did you mean 'view'?"),
+        ("lab xyz", "invalid choice: 'xyz'; choose from migrate, up, down"),
+        ("lab up --mode kraf", "did you mean 'kraft'?"),
+        ("--verison", "did you mean --version?"),
+        ("log image x --untill=3", "pykraft log image: error: unrecognized arguments: --untill; did you mean --until?"),
+        ("zk dump --zookeper a:1", "did you mean --zookeeper?"),
+        ("lab up --kafak 3.9", "did you mean --release?"),
+        ("log verify x y", "pykraft log verify: error: unrecognized arguments: y"),
+        ("log bisect --from -- --jsn", "argument --from: expected one argument"),
+    ],
+)
+def test_a_slip_gets_a_suggestion(words: str, message: str, capsys) -> None:
+    assert error_of(words, capsys).endswith(f"{message}\n")
+
+
+def test_table_pads_columns() -> None:
+    assert table([("a", 1, "x"), ("bbb", 22), ("", "", "")], right={1}) == "a     1  x\nbbb  22\n"
