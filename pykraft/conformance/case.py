@@ -166,6 +166,11 @@ def expect_errors(wanted: Mapping[str, object], found: Mapping[str, int]) -> Non
         raise FailedError(*({label: _error_names(code) for label, code in codes.items()} for codes in (wanted, found)))
 
 
+def expect_error_pairs(pairs: Mapping[str, tuple[int, object]]) -> None:
+    """Call `expect_errors` with the actual and the expected error code of each label."""
+    expect_errors({label: each[1] for label, each in pairs.items()}, {label: each[0] for label, each in pairs.items()})
+
+
 def _error_names(code: Any) -> str:
     codes: Sequence[Any] = code if isinstance(code, OneOf) else (code,)
     return " or ".join(f"{int(each)} {error_name(each)}" for each in codes)

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from typing import Any, Final, NamedTuple
+from contextlib import suppress
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -13,6 +14,7 @@ from pykraft.journal.text import response_json
 from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.jsonconv import to_json
 from pykraft.transport import KafkaRequest
+from pykraft.ui.elements import shortened
 
 MESSAGE_MAX: Final = 300
 """The most characters of a message in a line of text."""
@@ -37,8 +39,7 @@ class Line(NamedTuple):
 def text_lines(wire: Iterable[Exchange]) -> Iterator[str]:
     """Yield the transcript as lines of text, with long messages truncated."""
     for line in transcript(wire):
-        message = line.message if len(line.message) <= MESSAGE_MAX else f"{line.message[:MESSAGE_MAX]}…"
-        yield f"{line.heading} {message}".rstrip()
+        yield f"{line.heading} {shortened(line.message, MESSAGE_MAX)}".rstrip()
 
 
 def transcript(wire: Iterable[Exchange]) -> Iterator[Line]:
@@ -51,30 +52,19 @@ def transcript(wire: Iterable[Exchange]) -> Iterator[Line]:
         elif exchange.api:
             request = Request(KafkaRequest(frame, "", is_incoming=True), 0)
             pending[exchange.connection, frame[4:8]] = request
-            yield Line(exchange, f"{exchange.api} v{exchange.version}", _message_text(exchange, _request_json(request)))
+            yield Line(exchange, f"{exchange.api} v{exchange.version}", _message_text(exchange, request))
         elif (exchange.connection, frame[:4]) in pending:
             request = pending.pop((exchange.connection, frame[:4]))
             request.answer = frame
-            yield Line(exchange, f"{request.api} response", _message_text(exchange, _response_json(request)))
+            yield Line(exchange, f"{request.api} response", _message_text(exchange, request))
         else:
-            yield Line(exchange, f"{len(exchange.hex) // 2} bytes", _message_text(exchange, None))
+            yield Line(exchange, f"{len(exchange.hex) // 2} bytes", _message_text(exchange))
 
 
-def _message_text(exchange: Exchange, message: Any) -> str:
-    if message is not None:
-        return msgspec.json.encode(message).decode()
-    return exchange.hex if len(exchange.hex) <= HEX_MAX else f"{exchange.hex[:HEX_MAX]}…"
-
-
-def _request_json(request: Request) -> Any:
-    try:
-        return to_json(request.message, request.version)
-    except ProtocolError:
-        return None
-
-
-def _response_json(request: Request) -> Any:
-    try:
-        return response_json(request)
-    except ProtocolError:
-        return None
+def _message_text(exchange: Exchange, request: Request | None = None) -> str:
+    """Return the request as JSON, or its response if it has one. Bytes that cannot be decoded are shown in hex."""
+    with suppress(ProtocolError):
+        if request is not None:
+            message = to_json(request.message, request.version) if request.answer is None else response_json(request)
+            return msgspec.json.encode(message).decode()
+    return shortened(exchange.hex, HEX_MAX)

@@ -3,21 +3,20 @@
 from __future__ import annotations
 
 from ipaddress import ip_address
-from typing import Any, Final
+from typing import Final
 
 from pykraft.conformance.broker.connections import offer
 from pykraft.conformance.broker.mutants import gives_up
 from pykraft.conformance.broker.target import Broker
 from pykraft.conformance.broker.topic import Topic
 from pykraft.conformance.case import Group, Level, Option, expect, on, require
+from pykraft.conformance.controller.quorum_requests import describe_request
 from pykraft.conformance.wire import framed
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData
 from pykraft.protocol.messages.create_topics_request import CreatableTopic, CreateTopicsRequestData
-from pykraft.protocol.messages.describe_quorum_request import DescribeQuorumRequestData, PartitionData, TopicData
 from pykraft.protocol.messages.metadata_request import MetadataRequestData
-from pykraft.protocol.metadata_topic import METADATA_TOPIC
 
 GROUP: Final = Group[Broker]("B-FWD", "forwarding (Envelope)")
 
@@ -27,16 +26,12 @@ TIMEOUT_S: Final = 60.0
 
 async def create_topic(broker: Broker) -> None:
     """Send CreateTopics to the broker. Raises FailedError unless the topic is created."""
-    wanted = CreatableTopic(name=Topic.new_name(), num_partitions=1, replication_factor=1)
-    response = await broker.client.send(CreateTopicsRequestData(topics=[wanted], timeout_ms=5000))
-    expect(response.topics[0], name=wanted.name, error_code=ErrorCode.NONE)
-    broker.at_end(Topic(broker, wanted.name, response.topics[0].topic_id).delete)
+    broker.at_end((await Topic.create_as_client(broker, Topic.new_name())).delete)
 
 
 async def leader_of_quorum(broker: Broker) -> None:
     """Send DescribeQuorum to the broker. Raises FailedError unless the response names the quorum leader."""
-    topic = TopicData(topic_name=METADATA_TOPIC, partitions=[PartitionData(partition_index=0)])
-    response: Any = await broker.client.send(DescribeQuorumRequestData(topics=[topic]))
+    response = await broker.client.send(describe_request())
     expect(response.topics[0].partitions[0], error_code=ErrorCode.NONE, leader_id=broker.controller.node_id)
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import Final
 
+from pykraft.client.metadata_log import REPLICA_STATE_SINCE
 from pykraft.conformance.broker.cluster import PEER_ID
 from pykraft.conformance.broker.mutants import misreads
 from pykraft.conformance.broker.target import Broker
@@ -19,8 +20,6 @@ from pykraft.protocol.messages.metadata_request import MetadataRequestData
 GROUP: Final = Group[Broker]("B-APP", "applying metadata")
 
 TOPICS: Final = 200
-REPLICA_STATE_FROM: Final = 15
-"""The first version of Fetch with ReplicaState. Source: FetchRequest.json."""
 
 
 @GROUP.case(
@@ -59,7 +58,7 @@ async def follower(broker: Broker) -> None:
         )
 
     fetch = await broker.until(fetched, f"a Fetch from the new leader at epoch {epoch}, of topic {topic.name}")
-    if fetch.version >= REPLICA_STATE_FROM:
+    if fetch.version >= REPLICA_STATE_SINCE:
         expect(fetch.message.replica_state, replica_id=broker.id, replica_epoch=broker.epoch)
     else:
         expect(fetch.message, replica_id=broker.id)

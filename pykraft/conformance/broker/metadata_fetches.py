@@ -10,7 +10,7 @@ from pykraft.address import HostPort
 from pykraft.conformance.broker.mutants import gives_up, misreads
 from pykraft.conformance.broker.target import Broker
 from pykraft.conformance.broker.topic import Topic
-from pykraft.conformance.case import FailedError, Group, Level, expect, on, require
+from pykraft.conformance.case import Group, Level, expect, on, require
 from pykraft.journal.journal import Journal
 from pykraft.journal.request import Request
 from pykraft.protocol.errors import ErrorCode
@@ -245,8 +245,6 @@ async def no_high_watermark(broker: Broker) -> None:
 
 def partition_of(fetch: Request) -> FetchPartition:
     """Return the first partition of a Fetch request. Raises FailedError when the request has none."""
-    for topic in fetch.message.topics:
-        for partition in topic.partitions:
-            found: FetchPartition = partition
-            return found
-    raise FailedError("a Fetch of a partition", "a Fetch without partitions")
+    partitions: list[FetchPartition] = [each for topic in fetch.message.topics for each in topic.partitions]
+    require(partitions, "a Fetch of a partition", "a Fetch without partitions")
+    return partitions[0]

@@ -63,7 +63,8 @@ class CommandProcess:
         await trio.to_thread.run_sync(self._process.start)
 
     async def stop(self) -> None:
-        process = self._running()
+        process = self._process
+        assert process is not None, "only a serving broker is stopped"
         if self._stop_command is None:
             process.send_signal(signal.SIGTERM)
             return
@@ -85,11 +86,6 @@ class CommandProcess:
         if self._process is None or self._process.running:
             return None
         return str(self._process.failure(f"exited with code {self._process.returncode}"))
-
-    def _running(self) -> Process:
-        if self._process is None:
-            raise LabError("has not been started", process="broker")
-        return self._process
 
 
 def filled_in(text: str, values: Mapping[str, str]) -> str:

@@ -8,6 +8,7 @@ from pykraft.conformance.broker.target import Broker
 from pykraft.conformance.case import Group, Level, SkippedError, expect, on, require
 from pykraft.image.metadata_version import FEATURE_NAME
 from pykraft.journal.request import Request
+from pykraft.protocol.messages.broker_registration_request import BrokerRegistrationRequestData
 from pykraft.protocol.messages.broker_registration_response import BrokerRegistrationResponseData
 from pykraft.protocol.uuids import ZERO_UUID, uuid_to_text
 
@@ -16,6 +17,12 @@ GROUP: Final = Group[Broker]("B-REG", "BrokerRegistration")
 EPOCH: Final = 2**40
 RESERVED_IDS_MAX: Final = 100
 """Lower directory ids are reserved (DirectoryId.java)."""
+
+
+def metadata_version_ranges(registration: BrokerRegistrationRequestData) -> list[tuple[int, int]]:
+    """Return each range of metadata.version that a registration lists."""
+    features = [each for each in registration.features if each.name == FEATURE_NAME]
+    return [(each.min_supported_version, each.max_supported_version) for each in features]
 
 
 @GROUP.case(
@@ -28,11 +35,7 @@ async def request(broker: Broker) -> None:
     expect(registration, broker_id=broker.id, cluster_id=broker.controller.cluster_id)
     require(registration.incarnation_id != ZERO_UUID, "a random IncarnationId", "the zero UUID")
     level = await broker.controller.read(lambda image: image.metadata_version)
-    ranges = [
-        (each.min_supported_version, each.max_supported_version)
-        for each in registration.features
-        if each.name == FEATURE_NAME
-    ]
+    ranges = metadata_version_ranges(registration)
     includes = any(lowest <= level <= highest for lowest, highest in ranges)
     require(includes, f"a range of {FEATURE_NAME} that includes {int(level)}", ranges)
 
@@ -55,9 +58,7 @@ async def listeners(broker: Broker) -> None:
 async def log_directories(broker: Broker) -> None:
     ids = (await broker.registering()).message.log_dirs
     are_free = all(int.from_bytes(each) >= RESERVED_IDS_MAX for each in ids)
-    require(
-        ids and are_free and len(set(ids)) == len(ids), "unique, unreserved directory ids", list(map(uuid_to_text, ids))
-    )
+    require(ids and are_free and len(set(ids)) == len(ids), "unique, unreserved ids", list(map(uuid_to_text, ids)))
 
 
 @GROUP.case(

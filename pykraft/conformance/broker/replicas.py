@@ -158,15 +158,20 @@ async def not_acknowledged(topic: Topic) -> None:
     expect(await topic.produce(acks=ALL, timeout_ms=timeout_ms), error_code=ErrorCode.REQUEST_TIMED_OUT)
 
 
+async def retries_expansion(broker: Broker, **fault: Any) -> None:
+    """Apply a fault to the first AlterPartition. Raises FailedError unless a retry adds the peer to the ISR."""
+    rejected = broker.on("AlterPartition", **fault)
+    topic, _ = await catching_up(broker)
+    await broker.next("AlterPartition", await broker.fired(rejected))
+    await topic.shown(isr_nodes=[broker.id, PEER_ID])
+
+
 @GROUP.case(
     "B-ISR-06", Level.MUST, "the leader retries AlterPartition after NOT_CONTROLLER",
     source="NodeToControllerRequestThread.handleResponse", mutant=gives_up("AlterPartition", "NOT_CONTROLLER"),
 )  # fmt: skip
 async def not_controller(broker: Broker) -> None:
-    rejected = broker.on("AlterPartition", error="NOT_CONTROLLER")
-    topic, _ = await catching_up(broker)
-    await broker.next("AlterPartition", await broker.fired(rejected))
-    await topic.shown(isr_nodes=[broker.id, PEER_ID])
+    await retries_expansion(broker, error="NOT_CONTROLLER")
 
 
 @GROUP.case(
@@ -174,10 +179,7 @@ async def not_controller(broker: Broker) -> None:
     source="AlterPartitionManagerTest.testStaleBrokerEpoch", mutant=gives_up("AlterPartition", "STALE_BROKER_EPOCH"),
 )  # fmt: skip
 async def stale_epoch(broker: Broker) -> None:
-    rejected = broker.on("AlterPartition", error="STALE_BROKER_EPOCH")
-    topic, _ = await catching_up(broker)
-    await broker.next("AlterPartition", await broker.fired(rejected))
-    await topic.shown(isr_nodes=[broker.id, PEER_ID])
+    await retries_expansion(broker, error="STALE_BROKER_EPOCH")
 
 
 @GROUP.case(
@@ -185,13 +187,7 @@ async def stale_epoch(broker: Broker) -> None:
     source="Partition.handleAlterPartitionError; KIP-841", mutant=gives_up("AlterPartition", "INELIGIBLE_REPLICA"),
 )  # fmt: skip
 async def ineligible(broker: Broker) -> None:
-    def respond(request: Request) -> Any:
-        return response_to(request, ErrorCode.INELIGIBLE_REPLICA)
-
-    rejected = broker.on("AlterPartition", respond=respond)
-    topic, _ = await catching_up(broker)
-    await broker.next("AlterPartition", await broker.fired(rejected))
-    await topic.shown(isr_nodes=[broker.id, PEER_ID])
+    await retries_expansion(broker, respond=lambda request: response_to(request, ErrorCode.INELIGIBLE_REPLICA))
 
 
 @GROUP.case(

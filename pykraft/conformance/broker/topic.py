@@ -70,6 +70,13 @@ class Topic:
         broker.at_end(topic._end)
         return topic
 
+    @classmethod
+    async def create_as_client(cls, broker: Broker, name: str) -> Topic:
+        """Create a topic by sending CreateTopics to the broker. Raises FailedError."""
+        response = await broker.client.send(CreateTopicsRequestData([CreatableTopic(name, 1, 1)], timeout_ms=5000))
+        expect(response.topics[0], name=name, error_code=ErrorCode.NONE)
+        return cls(broker, name, response.topics[0].topic_id)
+
     @staticmethod
     def new_name() -> str:
         """Return an unused topic name."""

@@ -45,20 +45,7 @@ class BrokerTraffic(Traffic):
             size += len(request.sent.frame) + len(request.answer or b"")
             if size > KEPT_BYTES_MAX:
                 return
-            is_from_broker = request.sent.is_incoming
-            yield Sent(
-                sent_s,
-                number,
-                to_target=not is_from_broker,
-                data=framed(request.sent.frame),
-                target_is_client=is_from_broker,
-            )
+            is_incoming = request.sent.is_incoming
+            yield Sent(sent_s, number, not is_incoming, framed(request.sent.frame), is_incoming)
             if request.answer is not None:
-                responded_s = sent_s + (request.duration_s or 0)
-                yield Sent(
-                    responded_s,
-                    number,
-                    to_target=is_from_broker,
-                    data=framed(request.answer),
-                    target_is_client=is_from_broker,
-                )
+                yield Sent(sent_s + (request.duration_s or 0), number, is_incoming, framed(request.answer), is_incoming)

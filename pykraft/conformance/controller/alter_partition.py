@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from pykraft.conformance.case import Group, Level, SkippedError, expect, expect_errors, on, only, require
+from pykraft.conformance.case import Group, Level, expect, expect_errors, on, only, require
 from pykraft.conformance.controller.partitions import BROKER_EPOCHS_SINCE_VERSION, Partition, new_partition
 from pykraft.conformance.controller.target import Controller
 from pykraft.image.model import LeaderRecoveryState
@@ -29,8 +29,7 @@ def _lowest_version(controller: Controller) -> int:
 
 async def _after_shrinking(controller: Controller) -> tuple[int, ErrorCode]:
     """Return the leader epoch after the first ISR shrink, and the error for a request with the epochs before it."""
-    await controller.log.read()
-    if controller.log.image.metadata_version.is_leader_epoch_bump_required_on_isr_shrink:
+    if (await controller.image()).metadata_version.is_leader_epoch_bump_required_on_isr_shrink:
         return 1, ErrorCode.FENCED_LEADER_EPOCH
     return 0, ErrorCode.INVALID_UPDATE_VERSION
 
@@ -142,8 +141,7 @@ async def invalid_isr(controller: Controller) -> None:
     source="ReplicationControlManagerTest.testAlterPartitionShouldRejectFencedBrokers", mutant=ACCEPTED,
 )  # fmt: skip
 async def fenced_member(controller: Controller) -> None:
-    (leader,), fenced = await controller.live_brokers(1), await controller.broker()
-    expect(await fenced.register(), error_code=ErrorCode.NONE)
+    (leader,), fenced = await controller.live_brokers(1), await controller.fenced_broker()
     partition = await new_partition(controller, leader, fenced)
     expect(await partition.alter(leader, fenced), error_code=ErrorCode.INELIGIBLE_REPLICA)
     if (lowest := _lowest_version(controller)) < TOPIC_IDS_SINCE_VERSION:
@@ -158,8 +156,7 @@ async def fenced_member(controller: Controller) -> None:
     since="3.5", mutant=ACCEPTED,
 )  # fmt: skip
 async def restarted_member(controller: Controller) -> None:
-    if controller.version(ApiKey.ALTER_PARTITION) < BROKER_EPOCHS_SINCE_VERSION:
-        raise SkippedError(f"ApiVersions does not list AlterPartition v{BROKER_EPOCHS_SINCE_VERSION}")
+    controller.version(ApiKey.ALTER_PARTITION, at_least=BROKER_EPOCHS_SINCE_VERSION)
     partition = await in_sync(controller, 2)
     leader, follower = partition.replicas
     for epoch, code in ((follower.epoch - 1, ErrorCode.INELIGIBLE_REPLICA), (-1, ErrorCode.NONE)):
@@ -231,9 +228,7 @@ async def concurrent(controller: Controller) -> None:
     responses = await controller.send_concurrently(partition.request(leader, follower), partition.request(leader, last))
     codes = sorted(only(only(response.topics).partitions).error_code for response in responses)
     _, rejection = await _after_shrinking(controller)
-    require(
-        codes == [ErrorCode.NONE, rejection], f"error codes 0 (NONE) and {rejection.value} ({rejection.name})", codes
-    )
+    require(codes == [ErrorCode.NONE, rejection], f"NONE (0) and {rejection.name} ({rejection.value})", codes)
 
 
 @GROUP.case(

@@ -131,13 +131,10 @@ async def repeated(controller: Controller) -> None:
 )  # fmt: skip
 async def needed_by_brokers(controller: Controller) -> None:
     ranges = NodeApiVersions.of(await controller.send(_request(), SUPPORTED_SINCE_VERSION))
-    await controller.log.read()
-    has_directories = controller.log.image.metadata_version.is_directory_assignment_supported
+    has_directories = (await controller.image()).metadata_version.is_directory_assignment_supported
     needed = NEEDED | (NEEDED_WITH_DIRECTORIES if has_directories else {})
     missing = {key: version for key, version in needed.items() if ranges.get(key, (0, -1))[1] < version}
-    require(
-        not missing, {name: f"v{version} or above" for name, version in _names(missing).items()}, "lower or no versions"
-    )
+    require(not missing, {name: f"v{version} or above" for name, version in _names(missing).items()}, "no such version")
 
 
 @GROUP.case(
@@ -185,9 +182,7 @@ async def finalized_features(controller: Controller) -> None:
     require(found.get(FEATURE_NAME) == (level, level), {FEATURE_NAME: (level, level)}, found)
     require(all(lowest > 0 for lowest, _ in found.values()), "no finalized feature at level 0", found)
     epoch = response.finalized_features_epoch
-    require(
-        0 <= epoch < controller.log.end_offset, f"a FinalizedFeaturesEpoch below {controller.log.end_offset}", epoch
-    )
+    require(0 <= epoch < controller.log.end_offset, f"FinalizedFeaturesEpoch < {controller.log.end_offset}", epoch)
 
 
 @GROUP.case(
@@ -195,8 +190,7 @@ async def finalized_features(controller: Controller) -> None:
     source="ApiVersionManager", since="3.7", until="3.9", mutant=on("ApiVersions", change={"zk_migration_ready": True}),
 )  # fmt: skip
 async def migration_flag(controller: Controller) -> None:
-    await controller.log.read()
-    registered = controller.log.image.controllers.get(controller.quorum.leader_id)
+    registered = (await controller.image()).controllers.get(controller.quorum.leader_id)
     if registered is None:
         raise SkippedError("the controller has not registered: metadata.version is below 3.7")
     expect(await controller.send(_request()), zk_migration_ready=registered.zk_migration_ready)

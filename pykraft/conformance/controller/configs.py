@@ -4,7 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from enum import IntEnum
+from functools import partial
 from typing import Any, Final
+
+from msgspec.structs import replace
 
 from pykraft.conformance.case import (
     Group,
@@ -12,6 +15,7 @@ from pykraft.conformance.case import (
     Option,
     SkippedError,
     expect,
+    expect_error_pairs,
     expect_errors,
     on,
     one_of,
@@ -47,7 +51,6 @@ from pykraft.protocol.messages.incremental_alter_configs_request import (
 
 GROUP: Final = Group[Controller]("C-CFG", "configs, quotas, SCRAM and ACLs")
 ACCEPTED: Final = on("IncrementalAlterConfigs", change={"responses": {"error_code": "NONE"}})
-REJECTED: Final = on("IncrementalAlterConfigs", change={"responses": {"error_code": "INVALID_CONFIG"}})
 UNKNOWN: Final = 99
 """A resource type, operation and SCRAM mechanism that no release has."""
 SCRAM_SHA_256: Final = 1
@@ -87,8 +90,7 @@ async def new_topic(controller: Controller) -> str:
 
 async def configs(controller: Controller, topic: str) -> Mapping[str, str]:
     """Return the configs of a topic in the metadata log."""
-    await controller.log.read()
-    return controller.log.image.topic_configs(topic)
+    return (await controller.image()).topic_configs(topic)
 
 
 @GROUP.case(
@@ -133,22 +135,15 @@ async def wrong_values(controller: Controller) -> None:
 )  # fmt: skip
 async def resources(controller: Controller) -> None:
     unknown = await controller.broker()
-    key = "max.connections.per.ip"
-    requests = {
-        "an unknown topic": change(controller.topic_name(), "retention.ms", "1"),
-        "an unknown broker": change(str(unknown.id), key, "1000", kind=ResourceType.BROKER),
-        "a non-numeric broker id": change("abc", key, "1000", kind=ResourceType.BROKER),
-        "an unknown resource type": change(controller.prefix, key, "1000", kind=UNKNOWN),
-        "the cluster-wide default": change("", key, "1000", kind=ResourceType.BROKER, validate_only=True),
+    of_broker = partial(change, key="max.connections.per.ip", value="1000", kind=ResourceType.BROKER)
+    cases = {
+        "unknown topic": (change(controller.topic_name(), "retention.ms", "1"), ErrorCode.UNKNOWN_TOPIC_OR_PARTITION),
+        "unknown broker": (of_broker(str(unknown.id)), ErrorCode.BROKER_ID_NOT_REGISTERED),
+        "non-numeric broker id": (of_broker("abc"), ErrorCode.INVALID_REQUEST),
+        "unknown resource type": (of_broker(controller.prefix, kind=UNKNOWN), ErrorCode.UNSUPPORTED_VERSION),
+        "cluster-wide default": (of_broker("", validate_only=True), ErrorCode.NONE),
     }
-    wanted = {
-        "an unknown topic": ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
-        "an unknown broker": ErrorCode.BROKER_ID_NOT_REGISTERED,
-        "a non-numeric broker id": ErrorCode.INVALID_REQUEST,
-        "an unknown resource type": ErrorCode.UNSUPPORTED_VERSION,
-        "the cluster-wide default": ErrorCode.NONE,
-    }
-    expect_errors(wanted, {label: await alter(controller, request) for label, request in requests.items()})
+    expect_error_pairs({label: (await alter(controller, request), code) for label, (request, code) in cases.items()})
 
 
 @GROUP.case(
@@ -240,19 +235,13 @@ async def scram(controller: Controller) -> None:
         return AlterUserScramCredentialsRequestData(upsertions=[credential])
 
     controller.send_at_end(deletion)
-    found = {
-        "1 iteration": await send(upsertion(1)),
-        "deleting a missing credential": await send(deletion),
-        "4096 iterations": await send(upsertion(SCRAM_ITERATIONS)),
-        "deleting the credential": await send(deletion),
+    codes = {
+        "1 iteration": (await send(upsertion(1)), ErrorCode.UNACCEPTABLE_CREDENTIAL),
+        "deleting a missing credential": (await send(deletion), ErrorCode.RESOURCE_NOT_FOUND),
+        "4096 iterations": (await send(upsertion(SCRAM_ITERATIONS)), ErrorCode.NONE),
+        "deleting the credential": (await send(deletion), ErrorCode.NONE),
     }
-    wanted = {
-        "1 iteration": ErrorCode.UNACCEPTABLE_CREDENTIAL,
-        "deleting a missing credential": ErrorCode.RESOURCE_NOT_FOUND,
-        "4096 iterations": ErrorCode.NONE,
-        "deleting the credential": ErrorCode.NONE,
-    }
-    expect_errors(wanted, found)
+    expect_error_pairs(codes)
 
 
 @GROUP.case(
@@ -309,8 +298,7 @@ async def quotas(controller: Controller) -> None:
         (removal, None),
     ):
         expect(only((await controller.send(request)).entries), error_code=ErrorCode.NONE)
-        await controller.log.read()
-        found = controller.log.image.client_quotas.get((("user", controller.prefix),))
+        found = (await controller.image()).client_quotas.get((("user", controller.prefix),))
         require((found or None) == wanted, wanted or "no quota", found)
 
 
@@ -336,29 +324,16 @@ async def wrong_scram(controller: Controller) -> None:
     user = controller.prefix
 
     def credential(**fields: Any) -> ScramCredentialUpsertion:
-        usual: dict[str, Any] = {
-            "name": user,
-            "mechanism": SCRAM_SHA_256,
-            "iterations": SCRAM_ITERATIONS,
-            "salt": b"salt",
-            "salted_password": bytes(32),
-        }
-        return ScramCredentialUpsertion(**usual | fields)
+        return replace(ScramCredentialUpsertion(user, SCRAM_SHA_256, SCRAM_ITERATIONS, b"salt", bytes(32)), **fields)
 
-    requests = {
-        "empty user name": [credential(name="")],
-        "unknown mechanism": [credential(mechanism=UNKNOWN)],
-        "16385 iterations": [credential(iterations=16_385)],
-        "duplicate user": [credential(), credential()],
+    async def send(*upsertions: ScramCredentialUpsertion) -> int:
+        response = await controller.send(AlterUserScramCredentialsRequestData(upsertions=list(upsertions)))
+        return int(only(response.results).error_code)
+
+    codes = {
+        "empty user name": (await send(credential(name="")), ErrorCode.UNACCEPTABLE_CREDENTIAL),
+        "unknown mechanism": (await send(credential(mechanism=UNKNOWN)), ErrorCode.UNSUPPORTED_SASL_MECHANISM),
+        "16385 iterations": (await send(credential(iterations=16_385)), ErrorCode.UNACCEPTABLE_CREDENTIAL),
+        "duplicate user": (await send(credential(), credential()), ErrorCode.DUPLICATE_RESOURCE),
     }
-    wanted = {
-        "empty user name": ErrorCode.UNACCEPTABLE_CREDENTIAL,
-        "unknown mechanism": ErrorCode.UNSUPPORTED_SASL_MECHANISM,
-        "16385 iterations": ErrorCode.UNACCEPTABLE_CREDENTIAL,
-        "duplicate user": ErrorCode.DUPLICATE_RESOURCE,
-    }
-    found = {}
-    for label, upsertions in requests.items():
-        response = await controller.send(AlterUserScramCredentialsRequestData(upsertions=upsertions))
-        found[label] = only(response.results).error_code
-    expect_errors(wanted, found)
+    expect_error_pairs(codes)

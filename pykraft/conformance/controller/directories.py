@@ -4,9 +4,19 @@ from __future__ import annotations
 
 from typing import Final
 
-from pykraft.conformance.case import Group, Level, SkippedError, expect, expect_errors, on, only, require
+from pykraft.conformance.case import (
+    Group,
+    Level,
+    expect,
+    expect_error_pairs,
+    expect_errors,
+    on,
+    only,
+    require,
+)
 from pykraft.conformance.controller.brokers import Broker
 from pykraft.conformance.controller.partitions import Partition, new_partition
+from pykraft.conformance.controller.registration import image_with_directories
 from pykraft.conformance.controller.target import Controller
 from pykraft.image.model import DIRECTORY_UNASSIGNED
 from pykraft.protocol.errors import ErrorCode
@@ -24,10 +34,7 @@ ASSIGNED: Final = on("AssignReplicasToDirs", change={"directories": {"topics": {
 
 async def broker_with_two_dirs(controller: Controller) -> tuple[Broker, Uuid, Uuid]:
     """Return an unfenced broker and its two directories. Raises SkippedError before metadata.version 3.7-IV2."""
-    await controller.log.read()
-    version = controller.log.image.metadata_version
-    if not version.is_directory_assignment_supported:
-        raise SkippedError(f"metadata.version {version.text} has no log directories")
+    await image_with_directories(controller)
     broker, second = await controller.broker(), random_uuid(controller.random)
     directories = sorted((broker.directory, second))
     expect(await broker.register(log_dirs=directories), error_code=ErrorCode.NONE)
@@ -69,17 +76,12 @@ async def foreign_replica(controller: Controller) -> None:
     (broker, directory, _), (other, *_) = await broker_with_two_dirs(controller), await broker_with_two_dirs(controller)
     partition = await new_partition(controller, other)
     unknown = Partition(controller, "", random_uuid(controller.random), ())
-    found = {
-        "an unknown topic": await assign(broker, unknown, directory),
-        "an unknown partition": await assign(broker, partition, directory, 1),
-        "another broker's replica": await assign(broker, partition, directory),
+    codes = {
+        "an unknown topic": (await assign(broker, unknown, directory), ErrorCode.UNKNOWN_TOPIC_ID),
+        "an unknown partition": (await assign(broker, partition, directory, 1), ErrorCode.UNKNOWN_TOPIC_OR_PARTITION),
+        "another broker's replica": (await assign(broker, partition, directory), ErrorCode.NOT_LEADER_OR_FOLLOWER),
     }
-    wanted = {
-        "an unknown topic": ErrorCode.UNKNOWN_TOPIC_ID,
-        "an unknown partition": ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
-        "another broker's replica": ErrorCode.NOT_LEADER_OR_FOLLOWER,
-    }
-    expect_errors(wanted, found)
+    expect_error_pairs(codes)
 
 
 @GROUP.case(

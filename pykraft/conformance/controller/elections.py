@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from pykraft.conformance.case import Group, Level, expect, expect_errors, on, only, require
+from pykraft.conformance.case import Group, Level, expect, expect_error_pairs, expect_errors, on, only, require
 from pykraft.conformance.controller.brokers import Broker
 from pykraft.conformance.controller.configs import alter, change
 from pykraft.conformance.controller.partitions import Election, Partition, new_partition
@@ -22,28 +22,23 @@ ELECTED: Final = on("ElectLeaders", change={"replica_election_results": {"partit
 REASSIGNED: Final = on("AlterPartitionReassignments", change={"responses": {"partitions": {"error_code": "NONE"}}})
 
 
-async def fenced_broker(controller: Controller) -> Broker:
-    """Return a broker that is registered and still fenced."""
-    broker = await controller.broker()
-    expect(await broker.register(), error_code=ErrorCode.NONE)
-    return broker
-
-
 @GROUP.case(
     "C-ELE-01", Level.MUST, "a preferred election gets ELECTION_NOT_NEEDED when the preferred replica leads",
     source="ReplicationControlManagerTest.testElectPreferredLeaders", mutant=ELECTED,
 )  # fmt: skip
 async def not_needed(controller: Controller) -> None:
     partition = await new_partition(controller, *await controller.live_brokers(2))
-    found = {
-        "preferred replica leads": (await partition.elect(Election.PREFERRED)).error_code,
-        "an unknown partition": (await partition.elect(Election.PREFERRED, partition=1)).error_code,
+    codes = {
+        "preferred replica leads": (
+            (await partition.elect(Election.PREFERRED)).error_code,
+            ErrorCode.ELECTION_NOT_NEEDED,
+        ),
+        "an unknown partition": (
+            (await partition.elect(Election.PREFERRED, partition=1)).error_code,
+            ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
+        ),
     }
-    wanted = {
-        "preferred replica leads": ErrorCode.ELECTION_NOT_NEEDED,
-        "an unknown partition": ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
-    }
-    expect_errors(wanted, found)
+    expect_error_pairs(codes)
 
 
 @GROUP.case(
@@ -52,7 +47,7 @@ async def not_needed(controller: Controller) -> None:
     mutant=on("ElectLeaders", version=2, change_request={"election_type": Election.UNCLEAN.value}),
 )  # fmt: skip
 async def preferred(controller: Controller) -> None:
-    (leader,), broker = await controller.live_brokers(1), await fenced_broker(controller)
+    (leader,), broker = await controller.live_brokers(1), await controller.fenced_broker()
     partition = await new_partition(controller, broker, leader)
     expect(await broker.heartbeat(), is_fenced=False)
     expect(await partition.alter(leader, broker, by=leader), error_code=ErrorCode.NONE)
@@ -66,7 +61,7 @@ async def preferred(controller: Controller) -> None:
     source="ReplicationControlManagerTest.testElectPreferredLeaders", mutant=ELECTED,
 )  # fmt: skip
 async def preferred_is_fenced(controller: Controller) -> None:
-    (leader,), broker = await controller.live_brokers(1), await fenced_broker(controller)
+    (leader,), broker = await controller.live_brokers(1), await controller.fenced_broker()
     partition = await new_partition(controller, broker, leader)
     expect(await partition.elect(Election.PREFERRED), error_code=ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE)
 
@@ -148,7 +143,7 @@ async def nothing_to_cancel(controller: Controller) -> None:
     mutant=on("ElectLeaders", change_request={"election_type": Election.PREFERRED.value}),
 )  # fmt: skip
 async def unclean(controller: Controller) -> None:
-    (leader,), broker = await controller.live_brokers(1), await fenced_broker(controller)
+    (leader,), broker = await controller.live_brokers(1), await controller.fenced_broker()
     partition = await new_partition(controller, leader, broker)
     expect(await leader.heartbeat(want_fence=True), is_fenced=True)
     expect(await broker.heartbeat(), is_fenced=False)
@@ -219,7 +214,7 @@ async def same_number(controller: Controller) -> None:
 
 async def allows_unclean_elections(controller: Controller) -> tuple[Partition, Broker]:
     """Return a leaderless partition that allows unclean elections, and its unfenced replica outside the ISR."""
-    (leader,), broker = await controller.live_brokers(1), await fenced_broker(controller)
+    (leader,), broker = await controller.live_brokers(1), await controller.fenced_broker()
     partition = await new_partition(controller, leader, broker)
     code = await alter(controller, change(partition.topic, "unclean.leader.election.enable", "true"))
     expect_errors({"IncrementalAlterConfigs": ErrorCode.NONE}, {"IncrementalAlterConfigs": code})

@@ -10,6 +10,7 @@ from typing import Any, Final
 
 from pykraft.client.metadata_log import fetch_snapshot_request
 from pykraft.conformance.case import KEEPS_OPEN, FailedError, Group, Level, SkippedError, expect, on
+from pykraft.conformance.controller import frames
 from pykraft.conformance.controller.quorum_requests import begin_epoch, describe_request, end_epoch, vote
 from pykraft.conformance.controller.target import BROKER_IDS, Controller
 from pykraft.conformance.wire import CLIENT_ID, NO_TAGS, WireConnection, framed, raw_request
@@ -66,9 +67,7 @@ async def expect_response(controller: Controller, change: Callable[[bytes], byte
 
 async def closes(controller: Controller, key: int, version: int, body: bytes, tags: bytes = NO_TAGS) -> None:
     """Send a request and expect the controller to close the connection."""
-    connection = await controller.connect()
-    await connection.send_bytes(framed(raw_request(key, version, body, tags=tags)))
-    await connection.closes()
+    await frames.closes(controller, framed(raw_request(key, version, body, tags=tags)))
 
 
 async def heartbeat_closes(

@@ -19,8 +19,7 @@ FAR_ABOVE: Final = 50
 
 async def level(controller: Controller) -> int:
     """Return the finalized metadata.version."""
-    await controller.log.read()
-    return int(controller.log.image.metadata_version)
+    return int((await controller.image()).metadata_version)
 
 
 async def update(controller: Controller, name: str, to: int, kind: int = UpgradeType.UPGRADE) -> Any:

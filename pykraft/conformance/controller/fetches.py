@@ -51,7 +51,7 @@ WITHOUT_RECORDS: Final = on("Fetch", change={"responses": {"partitions": {"recor
 async def fetch_of_new_records(controller: Controller) -> FetchRequestData:
     """Return a Fetch request for records that were just written, and so are in no snapshot."""
     request = await fetch_at_end(controller)
-    expect(await (await controller.broker()).register(), error_code=ErrorCode.NONE)
+    await controller.fenced_broker()
     return request
 
 
@@ -190,9 +190,7 @@ async def beyond_the_end(controller: Controller) -> None:
     require(not response.records, "no records", response)
     diverging = response.diverging_epoch
     expect(diverging, epoch=partition.last_fetched_epoch)
-    require(
-        0 < diverging.end_offset < partition.fetch_offset, "a DivergingEpoch that ends before FetchOffset", diverging
-    )
+    require(0 < diverging.end_offset < partition.fetch_offset, "EndOffset below FetchOffset", diverging)
 
 
 @GROUP.case(
@@ -289,12 +287,12 @@ async def high_watermark(controller: Controller) -> None:
     source="KIP-835", mutant=on("Fetch", change={"responses": {"partitions": {"high_watermark": 1}}}),
 )  # fmt: skip
 async def committed(controller: Controller) -> None:
-    broker = await controller.broker()
-    expect(await broker.register(), error_code=ErrorCode.NONE)
-    found = -1
-    with trio.move_on_after(controller.settings.timeout_s):
-        while found <= broker.epoch:
-            found = (await fetch(controller, await fetch_at_end(controller, WAIT_MS))).high_watermark
+    broker = await controller.fenced_broker()
+
+    async def high_watermark() -> int:
+        return (await fetch(controller, await fetch_at_end(controller, WAIT_MS))).high_watermark
+
+    found = await controller.repeat(high_watermark, lambda each: each > broker.epoch)
     require(found > broker.epoch, f"HighWatermark > {broker.epoch}", found)
 
 
@@ -314,8 +312,7 @@ async def as_the_leader(controller: Controller) -> None:
     mutant=on("Fetch", change={"node_endpoints": []}),
 )  # fmt: skip
 async def leader_endpoint(controller: Controller) -> None:
-    if controller.version(ApiKey.FETCH) < ENDPOINTS_SINCE_VERSION:
-        raise SkippedError(f"ApiVersions does not list Fetch v{ENDPOINTS_SINCE_VERSION}")
+    controller.version(ApiKey.FETCH, at_least=ENDPOINTS_SINCE_VERSION)
     request = await fetch_at_end(controller)
     for lower_by in (0, 1):
         request.topics[0].partitions[0].current_leader_epoch -= lower_by

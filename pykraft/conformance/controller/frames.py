@@ -30,6 +30,13 @@ HTTP: Final = b"GET / HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n"
 TLS_CLIENT_HELLO: Final = bytes.fromhex("16030100ba010000b60303") + bytes(32)
 
 
+async def closes(controller: Controller, data: bytes) -> None:
+    """Send raw bytes on a new connection, and expect the controller to close it."""
+    connection = await controller.connect()
+    await connection.send_bytes(data)
+    await connection.closes()
+
+
 @GROUP.case(
     "C-FRM-01", Level.MUST, "a request that arrives one byte at a time gets a response",
     source="NetworkReceive.readFrom", mutant=on("ApiVersions", close=True),
@@ -81,9 +88,7 @@ async def negative_length(controller: Controller) -> None:
     source="NetworkReceive.readFrom", mutant=KEEPS_OPEN,
 )  # fmt: skip
 async def too_long(controller: Controller) -> None:
-    connection = await controller.connect()
-    await connection.send_bytes(struct.pack(">i", FRAME_BYTES_MAX + 1))
-    await connection.closes()
+    await closes(controller, struct.pack(">i", FRAME_BYTES_MAX + 1))
 
 
 @GROUP.case(
@@ -91,9 +96,7 @@ async def too_long(controller: Controller) -> None:
     source="RequestHeader.parse", mutant=KEEPS_OPEN,
 )  # fmt: skip
 async def empty(controller: Controller) -> None:
-    connection = await controller.connect()
-    await connection.send_bytes(framed(b""))
-    await connection.closes()
+    await closes(controller, framed(b""))
 
 
 @GROUP.case(
@@ -124,9 +127,7 @@ async def unfinished(controller: Controller) -> None:
 )  # fmt: skip
 async def other_protocols(controller: Controller) -> None:
     for data in (HTTP, TLS_CLIENT_HELLO):
-        connection = await controller.connect()
-        await connection.send_bytes(data)
-        await connection.closes()
+        await closes(controller, data)
 
 
 @GROUP.case(

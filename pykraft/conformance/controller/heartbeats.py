@@ -51,8 +51,7 @@ async def another_epoch(controller: Controller) -> None:
     mutant=on("BrokerHeartbeat", change={"is_fenced": False}),
 )  # fmt: skip
 async def behind(controller: Controller) -> None:
-    broker = await controller.broker()
-    expect(await broker.register(), error_code=ErrorCode.NONE)
+    broker = await controller.fenced_broker()
     response = await broker.heartbeat(current_metadata_offset=broker.epoch - 1)
     expect(response, error_code=ErrorCode.NONE, is_caught_up=False, is_fenced=True)
 
@@ -63,8 +62,7 @@ async def behind(controller: Controller) -> None:
     mutant=on("BrokerHeartbeat", change={"is_caught_up": False}),
 )  # fmt: skip
 async def wants_to_wait(controller: Controller) -> None:
-    broker = await controller.broker()
-    expect(await broker.register(), error_code=ErrorCode.NONE)
+    broker = await controller.fenced_broker()
     expect(await broker.heartbeat(want_fence=True), error_code=ErrorCode.NONE, is_caught_up=True, is_fenced=True)
 
 
@@ -74,8 +72,7 @@ async def wants_to_wait(controller: Controller) -> None:
     mutant=on("BrokerHeartbeat", change_request={"current_metadata_offset": 0}),
 )  # fmt: skip
 async def caught_up(controller: Controller) -> None:
-    broker = await controller.broker()
-    expect(await broker.register(), error_code=ErrorCode.NONE)
+    broker = await controller.fenced_broker()
     response = await broker.heartbeat(current_metadata_offset=broker.epoch)
     expect(response, error_code=ErrorCode.NONE, is_caught_up=True, is_fenced=False)
 
@@ -171,15 +168,13 @@ async def during_topic_creation(controller: Controller) -> None:
     mutant=on("BrokerHeartbeat", change_request={"cordoned_log_dirs": None}),
 )  # fmt: skip
 async def cordoned(controller: Controller) -> None:
-    await controller.log.read()
-    if not controller.log.image.metadata_version.is_cordoned_log_dirs_supported:
+    if not (await controller.image()).metadata_version.is_cordoned_log_dirs_supported:
         raise SkippedError("metadata.version is below 4.3")
     broker, _ = await controller.live_brokers(2)
     expect(await broker.heartbeat(cordoned_log_dirs=[broker.directory]), error_code=ErrorCode.NONE)
     topic = CreatableTopic(controller.topic_name(), 20, 1)
     await controller.send(CreateTopicsRequestData([topic], timeout_ms=5000))
-    await controller.log.read()
-    partitions = controller.log.image.topics_by_name[topic.name].partitions.values()
+    partitions = (await controller.image()).topics_by_name[topic.name].partitions.values()
     replicas = {replica for partition in partitions for replica in partition.replicas}
     require(replicas and broker.id not in replicas, f"replicas, none of them on {broker.id}", replicas)
 

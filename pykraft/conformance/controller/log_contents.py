@@ -68,8 +68,7 @@ async def wait_for_record(controller: Controller, kind: type[Message]) -> None:
     source="DefaultRecordBatch; RecordsIterator.readRecord", mutant=on("Fetch", corrupt="crc"),
 )  # fmt: skip
 async def can_be_read(controller: Controller) -> None:
-    await controller.log.read()
-    require(controller.log.records, "records", "none")
+    require(await records_of(controller), "records", "none")
 
 
 @GROUP.case(
@@ -205,8 +204,7 @@ async def leaders_in_sync(controller: Controller) -> None:
     mutant=log_with(RegisterBrokerRecord(broker_id=1, broker_epoch=5), FenceBrokerRecord(1, 4)),
 )  # fmt: skip
 async def known_to_the_log(controller: Controller) -> None:
-    await controller.log.read()
-    require(controller.log.records, "records", "none")
+    require(await records_of(controller), "records", "none")
 
 
 @GROUP.case(
@@ -214,8 +212,7 @@ async def known_to_the_log(controller: Controller) -> None:
     source="QuorumControllerTest.testNoOpRecordWriteAfterTimeout", mutant=EMPTY,
 )  # fmt: skip
 async def idle(controller: Controller) -> None:
-    await controller.log.read()
-    if controller.log.records and not controller.log.image.metadata_version.is_no_op_record_supported:
+    if await records_of(controller) and not controller.log.image.metadata_version.is_no_op_record_supported:
         raise SkippedError("metadata.version is below 3.3-IV1")
     await wait_for_record(controller, NoOpRecord)
 

@@ -189,8 +189,7 @@ async def before_a_topic(migration: MigrationRun) -> None:
 async def without_listener(migration: MigrationRun) -> None:
     """Register a ZooKeeper-mode broker without the listener that the controller connects to."""
     controller = migration.controller
-    await controller.log.read()
-    level = int(controller.log.image.metadata_version)
+    level = int((await controller.image()).metadata_version)
     response = await (await controller.broker()).register(
         is_migrating_zk_broker=True,
         features=[Feature(FEATURE_NAME, level, level)],
@@ -250,9 +249,7 @@ async def sends_metadata(migration: MigrationRun) -> None:
     await migration.until(partitions, all, "a LeaderAndIsr of the topic to every broker")
     for received in migration.received.values():
         first = received[0]
-        require(
-            isinstance(first, UpdateMetadataRequestData), "UpdateMetadata as the first request", type(first).__name__
-        )
+        require(isinstance(first, UpdateMetadataRequestData), "UpdateMetadata first", type(first).__name__)
         expect(first, is_kraft_controller=True, controller_id=migration.controller.quorum.leader_id)
         names = [each.topic_name for each in first.topic_states]
         require(migration.topic in names, f"topic {migration.topic} in UpdateMetadata", names)

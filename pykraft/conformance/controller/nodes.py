@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Final
 
-from pykraft.conformance.case import Group, Level, Option, expect, expect_errors, on, require
+from pykraft.conformance.case import Group, Level, Option, expect, expect_error_pairs, on, require
 from pykraft.conformance.controller.partitions import new_partition
 from pykraft.conformance.controller.quorum_requests import expect_reachable
 from pykraft.conformance.controller.target import Controller
@@ -18,7 +19,6 @@ from pykraft.protocol.messages.controller_registration_request import (
     Listener,
 )
 from pykraft.protocol.messages.describe_cluster_request import DescribeClusterRequestData
-from pykraft.protocol.messages.describe_cluster_response import DescribeClusterResponseData
 from pykraft.protocol.messages.unregister_broker_request import UnregisterBrokerRequestData
 from pykraft.protocol.messages.unregister_controller_request import UnregisterControllerRequestData
 from pykraft.protocol.uuids import random_uuid
@@ -34,13 +34,7 @@ UNREGISTERED: Final = on("UnregisterBroker", change={"error_code": "NONE"})
 )  # fmt: skip
 async def controllers(controller: Controller) -> None:
     voters = set(controller.quorum.voters)
-
-    async def describe() -> DescribeClusterResponseData:
-        response: DescribeClusterResponseData = await controller.send(
-            DescribeClusterRequestData(endpoint_type=EndpointType.CONTROLLER)
-        )
-        return response
-
+    describe = partial(controller.send, DescribeClusterRequestData(endpoint_type=EndpointType.CONTROLLER))
     # A controller registers soon after it has started.
     response = await controller.repeat(describe, lambda found: voters <= {each.broker_id for each in found.brokers})
     expect(response, error_code=ErrorCode.NONE, controller_id=controller.quorum.leader_id)
@@ -58,19 +52,15 @@ async def controllers(controller: Controller) -> None:
     mutant=on("DescribeCluster", change={"error_code": "NONE"}),
 )  # fmt: skip
 async def endpoint_types(controller: Controller) -> None:
-    found = {}
-    for label, version, endpoint_type in (
-        ("EndpointType of brokers", None, EndpointType.BROKER), ("unknown EndpointType", None, UNKNOWN_ENDPOINT_TYPE),
-        ("version 0", 0, EndpointType.BROKER),
-    ):  # fmt: skip
-        response = await controller.send(DescribeClusterRequestData(endpoint_type=endpoint_type), version)
-        found[label] = response.error_code
-    wanted = {
-        "EndpointType of brokers": ErrorCode.MISMATCHED_ENDPOINT_TYPE,
-        "unknown EndpointType": ErrorCode.UNSUPPORTED_ENDPOINT_TYPE,
-        "version 0": ErrorCode.INVALID_REQUEST,
+    async def send(endpoint_type: int, version: int | None = None) -> int:
+        return int((await controller.send(DescribeClusterRequestData(endpoint_type=endpoint_type), version)).error_code)
+
+    codes = {
+        "EndpointType of brokers": (await send(EndpointType.BROKER), ErrorCode.MISMATCHED_ENDPOINT_TYPE),
+        "unknown EndpointType": (await send(UNKNOWN_ENDPOINT_TYPE), ErrorCode.UNSUPPORTED_ENDPOINT_TYPE),
+        "version 0": (await send(EndpointType.BROKER, 0), ErrorCode.INVALID_REQUEST),
     }
-    expect_errors(wanted, found)
+    expect_error_pairs(codes)
 
 
 @GROUP.case(

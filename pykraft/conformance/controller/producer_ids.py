@@ -34,11 +34,7 @@ async def blocks(controller: Controller) -> None:
     request = AllocateProducerIdsRequestData(broker.id, broker.epoch)
     first, second = await controller.send(request), await controller.send(request)
     _require_disjoint([first, second])
-    require(
-        first.producer_id_start < second.producer_id_start,
-        "a ProducerIdStart above the previous one",
-        second.producer_id_start,
-    )
+    require(first.producer_id_start < second.producer_id_start, "a higher ProducerIdStart", second.producer_id_start)
 
 
 @GROUP.case(

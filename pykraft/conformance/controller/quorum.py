@@ -129,8 +129,7 @@ async def unknown_voter(controller: Controller) -> None:
     mutant=on("DescribeQuorum", change={"topics": {"partitions": {"current_voters": {"last_caught_up_timestamp": 0}}}}),
 )  # fmt: skip
 async def leader_is_current(controller: Controller) -> None:
-    if controller.version(ApiKey.DESCRIBE_QUORUM) < TIMES_SINCE_VERSION:
-        raise SkippedError(f"ApiVersions does not list DescribeQuorum v{TIMES_SINCE_VERSION}")
+    controller.version(ApiKey.DESCRIBE_QUORUM, at_least=TIMES_SINCE_VERSION)
     quorum = await describe(controller)
     times = {each.replica_id: each.last_caught_up_timestamp for each in quorum.current_voters}
     latest = max(times.values(), default=0)
@@ -144,8 +143,7 @@ async def leader_is_current(controller: Controller) -> None:
     source="QuorumInfo.nodes; KIP-853", since="3.9", mutant=on("DescribeQuorum", change={"nodes": []}),
 )  # fmt: skip
 async def addresses(controller: Controller) -> None:
-    if controller.version(ApiKey.DESCRIBE_QUORUM) < NODES_SINCE_VERSION:
-        raise SkippedError(f"ApiVersions does not list DescribeQuorum v{NODES_SINCE_VERSION}")
+    controller.version(ApiKey.DESCRIBE_QUORUM, at_least=NODES_SINCE_VERSION)
     response = await controller.send(describe_request())
     voters = {each.replica_id for each in metadata_partition(response.topics).current_voters}
     found = {each.node_id: each.listeners for each in response.nodes}

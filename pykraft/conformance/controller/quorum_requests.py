@@ -12,6 +12,7 @@ from pykraft.conformance.controller.metadata_log import metadata_partition
 from pykraft.conformance.controller.target import Controller
 from pykraft.log.batch import HEADER_SIZE, BatchHeader, read_header
 from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.message import Message
 from pykraft.protocol.messages import (
     begin_quorum_epoch_request,
     describe_quorum_request,
@@ -25,9 +26,7 @@ from pykraft.protocol.messages.fetch_response import PartitionData
 from pykraft.protocol.metadata_topic import METADATA_TOPIC
 
 
-def describe_request(
-    topic: str = METADATA_TOPIC, partition: int = 0
-) -> describe_quorum_request.DescribeQuorumRequestData:
+def describe_request(topic: str = METADATA_TOPIC, partition: int = 0) -> Message:
     """Build a DescribeQuorum request."""
     m = describe_quorum_request
     return m.DescribeQuorumRequestData([m.TopicData(topic, [m.PartitionData(partition)])])

@@ -29,8 +29,7 @@ RESERVED_DIRECTORY: Final = bytes(15) + b"\x05"
 
 async def image_with_directories(controller: Controller) -> MetadataImage:
     """Return the metadata image. Raises SkippedError when the metadata.version has no log directories."""
-    await controller.log.read()
-    if not controller.log.image.metadata_version.is_directory_assignment_supported:
+    if not (await controller.image()).metadata_version.is_directory_assignment_supported:
         raise SkippedError("metadata.version is below 3.7-IV2")
     return controller.log.image
 
@@ -40,9 +39,7 @@ async def image_with_directories(controller: Controller) -> MetadataImage:
     source="ClusterControlManager.registerBroker", mutant=on("BrokerRegistration", change={"broker_epoch": 7}),
 )  # fmt: skip
 async def new_broker(controller: Controller) -> None:
-    first, second = await controller.broker(), await controller.broker()
-    for broker in (first, second):
-        expect(await broker.register(), error_code=ErrorCode.NONE)
+    first, second = await controller.fenced_broker(), await controller.fenced_broker()
     require(0 <= first.epoch < second.epoch, f"an epoch above {first.epoch}", second.epoch)
 
 
@@ -63,8 +60,7 @@ async def another_cluster(controller: Controller) -> None:
     source="ClusterControlManagerTest.testRegistrationWithUnsupportedMetadataVersion", mutant=ACCEPTED,
 )  # fmt: skip
 async def other_metadata_version(controller: Controller) -> None:
-    await controller.log.read()
-    level = controller.log.image.metadata_version.value
+    level = (await controller.image()).metadata_version.value
     others = [each for each in controller.features if each.name != FEATURE_NAME]
     codes, broker = {}, await controller.broker()
     for lowest, highest in ((level + 1, level + 1), (1, level - 1)):
@@ -105,8 +101,7 @@ async def feature_from_level_1(controller: Controller) -> None:
     mutant=on("BrokerRegistration", error="UNSUPPORTED_VERSION"),
 )  # fmt: skip
 async def feature_of_newer_brokers(controller: Controller) -> None:
-    if controller.version(ApiKey.BROKER_REGISTRATION) < FEATURES_FROM_0_SINCE_VERSION:
-        raise SkippedError(f"ApiVersions does not list BrokerRegistration v{FEATURES_FROM_0_SINCE_VERSION}")
+    controller.version(ApiKey.BROKER_REGISTRATION, at_least=FEATURES_FROM_0_SINCE_VERSION)
     expect_errors({UNKNOWN_FEATURE: ErrorCode.NONE}, {UNKNOWN_FEATURE: await with_feature(controller, 0)})
 
 
@@ -154,8 +149,7 @@ async def fenced_broker_again(controller: Controller) -> None:
     source="ClusterControlManager.registerBroker", mutant=ANOTHER_EPOCH,
 )  # fmt: skip
 async def replaces_inactive_incarnation(controller: Controller) -> None:
-    broker = await controller.broker()
-    expect(await broker.register(), error_code=ErrorCode.NONE)
+    broker = await controller.fenced_broker()
     epoch = broker.epoch
     broker.restart()
     expect(await broker.register(), error_code=ErrorCode.NONE)
@@ -178,8 +172,7 @@ async def back_after_shutdown(controller: Controller) -> None:
     source="ClusterControlManager.checkBrokerEpoch", mutant=on("BrokerHeartbeat", change={"error_code": "NONE"}),
 )  # fmt: skip
 async def replaced(controller: Controller) -> None:
-    broker = await controller.broker()
-    expect(await broker.register(), error_code=ErrorCode.NONE)
+    broker = await controller.fenced_broker()
     epoch = broker.epoch
     broker.restart()
     expect(await broker.register(), error_code=ErrorCode.NONE)
@@ -203,8 +196,7 @@ async def zookeeper_mode(controller: Controller) -> None:
 )  # fmt: skip
 async def wrong_directories(controller: Controller) -> None:
     await image_with_directories(controller)
-    other, broker = await controller.broker(), await controller.broker()
-    expect(await other.register(), error_code=ErrorCode.NONE)
+    other, broker = await controller.fenced_broker(), await controller.broker()
     wrong = {
         "no directory": [],
         "a reserved id": [RESERVED_DIRECTORY],
@@ -259,8 +251,7 @@ async def recorded(controller: Controller) -> None:
 )  # fmt: skip
 async def register_broker_record(controller: Controller) -> None:
     await controller.log.read()
-    broker = await controller.broker()
-    expect(await broker.register(), error_code=ErrorCode.NONE)
+    broker = await controller.fenced_broker()
     for record in await controller.log.read():
         if isinstance(record.message, RegisterBrokerRecord) and record.message.broker_id == broker.id:
             expect(record.message, broker_epoch=broker.epoch, fenced=True)
@@ -278,8 +269,7 @@ async def odd_but_accepted(controller: Controller) -> None:
     listener = Listener("A", "127.0.0.1", UNUSED_PORT, 0)
     for listeners in ([], [listener, listener]):
         expect(await (await controller.broker()).register(listeners=listeners), error_code=ErrorCode.NONE)
-    await controller.log.read()
-    if controller.quorum.leader_id not in controller.log.image.brokers:
+    if controller.quorum.leader_id not in (await controller.image()).brokers:
         combined = await controller.broker()
         combined.id = controller.quorum.leader_id
         expect(await combined.register(), error_code=ErrorCode.NONE)

@@ -139,8 +139,7 @@ async def together(controller: Controller) -> None:
     source="BrokerHeartbeatManager.calculateNextBrokerState", mutant=STAYS_UP,
 )  # fmt: skip
 async def never_served(controller: Controller) -> None:
-    broker = await controller.broker()
-    expect(await broker.register(), error_code=ErrorCode.NONE)
+    broker = await controller.fenced_broker()
     response = await broker.heartbeat(want_shut_down=True)
     expect(response, error_code=ErrorCode.NONE, is_fenced=True, should_shut_down=True)
 

@@ -41,8 +41,7 @@ async def latest(controller: Controller) -> SnapshotId:
 async def error_of(controller: Controller, request: FetchSnapshotRequestData) -> int:
     """Send the request and return the top-level error code, or else the partition's."""
     response = await controller.send(request)
-    error: int = response.error_code or only(only(response.topics).partitions).error_code
-    return error
+    return int(response.error_code or only(only(response.topics).partitions).error_code)
 
 
 @GROUP.case(
@@ -122,11 +121,8 @@ async def continues_after_snapshot(controller: Controller) -> None:
     request = fetch_request(controller.log.leader_epoch, snapshot.end_offset, snapshot.epoch)
     response = await fetch(controller, request)
     expect(response, error_code=ErrorCode.NONE)
-    require(
-        response.snapshot_id.epoch < 0 and response.diverging_epoch.epoch < 0,
-        "no SnapshotId or DivergingEpoch",
-        response,
-    )
+    is_redirected = response.snapshot_id.epoch >= 0 or response.diverging_epoch.epoch >= 0
+    require(not is_redirected, "no SnapshotId or DivergingEpoch", response)
 
 
 @GROUP.case(

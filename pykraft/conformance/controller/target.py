@@ -22,6 +22,7 @@ from pykraft.conformance.controller.metadata_log import MetadataLog
 from pykraft.conformance.wire import CONNECT_TIMEOUT_S, Traffic, WireConnection, connected
 from pykraft.controller.describe_cluster import EndpointType
 from pykraft.controller.releases import RELEASES, Release
+from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.metadata_version import FEATURE_NAME
 from pykraft.image.model import BrokerRegistration
 from pykraft.polling import async_poll
@@ -85,6 +86,7 @@ class Controller:
         self, settings: Settings, address: str, quorum: QuorumFacts, versions: ApiVersionsResponseData
     ) -> None:
         self.settings = settings
+        self.session_s = settings.session_s
         self.address = address
         self.quorum = quorum
         self.versions = NodeApiVersions.of(versions)
@@ -129,11 +131,6 @@ class Controller:
         """The last known leader epoch. It is refreshed after each failure."""
         return self.quorum.leader_epoch
 
-    @property
-    def session_s(self) -> float:
-        """The broker session timeout of the settings."""
-        return self.settings.session_s
-
     @asynccontextmanager
     async def case(self) -> AsyncIterator[Traffic]:
         """Run a case in the block. Yields the traffic, and afterwards removes what the case has created."""
@@ -156,11 +153,11 @@ class Controller:
         connection = connected(address or self.address, self.traffic, settings.timeout_s, settings.security)
         return await self._exits.enter_async_context(connection)
 
-    def version(self, key: int) -> int:
-        """Return the highest common version of an API. Raises SkippedError when there is none."""
+    def version(self, key: int, at_least: int = 0) -> int:
+        """Return the highest common version of an API. Raises SkippedError when there is none from `at_least` on."""
         version = self.versions.latest_usable(key)
-        if version is None:
-            raise SkippedError(f"ApiVersions does not list {api_name(key)}")
+        if version is None or version < at_least:
+            raise SkippedError(f"ApiVersions does not list {api_name(key)}" + f" v{at_least}" * (at_least > 0))
         return version
 
     async def send(self, request: Message, version: int | None = None) -> Any:
@@ -237,6 +234,12 @@ class Controller:
         self._brokers.append(broker)
         return broker
 
+    async def fenced_broker(self) -> Broker:
+        """Return a new broker that is registered and still fenced. Raises FailedError."""
+        broker = await self.broker()
+        expect(await broker.register(), error_code=ErrorCode.NONE)
+        return broker
+
     async def live_brokers(self, number: int) -> list[Broker]:
         """Return new brokers that are registered and unfenced. Raises FailedError."""
         brokers = [await self.broker() for _ in range(number)]
@@ -244,10 +247,14 @@ class Controller:
             await broker.serve()
         return brokers
 
+    async def image(self) -> MetadataImage:
+        """Read the metadata log up to the high watermark, and return its image. Raises FailedError."""
+        await self.log.read()
+        return self.log.image
+
     async def registration(self, broker: Broker) -> BrokerRegistration:
         """Return the broker's registration in the metadata log. Raises FailedError."""
-        await self.log.read()
-        found = self.log.image.brokers.get(broker.id)
+        found = (await self.image()).brokers.get(broker.id)
         if found is None:
             raise FailedError(f"broker {broker.id} in the metadata log", "no such broker")
         return found

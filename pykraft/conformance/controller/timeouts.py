@@ -7,6 +7,7 @@ their results.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from typing import Final, TypeAlias
 
 import trio
@@ -87,8 +88,7 @@ async def stops_heartbeats(controller: Controller, broker: Broker, session: floa
     """Send no more heartbeats, and wait until the broker is fenced."""
     begun_s = trio.current_time()
     while True:
-        await controller.log.read()
-        found = controller.log.image.brokers.get(broker.id)
+        found = (await controller.image()).brokers.get(broker.id)
         after_s = trio.current_time() - begun_s
         if found is None or found.fenced:
             break
@@ -195,11 +195,9 @@ async def crash(controller: Controller) -> None:
     await controller.settings.restart()
     with trio.move_on_after(RESTART_S_MAX):
         while True:
-            try:
+            with suppress(FailedError):
                 await controller.follow_leader()
                 break
-            except FailedError:
-                continue
     after = await describe(controller)
     require(after.leader_epoch > before.leader_epoch, f"an epoch after {before.leader_epoch}", after.leader_epoch)
     found = await create(controller, *map(topic, names), validate_only=True)

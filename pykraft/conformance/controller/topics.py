@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
-from pykraft.conformance.case import Group, Level, expect, expect_errors, on, one_of, only, require
+from pykraft.conformance.case import Group, Level, expect, expect_error_pairs, expect_errors, on, one_of, only, require
 from pykraft.conformance.controller.brokers import Broker
 from pykraft.conformance.controller.partitions import new_partition
 from pykraft.conformance.controller.target import Controller
@@ -68,8 +68,7 @@ async def created(controller: Controller) -> None:
     expect(found, error_code=ErrorCode.NONE, num_partitions=2, replication_factor=3)
     require(found.configs, "the configs of the topic", "none")
     require(found.topic_id not in (ZERO_UUID, METADATA_TOPIC_ID), "a new topic id", uuid_to_text(found.topic_id))
-    await controller.log.read()
-    made = controller.log.image.topics_by_name.get(name)
+    made = (await controller.image()).topics_by_name.get(name)
     replicas = made and [len(set(each.replicas)) for each in made.partitions.values()]
     require(replicas == [3, 3], "2 partitions with 3 replicas each in the metadata log", replicas)
     require(made and made.id == found.topic_id, "the topic id of the metadata log", uuid_to_text(found.topic_id))
@@ -165,8 +164,8 @@ def _assigned(name: str, *replicas: Sequence[int], indexes: Sequence[int] | None
     source="ReplicationControlManagerTest.testValidateBadManualPartitionAssignments", mutant=CREATED,
 )  # fmt: skip
 async def assignments(controller: Controller) -> None:
-    (a, b), fenced, unknown = await controller.live_brokers(2), await controller.broker(), await controller.broker()
-    expect(await fenced.register(), error_code=ErrorCode.NONE)
+    a, b = await controller.live_brokers(2)
+    fenced, unknown = await controller.fenced_broker(), await controller.broker()
     name = controller.topic_name()
     topics = {
         "a partition is missing": _assigned(name, [a.id], [b.id], indexes=(0, 2)),
@@ -185,8 +184,7 @@ async def assignments(controller: Controller) -> None:
     mutant=on("CreateTopics", change={"topics": {"topic_id": "AAAAAAAAAAAAAAAAAAAAAQ"}}),
 )  # fmt: skip
 async def fenced_replica(controller: Controller) -> None:
-    (live,), fenced = await controller.live_brokers(1), await controller.broker()
-    expect(await fenced.register(), error_code=ErrorCode.NONE)
+    (live,), fenced = await controller.live_brokers(1), await controller.fenced_broker()
     partition = await new_partition(controller, fenced, live)
     await partition.expect_state(replicas=(fenced.id, live.id), isr=(live.id,), leader=live.id)
 
@@ -215,8 +213,7 @@ async def only_validated(controller: Controller) -> None:
     name = controller.topic_name()
     for _ in range(2):
         expect((await create(controller, topic(name), validate_only=True))[name], error_code=ErrorCode.NONE)
-    await controller.log.read()
-    require(name not in controller.log.image.topics_by_name, "no such topic in the metadata log", "the topic")
+    require(name not in (await controller.image()).topics_by_name, "no such topic in the metadata log", "the topic")
 
 
 @GROUP.case(
@@ -237,19 +234,19 @@ async def zero_timeout(controller: Controller) -> None:
 async def deleted(controller: Controller) -> None:
     (broker,) = await controller.live_brokers(1)
     first, second = await new_partition(controller, broker), await new_partition(controller, broker)
-    found = {
-        "by name": await delete(controller, DeleteTopicState(name=first.topic)),
-        "by name again": await delete(controller, DeleteTopicState(name=first.topic)),
-        "by id": await delete(controller, DeleteTopicState(topic_id=second.topic_id)),
-        "by id again": await delete(controller, DeleteTopicState(topic_id=second.topic_id)),
+    codes = {
+        "by name": (only(await delete(controller, DeleteTopicState(name=first.topic))), ErrorCode.NONE),
+        "by name again": (
+            only(await delete(controller, DeleteTopicState(name=first.topic))),
+            ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
+        ),
+        "by id": (only(await delete(controller, DeleteTopicState(topic_id=second.topic_id))), ErrorCode.NONE),
+        "by id again": (
+            only(await delete(controller, DeleteTopicState(topic_id=second.topic_id))),
+            ErrorCode.UNKNOWN_TOPIC_ID,
+        ),
     }
-    wanted = {
-        "by name": ErrorCode.NONE,
-        "by name again": ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
-        "by id": ErrorCode.NONE,
-        "by id again": ErrorCode.UNKNOWN_TOPIC_ID,
-    }
-    expect_errors(wanted, {label: only(codes) for label, codes in found.items()})
+    expect_error_pairs(codes)
 
 
 @GROUP.case(
@@ -286,23 +283,15 @@ async def more_partitions(controller: Controller) -> None:
         response = await controller.send(CreatePartitionsRequestData([wanted], timeout_ms=5000))
         return int(only(response.results).error_code)
 
-    found = {
-        "same count": await send(2),
-        "lower count": await send(1),
-        "an unknown topic": await send(3, topic=controller.topic_name()),
-        "one new partition, two assignments": await send(3, [a], [b]),
-        "another replication factor": await send(3, [a, b]),
-        "one new partition": await send(3, [a]),
+    codes = {
+        "same count": (await send(2), ErrorCode.INVALID_PARTITIONS),
+        "lower count": (await send(1), ErrorCode.INVALID_PARTITIONS),
+        "an unknown topic": (await send(3, topic=controller.topic_name()), ErrorCode.UNKNOWN_TOPIC_OR_PARTITION),
+        "one new partition, two assignments": (await send(3, [a], [b]), ErrorCode.INVALID_REPLICA_ASSIGNMENT),
+        "another replication factor": (await send(3, [a, b]), ErrorCode.INVALID_REPLICA_ASSIGNMENT),
+        "one new partition": (await send(3, [a]), ErrorCode.NONE),
     }
-    wanted = {
-        "same count": ErrorCode.INVALID_PARTITIONS,
-        "lower count": ErrorCode.INVALID_PARTITIONS,
-        "an unknown topic": ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
-        "one new partition, two assignments": ErrorCode.INVALID_REPLICA_ASSIGNMENT,
-        "another replication factor": ErrorCode.INVALID_REPLICA_ASSIGNMENT,
-        "one new partition": ErrorCode.NONE,
-    }
-    expect_errors(wanted, found)
+    expect_error_pairs(codes)
 
 
 @GROUP.case(
@@ -375,8 +364,7 @@ async def own_configs(controller: Controller) -> None:
         returned = [each.value for each in found.configs or () if each.name == key]
         is_right = returned == [value] if wanted else returned and value not in returned
         require(is_right, f"{key} {value if wanted else 'with its default'}", returned)
-        await controller.log.read()
-        recorded = dict(controller.log.image.topic_configs(name))
+        recorded = dict((await controller.image()).topic_configs(name))
         require(recorded == {each.name: each.value for each in wanted}, wanted or "no configs", recorded)
         await delete(controller, DeleteTopicState(name=name))
 

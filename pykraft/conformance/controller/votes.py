@@ -53,9 +53,14 @@ async def partition_of(controller: Controller, request: Message) -> Any:
     return metadata_partition(response.topics)
 
 
+def leader_of(quorum: Quorum, epochs_ago: int = 0) -> dict[str, Any]:
+    """Return the fields that name the leader, in its current epoch or an earlier one."""
+    return {"leader_id": quorum.leader_id, "leader_epoch": quorum.leader_epoch - epochs_ago}
+
+
 async def expect_same_leader(controller: Controller, before: Quorum) -> None:
     """Raises FailedError unless the leader and its epoch are as before."""
-    expect(await describe(controller), leader_id=before.leader_id, leader_epoch=before.leader_epoch)
+    expect(await describe(controller), **leader_of(before))
 
 
 @GROUP.case(
@@ -63,8 +68,7 @@ async def expect_same_leader(controller: Controller, before: Quorum) -> None:
     source="KafkaRaftClientTest.testVoteRequestClusterIdValidation", mutant=VOTE_ACCEPTED,
 )  # fmt: skip
 async def another_cluster(controller: Controller) -> None:
-    quorum = await describe(controller)
-    leader: dict[str, Any] = {"leader_id": quorum.leader_id, "leader_epoch": quorum.leader_epoch - 1}
+    leader = leader_of(await describe(controller), epochs_ago=1)
     fields = (vote, await candidacy(controller)), (begin_epoch, leader), (end_epoch, leader)
     other = uuid_to_text(random_uuid(controller.random))
     for request, partition in fields:
@@ -78,8 +82,7 @@ async def another_cluster(controller: Controller) -> None:
     source="KafkaRaftClient.handleVoteRequest", mutant=VOTE_ACCEPTED,
 )  # fmt: skip
 async def another_topic(controller: Controller) -> None:
-    quorum = await describe(controller)
-    leader: dict[str, Any] = {"leader_id": quorum.leader_id, "leader_epoch": quorum.leader_epoch - 1}
+    leader = leader_of(await describe(controller), epochs_ago=1)
     candidate = await candidacy(controller)
     requests = {
         "Vote": vote("another", **candidate),
@@ -101,15 +104,8 @@ async def another_topic(controller: Controller) -> None:
 async def earlier_leader(controller: Controller) -> None:
     quorum = await describe(controller)
     for request in (begin_epoch, end_epoch):
-        partition = await partition_of(
-            controller, request(leader_id=quorum.leader_id, leader_epoch=quorum.leader_epoch - 1)
-        )
-        expect(
-            partition,
-            error_code=ErrorCode.FENCED_LEADER_EPOCH,
-            leader_id=quorum.leader_id,
-            leader_epoch=quorum.leader_epoch,
-        )
+        partition = await partition_of(controller, request(**leader_of(quorum, epochs_ago=1)))
+        expect(partition, error_code=ErrorCode.FENCED_LEADER_EPOCH, **leader_of(quorum))
     await expect_same_leader(controller, quorum)
 
 
@@ -122,13 +118,7 @@ async def earlier_candidate(controller: Controller) -> None:
     if quorum.leader_epoch < 2:
         raise SkippedError("this quorum is in its first epoch")
     partition = await partition_of(controller, vote(**await candidacy(controller, -1)))
-    expect(
-        partition,
-        error_code=ErrorCode.FENCED_LEADER_EPOCH,
-        vote_granted=False,
-        leader_id=quorum.leader_id,
-        leader_epoch=quorum.leader_epoch,
-    )
+    expect(partition, error_code=ErrorCode.FENCED_LEADER_EPOCH, vote_granted=False, **leader_of(quorum))
 
 
 @GROUP.case(
@@ -139,7 +129,7 @@ async def same_epoch(controller: Controller) -> None:
     quorum = await describe(controller)
     partition = await partition_of(controller, vote(**await candidacy(controller)))
     expect(partition, error_code=one_of(ErrorCode.NONE, ErrorCode.INCONSISTENT_VOTER_SET), vote_granted=False)
-    expect(partition, leader_id=quorum.leader_id, leader_epoch=quorum.leader_epoch)
+    expect(partition, **leader_of(quorum))
     await expect_same_leader(controller, quorum)
 
 
@@ -164,8 +154,7 @@ async def invalid_candidate(controller: Controller) -> None:
     source="KIP-996", since="4.0", mutant=GRANTED,
 )  # fmt: skip
 async def pre_vote(controller: Controller) -> None:
-    if controller.version(ApiKey.VOTE) < PRE_VOTE_SINCE_VERSION:
-        raise SkippedError(f"ApiVersions does not list Vote v{PRE_VOTE_SINCE_VERSION}")
+    controller.version(ApiKey.VOTE, at_least=PRE_VOTE_SINCE_VERSION)
     quorum = await describe(controller)
     partition = await partition_of(controller, vote(pre_vote=True, **await candidacy(controller)))
     expect(partition, error_code=ErrorCode.NONE, vote_granted=False)
@@ -178,7 +167,7 @@ async def pre_vote(controller: Controller) -> None:
 )  # fmt: skip
 async def announced_again(controller: Controller) -> None:
     quorum = await describe(controller)
-    leader: dict[str, Any] = {"leader_id": quorum.leader_id, "leader_epoch": quorum.leader_epoch}
+    leader = leader_of(quorum)
     expect(await partition_of(controller, begin_epoch(**leader)), error_code=ErrorCode.NONE, **leader)
     await expect_same_leader(controller, quorum)
 
@@ -222,11 +211,10 @@ async def empty_log(controller: Controller) -> None:
     source="KafkaRaftClient.isValidVoterKey; KIP-853", since="3.9", mutant=VOTE_ACCEPTED,
 )  # fmt: skip
 async def another_voter(controller: Controller) -> None:
-    if controller.version(ApiKey.VOTE) < VOTER_SINCE_VERSION:
-        raise SkippedError(f"ApiVersions does not list Vote v{VOTER_SINCE_VERSION}")
+    controller.version(ApiKey.VOTE, at_least=VOTER_SINCE_VERSION)
     quorum = await describe(controller)
     candidate, another = await candidacy(controller), controller.random.choice(BROKER_IDS)
-    for request in (vote(**candidate), begin_epoch(leader_id=quorum.leader_id, leader_epoch=quorum.leader_epoch)):
+    for request in (vote(**candidate), begin_epoch(**leader_of(quorum))):
         request.voter_id = another
         expect(await partition_of(controller, request), error_code=ErrorCode.INVALID_VOTER_KEY)
     await expect_same_leader(controller, quorum)
@@ -237,10 +225,8 @@ async def another_voter(controller: Controller) -> None:
     source="RaftUtil.singletonVoteResponse; KIP-853", since="3.9", mutant=on("Vote", change={"node_endpoints": []}),
 )  # fmt: skip
 async def leader_endpoint(controller: Controller) -> None:
-    if controller.version(ApiKey.VOTE) < VOTER_SINCE_VERSION:
-        raise SkippedError(f"ApiVersions does not list Vote v{VOTER_SINCE_VERSION}")
-    quorum = await describe(controller)
-    leader: dict[str, Any] = {"leader_id": quorum.leader_id, "leader_epoch": quorum.leader_epoch - 1}
+    controller.version(ApiKey.VOTE, at_least=VOTER_SINCE_VERSION)
+    leader = leader_of(await describe(controller), epochs_ago=1)
     for request in (vote(**await candidacy(controller)), begin_epoch(**leader), end_epoch(**leader)):
         await expect_leader_endpoint(controller, (await controller.send(request)).node_endpoints)
 

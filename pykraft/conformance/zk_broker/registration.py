@@ -2,28 +2,23 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Final
 
+from pykraft.conformance.broker.registration import metadata_version_ranges
 from pykraft.conformance.broker.topic import Topic
 from pykraft.conformance.case import Group, Level, expect, on, require
 from pykraft.conformance.zk_broker.target import ZkBroker
 from pykraft.image.metadata_version import FEATURE_NAME
-from pykraft.protocol.errors import ErrorCode
-from pykraft.protocol.messages.create_topics_request import CreatableTopic, CreateTopicsRequestData
 
 GROUP: Final = Group[ZkBroker]("Z-REG", "registration before the migration")
 
 
 async def create_topic(broker: ZkBroker) -> Topic:
-    """Send CreateTopics to the broker. Raises FailedError unless the topic is created."""
-    wanted = CreatableTopic(name=Topic.new_name(), num_partitions=1, replication_factor=1)
-
-    async def create() -> Topic:
-        response = await broker.client.send(CreateTopicsRequestData(topics=[wanted], timeout_ms=5000))
-        expect(response.topics[0], name=wanted.name, error_code=ErrorCode.NONE)
-        return Topic(broker, wanted.name, response.topics[0].topic_id)
-
-    return await broker.eventually(create)
+    """Wait until the unregistered broker accepts clients, and create a topic through it. Raises FailedError."""
+    await broker.registering()
+    await broker.eventually(broker.client.connect, broker.settings.start_timeout_s)
+    return await broker.eventually(partial(Topic.create_as_client, broker, Topic.new_name()))
 
 
 @GROUP.case(
@@ -35,11 +30,7 @@ async def registration(broker: ZkBroker) -> None:
     request = (await broker.registering()).message
     expect(request, cluster_id=broker.controller.cluster_id, is_migrating_zk_broker=True)
     level = int(await broker.controller.read(lambda image: image.metadata_version))
-    ranges = [
-        (each.min_supported_version, each.max_supported_version)
-        for each in request.features
-        if each.name == FEATURE_NAME
-    ]
+    ranges = metadata_version_ranges(request)
     require(ranges == [(level, level)], f"{FEATURE_NAME} {level} only", ranges)
 
 
@@ -56,8 +47,6 @@ async def log_directories(broker: ZkBroker) -> None:
     source="KafkaServer.startup", mutant=on("Produce", drop=True),
 )  # fmt: skip
 async def serves(broker: ZkBroker) -> None:
-    await broker.registering()
-    await broker.eventually(broker.client.connect, broker.settings.start_timeout_s)
     topic = await create_topic(broker)
     await topic.has(await topic.accepts(b"a record"), b"a record")
 
@@ -68,8 +57,6 @@ async def serves(broker: ZkBroker) -> None:
     mutant=on("CreateTopics", change={"topics": {"error_code": "NOT_CONTROLLER"}}),
 )  # fmt: skip
 async def own_controller(broker: ZkBroker) -> None:
-    await broker.registering()
-    await broker.eventually(broker.client.connect, broker.settings.start_timeout_s)
     await create_topic(broker)
     requested = [each for each in ("Envelope", "AlterPartition", "AllocateProducerIds") if broker.requests.sent(each)]
     require(not requested, "no Envelope, AlterPartition or AllocateProducerIds", requested)
