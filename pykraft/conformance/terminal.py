@@ -67,9 +67,9 @@ class TerminalReporter(Watcher):
     def summary(self, report: Report) -> None:
         """Print the summary."""
         reasons = Counter(reason(each) for each in report.cases if each.verdict is Verdict.SKIP)
-        shown = [f"{count} {why}" for why, count in reasons.most_common(REASONS_MAX)]
+        shown = [f"{why}: {count}" for why, count in reasons.most_common(REASONS_MAX)]
         shown += ["…"] * (len(reasons) > REASONS_MAX)
-        why = f" ({', '.join(shown)})" if shown else ""
+        why = f" ({'; '.join(shown)})" if shown else ""
         self._print(f"{len(report.cases)} cases: {counts(report.cases)}{why}   {report.seconds:.0f} s")
 
     def _print(self, *lines: str) -> None:
@@ -88,7 +88,8 @@ def _level(metadata_version: int | None) -> str | None:
 def counts(results: Sequence[Result]) -> str:
     """Return the counts by verdict, such as `16 passed, 1 failed`."""
     counted = Counter(each.verdict for each in results)
-    return ", ".join(f"{counted[verdict]} {word}" for verdict, word in _SHOWN.items() if counted[verdict])
+    found = ((counted[verdict], word) for verdict, word in _SHOWN.items() if counted[verdict])
+    return ", ".join(f"{count} {word.removesuffix('s') if count == 1 else word}" for count, word in found)
 
 
 def brief(result: Result) -> str:

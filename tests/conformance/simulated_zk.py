@@ -15,7 +15,7 @@ from pykraft.fakes.broker.clients import ClientService
 from pykraft.fakes.broker.partition import SimulatedPartition
 from pykraft.fakes.zookeeper.fake import FakeZooKeeper
 from pykraft.image.model import TopicPartition
-from pykraft.migration.propagator import LEADER_DURING_DELETE, NO_EPOCH, RequestType
+from pykraft.migration.propagator import LEADER_DURING_DELETE, RequestType
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.create_topics_request import CreateTopicsRequestData
@@ -124,7 +124,7 @@ class ZkModeApis:
     # -- what the controller commands ----------------------------------------------------------------------------
 
     def _refusal(self, request: Any) -> ErrorCode:
-        if NO_EPOCH < request.broker_epoch < self._broker.epoch:
+        if 0 <= request.broker_epoch < self._broker.epoch:
             return ErrorCode.STALE_BROKER_EPOCH
         if request.controller_epoch < self._controller_epoch:
             return ErrorCode.STALE_CONTROLLER_EPOCH

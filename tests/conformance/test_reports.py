@@ -20,8 +20,8 @@ from pykraft.formats import FormatVersionError
 from tests.conformance.made_up import GROUP, MARKUP, Nothing
 
 SUMMARY = (
-    "7 cases: 1 passed, 1 warnings, 1 failed, 4 skipped"
-    " (1 needs --release, 1 not here, 1 only for Kafka 4.0 and later, 1 needs --disruptive)"
+    "7 cases: 1 passed, 1 warning, 1 failed, 4 skipped"
+    " (needs --release: 1; not here: 1; only for Kafka 4.0 and later: 1; needs --disruptive: 1)"
 )
 
 

@@ -22,7 +22,7 @@ from pykraft.conformance.controller.topics import create, topic
 from pykraft.fakes.broker.broker import SimulatedBroker, SimulatedBrokerError
 from pykraft.fakes.zookeeper.small_cluster import CONTROLLER_EPOCH, cluster_znodes
 from pykraft.image.metadata_version import FEATURE_NAME
-from pykraft.migration.propagator import LEADER_DURING_DELETE
+from pykraft.migration.propagator import EPOCH_DURING_DELETE
 from pykraft.polling import async_poll
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.message import Message
@@ -325,7 +325,7 @@ async def deletes(migration: MigrationRun) -> None:
             for state in each.partition_states
         ]
 
-    wanted = [(True, LEADER_DURING_DELETE)] * BROKERS
+    wanted = [(True, EPOCH_DURING_DELETE)] * BROKERS
     await migration.until(
         stopped, lambda found: found == wanted, f"StopReplica with (DeletePartition, LeaderEpoch) {wanted}"
     )

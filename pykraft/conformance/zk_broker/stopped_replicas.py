@@ -9,7 +9,7 @@ from pykraft.conformance.broker.topic import Topic
 from pykraft.conformance.case import Group, Level, expect, expect_errors, on, one_of, only, require
 from pykraft.conformance.zk_broker.replicas import LEADER_EPOCH, led
 from pykraft.conformance.zk_broker.target import ZkBroker
-from pykraft.migration.propagator import LEADER_DURING_DELETE
+from pykraft.migration.propagator import EPOCH_DURING_DELETE
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.stop_replica_request import (
     StopReplicaPartitionState,
@@ -42,7 +42,7 @@ async def next_offset(broker: ZkBroker, topic: Topic) -> int:
 async def deletes(broker: ZkBroker) -> None:
     topic = await led(broker)
     expect_errors(
-        {"deletion": ErrorCode.NONE}, {"deletion": await stop(broker, topic.name, LEADER_DURING_DELETE, delete=True)}
+        {"deletion": ErrorCode.NONE}, {"deletion": await stop(broker, topic.name, EPOCH_DURING_DELETE, delete=True)}
     )
     rejected = one_of(ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
     expect(await topic.produce(), error_code=rejected)
@@ -81,7 +81,7 @@ async def earlier_leader(broker: ZkBroker) -> None:
 )  # fmt: skip
 async def unknown(broker: ZkBroker) -> None:
     await broker.serving()
-    response = await stop(broker, Topic.new_name(), LEADER_DURING_DELETE, delete=True)
+    response = await stop(broker, Topic.new_name(), EPOCH_DURING_DELETE, delete=True)
     expect_errors({"unknown topic": ErrorCode.NONE}, {"unknown topic": response})
 
 
