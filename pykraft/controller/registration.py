@@ -188,12 +188,12 @@ def _checked_features(ctx: OperationContext, request: BrokerRegistrationRequestD
         listed.append(Feature(FEATURE_NAME, MINIMUM_VERSION.value, MINIMUM_VERSION.value))
     for feature in listed:
         if feature.name in finalized or release.checks_features_without_level:
-            _check_feature(request.broker_id, feature, finalized.get(feature.name, 0))
+            _check_feature(feature, finalized.get(feature.name, 0))
     if lacks_version and release.requires_metadata_version:
         raise ApiError(ErrorCode.INVALID_REGISTRATION, "Request features do not contain 'metadata.version'")
     if release.requires_finalized_features:
         for name in finalized.keys() - {feature.name for feature in listed}:
-            _check_feature(request.broker_id, Feature(name, 0, 0), finalized[name])
+            _check_feature(Feature(name, 0, 0), finalized[name])
     return [BrokerFeature(f.name, f.min_supported_version, f.max_supported_version) for f in listed]
 
 
@@ -221,7 +221,7 @@ def static_quorum_brokers(image: MetadataImage) -> list[int]:
     )
 
 
-def _check_feature(broker_id: int, feature: Feature, level: int) -> None:
+def _check_feature(feature: Feature, level: int) -> None:
     if not feature.min_supported_version <= level <= feature.max_supported_version:
         raise ApiError(
             ErrorCode.UNSUPPORTED_VERSION,

@@ -77,7 +77,6 @@ class MetadataImage(PartitionTallies):
         self.structure_offset = -1
         self.epoch = 0
         self.features: dict[str, int] = {}
-        self.features_changed_offset = -1
         self.zk_migration_state = ZkMigrationState.NONE
         self.brokers: dict[int, BrokerRegistration] = {}
         self.controllers: dict[int, ControllerRegistration] = {}
@@ -444,7 +443,6 @@ class MetadataImage(PartitionTallies):
                 f" {MINIMUM_VERSION.value} to {max(MetadataVersion).value}"
             )
         self._delta.features.setdefault(record.name, self.features.get(record.name))
-        self.features_changed_offset = offset
         if record.feature_level == 0:
             self.features.pop(record.name, None)
         else:

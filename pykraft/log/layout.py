@@ -1,8 +1,8 @@
-"""A second, declarative description of batches and control records, independent of the code that reads and writes them.
+"""A second, declarative description of batches and control keys, independent of the code that reads and writes them.
 
 It is slow and used only as the oracle in tests and to explain a log byte by byte; no code that reads or writes
 the log imports it. Kafka: `DefaultRecordBatch.java`, `DefaultRecord.java`,
-`ControlRecordType.java`; LeaderChangeMessage, SnapshotHeaderRecord and SnapshotFooterRecord version 0.
+`ControlRecordType.java`.
 """
 
 from __future__ import annotations
@@ -16,7 +16,6 @@ from construct import (
     Enum,
     FixedSized,
     Flag,
-    GreedyRange,
     If,
     Int8sb,
     Int16sb,
@@ -24,12 +23,9 @@ from construct import (
     Int32ub,
     Int64sb,
     RawCopy,
-    Rebuild,
     Struct,
     Terminated,
-    VarInt,
     ZigZag,
-    len_,
     this,
 )
 
@@ -85,9 +81,6 @@ batch = Struct(
     "content" / FixedSized(this.batch_length, batch_content),
 )
 
-log_file = Struct("batches" / GreedyRange(batch), Terminated)
-"""A `.log` or `.checkpoint` file without damage."""
-
 control_key = Struct(
     "version" / Int16sb,
     "type"
@@ -103,26 +96,3 @@ control_key = Struct(
     ),
     Terminated,
 )
-
-_tagged_fields = Const(0, VarInt)
-_voter = Struct("voter_id" / Int32sb, "tagged_fields" / _tagged_fields)
-
-leader_change = Struct(
-    "version" / Int16sb,
-    "leader_id" / Int32sb,
-    "voters_length" / Rebuild(VarInt, len_(this.voters) + 1),
-    "voters" / Array(this.voters_length - 1, _voter),
-    "granting_voters_length" / Rebuild(VarInt, len_(this.granting_voters) + 1),
-    "granting_voters" / Array(this.granting_voters_length - 1, _voter),
-    "tagged_fields" / _tagged_fields,
-    Terminated,
-)
-
-snapshot_header = Struct(
-    "version" / Int16sb,
-    "last_contained_log_timestamp" / Int64sb,
-    "tagged_fields" / _tagged_fields,
-    Terminated,
-)
-
-snapshot_footer = Struct("version" / Int16sb, "tagged_fields" / _tagged_fields, Terminated)

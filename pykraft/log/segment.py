@@ -69,18 +69,15 @@ def read_chunks(fd: int, position: int, end: int) -> Iterator[tuple[bytes, int, 
         wanted = max(READ_CHUNK_BYTES, needed)
 
 
-def iter_file(path: Path, progress: Progress | None = None, *, start: int = 0) -> Iterator[tuple[int, Batch]]:
+def iter_file(path: Path, *, start: int = 0) -> Iterator[tuple[int, Batch]]:
     """(byte position, batch) of each batch of a `.log` or `.checkpoint` file from `start` on, every field checked.
 
     Takes no lock. Raises `CorruptBatchError` at the first damage, OSError.
     """
     fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
-        size = os.fstat(fd).st_size
-        for chunk, at, header, position in read_chunks(fd, start, size):
+        for chunk, at, _header, position in read_chunks(fd, start, os.fstat(fd).st_size):
             yield position, decode_batch(chunk, at, file_position=position)
-            if progress is not None:
-                progress(position + header.size, size)
     finally:
         os.close(fd)
 

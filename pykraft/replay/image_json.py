@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import base64
 from typing import Any
 
 from pykraft.image.metadata_image import MetadataImage
@@ -20,6 +19,7 @@ from pykraft.image.model import (
     TopicImage,
 )
 from pykraft.protocol.uuids import uuid_to_text
+from pykraft.replay.compiled_json import base64_text
 
 Json = dict[str, Any]
 
@@ -144,9 +144,9 @@ def _acl(found: Acl) -> Json:
 def _scram(found: ScramCredential) -> Json:
     return {
         "iterations": found.iterations,
-        "salt": _base64(found.salt),
-        "storedKey": _base64(found.stored_key),
-        "serverKey": _base64(found.server_key),
+        "salt": base64_text(found.salt),
+        "storedKey": base64_text(found.stored_key),
+        "serverKey": base64_text(found.server_key),
     }
 
 
@@ -159,7 +159,3 @@ def _token(found: DelegationToken) -> Json:
         "maxTimestampMs": found.max_timestamp_ms,
         "expirationTimestampMs": found.expiration_timestamp_ms,
     }
-
-
-def _base64(data: bytes) -> str:
-    return base64.b64encode(data).decode()

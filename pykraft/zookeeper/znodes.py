@@ -364,10 +364,6 @@ def decode_cluster_id(data: bytes | None) -> str:
     return decode_json(_cluster_id, paths.CLUSTER_ID, data).id
 
 
-def encode_cluster_id(cluster_id: str) -> bytes:
-    return encode_json({"version": "1", "id": cluster_id})
-
-
 class Feature(msgspec.Struct, frozen=True, kw_only=True):
     """`/feature`: finalized levels of each feature, `status` 0 disabled or 1 enabled."""
 
@@ -381,7 +377,3 @@ _feature = msgspec.json.Decoder(Feature)
 
 def decode_feature(data: bytes | None) -> Feature:
     return decode_json(_feature, paths.FEATURE, data)
-
-
-def encode_feature(value: Feature) -> bytes:
-    return encode_json(value)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import struct
 from pathlib import Path
 
+import construct
 import pytest
 from crc32c import crc32c
 from hypothesis import given
@@ -92,7 +93,9 @@ def test_the_crc_is_castagnolis_with_or_without_the_compiled_part(monkeypatch: p
 
 def test_the_second_description_of_the_layout_agrees_on_a_real_log() -> None:
     data = CONTROLLER_LOG.read_bytes()
-    described = layout.log_file.parse(data).batches
+    described = construct.FocusedSeq(
+        "batches", "batches" / construct.GreedyRange(layout.batch), construct.Terminated
+    ).parse(data)
     ours = list(iter_batches(data))
     assert len(described) == len(ours) == 98
     for theirs, found in zip(described, ours, strict=True):

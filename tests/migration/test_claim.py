@@ -443,7 +443,7 @@ async def test_l5_a_refusal_that_repeating_does_not_help_is_raised(
 ) -> None:
     state = await claimed(zookeeper)
     server.inject(Fault(FaultKind.NO_AUTH, On.WRITE, "/x"))
-    with pytest.raises(RequestFailedError, match=r"writing /x: ZooKeeper answered NO_AUTH"):
+    with pytest.raises(RequestFailedError, match=r"writing /x: ZooKeeper returned NO_AUTH"):
         await zookeeper.write(operation(Create("/x")), state, store=True)
 
 

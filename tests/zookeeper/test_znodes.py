@@ -41,8 +41,8 @@ ROUND_TRIPS: dict[str, Callable[[str, tuple[str, ...], bytes], bytes]] = {
     "/controller": lambda _p, _g, d: znodes.encode_controller(znodes.decode_controller(d)),
     "/controller_epoch": lambda _p, _g, d: znodes.encode_controller_epoch(znodes.decode_controller_epoch(d)),
     "/migration": lambda _p, _g, d: _migration(d),
-    "/feature": lambda _p, _g, d: znodes.encode_feature(znodes.decode_feature(d)),
-    "/cluster/id": lambda _p, _g, d: znodes.encode_cluster_id(znodes.decode_cluster_id(d)),
+    "/feature": lambda _p, _g, d: znodes.encode_json(znodes.decode_feature(d)),
+    "/cluster/id": lambda _p, _g, d: znodes.encode_json({"version": "1", "id": znodes.decode_cluster_id(d)}),
     "/latest_producer_id_block": lambda _p, _g, d: _producer_id_block(d),
     r"/brokers/ids/(\d+)": lambda _p, g, d: znodes.encode_broker_registration(
         znodes.decode_broker_registration(int(g[0]), d)
