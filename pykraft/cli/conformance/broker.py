@@ -31,9 +31,10 @@ def add_broker(parser: argparse.ArgumentParser) -> None:
         "Test a broker. pykraft acts as the controller, starts and restarts the broker with COMMAND, injects faults and"
         " checks the broker's requests and responses. In COMMAND, {properties} becomes the path of a generated"
         " server.properties, and {node_id}, {host}, {port}, {data}, {cluster_id} and {voters} become single values of"
-        f" that configuration. {EXIT_CODES}"
+        " that configuration."
     )
-    parser.epilog = "example: pykraft conformance broker --case B-REG -- bin/kafka-server-start.sh {properties}"
+    example = "pykraft conformance broker --case B-REG -- bin/kafka-server-start.sh {properties}"
+    parser.epilog = f"example: {example}\n{EXIT_CODES}"
     option = parser.add_argument
     option("command", nargs="*", metavar="COMMAND", help="the command that runs the broker in the foreground")
     option("--mode", choices=BROKER_MODES, default="kraft",

@@ -12,6 +12,10 @@ from pykraft.conformance.catalog import all_groups
 
 def add_list(parser: argparse.ArgumentParser) -> None:
     """Add the arguments of `list`."""
+    parser.description = (
+        "Print the id, level and title of every test case. Levels: MUST (a failure breaks brokers or clients, or loses"
+        " data), SHOULD (a warning unless --strict), KAFKA (the exact behaviour of one release; needs --release)."
+    )
     parser.epilog = "example: pykraft conformance list"
     json_option(parser, "print one JSON object for each case")
     parser.set_defaults(func=_print_cases)

@@ -31,8 +31,8 @@ def add_run_options(parser: argparse.ArgumentParser, group: str, timeout_s: floa
     option("--quiet-period", type=seconds, default=quiet_s, metavar="SECONDS",
            help="how long a case waits to confirm that nothing is sent (default: %(default)g)")  # fmt: skip
     option("--known-failures", type=Path, metavar="FILE",
-           help="ids of the cases that are expected to fail, one per line; a listed case that passes is a failure"
-           " (default: for a target that looks like Apache Kafka, Kafka's list, whose cases may pass)")  # fmt: skip
+           help="file with the ids of expected failures, one per line; a listed case that passes fails the run."
+           " Without it, a target that looks like Apache Kafka uses a built-in list, whose cases may also pass")  # fmt: skip
     option("--rewrite-known", action="store_true", help="write the failures of this run to --known-failures")
     option("-v", "--verbose", action="store_true",
            help="also print passed and skipped cases, and the requests and responses of failed cases")  # fmt: skip

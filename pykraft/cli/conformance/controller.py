@@ -20,9 +20,10 @@ def add_controller(parser: argparse.ArgumentParser) -> None:
     """Add the arguments of `controller`."""
     parser.description = (
         "Test a running KRaft controller by sending it the requests of brokers, clients and other controllers. The"
-        f" cases register brokers and create topics, and remove them afterwards. {EXIT_CODES}"
+        " cases register brokers and create topics, and remove them afterwards."
     )
-    parser.epilog = "example: pykraft conformance controller --bootstrap-controller 127.0.0.1:9093 --case C-REG"
+    example = "pykraft conformance controller --bootstrap-controller 127.0.0.1:9093 --case C-REG"
+    parser.epilog = f"example: {example}\n{EXIT_CODES}"
     option = parser.add_argument
     option("--bootstrap-controller", required=True, metavar="HOST:PORT,…",
            help="controllers of the quorum; list several to test the followers too")  # fmt: skip

@@ -20,9 +20,10 @@ def add_replay(parser: argparse.ArgumentParser) -> None:
     """Add the arguments of `replay`."""
     parser.description = (
         "Send the recorded requests of a controller case again, and print where the responses differ from those in the"
-        " report. Exit code: 0 when no response differs, 1 otherwise."
+        " report."
     )
-    parser.epilog = "example: pykraft conformance replay report.json --case C-REG-07"
+    parser.epilog = "example: pykraft conformance replay report.json --case C-REG-07\n"
+    parser.epilog += "Exit code: 0 when no response differs, 1 when one does, 2 when the case could not be replayed."
     parser.add_argument("report", type=Path, metavar="REPORT", help="a file from --report or --json; may be .gz")
     parser.add_argument("--case", required=True, metavar="CASE", help="the id of the case, such as C-REG-07")
     parser.add_argument("--to", metavar="HOST:PORT", help="the controller to send to (default: the one in the report)")
