@@ -32,7 +32,7 @@ def add_run_options(parser: argparse.ArgumentParser, group: str, timeout_s: floa
            help="how long a case waits to confirm that nothing is sent (default: %(default)g)")  # fmt: skip
     option("--known-failures", type=Path, metavar="FILE",
            help="file with the ids of expected failures, one per line; a listed case that passes fails the run."
-           " Without it, a target that looks like Apache Kafka uses a built-in list, whose cases may also pass")  # fmt: skip
+           " Without it, an Apache Kafka target uses a built-in list, whose cases may also pass")  # fmt: skip
     option("--rewrite-known", action="store_true", help="write the failures of this run to --known-failures")
     option("-v", "--verbose", action="store_true",
            help="also print passed and skipped cases, and the requests and responses of failed cases")  # fmt: skip
