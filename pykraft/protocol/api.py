@@ -86,7 +86,7 @@ def record_versions(release: str) -> Mapping[str, tuple[int, int]]:
 
 
 def _as_of(release: str, changes: Mapping[str, Mapping[K, V | None]]) -> list[tuple[K, V]]:
-    """What a release has, in order, of a table that says what each changed of the one before."""
+    """Return a release's entries, in order, from a table of each release's changes to the previous one."""
     if release not in changes:
         raise UnsupportedVersionError(f"release {release!r} is not known: {', '.join(changes)} are")
     found: dict[K, V | None] = {}
@@ -99,7 +99,7 @@ def _as_of(release: str, changes: Mapping[str, Mapping[K, V | None]]) -> list[tu
 
 @functools.cache
 def spec(key: int, release: str = BASE_RELEASE) -> ApiSpec:
-    """The facts of an API in a release; UnsupportedVersionError where the release has none of that key."""
+    """Return an API's versions and listeners in a release. Raises UnsupportedVersionError for an unknown key."""
     found = release_apis(release).get(ApiKey(key)) if key in APIS else None
     if found is None:
         raise UnsupportedVersionError(f"release {release} has no API key {key}")
@@ -125,7 +125,7 @@ def message_class(name: str) -> type[Message]:
 
 
 def api_name(key: int) -> str:
-    """Kafka's name of an API (`FetchSnapshot`); UnsupportedVersionError for a key there is none for."""
+    """Kafka's name of an API (`FetchSnapshot`). Raises UnsupportedVersionError for an unknown key."""
     return _known(key)[0]
 
 
@@ -140,7 +140,7 @@ def response_class(key: int) -> type[Message]:
 
 
 def record_class(key: int) -> type[Message]:
-    """The class of a metadata record; UnsupportedVersionError for a key there is none for."""
+    """The class of a metadata record. Raises UnsupportedVersionError for an unknown key."""
     name = RECORDS.get(key)
     if name is None:
         raise UnsupportedVersionError(f"there is no metadata record with key {key}")
@@ -148,7 +148,7 @@ def record_class(key: int) -> type[Message]:
 
 
 def request_header_version(key: int, version: int) -> int:
-    """2 with tagged fields, 1 with a client id, 0 only for ControlledShutdown 0 (`ApiMessageType.java`)."""
+    """Return 2 for flexible versions, 0 for ControlledShutdown v0, and otherwise 1 (`ApiMessageType.java`)."""
     if key == ApiKey.CONTROLLED_SHUTDOWN and version == 0:
         return 0
     flexible_from = _known(key)[1]
@@ -156,6 +156,6 @@ def request_header_version(key: int, version: int) -> int:
 
 
 def response_header_version(key: int, version: int) -> int:
-    """1 with tagged fields, else 0; ApiVersions stays at 0, as its client may not know the version (KIP-511)."""
+    """Return 1 for flexible versions, else 0. ApiVersions always has 0, so that any client can parse it (KIP-511)."""
     flexible_from = _known(key)[1]
     return 1 if 0 <= flexible_from <= version and key != ApiKey.API_VERSIONS else 0

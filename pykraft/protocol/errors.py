@@ -12,7 +12,7 @@ class ProtocolError(PykraftError, ValueError):
 
 
 class DecodeError(ProtocolError):
-    """Bytes that are not a message of the class and version asked for.
+    """Bytes that are not a message of the requested class and version.
 
     `path` names the field in Kafka's JSON spelling (`topics[2].partitions[0].leaderEpoch`), `offset` is the
     position, in bytes from the start of the message, at which that field begins.
@@ -29,7 +29,7 @@ class DecodeError(ProtocolError):
 
 
 class EncodeError(ProtocolError):
-    """A value that cannot be written in the version asked for; `path` names the field in Kafka's spelling."""
+    """A value that cannot be written in the requested version; `path` names the field in Kafka's spelling."""
 
     def __init__(self, path: str, reason: str) -> None:
         super().__init__(path, reason)
@@ -41,7 +41,7 @@ class EncodeError(ProtocolError):
 
 
 class JsonError(ProtocolError):
-    """JSON that is not a message of the class and version asked for; `path` names the field in Kafka's spelling."""
+    """JSON that is not a message of the requested class and version; `path` names the field in Kafka's spelling."""
 
     def __init__(self, path: str, reason: str) -> None:
         super().__init__(path, reason)

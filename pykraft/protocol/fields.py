@@ -1,4 +1,4 @@
-"""Where each field of a request or response stands in its bytes."""
+"""The byte range of each field in a request or response."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ __all__ = ["FieldBytes", "FrameFields", "request_fields", "response_fields"]
 
 
 class FrameFields(NamedTuple):
-    """The fields of a header and of its message; `problem` says why there are no more."""
+    """The fields of a header and of its message; `problem` is the error that stopped decoding."""
 
     header: list[FieldBytes]
     body: list[FieldBytes]
@@ -23,14 +23,14 @@ class FrameFields(NamedTuple):
 
 
 def request_fields(frame: bytes) -> FrameFields:
-    """Those of a request. Raises ProtocolError when it does not begin with a header of a known API."""
+    """Return the fields of a request. Raises ProtocolError unless the frame has a header of a known API."""
     header, header_version, position = decode_request_header(frame)
     cls = request_class(header.request_api_key)
     return _fields(RequestHeaderData, header_version, frame, position, cls, header.request_api_version)
 
 
 def response_fields(frame: bytes, api_key: int, api_version: int) -> FrameFields:
-    """Those of a response to a request of that API and version. Raises ProtocolError when it has no header."""
+    """Return the fields of a response of that API and version. Raises ProtocolError if the frame has no header."""
     header_version = response_header_version(api_key, api_version)
     position = ResponseHeaderData.decode_prefix(frame, header_version)[1]
     return _fields(ResponseHeaderData, header_version, frame, position, response_class(api_key), api_version)

@@ -45,7 +45,7 @@ class Field(NamedTuple):
 
     @property
     def is_sized(self) -> bool:
-        """Whether its length stands before it."""
+        """Whether the field has a length prefix."""
         return self.is_array or self.kind in ("string", "bytes", "records")
 
     def is_default(self, value: object) -> bool:
@@ -123,7 +123,7 @@ def field_is_flexible(field: Field, flexible: bool, version: int) -> bool:
 
 
 def untagged(cls: type[AnyStruct], version: int) -> list[Field]:
-    """The fields of a version that stand in line."""
+    """The untagged fields of a version, in wire order."""
     return [field for field in layout(cls) if version in field.versions and version not in field.tagged]
 
 
@@ -148,7 +148,7 @@ def size_min(cls: type[AnyStruct], version: int, flexible: bool) -> int:
 
 
 def check_version(cls: type[TopStruct], version: int) -> None:
-    """UnsupportedVersionError unless the class has this version."""
+    """Raise UnsupportedVersionError unless the class has this version."""
     if not cls.MIN_VERSION <= version <= cls.MAX_VERSION:
         raise UnsupportedVersionError(
             f"{cls.__name__} has versions {cls.MIN_VERSION} to {cls.MAX_VERSION}, not {version}"

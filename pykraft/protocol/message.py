@@ -1,4 +1,4 @@
-"""What every generated message is: a struct that reads and writes itself in each of its versions."""
+"""The base class of generated messages: a struct that decodes and encodes each of its versions."""
 
 from __future__ import annotations
 
@@ -26,12 +26,12 @@ class Message(TopStruct):
 
     @classmethod
     def decoder(cls, version: int) -> Decoder[Self]:
-        """What `decode` does for one version, looked up once to be called often; UnsupportedVersionError."""
+        """Return the decoder of one version, for repeated calls. Raises UnsupportedVersionError."""
         return cache.decoder(cls, version)
 
     @classmethod
     def decode_prefix(cls, data: bytes, version: int, start: int = 0) -> tuple[Self, int]:
-        """Read a message at `start` that more may follow, and the position after it; errors as of `decode`."""
+        """Decode the message at `start`, and return it with its end position. Allows trailing bytes."""
         return cache.decode_prefix(cls, data, version, start)
 
     def encode(self, version: int) -> bytes:
@@ -43,6 +43,5 @@ class Message(TopStruct):
 
     @classmethod
     def encoder(cls, version: int) -> Encoder[Self]:
-        """What `encode` does for messages of this class in one version, looked up once to be called often;
-        UnsupportedVersionError."""
+        """Return the encoder of one version, for repeated calls. Raises UnsupportedVersionError."""
         return cache.encoder(cls, version)

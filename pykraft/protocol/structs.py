@@ -1,4 +1,4 @@
-"""What the structs of messages have in common: their fields, and the text that says how those are laid out."""
+"""The base classes of generated structs, and the text that describes their wire format."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ UnknownTaggedFields: TypeAlias = tuple[tuple[int, bytes], ...]
 
 
 class AnyStruct:
-    """What all structs of messages have in common. `WIRE` holds their fields in wire order, one a line: Kafka's JSON
+    """The base of all generated structs. `WIRE` holds the fields in wire order, one a line: Kafka's JSON
     name, type, versions, then any of `null=VERSIONS` (may be null), `tag=TAG:VERSIONS` (is a tagged field), `ignorable`
     (silently left out of versions that lack it), `flexible=VERSIONS` (its own flexible versions), `position=N` (its
     index among the attributes, if not that of its line). The values are written as in Kafka's schema files.

@@ -78,12 +78,14 @@ def listing() -> Listing:
     known = commands.listing()
     flags = [flag for flag in ("--control", "--metrics", "--ui") if f"pykraft controller {flag}" in known]
     arguments = [word for flag in flags for word in (flag, ANY_PORT)]
-    with tempfile.TemporaryDirectory() as name:
-        with started("controller", "--listen", ANY_PORT, "--data", Path(name) / "data", *arguments) as events:
-            ready = next(event for event in events if event["event"] == "ready")
-            found = keys("printed event ready", [ready]) | dict.fromkeys(_events(), "")
-            if flags:
-                found |= trio.run(_with_broker, ready)
+    with (
+        tempfile.TemporaryDirectory() as data,
+        started("controller", "--listen", ANY_PORT, "--data", data, *arguments) as events,
+    ):
+        ready = next(event for event in events if event["event"] == "ready")
+        found = keys("printed event ready", [ready]) | dict.fromkeys(_events(), "")
+        if flags:
+            found |= trio.run(_with_broker, ready)
     return found
 
 
