@@ -11,7 +11,6 @@ from pykraft.ops.preflight_properties import check_properties
 from tests.docs.checkout import blocks, migration_commands
 
 PAGE = "migration-automated.md"
-commands = migration_commands
 
 
 def shown(language: str) -> list[str]:
