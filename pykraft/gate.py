@@ -17,7 +17,7 @@ MessageT = TypeVar("MessageT")
 AnswerT = TypeVar("AnswerT")
 
 
-class UnansweredError(Exception):
+class NoResponseError(Exception):
     """Raised by an interceptor instead of an answer to a `KafkaRequest`.
 
     With `closes`, the connection closes after `beginning`: the first bytes of what the other side waits for, its
@@ -34,13 +34,13 @@ class KilledError(BaseException):
     """Raised by an interceptor to end the node as if its process were killed.
 
     No `except Exception` stops it. The interceptor must let nothing pass from then on, so that whatever still runs to
-    clean up can neither write nor send anything. Only `answer` still leaves: the frame of the response to the request
+    clean up can neither write nor send anything. Only `response` still leaves: the frame of the response to the request
     in which it is raised.
     """
 
-    def __init__(self, answer: bytes | None = None) -> None:
+    def __init__(self, response: bytes | None = None) -> None:
         super().__init__("the node was killed")
-        self.answer = answer
+        self.response = response
 
 
 def is_killed(error: BaseException) -> bool:

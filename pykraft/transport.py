@@ -17,7 +17,7 @@ import msgspec
 import trio
 
 from pykraft.errors import PykraftError
-from pykraft.gate import Gate, UnansweredError
+from pykraft.gate import Gate, NoResponseError
 from pykraft.protocol.api import ApiKey, response_class
 from pykraft.protocol.errors import ErrorCode, ProtocolError
 from pykraft.protocol.frame import decode_request_header, decode_response, encode_request, encode_response
@@ -120,7 +120,7 @@ class FrameStream:
             await self._stream.send_all(length)
             await self._stream.send_all(frame)
 
-    async def break_off(self, fault: UnansweredError) -> None:
+    async def break_off(self, fault: NoResponseError) -> None:
         """Inject `fault` instead of sending a frame; return when the connection can be closed.
 
         Raises trio.BrokenResourceError.
@@ -168,7 +168,7 @@ class Connection:
         message = KafkaRequest(encode_request(header, request), self.peer, False, self._broker_id)
         try:
             frame = await self._gate.pass_on(message, self._exchange)
-        except UnansweredError as fault:
+        except NoResponseError as fault:
             await self._frames.break_off(fault)
             raise trio.BrokenResourceError(f"{self.peer}: {fault}") from fault
         return _response(frame, version, self._correlation_id, response)

@@ -73,7 +73,10 @@ def image_options(parser: argparse.ArgumentParser, *, data: bool = True) -> None
 
 
 async def read_image(options: argparse.Namespace) -> MetadataImage:
-    """Read the image from --data (its controller may run) or --bootstrap-controller. Raises LogError, AskError."""
+    """Read the image from --data (its controller may run) or --bootstrap-controller.
+
+    Raises LogError, NodeRequestError.
+    """
     if options.data is not None:
         return open_log(options.data).image()
     return await leaders_image(options.bootstrap_controller, client_security(options))

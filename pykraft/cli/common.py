@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from pykraft.security.client import ClientSecurity
 
 DONE: Final = 0
-CHECK_SAYS_NO: Final = 1
+CHECK_FAILED: Final = 1
 CANNOT_RUN: Final = 2
 
 LEVELS: Final = ("DEBUG", "INFO", "WARNING", "ERROR")

@@ -14,7 +14,7 @@ from typing import Final
 
 from pykraft.cli.common import (
     CANNOT_RUN,
-    CHECK_SAYS_NO,
+    CHECK_FAILED,
     DONE,
     UsageError,
     add_subcommands,
@@ -209,7 +209,7 @@ def _migrate(options: argparse.Namespace, settings: Settings, view: View, direct
             print(_leave_running(lab), file=sys.stderr if options.json else sys.stdout)
     if report.passed and not options.keep and options.data is None:
         shutil.rmtree(directory)
-    return DONE if report.passed else CHECK_SAYS_NO
+    return DONE if report.passed else CHECK_FAILED
 
 
 def run_up(options: argparse.Namespace) -> int:

@@ -8,7 +8,7 @@ from typing import Final
 
 from pykraft.cli.cluster_common import addresses, node_ids
 from pykraft.cli.common import (
-    CHECK_SAYS_NO,
+    CHECK_FAILED,
     DONE,
     UsageError,
     alias,
@@ -71,7 +71,7 @@ async def run_outgrow(options: argparse.Namespace) -> int:
         print(json.dumps(_as_json(facts, step), indent=1))
     else:
         _print(facts, step)
-    return DONE if step.turn is Turn.DONE else CHECK_SAYS_NO
+    return DONE if step.turn is Turn.DONE else CHECK_FAILED
 
 
 def _print(facts: ClusterFacts, step: Step) -> None:

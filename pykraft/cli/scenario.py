@@ -9,9 +9,9 @@ import sys
 from contextlib import nullcontext
 from typing import Final
 
-from pykraft.cli.common import CHECK_SAYS_NO, DONE, UsageError, add_subcommands, alias, json_option, table
+from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, add_subcommands, alias, json_option, table
 from pykraft.scenarios.cluster import real_cluster
-from pykraft.scenarios.scenario import ScenarioError, Stage, Step, scenarios
+from pykraft.scenarios.scenario import ScenarioError, ScenarioRun, ScenarioStep, scenarios
 
 SUBCOMMANDS: Final = {
     "list": ("scenario", "list the scenarios"),
@@ -78,7 +78,7 @@ def run(options: argparse.Namespace) -> int:
     if options.release and scenario.only_simulated:
         raise UsageError(f"{options.name} has simulated brokers only: {scenario.only_simulated}")
 
-    def show(step: Step) -> None:
+    def show(step: ScenarioStep) -> None:
         if options.json:
             print(json.dumps({"time_s": round(step.time_s, 3), "who": step.who, "what": step.what}), flush=True)
         else:
@@ -91,10 +91,10 @@ def run(options: argparse.Namespace) -> int:
         print(f"{scenario.title}\n\nApache Kafka: {scenario.kafka}\n")
     try:
         with real_cluster(options.release) if options.release else nullcontext() as cluster:
-            scenario.play(Stage(show, cluster))
+            scenario.run(ScenarioRun(show, cluster))
     except ScenarioError as error:
         print(error, file=sys.stderr if options.json else sys.stdout)
-        return CHECK_SAYS_NO
+        return CHECK_FAILED
     finally:
         logger.setLevel(level)
     if not options.json:

@@ -6,7 +6,7 @@ import argparse
 import json
 from typing import Final
 
-from pykraft.cli.common import CHECK_SAYS_NO, DONE, json_option
+from pykraft.cli.common import CHECK_FAILED, DONE, json_option
 from pykraft.cli.progress import Bar
 from pykraft.simulator.seeds import play_all
 
@@ -55,4 +55,4 @@ def simulate(options: argparse.Namespace) -> int:
                 print(json.dumps(outcome._asdict()) if options.json else text, flush=True)
     if not options.json:
         print(f"{len(options.seeds)} seeds, {failed} failed")
-    return CHECK_SAYS_NO if failed else DONE
+    return CHECK_FAILED if failed else DONE

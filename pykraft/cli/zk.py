@@ -10,7 +10,7 @@ from typing import Final
 import msgspec
 
 from pykraft.cli.cluster_common import image_options, read_image, zookeeper, zookeeper_option
-from pykraft.cli.common import CHECK_SAYS_NO, DONE, add_commands, alias, in_trio, json_option, load_properties, say
+from pykraft.cli.common import CHECK_FAILED, DONE, add_commands, alias, in_trio, json_option, load_properties, say
 from pykraft.migration.operations import ZkOperation
 from pykraft.migration.passwords import password_encoder
 from pykraft.migration.zk_contents import PlainPasswords
@@ -68,7 +68,7 @@ async def run_dump(options: argparse.Namespace) -> int:
             say(
                 f"the dump lacks {path}: ZooKeeper returned {denied[path].name}; authenticate with --zk-tls-config-file"
             )
-        return CHECK_SAYS_NO if missing else DONE
+        return CHECK_FAILED if missing else DONE
     for path, node in sorted(tree.items()):
         _print_json(typed_line(path, node))
     for path, code in sorted(denied.items()):
@@ -121,7 +121,7 @@ async def run_diff(options: argparse.Namespace) -> int:
         print(f"{operation.type.value} {operation.subject}")
         for write in writes:
             print(f"    {write['op']} {write['path']}" + (f"  {write['data']}" if write.get("data") else ""))
-    return CHECK_SAYS_NO if operations else DONE
+    return CHECK_FAILED if operations else DONE
 
 
 def _write(op: Op) -> dict[str, object]:

@@ -12,7 +12,7 @@ from itertools import repeat
 from pathlib import Path
 from typing import Any, Final
 
-from pykraft.client.quorum import AskError, Node, QuorumFacts
+from pykraft.client.quorum import NodeClient, NodeRequestError, QuorumFacts
 from pykraft.errors import PykraftError
 from pykraft.image.errors import ReplayError
 from pykraft.image.metadata_image import MetadataImage
@@ -155,10 +155,12 @@ class LogReader:
         self._image = MetadataImage()
         self.next_offset, self._epoch = 0, 0
 
-    async def read(self, node: Node, facts: QuorumFacts) -> MetadataImage:
-        """Return the image at the high watermark of `facts`; a later read may change it. Raises AskError."""
+    async def read(self, node: NodeClient, facts: QuorumFacts) -> MetadataImage:
+        """Return the image at the high watermark of `facts`; a later read may change it. Raises NodeRequestError."""
         if facts.high_watermark < 0:  # The log would seem empty.
-            raise AskError(f"{node.address} was just elected and does not know what is committed yet: try again")
+            raise NodeRequestError(
+                f"{node.address} was just elected and does not know what is committed yet: try again"
+            )
         for _attempt in range(SNAPSHOT_RESTARTS_MAX):
             try:
                 while self.next_offset < facts.high_watermark:
@@ -166,19 +168,19 @@ class LogReader:
                 return self._image
             except FetchError as error:
                 if error.error_code != ErrorCode.SNAPSHOT_NOT_FOUND:
-                    raise AskError(f"the metadata log of {node.address} cannot be read: {error}") from error
+                    raise NodeRequestError(f"the metadata log of {node.address} cannot be read: {error}") from error
             except (LogError, ProtocolError, ReplayError) as error:
-                raise AskError(f"the metadata log of {node.address} cannot be replayed: {error}") from error
-        raise AskError(f"{node.address} deletes its snapshots faster than they can be read: try again")
+                raise NodeRequestError(f"the metadata log of {node.address} cannot be replayed: {error}") from error
+        raise NodeRequestError(f"{node.address} deletes its snapshots faster than they can be read: try again")
 
-    async def _fetch(self, node: Node, facts: QuorumFacts) -> None:
+    async def _fetch(self, node: NodeClient, facts: QuorumFacts) -> None:
         request = fetch_request(facts.leader_epoch, self.next_offset, self._epoch, max_wait_ms=FETCH_WAIT_MS)
         partition = fetched_partition(await node.ask(request, FetchResponseData))
         _check("Fetch", partition.error_code)
         if partition.snapshot_id.epoch >= 0:
             await self._load_snapshot(node, facts.leader_epoch, partition.snapshot_id)
         elif partition.diverging_epoch.epoch >= 0:
-            raise AskError(f"the metadata log of {node.address} was truncated while it was read: try again")
+            raise NodeRequestError(f"the metadata log of {node.address} was truncated while it was read: try again")
         else:
             self._apply(partition.records or b"", facts.high_watermark)
 
@@ -198,7 +200,7 @@ class LogReader:
             self.next_offset = min(header.next_offset, high_watermark)
             self._epoch = header.leader_epoch
 
-    async def _load_snapshot(self, node: Node, leader_epoch: int, snapshot: SnapshotId) -> None:
+    async def _load_snapshot(self, node: NodeClient, leader_epoch: int, snapshot: SnapshotId) -> None:
         async def fetch_chunk(position: int) -> PartitionSnapshot:
             request = fetch_snapshot_request(leader_epoch, snapshot, position)
             return snapshot_chunk(await node.ask(request, FetchSnapshotResponseData))
@@ -211,6 +213,6 @@ class LogReader:
         self.next_offset, self._epoch = snapshot.end_offset, snapshot.epoch
 
 
-async def read_image(node: Node, facts: QuorumFacts, on_record: OnRecord) -> MetadataImage:
-    """Read the image at the high watermark of `facts` from the leader. Raises AskError."""
+async def read_image(node: NodeClient, facts: QuorumFacts, on_record: OnRecord) -> MetadataImage:
+    """Read the image at the high watermark of `facts` from the leader. Raises NodeRequestError."""
     return await LogReader(on_record).read(node, facts)

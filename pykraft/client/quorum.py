@@ -37,7 +37,7 @@ CONTROLLERS_SINCE_VERSION: Final = 1
 T = TypeVar("T", bound=Message)
 
 
-class AskError(PykraftError):
+class NodeRequestError(PykraftError):
     """A node cannot be reached or its response cannot be used; the text says which node, why, and what to do."""
 
 
@@ -51,7 +51,7 @@ class QuorumFacts(NamedTuple):
     observers: dict[int, int]
 
 
-class Node:
+class NodeClient:
     """A connection to one node, with the API versions that the node supports."""
 
     def __init__(self, connection: Connection, address: str) -> None:
@@ -61,14 +61,17 @@ class Node:
         self._versions = NodeApiVersions()
 
     async def ask(self, request: Message, response: type[T]) -> T:
-        """Send a request and return the response. Raises AskError when the two sides have no version in common."""
+        """Send a request and return the response.
+
+        Raises NodeRequestError when the two sides have no version in common.
+        """
         return await self._connection.ask(request, self.version(request.API_KEY), response)
 
     def version(self, key: int) -> int:
-        """Return the highest version of an API that both sides support. Raises AskError when there is none."""
+        """Return the highest version of an API that both sides support. Raises NodeRequestError when there is none."""
         version = self._versions.latest_usable(key)
         if version is None:
-            raise AskError(f"{self.address} supports no known version of {api_name(key)}: is it a controller?")
+            raise NodeRequestError(f"{self.address} supports no known version of {api_name(key)}: is it a controller?")
         return version
 
     def supports(self, key: int, version: int) -> bool:
@@ -80,29 +83,34 @@ class Node:
         send = partial(self._connection.ask, response=ApiVersionsResponseData)
         response = await request_api_versions(send, API_VERSIONS_VERSION)
         if response.error_code:
-            raise AskError(f"{self.address} rejects ApiVersions with {error_name(response.error_code)}")
+            raise NodeRequestError(f"{self.address} rejects ApiVersions with {error_name(response.error_code)}")
         self._versions = NodeApiVersions.of(response)
         self.zk_migration_ready = response.zk_migration_ready
 
 
 @asynccontextmanager
-async def connected(address: str, timeout_s: float, security: ClientSecurity | None = None) -> AsyncIterator[Node]:
-    """Connect to the node at `host:port`; `timeout_s` limits the connection and the whole block. Raises AskError."""
+async def connected(
+    address: str, timeout_s: float, security: ClientSecurity | None = None
+) -> AsyncIterator[NodeClient]:
+    """Connect to the node at `host:port`; `timeout_s` limits the connection and the whole block.
+
+    Raises NodeRequestError.
+    """
     try:
         with trio.fail_after(timeout_s):
             async with connect(*HostPort.parse(address), CLIENT_ID, security=security) as connection:
-                node = Node(connection, address)
+                node = NodeClient(connection, address)
                 await node.read_versions()
                 yield node
     except AddressError as error:
-        raise AskError(str(error)) from None
+        raise NodeRequestError(str(error)) from None
     except trio.TooSlowError:
-        raise AskError(f"{address} did not respond within {timeout_s:g} s") from None
+        raise NodeRequestError(f"{address} did not respond within {timeout_s:g} s") from None
     except (OSError, trio.BrokenResourceError) as error:
         # A TLS error has its reason only in the cause.
-        raise AskError(f"{address} cannot be reached: {str(error) or error.__cause__}") from error
+        raise NodeRequestError(f"{address} cannot be reached: {str(error) or error.__cause__}") from error
     except (FrameError, ProtocolError) as error:
-        raise AskError(
+        raise NodeRequestError(
             f"{address} sent a response that cannot be decoded ({error}): is it a Kafka listener, and does it use TLS?"
         ) from error
 
@@ -110,8 +118,8 @@ async def connected(address: str, timeout_s: float, security: ClientSecurity | N
 @asynccontextmanager
 async def connected_to_leader(
     addresses: Sequence[str], timeout_s: float, security: ClientSecurity | None = None
-) -> AsyncIterator[tuple[Node, QuorumFacts]]:
-    """Connect to the quorum leader, found among these controllers or named by one of them. Raises AskError."""
+) -> AsyncIterator[tuple[NodeClient, QuorumFacts]]:
+    """Connect to the quorum leader, found among these controllers or named by one of them. Raises NodeRequestError."""
     open_addresses, tried, reasons = list(addresses), set[str](), []
     while open_addresses:
         address = open_addresses.pop(0)
@@ -127,20 +135,20 @@ async def connected_to_leader(
                     return
                 open_addresses += named
                 reasons.append(f"{address} is not the leader")
-        except AskError as error:
+        except NodeRequestError as error:
             if facts is not None:
                 raise
             reasons.append(str(error))
-    raise AskError(
+    raise NodeRequestError(
         f"no leader of the quorum was found ({'; '.join(reasons)}): check that the controllers run, and name them all"
     )
 
 
-async def _describe_quorum(node: Node) -> tuple[QuorumFacts | None, list[str]]:
+async def _describe_quorum(node: NodeClient) -> tuple[QuorumFacts | None, list[str]]:
     """Send DescribeQuorum; return the leader's facts, or else None and the addresses of the other controllers."""
     response = await node.ask(describe_quorum(), describe_quorum_response.DescribeQuorumResponseData)
     if response.error_code not in (ErrorCode.NONE, ErrorCode.NOT_LEADER_OR_FOLLOWER):
-        raise AskError(f"{node.address} rejects DescribeQuorum with {error_name(response.error_code)}")
+        raise NodeRequestError(f"{node.address} rejects DescribeQuorum with {error_name(response.error_code)}")
     found = [partition for topic in response.topics for partition in topic.partitions]
     if response.error_code or not found or found[0].error_code:
         return None, await _other_controllers(node)
@@ -154,7 +162,7 @@ async def _describe_quorum(node: Node) -> tuple[QuorumFacts | None, list[str]]:
     ), []
 
 
-async def _other_controllers(node: Node) -> list[str]:
+async def _other_controllers(node: NodeClient) -> list[str]:
     """Return the addresses of all controllers that a controller knows of; none before release 3.7."""
     if node.supports(ApiKey.DESCRIBE_CLUSTER, CONTROLLERS_SINCE_VERSION):
         request = describe_cluster_request.DescribeClusterRequestData(endpoint_type=CONTROLLERS)
@@ -166,7 +174,7 @@ async def _other_controllers(node: Node) -> list[str]:
 async def call_election(
     addresses: Sequence[str], cluster_id: str, timeout_s: float, security: ClientSecurity | None = None
 ) -> None:
-    """Have the controllers at these addresses elect a leader while all of them run. Raises AskError.
+    """Have the controllers at these addresses elect a leader while all of them run. Raises NodeRequestError.
 
     The followers get an EndQuorumEpoch, as from a leader that resigns. The leader finds out from their Vote requests.
     """
@@ -177,4 +185,4 @@ async def call_election(
         async with connected(address, timeout_s, security) as node:
             as_leader, _named = await _describe_quorum(node)
             if as_leader is None and (error := (await node.ask(request, EndQuorumEpochResponseData)).error_code):
-                raise AskError(f"{address} rejects EndQuorumEpoch with {error_name(error)}")
+                raise NodeRequestError(f"{address} rejects EndQuorumEpoch with {error_name(error)}")

@@ -13,7 +13,7 @@ from pykraft.conformance.report import Exchange, Report, ReportError
 from pykraft.conformance.wire import Traffic, WireConnection, connected, framed
 from pykraft.journal.compare import comparable, differences
 from pykraft.journal.replay import Substitutes
-from pykraft.journal.request import Request, decode_answer
+from pykraft.journal.request import Request, decode_response_to
 from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.frame import encode_request
 from pykraft.security.client import ClientSecurity
@@ -110,7 +110,7 @@ class CaseReplay:
         if request is None:
             return [] if recorded == received else ["different bytes"]
         try:
-            old, new = (decode_answer(request.header, each) for each in (recorded, received))
+            old, new = (decode_response_to(request.header, each) for each in (recorded, received))
         except ProtocolError as error:
             return [] if recorded == received else [f"a response that cannot be decoded: {error}"]
         self._substitutes.learn(old, new)

@@ -20,7 +20,7 @@ from pykraft.controller.authorizer import (
 )
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.controller.errors import ApiError, check_record_limit
-from pykraft.controller.parts import ANSWERED_US, JUDGED_US, Parts, Records, Turn, in_parts, judged
+from pykraft.controller.parts import ANSWERED_US, JUDGED_US, Parts, Records, TimeSlice, in_parts, validated
 from pykraft.controller.result import ControllerResult, OperationContext
 from pykraft.image.metadata_version import MetadataVersion
 from pykraft.image.model import Acl
@@ -97,7 +97,7 @@ def create_acls(ctx: OperationContext, request: CreateAclsRequestData) -> Contro
     names: set[str] = set()
     known_at: tuple[int, set[Acl]] = -1, set()
 
-    def judge(ctx: OperationContext) -> Callable[[Acl], Records]:
+    def validator(ctx: OperationContext) -> Callable[[Acl], Records]:
         nonlocal known_at
         if known_at[0] != ctx.image.structure_offset:
             known = {acl for acl in ctx.image.acls.values() if acl.resource_name in names}
@@ -116,7 +116,7 @@ def create_acls(ctx: OperationContext, request: CreateAclsRequestData) -> Contro
 
         return create
 
-    def work(turn: Turn) -> Parts[CreateAclsResponseData]:
+    def work(turn: TimeSlice) -> Parts[CreateAclsResponseData]:
         wanted: list[Acl] = []
         for creation in request.creations:
             if turn.is_over(ANSWERED_US):
@@ -125,7 +125,7 @@ def create_acls(ctx: OperationContext, request: CreateAclsRequestData) -> Contro
             wanted.append(_acl(creation))
         names.update(acl.resource_name for acl in wanted)
         distinct = [*dict.fromkeys(wanted)]
-        refusals, records = yield from judged(turn, distinct, judge)
+        refusals, records = yield from validated(turn, distinct, validator)
         turn.write(records)
         refused = {acl: refusal for acl, refusal in zip(distinct, refusals, strict=True) if refusal is not None}
         results: list[AclCreationResult] = []
@@ -148,7 +148,7 @@ def delete_acls(ctx: OperationContext, request: DeleteAclsRequestData) -> Contro
     _check_authorizer(ctx.config)
     operation_max = _operation_max(ctx)
 
-    def work(turn: Turn) -> Parts[DeleteAclsResponseData]:
+    def work(turn: TimeSlice) -> Parts[DeleteAclsResponseData]:
         asked: list[tuple[AclFilter, str | None]] = []
         matches = AclMatches(turn.ctx.image.acls.values())
         for entry in request.filters:

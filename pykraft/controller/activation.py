@@ -157,8 +157,8 @@ def _is_to_be_finalized(ctx: OperationContext, image: MetadataImage, state: ZkMi
         )
     if ctx.migration_enabled and state is ZkMigrationState.NONE:
         raise ActivationError(
-            "zookeeper.metadata.migration.enable=true, but the log is that of a cluster born in KRaft mode: set it to"
-            " false, or give the controller the empty data directory of a new cluster"
+            "zookeeper.metadata.migration.enable=true, but the log belongs to a cluster that was created in KRaft mode:"
+            " set it to false, or give the controller the empty data directory of a new cluster"
         )
     finalizes = state is ZkMigrationState.MIGRATION and version.is_migration_supported and not ctx.migration_enabled
     if finalizes and ctx.config.properties.get(FINALIZE_FORCE, "").strip().lower() != "true":

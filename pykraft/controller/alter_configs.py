@@ -23,7 +23,7 @@ from pykraft.controller.configs.group_definitions import check_group_configs
 from pykraft.controller.configs.topic_definitions import topic_configs
 from pykraft.controller.configs.values import ConfigType, ConfigValueError, parse_integer, split_like_java
 from pykraft.controller.errors import ApiError, check_record_limit, default_error, default_message
-from pykraft.controller.parts import ANSWERED_US, JUDGED_US, Parts, Records, Turn, in_parts, judged
+from pykraft.controller.parts import ANSWERED_US, JUDGED_US, Parts, Records, TimeSlice, in_parts, validated
 from pykraft.controller.releases import Release
 from pykraft.controller.result import ControllerResult, OperationContext
 from pykraft.controller.topic_names import topic_name_problem
@@ -93,7 +93,7 @@ def incremental_alter_configs(
         _check_allowed(resource, authorize)
         return _altered(ctx, resource, _incremental_changes(ctx, resource, entry.configs), forwarded=forwarded)
 
-    def work(turn: Turn) -> Parts[IncrementalAlterConfigsResponseData]:
+    def work(turn: TimeSlice) -> Parts[IncrementalAlterConfigsResponseData]:
         answers = yield from _alter_all(
             turn, others, alter, AlterConfigsResourceResponse, validate_only=request.validate_only
         )
@@ -128,7 +128,7 @@ def alter_configs(
         changes |= {name: None for name in current if name not in wanted}
         return _altered(ctx, resource, changes, forwarded=forwarded)
 
-    def work(turn: Turn) -> Parts[legacy.AlterConfigsResponseData]:
+    def work(turn: TimeSlice) -> Parts[legacy.AlterConfigsResponseData]:
         answers = yield from _alter_all(
             turn, request.resources, alter, legacy.AlterConfigsResourceResponse, validate_only=request.validate_only
         )
@@ -138,7 +138,7 @@ def alter_configs(
 
 
 def _alter_all(
-    turn: Turn,
+    turn: TimeSlice,
     entries: Iterable[_ResourceT],
     alter: Callable[[OperationContext, ConfigResource, _ResourceT], Records],
     answer: _Answer[_AnswerT],
@@ -148,7 +148,7 @@ def _alter_all(
     """Alter each resource that is named once; gives the answers. Raises TooManyRecordsError."""
     answers: list[_AnswerT] = []
     accepted = yield from _accepted(turn, entries, answer, answers)
-    refusals, records = yield from judged(turn, [*accepted.items()], lambda ctx: lambda entry: alter(ctx, *entry))
+    refusals, records = yield from validated(turn, [*accepted.items()], lambda ctx: lambda entry: alter(ctx, *entry))
     records += clear_elr_records(turn.ctx.image, records)
     check_record_limit(records)
     if not validate_only:
@@ -189,7 +189,7 @@ def _check_topic(ctx: OperationContext, name: str, configs: Mapping[str, str], e
 
 
 def _accepted(
-    turn: Turn, entries: Iterable[_ResourceT], answer: _Answer[_AnswerT], answers: list[_AnswerT]
+    turn: TimeSlice, entries: Iterable[_ResourceT], answer: _Answer[_AnswerT], answers: list[_AnswerT]
 ) -> Parts[dict[ConfigResource, _ResourceT]]:
     """The resources of known types that are named once; what is refused goes to `answers`."""
     accepted: dict[ConfigResource, _ResourceT] = {}

@@ -10,7 +10,7 @@ from typing import Final
 
 from pykraft.controller.errors import broker_with_epoch
 from pykraft.controller.partition_change import PartitionChangeBuilder
-from pykraft.controller.parts import JUDGED_US, Parts, Turn, in_parts
+from pykraft.controller.parts import JUDGED_US, Parts, TimeSlice, in_parts
 from pykraft.controller.result import ControllerResult, OperationContext
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import NO_LEADER_CHANGE, LeaderRecoveryState, PartitionRegistration, TopicImage
@@ -39,7 +39,7 @@ def alter_partition(
     Raises ApiError STALE_BROKER_EPOCH.
     """
 
-    def work(turn: Turn) -> Parts[answers.AlterPartitionResponseData]:
+    def work(turn: TimeSlice) -> Parts[answers.AlterPartitionResponseData]:
         broker_with_epoch(turn.ctx.image, request.broker_id, request.broker_epoch)
         builder = PartitionChangeBuilder(turn.ctx)
         response = answers.AlterPartitionResponseData()
@@ -144,7 +144,7 @@ def _alter(
     data: PartitionData,
     isr: list[BrokerState],
     api_version: int,
-    turn: Turn,
+    turn: TimeSlice,
 ) -> answers.PartitionData:
     record = builder.build(
         topic.id,

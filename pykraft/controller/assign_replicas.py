@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from pykraft.controller.errors import ApiError, broker_with_epoch
 from pykraft.controller.partition_change import Election, PartitionChangeBuilder, leader_and_isr_updates
-from pykraft.controller.parts import JUDGED_US, Parts, Turn, in_parts
+from pykraft.controller.parts import JUDGED_US, Parts, TimeSlice, in_parts
 from pykraft.controller.result import ControllerResult, OperationContext
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import PartitionRegistration, TopicImage
@@ -36,7 +36,7 @@ def assign_replicas_to_dirs(
             f" {image.metadata_version.text}.",
         )
 
-    def work(turn: Turn) -> Parts[answers.AssignReplicasToDirsResponseData]:
+    def work(turn: TimeSlice) -> Parts[answers.AssignReplicasToDirsResponseData]:
         part = _Part(turn.ctx, request)
         response = answers.AssignReplicasToDirsResponseData()
         for directory in request.directories:

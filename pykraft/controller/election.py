@@ -11,7 +11,7 @@ from typing import Final
 
 from pykraft.controller.errors import ApiError, default_error
 from pykraft.controller.partition_change import Election, PartitionChangeBuilder, leaderless_partitions
-from pykraft.controller.parts import ANSWERED_US, Parts, Records, Turn, in_parts, judged
+from pykraft.controller.parts import ANSWERED_US, Parts, Records, TimeSlice, in_parts, validated
 from pykraft.controller.result import ControllerResult, OperationContext
 from pykraft.image.model import NO_LEADER
 from pykraft.protocol.errors import ErrorCode
@@ -52,13 +52,13 @@ def elect_leaders(
         ) from None
     asked_for = _asked_for(ctx, request)
 
-    def judge(ctx: OperationContext) -> Callable[[tuple[str, int]], Records]:
+    def validator(ctx: OperationContext) -> Callable[[tuple[str, int]], Records]:
         builder = PartitionChangeBuilder(ctx)
         return lambda partition: [_elect(ctx, builder, *partition, election_type)]
 
-    def elect(turn: Turn) -> Parts[ElectLeadersResponseData]:
+    def elect(turn: TimeSlice) -> Parts[ElectLeadersResponseData]:
         partitions = [(name, number) for name, numbers in asked_for for number in numbers]
-        refusals, records = yield from judged(turn, partitions, judge, reads_partitions=True)
+        refusals, records = yield from validated(turn, partitions, validator, reads_partitions=True)
         turn.write(records)
         response = ElectLeadersResponseData()
         outcomes = iter(refusals)

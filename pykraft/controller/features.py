@@ -12,7 +12,7 @@ from typing import Final
 
 from pykraft.controller.configs.elr import elr_safety_records
 from pykraft.controller.errors import ApiError
-from pykraft.controller.parts import ANSWERED_US, Parts, Records, Turn, in_parts, judged
+from pykraft.controller.parts import ANSWERED_US, Parts, Records, TimeSlice, in_parts, validated
 from pykraft.controller.releases import Release
 from pykraft.controller.result import ControllerResult, OperationContext
 from pykraft.image.metadata_version import (
@@ -78,8 +78,8 @@ def update_features(
         record = ApiMessageAndVersion(FeatureLevelRecord(name=name, feature_level=level), 0)
         return [*elr_safety_records(ctx.image, ctx.config), record] if name == ELR_VERSION and level > 0 else [record]
 
-    def work(turn: Turn) -> Parts[UpdateFeaturesResponseData]:
-        refusals, records = yield from judged(turn, names, lambda ctx: partial(update, ctx))
+    def work(turn: TimeSlice) -> Parts[UpdateFeaturesResponseData]:
+        refusals, records = yield from validated(turn, names, lambda ctx: partial(update, ctx))
         first = next(filter(None, refusals), None)
         if first is not None and release.updates_all_features_or_none:
             raise ApiError(

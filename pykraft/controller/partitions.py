@@ -20,7 +20,7 @@ from pykraft.controller.errors import (
 )
 from pykraft.controller.mutation_quotas import UNBOUNDED, MutationQuota
 from pykraft.controller.partition_change import active_brokers, default_directory
-from pykraft.controller.parts import ANSWERED_US, Parts, Records, Turn, in_parts, judged
+from pykraft.controller.parts import ANSWERED_US, Parts, Records, TimeSlice, in_parts, validated
 from pykraft.controller.placement import StripedReplicaPlacer, check_manual_assignment, usable_brokers
 from pykraft.controller.result import ControllerResult, OperationContext
 from pykraft.image.metadata_image import MetadataImage
@@ -98,7 +98,7 @@ def create_partitions(
     refused with THROTTLING_QUOTA_EXCEEDED.
     """
 
-    def judge(ctx: OperationContext) -> Callable[[CreatePartitionsTopic], Records]:
+    def validator(ctx: OperationContext) -> Callable[[CreatePartitionsTopic], Records]:
         new_partitions = NewPartitions(ctx)
 
         def add(topic: CreatePartitionsTopic) -> Records:
@@ -111,12 +111,12 @@ def create_partitions(
     def admit(ctx: OperationContext, topic: CreatePartitionsTopic, records: Records) -> None:
         quota.record(len(records), ctx.now_ms)
 
-    def work(turn: Turn) -> Parts[CreatePartitionsResponseData]:
+    def work(turn: TimeSlice) -> Parts[CreatePartitionsResponseData]:
         occurrences = Counter(topic.name for topic in request.topics)
         topics = [topic for topic in request.topics if occurrences[topic.name] == 1]
         if turn.ctx.config.release.counts_additional_partitions:
             _check_total(turn.ctx.image, topics)
-        refusals, records = yield from judged(turn, topics, judge, admit=admit, reads_partitions=True)
+        refusals, records = yield from validated(turn, topics, validator, admit=admit, reads_partitions=True)
         if not request.validate_only:
             turn.write(records)
         results = [

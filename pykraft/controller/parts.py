@@ -21,8 +21,8 @@ T = TypeVar("T")
 EntryT = TypeVar("EntryT")
 ResponseT = TypeVar("ResponseT")
 Records: TypeAlias = list[ApiMessageAndVersion]
-Refusals: TypeAlias = "list[Refusal | None]"
-Judge: TypeAlias = Callable[[OperationContext], Callable[[EntryT], Records]]
+Refusals: TypeAlias = "list[Rejection | None]"
+Validator: TypeAlias = Callable[[OperationContext], Callable[[EntryT], Records]]
 Parts: TypeAlias = Generator[None, None, T]
 
 PART_US: Final = 25_000
@@ -35,14 +35,14 @@ ANSWERED_US: Final = 1
 """and for the response to an entry."""
 
 
-class Refusal(msgspec.Struct, frozen=True, gc=False):
+class Rejection(msgspec.Struct, frozen=True, gc=False):
     """The code and message of an ApiError. The error itself would keep its stack frames alive."""
 
     code: ErrorCode
     message: str
 
 
-class Turn:
+class TimeSlice:
     """The current time slice of an operation: `ctx` has the metadata as they are now."""
 
     def __init__(self, ctx: OperationContext) -> None:
@@ -67,17 +67,19 @@ class Turn:
 
 
 def in_parts(
-    ctx: OperationContext, work: Callable[[Turn], Parts[ResponseT]], *, atomic: bool = True
+    ctx: OperationContext, work: Callable[[TimeSlice], Parts[ResponseT]], *, atomic: bool = True
 ) -> ControllerResult[ResponseT]:
     """The first part of an operation, with the others as its rest; `work` returns the response.
 
     Each part writes its records at once, and with `atomic` in one batch.
     """
-    turn = Turn(ctx)
+    turn = TimeSlice(ctx)
     return _go_on(ctx, turn, work(turn), atomic=atomic)
 
 
-def _go_on(ctx: OperationContext, turn: Turn, work: Parts[ResponseT], *, atomic: bool) -> ControllerResult[ResponseT]:
+def _go_on(
+    ctx: OperationContext, turn: TimeSlice, work: Parts[ResponseT], *, atomic: bool
+) -> ControllerResult[ResponseT]:
     turn.ctx = ctx
     try:
         next(work)
@@ -87,21 +89,21 @@ def _go_on(ctx: OperationContext, turn: Turn, work: Parts[ResponseT], *, atomic:
     return ControllerResult(cast("ResponseT", None), turn.end(), atomic=atomic, rest=rest)
 
 
-def judged(
-    turn: Turn,
+def validated(
+    turn: TimeSlice,
     entries: Sequence[EntryT],
-    judge: Judge[EntryT],
+    validator: Validator[EntryT],
     *,
     admit: Callable[[OperationContext, EntryT, Records], None] | None = None,
     reads_partitions: bool = False,
 ) -> Parts[tuple[Refusals, Records]]:
     """The refusal of each entry, None where there is none, and the records of all others, to be written at once.
 
-    `judge` gives for each part a function that returns the records of an entry, or raises ApiError to refuse it; no
+    `validator` gives for each part a function that returns the records of an entry, or raises ApiError to refuse it; no
     entry may depend on another one. `admit` may refuse an entry when its records are to be written: it is called once
     for each.
 
-    What is refused in one of many parts stays rejected. What is written is judged again when the metadata have changed
+    What is refused in one of many parts stays rejected. What is written is checked again when the metadata have changed
     since the first part; if only partitions have other leaders or replicas, only where `reads_partitions`. Raises
     TooManyRecordsError.
     """
@@ -109,7 +111,7 @@ def judged(
     found: dict[int, Records] = {}
 
     def judge_some(numbers: Iterable[int]) -> None:
-        records_of = judge(turn.ctx)
+        records_of = validator(turn.ctx)
         count = sum(map(len, found.values()))
         for number in numbers:
             try:
@@ -117,7 +119,7 @@ def judged(
             except TooManyRecordsError:
                 raise
             except ApiError as error:
-                refusals[number] = Refusal(error.code, error.message)
+                refusals[number] = Rejection(error.code, error.message)
                 continue
             if records:
                 found[number] = records
@@ -145,6 +147,6 @@ def judged(
             try:
                 admit(turn.ctx, entries[number], found[number])
             except ApiError as error:
-                refusals[number] = Refusal(error.code, error.message)
+                refusals[number] = Rejection(error.code, error.message)
                 del found[number]
     return refusals, [record for records in found.values() for record in records]

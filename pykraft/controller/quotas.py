@@ -12,7 +12,7 @@ from ipaddress import ip_address
 from typing import Final
 
 from pykraft.controller.errors import ApiError
-from pykraft.controller.parts import ANSWERED_US, Parts, Records, Turn, in_parts, judged
+from pykraft.controller.parts import ANSWERED_US, Parts, Records, TimeSlice, in_parts, validated
 from pykraft.controller.result import ControllerResult, OperationContext
 from pykraft.image.model import QuotaEntity
 from pykraft.protocol.errors import ErrorCode
@@ -61,7 +61,7 @@ def alter_client_quotas(
         entity, changes = entry
         return _alter(ctx, entity, _changes(entity, changes), unresolvable_hosts)
 
-    def work(turn: Turn) -> Parts[answer.AlterClientQuotasResponseData]:
+    def work(turn: TimeSlice) -> Parts[answer.AlterClientQuotasResponseData]:
         entries: dict[QuotaEntity, EntryData] = {}
         repeated: set[QuotaEntity] = set()
         for entry in request.entries:
@@ -70,7 +70,7 @@ def alter_client_quotas(
             entity = _entity(entry)
             if entries.setdefault(entity, entry) is not entry:
                 repeated.add(entity)
-        refusals, records = yield from judged(turn, [*entries.items()], lambda ctx: partial(alter, ctx))
+        refusals, records = yield from validated(turn, [*entries.items()], lambda ctx: partial(alter, ctx))
         if not request.validate_only:
             turn.write(records)
         response = answer.AlterClientQuotasResponseData()

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable
 
 from pykraft.controller.errors import ApiError, default_error
 from pykraft.controller.partition_change import Election, PartitionChangeBuilder
-from pykraft.controller.parts import ANSWERED_US, Parts, Records, Refusal, Turn, in_parts, judged
+from pykraft.controller.parts import ANSWERED_US, Parts, Records, Rejection, TimeSlice, in_parts, validated
 from pykraft.controller.placement import check_manual_assignment
 from pykraft.controller.result import ControllerResult, OperationContext
 from pykraft.image.metadata_image import MetadataImage
@@ -45,7 +45,7 @@ def alter_partition_reassignments(
     """
     may_resize = request.allow_replication_factor_change
 
-    def judge(ctx: OperationContext) -> Callable[[tuple[str, ReassignablePartition]], Records]:
+    def validator(ctx: OperationContext) -> Callable[[tuple[str, ReassignablePartition]], Records]:
         builder = PartitionChangeBuilder(ctx)
 
         def alter(entry: tuple[str, ReassignablePartition]) -> Records:
@@ -55,9 +55,9 @@ def alter_partition_reassignments(
 
         return alter
 
-    def move(turn: Turn) -> Parts[AlterPartitionReassignmentsResponseData]:
+    def move(turn: TimeSlice) -> Parts[AlterPartitionReassignmentsResponseData]:
         targets = [(topic.name, target) for topic in request.topics for target in topic.partitions]
-        refusals, records = yield from judged(turn, targets, judge, reads_partitions=True)
+        refusals, records = yield from validated(turn, targets, validator, reads_partitions=True)
         turn.write(records)
         outcomes = iter(refusals)
         responses = []
@@ -75,7 +75,7 @@ def alter_partition_reassignments(
     return in_parts(ctx, move)
 
 
-def _answer(number: int, refusal: Refusal | None) -> ReassignablePartitionResponse:
+def _answer(number: int, refusal: Rejection | None) -> ReassignablePartitionResponse:
     if refusal is None:
         return ReassignablePartitionResponse(number, 0, None)
     return ReassignablePartitionResponse(number, refusal.code.value, refusal.message)

@@ -118,7 +118,7 @@ class Release(NamedTuple):
         return self >= (3, 9)
 
     @property
-    def refuses_non_voters(self) -> bool:
+    def rejects_non_voters(self) -> bool:
         """Whether Vote, BeginQuorumEpoch and EndQuorumEpoch from a node that is no voter get an error.
 
         With dynamic quorums they are processed: the log may name that node as a voter further on.

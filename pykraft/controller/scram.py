@@ -14,7 +14,7 @@ from itertools import chain
 from typing import Final, TypeAlias
 
 from pykraft.controller.errors import ApiError, check_record_limit
-from pykraft.controller.parts import ANSWERED_US, Parts, Records, Turn, in_parts, judged
+from pykraft.controller.parts import ANSWERED_US, Parts, Records, TimeSlice, in_parts, validated
 from pykraft.controller.result import ControllerResult, OperationContext
 from pykraft.image.model import ScramKey
 from pykraft.protocol.errors import ErrorCode
@@ -60,13 +60,13 @@ def alter_user_scram_credentials(
     Raises ApiError POLICY_VIOLATION for too many records.
     """
 
-    def work(turn: Turn) -> Parts[AlterUserScramCredentialsResponseData]:
+    def work(turn: TimeSlice) -> Parts[AlterUserScramCredentialsResponseData]:
         changes: dict[str, list[_Change]] = {}
         for change in chain[_Change](request.deletions, request.upsertions):
             if turn.is_over(ANSWERED_US):
                 yield
             changes.setdefault(change.name, []).append(change)
-        refusals, records = yield from judged(turn, [*changes.values()], lambda ctx: partial(_change, ctx))
+        refusals, records = yield from validated(turn, [*changes.values()], lambda ctx: partial(_change, ctx))
         check_record_limit(records)
         turn.write(records)
         done: list[AlterUserScramCredentialsResult] = []

@@ -23,7 +23,7 @@ from pykraft.controller.errors import (
 )
 from pykraft.controller.mutation_quotas import UNBOUNDED, MutationQuota
 from pykraft.controller.partitions import NewPartitions
-from pykraft.controller.parts import ANSWERED_US, JUDGED_US, Parts, Records, Turn, in_parts, judged
+from pykraft.controller.parts import ANSWERED_US, JUDGED_US, Parts, Records, TimeSlice, in_parts, validated
 from pykraft.controller.placement import check_manual_assignment
 from pykraft.controller.result import ControllerResult, OperationContext
 from pykraft.controller.topic_names import topic_name_problem
@@ -97,7 +97,7 @@ def create_topics(
     _check_partition_count(ctx, request)
     created: dict[str, CreatableTopicResult] = {}
 
-    def judge(ctx: OperationContext) -> Callable[[CreatableTopic], Records]:
+    def validator(ctx: OperationContext) -> Callable[[CreatableTopic], Records]:
         names = _TopicNames(ctx.image)
         new_partitions = NewPartitions(ctx)
 
@@ -111,9 +111,9 @@ def create_topics(
     def admit(ctx: OperationContext, topic: CreatableTopic, records: Records) -> None:
         quota.record(created[topic.name].num_partitions, ctx.now_ms)
 
-    def work(turn: Turn) -> Parts[CreateTopicsResponseData]:
+    def work(turn: TimeSlice) -> Parts[CreateTopicsResponseData]:
         topics, refused = yield from _permitted(turn, request, authorize)
-        refusals, records = yield from judged(turn, topics, judge, admit=admit)
+        refusals, records = yield from validated(turn, topics, validator, admit=admit)
         if not request.validate_only:
             turn.write(records)
         configs_of = _describer(turn.ctx)
@@ -137,7 +137,7 @@ def create_topics(
 
 
 def _permitted(
-    turn: Turn, request: CreateTopicsRequestData, authorize: Authorize
+    turn: TimeSlice, request: CreateTopicsRequestData, authorize: Authorize
 ) -> Parts[tuple[list[CreatableTopic], list[CreatableTopicResult]]]:
     """The topics that are named once and may be created by the requester, and the answers for the others."""
     may_create_all = authorize(AclOperation.CREATE, AclResourceType.CLUSTER, CLUSTER_NAME)
@@ -307,7 +307,7 @@ def delete_topics(
     def may(operation: AclOperation, name: str) -> bool:
         return may_delete_all or authorize(operation, AclResourceType.TOPIC, name)
 
-    def judge(ctx: OperationContext) -> Callable[[str | Uuid], Records]:
+    def validator(ctx: OperationContext) -> Callable[[str | Uuid], Records]:
         def delete(key: str | Uuid) -> Records:
             found = _to_delete(ctx.image, key, names, ids, may)
             if not isinstance(found, TopicImage):
@@ -327,9 +327,9 @@ def delete_topics(
             answers[key] = _not_deleted(found.name, found.topic_id, error.message, error.code)
             raise
 
-    def work(turn: Turn) -> Parts[DeleteTopicsResponseData]:
+    def work(turn: TimeSlice) -> Parts[DeleteTopicsResponseData]:
         keys = [key for counts in (ids, names) for key, count in counts.items() if count == 1]
-        _, records = yield from judged(turn, keys, judge, admit=admit)
+        _, records = yield from validated(turn, keys, validator, admit=admit)
         turn.write(records)
         responses = [answer for answer in answers.values() if answer is not None]
         for state in request.topics:

@@ -6,7 +6,7 @@ import struct
 from enum import Enum
 from typing import Any, Final
 
-from pykraft.journal.request import decode_answer
+from pykraft.journal.request import decode_response_to
 from pykraft.protocol.frame import encode_response
 from pykraft.protocol.messages.request_header import RequestHeaderData
 
@@ -31,7 +31,7 @@ _FIELDS: Final = {
 
 def corrupt_records(header: RequestHeaderData, answer: bytes, corruption: Corruption) -> bytes | None:
     """The frame of a response to Fetch with the field of its first batch changed; None if it has no records."""
-    response: Any = decode_answer(header, answer)
+    response: Any = decode_response_to(header, answer)
     for topic in response.responses:
         for partition in topic.partitions:
             if partition.records:

@@ -15,8 +15,8 @@ from pykraft.faults.corruption import Corruption, corrupt_records
 from pykraft.faults.errors import FaultError, unknown
 from pykraft.faults.options import FREQUENCY, Delay, description, frequency, take
 from pykraft.faults.rule import Rule, Rules
-from pykraft.gate import UnansweredError
-from pykraft.journal.request import Request, decode_answer_and_version
+from pykraft.gate import NoResponseError
+from pykraft.journal.request import Request, decode_response_to_with_version
 from pykraft.protocol.api import ApiKey, api_name, request_class, response_class
 from pykraft.protocol.errors import ErrorCode, ProtocolError
 from pykraft.protocol.frame import encode_request, encode_response
@@ -231,7 +231,7 @@ async def _apply(rule: RequestRule, request: Request, deliver: Deliver) -> bytes
     action, sent, header = rule.action, request.sent, request.header
     await Delay(action.delay_s, action.hold).wait(rule)
     if action.drop or action.close:
-        raise UnansweredError(closes=action.close)
+        raise NoResponseError(closes=action.close)
     if action.error:
         return await _delivered(deliver, replace(sent, error=action.error))
     if action.respond is not None:
@@ -241,10 +241,10 @@ async def _apply(rule: RequestRule, request: Request, deliver: Deliver) -> bytes
         changed = _call(rule, action.change_request, type(request.message), request.message, request)
         sent = replace(sent, frame=_written(rule, lambda: encode_request(header, changed)))
     if action.truncate is not None and not sent.is_incoming:
-        raise UnansweredError(closes=True, beginning=_with_length(sent.frame)[: action.truncate])
+        raise NoResponseError(closes=True, beginning=_with_length(sent.frame)[: action.truncate])
     answer = request.answer = await _delivered(deliver, sent)
     if action.change is not None:
-        response, version = decode_answer_and_version(header, answer)
+        response, version = decode_response_to_with_version(header, answer)
         changed = _call(rule, action.change, type(response), response, request, response)
         answer = _encoded(rule, request, changed, version)
     if action.corrupt is not None:
@@ -255,7 +255,7 @@ async def _apply(rule: RequestRule, request: Request, deliver: Deliver) -> bytes
         else:
             answer = corrupted
     if action.truncate is not None:
-        raise UnansweredError(closes=True, beginning=_with_length(answer)[: action.truncate])
+        raise NoResponseError(closes=True, beginning=_with_length(answer)[: action.truncate])
     return answer
 
 
@@ -286,7 +286,7 @@ def _written(rule: RequestRule, write: Callable[[], bytes]) -> bytes:
         return write()
     except ProtocolError as error:
         rule.fail(error)
-        raise UnansweredError(closes=True) from error
+        raise NoResponseError(closes=True) from error
 
 
 def _call(
@@ -304,5 +304,5 @@ def _call(
             raise TypeError(f"{rule.description}: {name} must return a {wanted.__name__}, not {result!r}")
     except Exception as error:
         rule.fail(error)
-        raise UnansweredError(closes=True) from error
+        raise NoResponseError(closes=True) from error
     return result

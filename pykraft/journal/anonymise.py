@@ -12,7 +12,7 @@ from typing import Any, Final
 
 import msgspec
 
-from pykraft.journal.request import Request, decode_answer_and_version
+from pykraft.journal.request import Request, decode_response_to_with_version
 from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.frame import decode_request, encode_request, encode_response
 from pykraft.protocol.layout import layout
@@ -71,7 +71,7 @@ class _Names:
 
     def answer(self, request: Request, frame: bytes) -> bytes:
         try:
-            body, version = decode_answer_and_version(request.header, frame)
+            body, version = decode_response_to_with_version(request.header, frame)
             key, correlation_id = request.header.request_api_key, request.header.correlation_id
             return encode_response(key, version, correlation_id, self._struct(body))
         except ProtocolError:

@@ -14,7 +14,7 @@ from typing import Any, Final, NamedTuple, Self
 import trio
 
 from pykraft.journal.compare import GIVEN_UP, comparable, differences
-from pykraft.journal.request import Request, decode_answer
+from pykraft.journal.request import Request, decode_response_to
 from pykraft.log.batch import iter_headers
 from pykraft.log.errors import LogError
 from pykraft.protocol.api import ApiKey
@@ -231,7 +231,7 @@ class Replay:
         if answer is None:
             return [] if request.answer is None else ["no response: the connection closed or the request timed out"]
         try:
-            answered: Any = decode_answer(request.header, answer)
+            answered: Any = decode_response_to(request.header, answer)
         except ProtocolError as error:
             return [f"the new response cannot be decoded: {error}"]
         if isinstance(answered, FetchResponseData):

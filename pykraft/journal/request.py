@@ -81,7 +81,7 @@ class Request(msgspec.Struct, eq=False, dict=True):
         """The decoded response, None while there is none. Raises ProtocolError."""
         if self.answer is None:
             return None
-        return decode_answer(self.header, self.answer)
+        return decode_response_to(self.header, self.answer)
 
     @cached_property
     def broker(self) -> int | None:
@@ -119,12 +119,12 @@ def _named_broker(message: Any) -> int | None:
     return named if named >= 0 else None
 
 
-def decode_answer(header: RequestHeaderData, frame: bytes) -> Message:
+def decode_response_to(header: RequestHeaderData, frame: bytes) -> Message:
     """The response to a request with this header. Raises ProtocolError."""
-    return decode_answer_and_version(header, frame)[0]
+    return decode_response_to_with_version(header, frame)[0]
 
 
-def decode_answer_and_version(header: RequestHeaderData, frame: bytes) -> tuple[Message, int]:
+def decode_response_to_with_version(header: RequestHeaderData, frame: bytes) -> tuple[Message, int]:
     """The response to a request with this header, and its version. Raises ProtocolError."""
     key, version = header.request_api_key, header.request_api_version
     try:

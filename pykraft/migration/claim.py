@@ -119,7 +119,7 @@ _RACES = {
 }
 
 
-def judge_claim(
+def claim_result(
     attempt: ClaimAttempt, results: Sequence[OpResult], state: ZkMigrationLeadershipState
 ) -> ZkMigrationLeadershipState | ClaimRefusal:
     """The state after the claim, or the race that it lost. Raises RequestFailedError for any other refusal."""

@@ -133,10 +133,10 @@ class Rejected(msgspec.Struct, frozen=True):
     code: ZkCode
 
 
-Judgement = Applied | LostClaim | MigrationChanged | Rejected
+TransactionResult = Applied | LostClaim | MigrationChanged | Rejected
 
 
-def judge(results: Sequence[OpResult]) -> Judgement:
+def transaction_result(results: Sequence[OpResult]) -> TransactionResult:
     """What the results of a fenced transaction mean."""
     index = failed_index(results)
     if index is None:

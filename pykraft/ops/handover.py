@@ -16,7 +16,7 @@ import trio
 from msgspec.structs import replace
 
 from pykraft.client.metadata_log import read_image
-from pykraft.client.quorum import CONTROLLERS, AskError, connected_to_leader
+from pykraft.client.quorum import CONTROLLERS, NodeRequestError, connected_to_leader
 from pykraft.controller.registration import static_quorum_brokers
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.metadata_version import FEATURE_NAME
@@ -210,7 +210,7 @@ def _ids(node_ids: Iterable[int]) -> str:
 
 
 async def read_facts(controllers: Sequence[str], security: ClientSecurity | None = None) -> ClusterFacts:
-    """Read the cluster state from the leader among `controllers`, each HOST:PORT. Raises AskError."""
+    """Read the cluster state from the leader among `controllers`, each HOST:PORT. Raises NodeRequestError."""
     async with connected_to_leader(controllers, TIMEOUT_S, security) as (leader, quorum):
         described = await leader.ask(describe_quorum(), DescribeQuorumResponseData)
         cluster = await leader.ask(DescribeClusterRequestData(endpoint_type=CONTROLLERS), DescribeClusterResponseData)
@@ -228,7 +228,7 @@ async def hand_over(
     security: ClientSecurity | None = None,
     command_config: Path | None = None,
 ) -> tuple[ClusterFacts, Step]:
-    """Return the cluster state and the next step. Raises AskError.
+    """Return the cluster state and the next step. Raises NodeRequestError.
 
     With `execute`, add and remove voters until the handover is done or needs the operator, and `report` each step.
     """
@@ -236,7 +236,7 @@ async def hand_over(
     while True:
         try:
             facts = replace(await read_facts(known, security), command_config=command_config)
-        except AskError:
+        except NodeRequestError:
             if not reported or trio.current_time() - last_read_s > ELECTION_TIMEOUT_S:
                 raise
         else:
@@ -256,6 +256,6 @@ async def _send(controllers: Sequence[str], request: VoterChange, security: Clie
     try:
         async with connected_to_leader(controllers, TIMEOUT_S, security) as (leader, _):
             response: Any = await leader.ask(request, response_class(request.API_KEY))
-    except AskError as error:
+    except NodeRequestError as error:
         return str(error)
     return f"{error_name(response.error_code)}: {response.error_message}" if response.error_code else None

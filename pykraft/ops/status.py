@@ -74,7 +74,7 @@ class StageState(StrEnum):
     UNKNOWN = "unknown"
 
 
-class Stage(msgspec.Struct, frozen=True):
+class StageStatus(msgspec.Struct, frozen=True):
     """The status of one stage. `detail` gives the reason for its state, `steps` the operator's next actions."""
 
     stage: StageName
@@ -134,16 +134,16 @@ def is_written_to_zookeeper(record: Message) -> bool:
     return isinstance(record, _WRITTEN_TO_ZOOKEEPER)
 
 
-def stages(facts: StatusFacts, if_unknown: str = "") -> list[Stage]:
+def stages(facts: StatusFacts, if_unknown: str = "") -> list[StageStatus]:
     """Return every stage, in order. `if_unknown` is appended to the detail of a stage whose state is unknown."""
     checks = (_quorum, _controllers, _brokers, _reassignments, _copy, _dual_write, _kraft_brokers, _finalized)
     return [
-        Stage(name, state, detail + if_unknown if state is StageState.UNKNOWN else detail, steps)
+        StageStatus(name, state, detail + if_unknown if state is StageState.UNKNOWN else detail, steps)
         for name, (state, detail, steps) in zip(StageName, (check(facts) for check in checks), strict=True)
     ]
 
 
-def verdict(found: Sequence[Stage]) -> str:
+def verdict(found: Sequence[StageStatus]) -> str:
     """`complete`, `blocked`, `unknown` or `on track`: the first of them that applies."""
     states = {stage.state for stage in found}
     if found[-1].state is StageState.DONE:

@@ -29,7 +29,7 @@ class LeadersLog:
         self._for_zookeeper: list[int] = []
 
     async def read(self) -> tuple[QuorumFacts, MetadataImage]:
-        """Return the quorum's state and the committed image, which later reads update. Raises AskError."""
+        """Return the quorum's state and the committed image, which later reads update. Raises NodeRequestError."""
         reader, self._reader = self._reader, None  # After an error, start over: the quorum may have been replaced.
         async with connected_to_leader(self._controllers, CONTROLLER_TIMEOUT_S, self._security) as (node, quorum):
             if reader is None or quorum.high_watermark < reader.next_offset:
@@ -50,7 +50,7 @@ class LeadersLog:
 
 
 async def leaders_image(controllers: Sequence[str], security: ClientSecurity | None = None) -> MetadataImage:
-    """Read the committed image from the leader among `controllers`, each HOST:PORT. Raises AskError."""
+    """Read the committed image from the leader among `controllers`, each HOST:PORT. Raises NodeRequestError."""
     return (await LeadersLog(controllers, security).read())[1]
 
 
@@ -63,7 +63,7 @@ async def status_facts(
 ) -> StatusFacts:
     """Read the state of the quorum from `log`, and the state of ZooKeeper if there is a `port`.
 
-    `expected` and `lag_max` are copied to the result. Raises AskError, ZnodeError, ZooKeeperError.
+    `expected` and `lag_max` are copied to the result. Raises NodeRequestError, ZnodeError, ZooKeeperError.
     """
     quorum, image = await log.read()
     facts = None

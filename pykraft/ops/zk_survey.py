@@ -10,7 +10,7 @@ from typing import Final, TypeAlias
 
 import trio
 
-from pykraft.client.quorum import AskError, connected
+from pykraft.client.quorum import NodeRequestError, connected
 from pykraft.client.zk_reader import children, read_assigned, read_contents, scram_users, state_from
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.migration.operations import ZkOperation
@@ -149,7 +149,7 @@ async def _query_brokers(
             async with connected(address, timeout_s) as connection:
                 if not connection.zk_migration_ready:
                     not_ready.append(id_)
-        except AskError as error:
+        except NodeRequestError as error:
             silent[id_] = str(error)
 
     async with trio.open_nursery() as nursery:

@@ -16,7 +16,7 @@ class QuorumConfig(msgspec.Struct, frozen=True):
     they are configured; `bootstrap` are further addresses for finding the leader. `recorded` are the voters in the log
     at kraft.version 1, where they are identified by their directory ids too; they replace the configured ones.
 
-    With `refuses_non_voters`, Vote, BeginQuorumEpoch and EndQuorumEpoch from non-voters get INCONSISTENT_VOTER_SET, as
+    With `rejects_non_voters`, Vote, BeginQuorumEpoch and EndQuorumEpoch from non-voters get INCONSISTENT_VOTER_SET, as
     in Kafka 3.4 to 3.8; 3.9 accepts them. With `pre_votes`, as in Kafka since 4.0, a node holds a pre-vote before
     it starts an epoch (KIP-996).
     """
@@ -32,7 +32,7 @@ class QuorumConfig(msgspec.Struct, frozen=True):
     election_backoff_max_ms: int = 1000
     request_timeout_ms: int = 2000
     retry_backoff_ms: int = 20
-    refuses_non_voters: bool = False
+    rejects_non_voters: bool = False
     pre_votes: bool = False
     recorded: tuple[RecordedVoters, ...] = ()
     bootstrap: tuple[Endpoint, ...] = ()

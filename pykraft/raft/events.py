@@ -82,11 +82,11 @@ class ResponseReceived(msgspec.Struct, frozen=True):
 
 
 class RequestFailed(msgspec.Struct, frozen=True):
-    """A request of `SendRequest` got no response: the connection was lost or, with `is_unknown`, the release of
+    """A request of `SendRequest` got no response: the connection was lost or, with `is_unsupported`, the release of
     the other node does not support the request."""
 
     request_id: int
-    is_unknown: bool = False
+    is_unsupported: bool = False
 
 
 class ResignRequested(msgspec.Struct, frozen=True):

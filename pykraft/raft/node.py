@@ -232,9 +232,9 @@ class RaftNode:
             case events.ResponseReceived(request_id, response):
                 if (node_id := self._requests.on_completed(request_id)) is not None:
                     self._on_response(node_id, response)
-            case events.RequestFailed(request_id, is_unknown):
+            case events.RequestFailed(request_id, is_unsupported):
                 if (node_id := self._requests.on_completed(request_id)) is not None:
-                    self._on_request_failed(node_id, is_unsupported=is_unknown)
+                    self._on_request_failed(node_id, is_unsupported=is_unsupported)
             case events.RequestDropped(token) if isinstance(state, LeaderState):
                 state.parked.pop(token, None)
             case events.Started():
@@ -827,7 +827,7 @@ class RaftNode:
             return ErrorCode.FENCED_LEADER_EPOCH
         if remote_id < 0:
             return ErrorCode.INVALID_REQUEST
-        if self._config.refuses_non_voters and self.voters.get(remote_id) is None:
+        if self._config.rejects_non_voters and self.voters.get(remote_id) is None:
             return ErrorCode.INCONSISTENT_VOTER_SET
         if epoch > self.epoch:
             if not self.has_others and not self._history.names_others(self._me.id):
@@ -853,7 +853,7 @@ class RaftNode:
         log_epoch_max = partition.candidate_epoch if partition.pre_vote else partition.candidate_epoch - 1
         if partition.last_offset >= 0 and 0 <= partition.last_offset_epoch <= log_epoch_max:
             error = self._voter_only_error(partition.candidate_id, partition.candidate_epoch)
-        if error is ErrorCode.INCONSISTENT_VOTER_SET and not self._config.refuses_non_voters:
+        if error is ErrorCode.INCONSISTENT_VOTER_SET and not self._config.rejects_non_voters:
             # Kafka 3.9 and later have no error for a vote that is not granted.
             return responses.vote(self._leader(event, 1), ErrorCode.NONE)
         if error is not ErrorCode.NONE:

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from pykraft.scenarios.scenario import Scenario, Stage
+from pykraft.scenarios.scenario import Scenario, ScenarioRun
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.port import ANY_VERSION, SetData
 
 
-def run(stage: Stage) -> None:
+def run(stage: ScenarioRun) -> None:
     with stage.controller() as c, stage.brokers(c):
         stage.migrated(c)
         stage.expect_equal(c)
@@ -29,5 +29,5 @@ SCENARIO = Scenario(
     kafka="Configs, quotas, ACLs and users reached only one of the two, through a dozen bugs and tools that still"
     " write to ZooKeeper (KAFKA-15552, KAFKA-16411, KAFKA-14801).",
     ends="Run `pykraft zk diff` before a rollback, with any controller. A controller failover repairs ZooKeeper.",
-    play=run,
+    run=run,
 )

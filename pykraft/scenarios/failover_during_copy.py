@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import Literal, TypeAlias
 
-from pykraft.scenarios.scenario import TIMEOUT_S, Scenario, Stage
+from pykraft.scenarios.scenario import TIMEOUT_S, Scenario, ScenarioRun
 
 Point: TypeAlias = Literal["fsync", "zookeeper-write"]
 
 
-def run(stage: Stage) -> None:
+def run(stage: ScenarioRun) -> None:
     with stage.controller() as c, stage.brokers(c):
         points: tuple[tuple[str, Point], ...] = (("ZK_MIGRATION", "fsync"), ("SYNC_KRAFT_TO_ZK", "zookeeper-write"))
         for state, point in points:
@@ -31,5 +31,5 @@ SCENARIO = Scenario(
     " inactive, or changes are lost (KAFKA-16171, KAFKA-16667, KAFKA-17506).",
     ends="The copy is a transaction, which the next active controller aborts and repeats. Every write to ZooKeeper"
     " checks the controller epoch, which fences the old controller.",
-    play=run,
+    run=run,
 )

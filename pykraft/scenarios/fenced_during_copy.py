@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from pykraft.scenarios.scenario import TIMEOUT_S, Scenario, Stage
+from pykraft.scenarios.scenario import TIMEOUT_S, Scenario, ScenarioRun
 
 SESSION_TIMEOUT_MS = 1_000
 
 
-def run(stage: Stage) -> None:
+def run(stage: ScenarioRun) -> None:
     with stage.controller(broker_session_timeout_ms=SESSION_TIMEOUT_MS) as c:
         stalled = c.on("BrokerHeartbeat", hold=True, nth=8, times=None, optional=True)
         with stage.brokers(c):
@@ -27,5 +27,5 @@ SCENARIO = Scenario(
     " session timeout, and every broker is fenced at once (KAFKA-15441, KAFKA-16007).",
     ends="pykraft responds to heartbeats between the batches of a copy; here a fault rule injects the delay. With"
     " Kafka's controller, raise broker.session.timeout.ms for the migration.",
-    play=run,
+    run=run,
 )

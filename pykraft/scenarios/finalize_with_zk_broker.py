@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from pykraft.ops.status import finalize_gates
-from pykraft.scenarios.scenario import Scenario, Stage
+from pykraft.scenarios.scenario import Scenario, ScenarioRun
 
 
-def run(stage: Stage) -> None:
+def run(stage: ScenarioRun) -> None:
     with stage.controller() as c, stage.brokers(c):
         stage.migrated(c)
         gates = c.read(finalize_gates)
@@ -20,5 +20,5 @@ SCENARIO = Scenario(
     kafka="Nothing stops an operator from finalizing too early, which cannot be rolled back. Brokers that are still in"
     " ZooKeeper mode are cut off from the cluster (KAFKA-20960, strimzi#12785).",
     ends="Restart the named brokers in KRaft mode, then finalize.",
-    play=run,
+    run=run,
 )

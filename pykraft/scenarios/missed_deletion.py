@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from pykraft.journal.request import Request
-from pykraft.scenarios.scenario import TIMEOUT_S, Scenario, Stage
+from pykraft.scenarios.scenario import TIMEOUT_S, Scenario, ScenarioRun
 
 
-def run(stage: Stage) -> None:
+def run(stage: ScenarioRun) -> None:
     with stage.controller() as c, stage.brokers(c):
         stage.migrated(c)
         lost = c.on("StopReplica", broker=0, close=True)
@@ -28,5 +28,5 @@ SCENARIO = Scenario(
     kafka="Brokers in ZooKeeper mode receive incremental updates. A deletion that an offline broker misses leaves"
     " stray replicas on its disk, or is applied later (KAFKA-15605, KAFKA-16180).",
     ends="The controller resends a request until it gets a response, and sends full metadata to a broker that returns.",
-    play=run,
+    run=run,
 )

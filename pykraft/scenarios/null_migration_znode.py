@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from pykraft.scenarios.scenario import TIMEOUT_S, Scenario, Stage
+from pykraft.scenarios.scenario import TIMEOUT_S, Scenario, ScenarioRun
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.port import Create
 
 
-def run(stage: Stage) -> None:
+def run(stage: ScenarioRun) -> None:
     stage.change_zookeeper(
         "runs zookeeper-security-migration, which creates an empty /migration", Create(paths.MIGRATION)
     )
@@ -26,5 +26,5 @@ SCENARIO = Scenario(
     " errors were treated as fatal (KAFKA-19480, KAFKA-16563).",
     ends="Delete the empty znode, with any controller. After a lost response, pykraft reads back the outcome and"
     " retries if needed.",
-    play=run,
+    run=run,
 )

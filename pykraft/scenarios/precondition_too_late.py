@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from pykraft.scenarios.scenario import Scenario, Stage
+from pykraft.scenarios.scenario import Scenario, ScenarioRun
 from pykraft.testing import SimulatedBrokerError, simulated_brokers
 
 
-def run(stage: Stage) -> None:
+def run(stage: ScenarioRun) -> None:
     with stage.controller() as c:
         stage.tell("operator", "restarts broker 0 with process.roles=broker, which belongs to a later stage")
         try:
@@ -23,6 +23,6 @@ SCENARIO = Scenario(
     kafka="Each side checks its own configuration only. A broker that is restarted in KRaft mode too soon, or without"
     " the migration settings, fails minutes later with an unrelated error (KAFKA-16468, KAFKA-17790).",
     ends="`pykraft migration preflight` compares the files of all nodes before the first restart.",
-    play=run,
+    run=run,
     only_simulated="a real broker takes a minute to fail",
 )

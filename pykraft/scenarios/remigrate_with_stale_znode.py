@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from pykraft.scenarios.scenario import Scenario, Stage
+from pykraft.scenarios.scenario import Scenario, ScenarioRun
 
 
-def run(stage: Stage) -> None:
+def run(stage: ScenarioRun) -> None:
     with stage.controller() as c, stage.brokers(c):
         stage.migrated(c)
     stage.tell("operator", "rolls back: stops the controller, and returns the brokers to ZooKeeper mode")
@@ -23,5 +23,5 @@ SCENARIO = Scenario(
     kafka="The znode /migration remains from the first attempt. A new controller trusts it, skips the copy, and"
     " deletes from ZooKeeper everything that its empty log lacks (KAFKA-17146, strimzi#11262).",
     ends="After a rollback delete /migration, and give the controller an empty data directory.",
-    play=run,
+    run=run,
 )

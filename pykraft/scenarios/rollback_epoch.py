@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from pykraft.scenarios.scenario import Scenario, Stage
+from pykraft.scenarios.scenario import Scenario, ScenarioRun
 from pykraft.zookeeper import paths
 
 
-def run(stage: Stage) -> None:
+def run(stage: ScenarioRun) -> None:
     with stage.controller() as c, stage.brokers(c):
         stage.migrated(c)
         before = c.wait_request("UpdateMetadata", broker=0).message.controller_epoch
@@ -31,5 +31,5 @@ SCENARIO = Scenario(
     " next ZooKeeper-mode controller has a stale epoch, and partitions stay offline (KAFKA-16101, KAFKA-15311).",
     ends="pykraft keeps /controller_epoch ahead of the epochs that it sends. Delete /controller soon after stopping the"
     " controllers: until then the cluster has no controller.",
-    play=run,
+    run=run,
 )

@@ -43,17 +43,17 @@ class ScenarioError(PykraftError):
 @dataclass(frozen=True, slots=True)
 class Scenario:
     """`title` names the failure. `kafka` describes the behaviour of Apache Kafka's controller, with issue ids, and
-    `ends` the fix. `play` runs the scenario. `only_simulated` says why real brokers cannot be used."""
+    `ends` the fix. `run` runs the scenario. `only_simulated` says why real brokers cannot be used."""
 
     title: str
     kafka: str
     ends: str
-    play: Callable[[Stage], None]
+    run: Callable[[ScenarioRun], None]
     only_simulated: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
-class Step:
+class ScenarioStep:
     """One line of a scenario's output: the seconds since the start, the actor, and the action."""
 
     time_s: float
@@ -61,20 +61,20 @@ class Step:
     what: str
 
 
-class Stage:
+class ScenarioRun:
     """A cluster in ZooKeeper mode that is to be migrated, with topics. `show` gets each step.
 
     Brokers and ZooKeeper are simulated, unless there is a `cluster` of real ones.
     """
 
-    def __init__(self, show: Callable[[Step], None], cluster: RealCluster | None = None) -> None:
+    def __init__(self, show: Callable[[ScenarioStep], None], cluster: RealCluster | None = None) -> None:
         self._cluster = cluster or SimulatedCluster()
         self._show = show
         self._begun_s = time.monotonic()
 
     def tell(self, who: str, what: str) -> None:
         """Show a step."""
-        self._show(Step(time.monotonic() - self._begun_s, who, what))
+        self._show(ScenarioStep(time.monotonic() - self._begun_s, who, what))
 
     @contextmanager
     def controller(self, **options: Any) -> Iterator[Controller]:

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from pykraft.scenarios.scenario import TIMEOUT_S, Scenario, Stage
+from pykraft.scenarios.scenario import TIMEOUT_S, Scenario, ScenarioRun
 
 
-def run(stage: Stage) -> None:
+def run(stage: ScenarioRun) -> None:
     with stage.controller() as c, stage.brokers(c, (0,)):
         c.wait(lambda image: 0 in image.brokers and not image.brokers[0].fenced, TIMEOUT_S)
         last = [event for event in c.events if event["event"] == "migration_waiting"][-1]
@@ -20,5 +20,5 @@ SCENARIO = Scenario(
     kafka="One broker without the migration settings blocks the migration. The controller logs that it is"
     " waiting, but not always for which broker (KAFKA-14909, strimzi#12929).",
     ends="`pykraft migration status` names the broker and the settings that it lacks, with any controller.",
-    play=run,
+    run=run,
 )

@@ -15,7 +15,7 @@ import msgspec
 from pykraft.controller.errors import ApiError
 from pykraft.controller.result import Requester
 from pykraft.errors import PykraftError
-from pykraft.gate import UnansweredError
+from pykraft.gate import NoResponseError
 from pykraft.protocol.api import ApiKey, request_class
 from pykraft.protocol.errors import DecodeError, EncodeError, ErrorCode, ProtocolError, UnsupportedVersionError
 from pykraft.protocol.frame import decode_request_header, encode_response
@@ -185,7 +185,7 @@ async def handle_decoded(
     except ApiError as error:
         code = error.code
         rejected = RequestError(error.code, error.message)
-    except (BadRequestError, UnansweredError):
+    except (BadRequestError, NoResponseError):
         raise
     except Exception:
         log.exception("Unexpected error handling request %s from %s", context.api_key.name, context.requester)
@@ -213,7 +213,7 @@ def _injected(error: ErrorCode) -> str:
     return f"{error.name} was injected by a fault rule."
 
 
-def refusal(request: KafkaRequest) -> bytes:
+def error_response(request: KafkaRequest) -> bytes:
     """Return the response to a request that a proxy rejects with its `error`. Raises BadRequestError."""
     header, position = request_header(request.frame)
     key, version = ApiKey(header.request_api_key), header.request_api_version

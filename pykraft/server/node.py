@@ -48,7 +48,7 @@ from pykraft.server.services import Services
 from pykraft.server.settings import WILDCARD_HOSTS, FurtherListener, NodeSettings
 from pykraft.server.snapshots import Snapshots
 from pykraft.server.storage import GrownImage, Storage, open_storage, replay
-from pykraft.server.unsent import UnsentAnswers
+from pykraft.server.unsent import UnsentResponses
 from pykraft.server.writer import Writer
 
 if TYPE_CHECKING:
@@ -91,7 +91,7 @@ class Node:
         rng: Random,
         emit: Emit,
         gate: Gate,
-        unsent: UnsentAnswers,
+        unsent: UnsentResponses,
     ) -> None:
         self.log = log
         self._quorum = quorum
@@ -259,7 +259,7 @@ async def run_node(
                 emit = with_ready(emit, metrics=f"{settings.metrics[0]}:{metrics_sockets[0].socket.getsockname()[1]}")
             endpoints = [each.endpoint for each in bound]
             config = replace(config, properties=_own_properties(config, settings, endpoints))
-            now_ms, unsent = wall_clock(), UnsentAnswers()
+            now_ms, unsent = wall_clock(), UnsentResponses()
             send, leader_changes = trio.open_memory_channel[LeaderChanged](LEADER_CHANGES_MAX)
             quorum = _quorum(config, storage, endpoints[0], gate, rng, now_ms, send.send_nowait, unsent)
             node = Node(
@@ -416,7 +416,7 @@ def _quorum(
     rng: Random,
     now_ms: Callable[[], int],
     on_leader_change: Callable[[LeaderChanged], None],
-    unsent: UnsentAnswers,
+    unsent: UnsentResponses,
 ) -> QuorumDriver:
     name = endpoint.name
     own = VoterNode(ReplicaKey(config.node_id, storage.directory_id), {name: (endpoint.host, endpoint.port)})
@@ -439,7 +439,7 @@ def _quorum(
         election_backoff_max_ms=config.controller_quorum_election_backoff_max_ms,
         request_timeout_ms=config.controller_quorum_request_timeout_ms,
         retry_backoff_ms=config.controller_quorum_retry_backoff_ms,
-        refuses_non_voters=config.release.refuses_non_voters,
+        rejects_non_voters=config.release.rejects_non_voters,
         pre_votes=config.release.has_pre_votes,
         recorded=recorded_voters(storage.log, config, own),
         bootstrap=config.bootstrap_addresses if config.joins_quorum else (),

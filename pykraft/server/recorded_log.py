@@ -51,7 +51,7 @@ from pykraft.server.services import (
     RequestContext,
     Services,
 )
-from pykraft.server.unsent import UnsentAnswers
+from pykraft.server.unsent import UnsentResponses
 
 OFFERED: Final = (
     ApiKey.FETCH, ApiKey.API_VERSIONS, ApiKey.FETCH_SNAPSHOT, ApiKey.BROKER_REGISTRATION, ApiKey.BROKER_HEARTBEAT,
@@ -303,7 +303,7 @@ class ReplayServer:
             authorizer=Authorizer(config),
             mutation_quotas=ControllerMutationQuotas(1, 1),
             now_ms=wall_clock(),
-            unsent=UnsentAnswers(),
+            unsent=UnsentResponses(),
             gate=Gate(),
         )
 

@@ -28,7 +28,7 @@ from pykraft.raft import voter_set
 from pykraft.raft.events import RaftRequest, RaftResponse
 from pykraft.server.refusals import Refusals
 from pykraft.server.scheduler import Scheduling
-from pykraft.server.unsent import UnsentAnswers
+from pykraft.server.unsent import UnsentResponses
 
 if TYPE_CHECKING:
     from pykraft.security.login import Login
@@ -154,7 +154,7 @@ class Services(msgspec.Struct, frozen=True):
     authorizer: Authorizer
     mutation_quotas: ControllerMutationQuotas
     now_ms: Callable[[], int]
-    unsent: UnsentAnswers
+    unsent: UnsentResponses
     gate: Gate
     refusals: Refusals | None = None
     features: FinalizedFeatures = msgspec.field(default_factory=FinalizedFeatures)

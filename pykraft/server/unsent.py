@@ -12,7 +12,7 @@ RECORDS_BYTES_MAX: Final = 1024 * 1024
 RECORDS_BYTES_MIN: Final = 64 * 1024
 
 
-class UnsentAnswers:
+class UnsentResponses:
     """Counts the bytes of responses that are being sent. The more there are, the fewer records a new response gets.
 
     So one reader gets RECORDS_BYTES_MAX at a time, and many that do not read their responses take not much more than

@@ -43,7 +43,7 @@ T = TypeVar("T")
 class Controllers(Protocol):
     """Finds the active controller."""
 
-    def ask_active(self) -> Controller | None:
+    def find_active(self) -> Controller | None:
         """Return a controller that believes it is the leader, if there is one."""
 
 
@@ -51,7 +51,7 @@ async def _write(
     controllers: Controllers, operation: Callable[[OperationContext], ControllerResult[T]], *, early: bool = False
 ) -> T | None:
     """Return the active controller's response; None if there is no such controller, or on an error or a timeout."""
-    controller = controllers.ask_active()
+    controller = controllers.find_active()
     if controller is not None:
         with trio.move_on_after(REQUEST_TIMEOUT_S):
             try:
@@ -61,7 +61,7 @@ async def _write(
     return None
 
 
-class Broker:
+class MigratingBroker:
     """A broker in ZooKeeper mode that migrates. Now and then it is silent for a while."""
 
     def __init__(self, broker_id: int, rng: random.Random) -> None:
@@ -108,7 +108,7 @@ class Broker:
         }
 
 
-class Client:
+class TopicClient:
     """Creates and deletes topics, and remembers what was acknowledged."""
 
     def __init__(self, rng: random.Random) -> None:

@@ -24,7 +24,7 @@ from pykraft.server.migration.broker_channels import BrokerConnection
 from pykraft.server.migration.session import Migration
 from pykraft.server.node import LEADER_CHANGES_MAX, Node
 from pykraft.server.quorum.driver import QuorumDriver
-from pykraft.server.unsent import UnsentAnswers
+from pykraft.server.unsent import UnsentResponses
 from pykraft.server.writer import LeadershipLostError
 from pykraft.simulator.disk import Disk, Record
 from pykraft.simulator.invariants import InvariantError, Invariants
@@ -133,7 +133,7 @@ class Controller(Process):
             rng=rng,
             emit=self._emit,
             gate=Gate(),
-            unsent=UnsentAnswers(),
+            unsent=UnsentResponses(),
         )
         assert self._node.migration is not None
         self.writer, self.migration = self._node.writer, self._node.migration.runner

@@ -29,7 +29,7 @@ from pykraft.protocol.messages.controller_registration_response import Controlle
 from pykraft.protocol.record_frame import decode_record
 from pykraft.protocol.records.topic_record import TopicRecord
 from pykraft.server.quorum.voter_connections import VoterUnreachableError
-from pykraft.simulator.brokers import SILENCE_S_MAX, Broker, Client
+from pykraft.simulator.brokers import SILENCE_S_MAX, MigratingBroker, TopicClient
 from pykraft.simulator.controllers import Controller
 from pykraft.simulator.invariants import InvariantError
 from pykraft.simulator.process import Process
@@ -50,7 +50,7 @@ RECOVERY_CHECK_S: Final = 1.0
 ZOOKEEPER_FAULTS: Final = (FaultKind.LOSE_BEFORE_APPLY, FaultKind.LOSE_AFTER_APPLY, FaultKind.EXPIRE)
 
 
-class Migration(Simulation):
+class MigrationSimulation(Simulation):
     """`run` plays one seed to its end."""
 
     def __init__(self, seed: int) -> None:
@@ -64,8 +64,8 @@ class Migration(Simulation):
         """How many writes to ZooKeeper arrive late, when somebody else may have claimed it."""
         self._zookeeper_fault_interval_ms = self._random.choice((0, 500, 3_000))
         self._silence_interval_ms = self._random.choice((0, 3_000))
-        self._brokers = [Broker(each, random.Random(self.new_value())) for each in BROKERS]
-        self._client = Client(random.Random(self.new_value()))
+        self._brokers = [MigratingBroker(each, random.Random(self.new_value())) for each in BROKERS]
+        self._client = TopicClient(random.Random(self.new_value()))
         self._topics = set(TOPICS)
         self._read = 0
         """How many committed records `_topics` is from."""
@@ -158,7 +158,7 @@ class Migration(Simulation):
         if node.process is process:
             self._work(node)
 
-    def ask_active(self) -> Controller | None:
+    def find_active(self) -> Controller | None:
         """One that believes that it leads, if there is any."""
         active = self._active()
         return self._random.choice(active) if active else None
@@ -181,7 +181,7 @@ class Migration(Simulation):
     # -- brokers -------------------------------------------------------------------------------------------------
 
     @asynccontextmanager
-    async def connect(self, host: str, port: int, *details: object) -> AsyncIterator[Broker]:
+    async def connect(self, host: str, port: int, *details: object) -> AsyncIterator[MigratingBroker]:
         """A connection to a broker."""
         await trio.lowlevel.checkpoint()
         yield self._brokers[port]

@@ -29,9 +29,9 @@ def simulation(scenario: str, seed: int) -> Simulation:
     """The story that a seed tells in one of SCENARIOS."""
     if scenario == "quorum":
         return Simulation(seed)
-    from pykraft.simulator.migration import Migration  # it takes much of a server
+    from pykraft.simulator.migration import MigrationSimulation  # it takes much of a server
 
-    return Migration(seed)
+    return MigrationSimulation(seed)
 
 
 def play(scenario: str, seed: int) -> Outcome:

@@ -185,7 +185,7 @@ class Simulation:
             if to.process is None or self._is_cut(process.node_id, to.id):
                 self._carry(to.id, process, RequestFailed(effect.request_id))
             elif is_pre_vote(effect.request) and not to.pre_votes:
-                self._carry(to.id, process, RequestFailed(effect.request_id, is_unknown=True))
+                self._carry(to.id, process, RequestFailed(effect.request_id, is_unsupported=True))
             else:
                 to.process.ask(effect.request, answered)
                 self._work(to)

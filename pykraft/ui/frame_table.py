@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from pykraft.journal.request import Request, decode_answer_and_version
+from pykraft.journal.request import Request, decode_response_to_with_version
 from pykraft.protocol.errors import ProtocolError, error_name
 from pykraft.protocol.fields import FieldBytes, FrameFields, request_fields, response_fields
 from pykraft.protocol.message import AnyStruct
@@ -35,7 +35,7 @@ def frame_tables(request: Request) -> Iterator[Element]:
 
 def _answer_version(request: Request) -> int:
     try:
-        return decode_answer_and_version(request.header, request.answer or b"")[1]
+        return decode_response_to_with_version(request.header, request.answer or b"")[1]
     except ProtocolError:
         return request.version
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from pykraft.image.metadata_image import MetadataImage
-from pykraft.ops.status import Stage, StageName, StageState, StatusFacts, stages, verdict
+from pykraft.ops.status import StageName, StageState, StageStatus, StatusFacts, stages, verdict
 from pykraft.ui.elements import Element, Node, e, shortened
 from pykraft.ui.lanes import clock
 from pykraft.ui.present import Lag, Present, ZooKeeperView
@@ -39,7 +39,7 @@ def migration(image: MetadataImage, elections: Sequence[Election], present: Pres
         yield from _compared(present.zookeeper)
 
 
-def _stages(image: MetadataImage, elections: Sequence[Election], present: Present | None) -> list[Stage]:
+def _stages(image: MetadataImage, elections: Sequence[Election], present: Present | None) -> list[StageStatus]:
     quorum = None if present is None else present.quorum
     zookeeper = None if present is None or present.zookeeper is None else present.zookeeper.facts
     if quorum is not None:
@@ -59,7 +59,7 @@ def _stages(image: MetadataImage, elections: Sequence[Election], present: Presen
     return [stage for stage in stages(facts) if stage.stage is not StageName.QUORUM]
 
 
-def _stage(stage: Stage) -> Element:
+def _stage(stage: StageStatus) -> Element:
     lines = [e("li", e("code", text.strip()) if text.startswith(" ") else text) for text in stage.steps]
     steps = e("ul", *lines) if lines else None
     state = e("span", stage.state, class_=_TONES.get(stage.state))

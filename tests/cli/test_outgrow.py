@@ -10,7 +10,7 @@ import pytest
 import trio
 
 from pykraft.cli.main import main
-from pykraft.client.quorum import AskError
+from pykraft.client.quorum import NodeRequestError
 from pykraft.ops import handover as outgrow
 from pykraft.ops.handover import ClusterFacts, Turn, next_step, read_facts
 from pykraft.protocol.messages.broker_registration_request import Feature
@@ -51,7 +51,7 @@ def test_a_cluster_is_handed_over(monkeypatch: pytest.MonkeyPatch, capsys: pytes
 
             async def look(controllers: list[str], security: None) -> ClusterFacts:
                 if next(has_no_leader, False):
-                    raise AskError("no leader of the quorum was found")
+                    raise NodeRequestError("no leader of the quorum was found")
                 return await read_facts(controllers)
 
             monkeypatch.setattr(outgrow, "read_facts", look)

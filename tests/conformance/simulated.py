@@ -16,7 +16,7 @@ from pykraft.fakes.zookeeper.fake import FakeZooKeeper
 from pykraft.faults.kinds import ON
 from pykraft.faults.requests import RequestFaults, request_rule
 from pykraft.faults.rule import Rules
-from pykraft.gate import Gate, UnansweredError
+from pykraft.gate import Gate, NoResponseError
 from pykraft.journal.request import Request
 from pykraft.lab.ports import is_open
 from pykraft.protocol.uuids import random_uuid
@@ -140,7 +140,7 @@ class _GivesUp:
         if self._has_failed or (self._waiting and not self._after):
             self._has_failed = True
             self._unanswered += 1
-            raise UnansweredError(closes=False)
+            raise NoResponseError(closes=False)
         self._waiting += 1
         try:
             request.answer = await deliver(message)

@@ -216,7 +216,7 @@ def test_c35_a_copy_from_zookeeper_that_was_not_finished_is_taken_back_and_not_f
     [
         (V.IBP_3_6_IV0, True, [], "3.6-IV0 cannot begin a migration"),
         (V.IBP_3_2_IV0, False, [], "cannot begin with metadata.version 3.2-IV0"),
-        (LATEST, True, [level(LATEST)], "born in KRaft mode"),
+        (LATEST, True, [level(LATEST)], "created in KRaft mode"),
         (LATEST, True, [level(V.IBP_3_3_IV3)], "needs metadata.version 3.4-IV0, the log has 3.3-IV3"),
         (LATEST, False, [level(V.IBP_3_6_IV0), BeginTransactionRecord(name="x")], "no transactions to abort it"),
         (V.IBP_3_6_IV0, False, [BEGIN], "no transactions to abort it"),

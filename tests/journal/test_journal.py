@@ -6,7 +6,7 @@ import pytest
 import trio
 import trio.testing
 
-from pykraft.gate import Gate, UnansweredError
+from pykraft.gate import Gate, NoResponseError
 from pykraft.journal import journal as module
 from pykraft.journal.journal import Journal
 from pykraft.protocol.frame import encode_request, encode_response
@@ -83,12 +83,12 @@ async def test_requests_without_an_answer() -> None:
     gate = Gate(journal)
 
     async def drop(request: KafkaRequest) -> bytes:
-        raise UnansweredError(closes=True)
+        raise NoResponseError(closes=True)
 
     async def wait_forever(request: KafkaRequest) -> bytes:
         await trio.sleep_forever()
 
-    with pytest.raises(UnansweredError):
+    with pytest.raises(NoResponseError):
         await gate.pass_on(HEARTBEAT, drop)
     with trio.move_on_after(0):
         await gate.pass_on(HEARTBEAT, wait_forever)

@@ -12,7 +12,7 @@ from typing import Final
 
 import trio
 
-from pykraft.client.quorum import AskError
+from pykraft.client.quorum import NodeRequestError
 from pykraft.lab.cluster import HOST, Lab, Node, new_cluster_id
 from pykraft.lab.facts import read_tree
 from pykraft.lab.quorum import Quorum
@@ -52,7 +52,7 @@ def facts_when(controllers: list[str], what: str, holds: Callable[[ClusterFacts]
     def look() -> bool:
         try:
             seen[:] = [trio.run(read_facts, controllers)]
-        except AskError:
+        except NodeRequestError:
             return False
         return holds(seen[0])
 

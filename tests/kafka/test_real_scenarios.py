@@ -5,14 +5,14 @@ from __future__ import annotations
 import pytest
 
 from pykraft.scenarios.cluster import real_cluster
-from pykraft.scenarios.scenario import Stage, Step, scenarios
+from pykraft.scenarios.scenario import ScenarioRun, ScenarioStep, scenarios
 from tests.kafka.own_process import NIGHTLY
 
 
 @pytest.mark.skipif(not NIGHTLY, reason="three JVMs for each scenario: PYKRAFT_PROFILE=nightly")
 @pytest.mark.parametrize("name", [name for name, each in scenarios().items() if each.only_simulated is None])
 def test_it_ends_well_with_real_brokers(name: str, kafka_class_path: str) -> None:
-    steps: list[Step] = []
+    steps: list[ScenarioStep] = []
     with real_cluster("3.9.1") as cluster:
-        scenarios()[name].play(Stage(steps.append, cluster))
+        scenarios()[name].run(ScenarioRun(steps.append, cluster))
     assert len(steps) > 2

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 import pytest
 
 from pykraft.fakes.zookeeper.fake import FakeZooKeeper, Fault, FaultKind, On
-from pykraft.migration.claim import AlreadyClaimed, ClaimAttempt, ClaimRefusal, judge_claim, plan_claim
+from pykraft.migration.claim import AlreadyClaimed, ClaimAttempt, ClaimRefusal, claim_result, plan_claim
 from pykraft.migration.operations import (
     Applied,
     LostClaim,
@@ -19,10 +19,10 @@ from pykraft.migration.operations import (
     ZkOperationType,
     delete_descendants,
     fenced,
-    judge,
     paths_to_check,
     repair,
     split,
+    transaction_result,
 )
 from pykraft.migration.states import EMPTY, ZkMigrationLeadershipState
 from pykraft.server.migration.fenced_writes import FencedError, MigrationChangedError, MigrationZooKeeper
@@ -263,11 +263,11 @@ async def test_a_first_migration_takes_over_from_any_zookeeper_controller(
 def test_a_lost_race_is_told(codes: Sequence[ZkCode], expected: str) -> None:
     plan = plan_claim(found("4", 9), found(controller(1), 3), found("4", 9), LEADER, 1)
     assert isinstance(plan, ClaimAttempt)
-    outcome = judge_claim(plan, [OpResult(code) for code in codes], LEADER)
+    outcome = claim_result(plan, [OpResult(code) for code in codes], LEADER)
     assert isinstance(outcome, ClaimRefusal)
     assert expected in outcome.reason
     with pytest.raises(RequestFailedError, match="claiming /controller"):
-        judge_claim(plan, [OpResult(ZkCode.OK), OpResult(ZkCode.NO_AUTH)], LEADER)
+        claim_result(plan, [OpResult(ZkCode.OK), OpResult(ZkCode.NO_AUTH)], LEADER)
 
 
 # -- the fence ---------------------------------------------------------------------------------------------------
@@ -314,7 +314,7 @@ def test_c3_the_fence_is_epoch_first_then_migration() -> None:
     ],
 )
 def test_what_results_mean(codes: Sequence[ZkCode], expected: object) -> None:
-    assert judge([OpResult(code) for code in codes]) == expected
+    assert transaction_result([OpResult(code) for code in codes]) == expected
 
 
 async def test_nothing_can_be_written_without_a_claim(server: FakeZooKeeper, zookeeper: MigrationZooKeeper) -> None:

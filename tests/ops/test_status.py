@@ -8,7 +8,7 @@ import pytest
 
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ZkMigrationState
-from pykraft.ops.status import Stage, StageName, StageState, StatusFacts, ZooKeeperFacts, stages
+from pykraft.ops.status import StageName, StageState, StageStatus, StatusFacts, ZooKeeperFacts, stages
 from pykraft.protocol.records.register_broker_record import RegisterBrokerRecord
 from pykraft.protocol.records.zk_migration_state_record import ZkMigrationStateRecord
 from pykraft.zookeeper.znodes import Controller
@@ -34,7 +34,7 @@ def test_a_broker_of_3_4_that_sends_heartbeats_in_migration_mode_is_ready(
         assert "broker 0 is running without zookeeper.metadata.migration.enable=true" in brokers.detail
 
 
-def stage_of(name: StageName, image: MetadataImage, **zookeeper: Any) -> Stage:
+def stage_of(name: StageName, image: MetadataImage, **zookeeper: Any) -> StageStatus:
     facts = StatusFacts(image=image, leader_id=1, voters={1: 0, 2: 0}, zookeeper=ZooKeeperFacts(**zookeeper))
     return next(stage for stage in stages(facts) if stage.stage is name)
 

@@ -58,7 +58,7 @@ def test_a_candidate_of_a_later_epoch_gets_the_vote_if_its_log_is_not_behind(
 
 
 def test_releases_before_3_9_do_not_hear_strangers() -> None:
-    quorum = led(refuses_non_voters=True)
+    quorum = led(rejects_non_voters=True)
     assert partition(ask(quorum, vote(8))).error_code == ErrorCode.INCONSISTENT_VOTER_SET
     assert partition(ask(quorum, begin(8, 7))).error_code == ErrorCode.INCONSISTENT_VOTER_SET
     assert partition(ask(quorum, end(8, 7))).error_code == ErrorCode.INCONSISTENT_VOTER_SET

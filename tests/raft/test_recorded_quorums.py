@@ -120,7 +120,7 @@ class Replayed:
             "node_id": node_id,
             "voters": NODES,
             "pre_votes": release == PRE_VOTES_SINCE,
-            "refuses_non_voters": release == "3.4",
+            "rejects_non_voters": release == "3.4",
             "election_timeout_ms": TIMEOUT_MS,
             "fetch_timeout_ms": TIMEOUT_MS,
             "request_timeout_ms": TIMEOUT_MS,
@@ -194,7 +194,7 @@ class Replayed:
                 case SendRequest():
                     self._sent.append(effect)
                     if is_pre_vote(effect.request) and effect.voter_id in self._old_nodes:
-                        effects += self._step(RequestFailed(effect.request_id, is_unknown=True))
+                        effects += self._step(RequestFailed(effect.request_id, is_unsupported=True))
                 case AppendControlRecords(epoch, records):
                     effects += self._step(LogFlushed(self.log.append(epoch, len(records))))
                 case AppendFetched() | TruncateLog():

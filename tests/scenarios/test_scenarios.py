@@ -7,19 +7,19 @@ import json
 import pytest
 
 from pykraft.cli import main
-from pykraft.scenarios.scenario import ScenarioError, Stage, Step, scenarios
+from pykraft.scenarios.scenario import ScenarioError, ScenarioRun, ScenarioStep, scenarios
 
 
 @pytest.mark.parametrize("name", scenarios())
 def test_it_ends_well(name: str) -> None:
-    steps: list[Step] = []
-    scenarios()[name].play(Stage(steps.append))
+    steps: list[ScenarioStep] = []
+    scenarios()[name].run(ScenarioRun(steps.append))
     assert {step.who for step in steps} >= {"operator"}
     assert len(steps) > 2
 
 
 def test_what_is_not_so_ends_a_scenario() -> None:
-    stage = Stage(lambda step: None)
+    stage = ScenarioRun(lambda step: None)
     with pytest.raises(ScenarioError, match="expectation failed: ZooKeeper has no topics"):
         stage.expect(not stage.topics(), "ZooKeeper has no topics")
 

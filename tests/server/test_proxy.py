@@ -10,7 +10,7 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from pykraft.gate import Gate, UnansweredError
+from pykraft.gate import Gate, NoResponseError
 from pykraft.journal.journal import Journal
 from pykraft.log.batch import ControlRecordType, encode_batch, encode_control_batch, iter_batches
 from pykraft.protocol.errors import ErrorCode
@@ -110,7 +110,7 @@ async def test_interceptors_can_refuse(nursery: trio.Nursery, node: Node, api: s
 
 async def test_interceptors_can_close_the_connection(nursery: trio.Nursery, node: Node) -> None:
     async def close(message: KafkaRequest, /, deliver: Deliver) -> Any:
-        raise UnansweredError(closes=True)
+        raise NoResponseError(closes=True)
 
     client = await Client.open(await proxied(nursery, node, close))
     async with client.stream:

@@ -27,7 +27,7 @@ from pykraft.raft.node import RaftNode
 from pykraft.raft.voter_set import RecordedVoters, ReplicaKey, VoterNode, VoterSet
 from pykraft.server.quorum.driver import QuorumDriver
 from pykraft.server.quorum.voter_connections import VoterUnreachableError
-from pykraft.server.unsent import UnsentAnswers
+from pykraft.server.unsent import UnsentResponses
 from pykraft.server.writer import LeadershipLostError
 from tests.raft.quorum_samples import FactLog
 
@@ -57,7 +57,7 @@ async def test_a_vote_that_cannot_be_stored_ends_the_node(tmp_path: Path) -> Non
             log,
             now_ms=lambda: int(time.time() * 1000),
             on_leader_change=lambda _: None,
-            unsent=UnsentAnswers(),
+            unsent=UnsentResponses(),
             own=VoterNode(ReplicaKey(1), {LISTENER: ("localhost", 1)}),
             connect=Nobody,
         )
@@ -102,7 +102,7 @@ async def former_majority(tmp_path: Path, gate: Gate | None = None, connect=Nobo
             log,
             now_ms=lambda: int(time.time() * 1000),
             on_leader_change=lambda _: None,
-            unsent=UnsentAnswers(),
+            unsent=UnsentResponses(),
             own=own,
             connect=connect,
             gate=gate,

@@ -10,7 +10,7 @@ import trio
 import trio.testing
 
 import pykraft.testing
-from pykraft.gate import UnansweredError
+from pykraft.gate import NoResponseError
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.frame import encode_request
@@ -84,7 +84,7 @@ async def test_a_broker_whose_registration_is_kept_back(nursery: trio.Nursery, m
 
     async def drop(message: Any, /, deliver: Callable[[Any], Awaitable[Any]]) -> Any:
         if isinstance(message, KafkaRequest) and message.frame.startswith(ApiKey.BROKER_REGISTRATION.to_bytes(2)):
-            raise UnansweredError(closes=True)
+            raise NoResponseError(closes=True)
         return await deliver(message)
 
     events = Events()

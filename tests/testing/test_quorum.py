@@ -8,7 +8,7 @@ import pytest
 import trio
 
 import pykraft.testing
-from pykraft.client.quorum import AskError, call_election
+from pykraft.client.quorum import NodeRequestError, call_election
 from pykraft.ops.handover import read_facts
 from pykraft.ops.status_facts import leaders_image
 from pykraft.testing import Quorum
@@ -33,7 +33,7 @@ def test_another_controller_goes_on_when_one_is_killed(kraft_quorum: Quorum) -> 
 def test_an_election_can_be_called_while_all_run(kraft_quorum: Quorum) -> None:
     q = kraft_quorum
     addresses, epoch = [each.address for each in q.controllers.values()], q.leader.read(lambda image: image.epoch)
-    with pytest.raises(AskError, match="INCONSISTENT_CLUSTER_ID"):
+    with pytest.raises(NodeRequestError, match="INCONSISTENT_CLUSTER_ID"):
         trio.run(call_election, addresses, "another", 60)
     trio.run(call_election, addresses, q.cluster_id, 60)
     until(lambda: q.leader.read(lambda image: image.epoch) > epoch, "there was an election", deadline_s=60)
@@ -74,5 +74,5 @@ def test_the_log_of_a_leader_without_a_high_watermark_is_not_taken_for_empty(rea
 
     with pykraft.testing.controller() as c:
         c.on("DescribeQuorum", change=just_elected)
-        with pytest.raises(AskError, match="does not know what is committed"):
+        with pytest.raises(NodeRequestError, match="does not know what is committed"):
             trio.run(read, [c.address])

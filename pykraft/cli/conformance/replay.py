@@ -8,7 +8,7 @@ from typing import Final
 
 import msgspec
 
-from pykraft.cli.common import CHECK_SAYS_NO, DONE, client_security, command_config_option, in_trio, json_option
+from pykraft.cli.common import CHECK_FAILED, DONE, client_security, command_config_option, in_trio, json_option
 from pykraft.conformance.replay import replay_case
 from pykraft.conformance.report import load
 
@@ -45,4 +45,4 @@ async def _replay(options: argparse.Namespace) -> int:
             print("\n  ".join([f"{request}: {outcome}", *differences[:DIFFERENCES_MAX], *more]), flush=True)
 
     await replay_case(load(options.report), options.case, show, options.to, client_security(options))
-    return CHECK_SAYS_NO if all_differences else DONE
+    return CHECK_FAILED if all_differences else DONE

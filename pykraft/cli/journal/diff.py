@@ -6,7 +6,7 @@ import argparse
 
 import msgspec
 
-from pykraft.cli.common import CHECK_SAYS_NO, DONE, json_option
+from pykraft.cli.common import CHECK_FAILED, DONE, json_option
 from pykraft.cli.journal.common import (
     filter_options,
     ignore_option,
@@ -42,7 +42,7 @@ def run_diff(options: argparse.Namespace) -> int:
     runs = [summarize(requests(path, options), options.ignore) for path in (options.first, options.second)]
     code = DONE
     for difference in compare(*runs):
-        code = CHECK_SAYS_NO
+        code = CHECK_FAILED
         if options.json:
             found = difference._asdict()
             found["only_in"] = None if difference.only_in is None else names[difference.only_in]

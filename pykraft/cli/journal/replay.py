@@ -7,7 +7,7 @@ import argparse
 import msgspec
 
 from pykraft.cli.common import (
-    CHECK_SAYS_NO,
+    CHECK_FAILED,
     DONE,
     client_security,
     command_config_option,
@@ -71,4 +71,4 @@ async def run_replay(options: argparse.Namespace) -> int:
         print(msgspec.json.encode({"sent": sent, "different": different}).decode())
     else:
         print(f"{sent} requests sent, {different} responses differ")
-    return CHECK_SAYS_NO if different else DONE
+    return CHECK_FAILED if different else DONE

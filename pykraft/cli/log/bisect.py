@@ -10,7 +10,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from pykraft.cli.common import CHECK_SAYS_NO, DONE, UsageError, alias, json_option, say
+from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, alias, json_option, say
 from pykraft.cli.log.common import log_argument, until_option
 from pykraft.cli.progress import Bar
 from pykraft.image.metadata_image import MetadataImage
@@ -61,7 +61,7 @@ def run_bisect(options: argparse.Namespace) -> int:
         found = bisect(log, points, fails)
     if found is None:
         say(f"the command succeeds at the last offset, {points[-1]}: set --until to an offset where it fails")
-        return CHECK_SAYS_NO
+        return CHECK_FAILED
     if found.offset == points[0]:
         say(f"the command fails at the first offset, {points[0]}: set --from to an offset where it succeeds")
     if options.json:

@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
-from pykraft.cli.common import CHECK_SAYS_NO, DONE, alias, json_option, say
+from pykraft.cli.common import CHECK_FAILED, DONE, alias, json_option, say
 from pykraft.cli.log.common import log_path
 from pykraft.cli.progress import Bar
 from pykraft.replay.batch_walk import UnreadableError
@@ -65,7 +65,7 @@ def run_dump(options: argparse.Namespace) -> int:
                 _write(dump.lines())
             except UnreadableError as error:
                 say(f"pykraft log: {path}: {error}")
-                code = CHECK_SAYS_NO
+                code = CHECK_FAILED
                 break
             if dump.gaps:
                 # Kafka's order: the last one first.

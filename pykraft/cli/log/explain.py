@@ -7,7 +7,7 @@ import re
 from pathlib import Path
 from typing import Final
 
-from pykraft.cli.common import CHECK_SAYS_NO, DONE, UsageError, json_option
+from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, json_option
 from pykraft.cli.log.common import log_argument, log_path
 from pykraft.replay.explain import batch_bytes, explain
 from pykraft.replay.json_text import json_text
@@ -41,7 +41,7 @@ def run_explain(options: argparse.Namespace) -> int:
     for part in explain(data):
         at = position + part.position
         if part.error:
-            code = CHECK_SAYS_NO
+            code = CHECK_FAILED
         if options.json:
             print(json_text({"position": at, "bytes": part.data.hex(), "field": part.name, "value": part.value}))
         else:

@@ -8,7 +8,7 @@ import sys
 from pathlib import Path
 from typing import Any, Final
 
-from pykraft.cli.common import CHECK_SAYS_NO, DONE, UsageError, json_option
+from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, json_option
 from pykraft.cli.log.common import log_argument, log_path, until_option
 from pykraft.cli.progress import Bar
 from pykraft.replay.difference import ABSENT, Difference, differences
@@ -65,7 +65,7 @@ def run_diff(options: argparse.Namespace) -> int:
         left, right = (_image(str(side)) for side in (options.left, options.right))
         for difference in differences(left, right):
             if difference.path not in _MOVES_ALWAYS:
-                code = CHECK_SAYS_NO
+                code = CHECK_FAILED
                 print(_as_json(difference) if options.json else _as_text(difference))
     except RecursionError:
         raise UsageError("LEFT or RIGHT is nested too deep to be an image") from None

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import argparse
 
-from pykraft.cli.common import CHECK_SAYS_NO, DONE, json_option, say
+from pykraft.cli.common import CHECK_FAILED, DONE, json_option, say
 from pykraft.cli.log.common import log_argument
 from pykraft.cli.progress import Bar
 from pykraft.replay.json_text import json_text
@@ -39,4 +39,4 @@ def run_verify(options: argparse.Namespace) -> int:
                 print(f"{path}: offset {'unknown' if offset is None else offset}, byte {position}: {text}")
     files = len(log.segments) + len(log.checkpoints)
     say(f"{files} files, {verifier.batches} batches, {verifier.records} records: {found or 'no'} findings")
-    return CHECK_SAYS_NO if found else DONE
+    return CHECK_FAILED if found else DONE

@@ -6,7 +6,7 @@ import argparse
 import json
 
 from pykraft.cli.cluster_common import image_options, read_image, zookeeper, zookeeper_option
-from pykraft.cli.common import CHECK_SAYS_NO, DONE, UsageError, in_trio, json_option
+from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, in_trio, json_option
 from pykraft.ops.finalize import delete_controller_znode, finalize
 
 
@@ -57,4 +57,4 @@ async def _finalize(options: argparse.Namespace) -> int:
             )
         if deleted is not None:
             print(deleted)
-    return DONE if result.is_allowed else CHECK_SAYS_NO
+    return DONE if result.is_allowed else CHECK_FAILED

@@ -9,7 +9,7 @@ from pathlib import Path
 import msgspec
 
 from pykraft.cli.cluster_common import zookeeper, zookeeper_option, zookeeper_security
-from pykraft.cli.common import CHECK_SAYS_NO, DONE, UsageError, in_trio, json_option, load_properties
+from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, in_trio, json_option, load_properties
 from pykraft.ops.preflight import Finding, Severity, check_zookeeper
 from pykraft.ops.preflight_properties import check_properties
 from pykraft.ops.zk_survey import survey
@@ -53,4 +53,4 @@ async def _preflight(options: argparse.Namespace) -> int:
             print(f"    {finding.remedy}")
         checked = f"{options.zookeeper or 'no ZooKeeper'} and {len(files)} properties files"
         print(f"{blockers} blockers, {len(findings) - blockers} warnings in {checked}")
-    return CHECK_SAYS_NO if blockers else DONE
+    return CHECK_FAILED if blockers else DONE

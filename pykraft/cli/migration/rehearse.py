@@ -8,7 +8,7 @@ from typing import Final
 
 import trio
 
-from pykraft.cli.common import CHECK_SAYS_NO, DONE, UsageError, alias, say, table
+from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, alias, say, table
 from pykraft.cli.migration.run import add_run_options, result_json
 from pykraft.ops.orchestrator.plan import read_plan
 from pykraft.ops.orchestrator.steps import FINALIZED
@@ -71,4 +71,4 @@ def _rehearse(options: argparse.Namespace) -> int:
         ]
         print(table([("stage", "restarts", "seconds", f"with pauses of {plan.settle_s:g} s"), *rows], right={1, 2, 3}))
         print(f"{options.until} is {'reached' if result.reached else 'not reached: see the reason for waiting above'}")
-    return DONE if result.reached else CHECK_SAYS_NO
+    return DONE if result.reached else CHECK_FAILED

@@ -11,7 +11,7 @@ from typing import Final
 
 import trio
 
-from pykraft.cli.common import CHECK_SAYS_NO, DONE, in_trio, json_option, say
+from pykraft.cli.common import CHECK_FAILED, DONE, in_trio, json_option, say
 from pykraft.ops.orchestrator.migrate import load_cluster, migrate
 from pykraft.ops.orchestrator.runner import TIMEOUT_S, ApprovalRequest, ApprovalScope, DryRun, RunResult, dry_run
 from pykraft.ops.orchestrator.steps import GOALS, LAST_REVERSIBLE, ROLLBACK_GOAL, STAGES
@@ -83,7 +83,7 @@ async def _run(options: argparse.Namespace) -> int:
             found = await dry_run(cluster, GOALS[options.until])
             if text := _dry_run_json(found) if options.json else str(found):
                 print(text)
-            return CHECK_SAYS_NO if found.waiting_for else DONE
+            return CHECK_FAILED if found.waiting_for else DONE
         scope = ApprovalScope(options.approve)
         result = await migrate(
             cluster, options.until, reporter=say, approver=prompt, scope=scope, timeout_s=options.timeout
@@ -92,7 +92,7 @@ async def _run(options: argparse.Namespace) -> int:
         print(result_json(result))
     elif result.reached:
         print(ROLLED_BACK if options.until == ROLLBACK_GOAL else f"{options.until} is reached")
-    return DONE if result.reached else CHECK_SAYS_NO
+    return DONE if result.reached else CHECK_FAILED
 
 
 async def prompt(request: ApprovalRequest) -> bool:

@@ -11,7 +11,7 @@ from typing import Final
 import msgspec
 
 from pykraft.cli.cluster_common import image_options, node_ids, zookeeper, zookeeper_option
-from pykraft.cli.common import CANNOT_RUN, CHECK_SAYS_NO, DONE, alias, client_security, in_trio, json_option, say
+from pykraft.cli.common import CANNOT_RUN, CHECK_FAILED, DONE, alias, client_security, in_trio, json_option, say
 from pykraft.ops.status import DUAL_WRITE_LAG_MAX, StageName, StatusFacts, broker_ids, metrics, stages, verdict
 from pykraft.ops.status_facts import LeadersLog, status_facts
 from pykraft.ops.waiting import wait_for_stage
@@ -76,14 +76,14 @@ async def _status(options: argparse.Namespace) -> int:
             for step in stage.steps:
                 print(f"{'':<24}{step}")
         print(verdict(found))
-    return {"blocked": CHECK_SAYS_NO, "unknown": CANNOT_RUN}.get(verdict(found), DONE)
+    return {"blocked": CHECK_FAILED, "unknown": CANNOT_RUN}.get(verdict(found), DONE)
 
 
 async def _wait(options: argparse.Namespace) -> int:
     facts, detail = await wait_for_stage(partial(_read, options), options.until, options.timeout, say, IF_UNKNOWN)
     if facts is None:
         say(f"{options.until} was not done within {options.timeout:g} s: {detail}")
-        return CHECK_SAYS_NO
+        return CHECK_FAILED
     print(_json(facts) if options.json else f"{options.until}: {detail}")
     return DONE
 

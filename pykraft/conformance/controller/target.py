@@ -14,7 +14,7 @@ from typing import Any, Final, TypeAlias, TypeVar
 import trio
 
 from pykraft.client.api_versions import NodeApiVersions, request_api_versions
-from pykraft.client.quorum import AskError, QuorumFacts, connected_to_leader
+from pykraft.client.quorum import NodeRequestError, QuorumFacts, connected_to_leader
 from pykraft.conformance import report
 from pykraft.conformance.case import FailedError, SkippedError, concurrently, expect
 from pykraft.conformance.controller.brokers import Broker
@@ -113,7 +113,7 @@ class Controller:
 
     @classmethod
     async def find(cls, settings: Settings) -> Controller:
-        """Find the leader among the addresses. Raises AskError when there is no reachable leader."""
+        """Find the leader among the addresses. Raises NodeRequestError when there is no reachable leader."""
         async with connected_to_leader(settings.addresses, CONNECT_TIMEOUT_S, settings.security) as (node, quorum):
             address = node.address
         async with connected(address, Traffic(), settings.timeout_s, settings.security) as connection:
@@ -123,7 +123,9 @@ class Controller:
                     is_undecodable=lambda error: isinstance(error, FailedError) and connection.is_usable,
                 )
             except FailedError as failure:
-                raise AskError(f"{address} cannot be tested, because ApiVersions failed: {failure}") from failure
+                raise NodeRequestError(
+                    f"{address} cannot be tested, because ApiVersions failed: {failure}"
+                ) from failure
         return cls(settings, address, quorum, versions)
 
     @property
@@ -190,7 +192,7 @@ class Controller:
         got: object = "none"
         with trio.move_on_after(self.settings.timeout_s):
             while got in ("none", ErrorCode.NOT_CONTROLLER):
-                with suppress(AskError, FailedError, OSError):
+                with suppress(NodeRequestError, FailedError, OSError):
                     connecting = connected_to_leader(self.settings.addresses, CONNECT_TIMEOUT_S, self.settings.security)
                     async with connecting as (node, quorum):
                         self.address, self.quorum, self.log.leader_epoch = node.address, quorum, quorum.leader_epoch

@@ -236,6 +236,6 @@ async def leader_endpoint(controller: Controller) -> None:
     source="KafkaRaftClient.validateVoterOnlyRequest; KIP-853", mutant=on("Vote", error="NOT_CONTROLLER"),
 )  # fmt: skip
 async def non_voter_error(controller: Controller) -> None:
-    wanted = ErrorCode.INCONSISTENT_VOTER_SET if controller.release.refuses_non_voters else ErrorCode.NONE
+    wanted = ErrorCode.INCONSISTENT_VOTER_SET if controller.release.rejects_non_voters else ErrorCode.NONE
     partition = await partition_of(controller, vote(**await candidacy(controller)))
     expect(partition, error_code=wanted, vote_granted=False)

@@ -12,7 +12,7 @@ import trio
 from pykraft.address import HostPort
 from pykraft.fakes.broker.state import BrokerState
 from pykraft.fakes.broker.zk_replicas import CONTROL_APIS
-from pykraft.gate import Gate, UnansweredError
+from pykraft.gate import Gate, NoResponseError
 from pykraft.protocol.api import ApiKey, api_name, release_apis, response_class
 from pykraft.protocol.errors import ErrorCode, ProtocolError
 from pykraft.protocol.frame import decode_request, decode_request_header, encode_response
@@ -55,7 +55,7 @@ class BrokerListener:
                     request = KafkaRequest(frame, peer, is_incoming=True)
                     await frames.write(await self.gate.pass_on(request, self._respond, is_incoming=True))
                     self._broker.notify()
-            except UnansweredError as fault:
+            except NoResponseError as fault:
                 await frames.break_off(fault)
 
     async def _respond(self, request: KafkaRequest) -> bytes:
@@ -71,7 +71,7 @@ class BrokerListener:
             supported := self._supported(key)
         ) is None or not supported.min_version <= version <= supported.max_version:
             if supported is None or key is not ApiKey.API_VERSIONS:
-                raise UnansweredError(closes=True)
+                raise NoResponseError(closes=True)
             version, response = 0, ApiVersionsResponseData(ErrorCode.UNSUPPORTED_VERSION, [supported])
         elif key in self.handlers:
             body = decode_request(request.frame).body

@@ -13,7 +13,7 @@ from typing import Final
 
 import trio
 
-from pykraft.client.quorum import AskError
+from pykraft.client.quorum import NodeRequestError
 from pykraft.ops.orchestrator import znodes
 from pykraft.ops.orchestrator.cluster import PlannedCluster
 from pykraft.ops.orchestrator.lock import read_state, update_state
@@ -99,7 +99,7 @@ class AgentsCluster(PlannedCluster):
             if isinstance(result, DataResult)
         }
         if missing := [node_id for node_id in node_ids if node_id not in reports]:
-            raise AskError(f"node {missing[0]} has no agent: start `pykraft migration agent` on its host")
+            raise NodeRequestError(f"node {missing[0]} has no agent: start `pykraft migration agent` on its host")
         return reports
 
     @property
@@ -111,7 +111,7 @@ class AgentsCluster(PlannedCluster):
     async def _change(self, step: Step, node: NodeState) -> None:
         """Wait until the node's agent has applied the change. Raises CommandError if the agent reports a failure."""
         while True:
-            with suppress(AskError):  # A restarted agent resumes the change.
+            with suppress(NodeRequestError):  # A restarted agent resumes the change.
                 report = (await self._reports())[node.node_id]
                 if report.failure is not None and report.tried_s == self.lock.state.changed_s:
                     raise CommandError(f"{node}: {report.failure}")

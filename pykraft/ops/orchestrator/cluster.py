@@ -12,7 +12,7 @@ from typing import Final, NamedTuple, Self, TypeAlias
 import msgspec
 import trio
 
-from pykraft.client.quorum import AskError, call_election
+from pykraft.client.quorum import NodeRequestError, call_election
 from pykraft.client.zk_reader import read_topics, topic_names
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import NO_LEADER, ZkMigrationState
@@ -117,7 +117,7 @@ class PlannedCluster:
     # -- polling ---------------------------------------------------------------------------------------------------
 
     async def poll(self, *, forward: bool, acquire_lock: bool = True) -> ClusterState:
-        """Return the state of the cluster. Raises AskError, FormatVersionError, ZnodeError, ZooKeeperError.
+        """Return the state of the cluster. Raises NodeRequestError, FormatVersionError, ZnodeError, ZooKeeperError.
 
         `forward` adds two checks that a rollback does not need: the preflight, until the first broker changes its mode,
         and the comparison of ZooKeeper with the metadata log.
@@ -161,7 +161,7 @@ class PlannedCluster:
             expected = frozenset(self.plan.brokers.hosts)
             status = await status_facts(self._log, port, expected=expected)
             zookeeper = status.zookeeper
-        except AskError as error:
+        except NodeRequestError as error:
             no_leader = str(error)
             if port is not None:
                 zookeeper = await survey.zookeeper_facts(port, before_copy=True, ask_timeout_s=BROKER_TIMEOUT_S)
@@ -263,7 +263,10 @@ class PlannedCluster:
             raise SettingsError(f"{self.nodes[node_id].file.path}: {error}") from error
 
     async def execute(self, step: Step) -> None:
-        """Execute a CHANGE, RELEASE or ELECT step. Raises AskError, CommandError, SettingsError, ZooKeeperError."""
+        """Execute a CHANGE, RELEASE or ELECT step.
+
+        Raises NodeRequestError, CommandError, SettingsError, ZooKeeperError.
+        """
         port = await self.connected()
         if step.action is Action.ELECT:
             addresses, cluster_id = controller_addresses(self._controller), await survey.read_cluster_id(port)

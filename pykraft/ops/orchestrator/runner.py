@@ -10,7 +10,7 @@ from typing import Final, NamedTuple, TypeAlias
 
 import trio
 
-from pykraft.client.quorum import AskError
+from pykraft.client.quorum import NodeRequestError
 from pykraft.errors import is_expected
 from pykraft.formats import FormatVersionError
 from pykraft.ops.orchestrator.cluster import NodeChange, PlannedCluster
@@ -193,7 +193,7 @@ class Runner:
             self._stalled_since_s, self._remedies = math.inf, self._remedies + 1
         try:
             await self._cluster.execute(step)
-        except (AskError, ZooKeeperError) as error:
+        except (NodeRequestError, ZooKeeperError) as error:
             self._report(self._describe(Step(Action.WAIT, step.phase, reasons=(str(error),))))
 
     def _report(self, text: str) -> None:

@@ -11,7 +11,7 @@ from itertools import chain
 from typing import Final
 
 from pykraft.client.zk_reader import state_from
-from pykraft.migration.claim import AlreadyClaimed, ClaimRefusal, judge_claim, plan_claim, refuse_if_rolled_back
+from pykraft.migration.claim import AlreadyClaimed, ClaimRefusal, claim_result, plan_claim, refuse_if_rolled_back
 from pykraft.migration.operations import (
     Applied,
     LostClaim,
@@ -20,10 +20,10 @@ from pykraft.migration.operations import (
     ZkOperation,
     delete_descendants,
     fenced,
-    judge,
     paths_to_check,
     repair,
     split,
+    transaction_result,
 )
 from pykraft.migration.states import EMPTY, ZkMigrationLeadershipState
 from pykraft.zookeeper import paths, znodes
@@ -82,10 +82,10 @@ class MigrationZooKeeper:
         if isinstance(plan, AlreadyClaimed):
             claimed = plan.state
         else:
-            judged = judge_claim(plan, await port.multi(plan.ops), state)
-            if isinstance(judged, ClaimRefusal):
-                return judged
-            claimed = judged
+            outcome = claim_result(plan, await port.multi(plan.ops), state)
+            if isinstance(outcome, ClaimRefusal):
+                return outcome
+            claimed = outcome
         return await self.learn_version(claimed)
 
     async def learn_version(self, state: ZkMigrationLeadershipState) -> ZkMigrationLeadershipState:
@@ -106,7 +106,7 @@ class MigrationZooKeeper:
                         f" {held.kraft_controller_epoch}"
                     )
                 ops = fenced([], state.with_migration_version(held.migration_zk_version), store=True)
-            judgement = judge(await self._port.multi(ops))
+            judgement = transaction_result(await self._port.multi(ops))
             if isinstance(judgement, Applied):
                 return state.with_migration_version(judgement.migration_zk_version or 0)
             if isinstance(judgement, LostClaim):
@@ -140,7 +140,7 @@ class MigrationZooKeeper:
         self, ops: Sequence[Op], state: ZkMigrationLeadershipState, store: bool, attempts: int
     ) -> ZkMigrationLeadershipState:
         """Run one transaction; if it fails because of znodes that exist or are missing, repair it and run it again."""
-        judgement = judge(await self._port.multi(fenced(ops, state, store=store)))
+        judgement = transaction_result(await self._port.multi(fenced(ops, state, store=store)))
         if isinstance(judgement, Applied):
             version = judgement.migration_zk_version
             return state if version is None else state.with_migration_version(version)

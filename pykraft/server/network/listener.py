@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
 import trio
 
-from pykraft.gate import KilledError, UnansweredError
+from pykraft.gate import KilledError, NoResponseError
 from pykraft.image.model import Endpoint
 from pykraft.protocol.api import ApiKey
 from pykraft.security.settings import HandshakeError
@@ -213,13 +213,13 @@ class Listener:
                     request = KafkaRequest(frame, connection.peer, is_incoming=True)
                     try:
                         response = await self._services.gate.pass_on(request, respond, is_incoming=True)
-                    except UnansweredError as fault:
+                    except NoResponseError as fault:
                         idle.deadline = trio.current_time() + idle_s_max
                         await frames.break_off(fault)
                         return
                     except KilledError as end:
-                        if end.answer is not None:
-                            await frames.write(end.answer)
+                        if end.response is not None:
+                            await frames.write(end.response)
                         raise
                     now = trio.current_time()
                     idle.deadline = now + idle_s_max

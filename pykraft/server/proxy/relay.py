@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 import trio
 from msgspec.structs import replace
 
-from pykraft.gate import Gate, UnansweredError
+from pykraft.gate import Gate, NoResponseError
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode, ProtocolError
 from pykraft.protocol.frame import (
@@ -23,7 +23,7 @@ from pykraft.protocol.frame import (
 from pykraft.protocol.messages.envelope_request import EnvelopeRequestData
 from pykraft.protocol.messages.envelope_response import EnvelopeResponseData
 from pykraft.security.client import ClientSecurity
-from pykraft.server.dispatch import BadRequestError, refusal
+from pykraft.server.dispatch import BadRequestError, error_response
 from pykraft.server.network.listener import bind
 from pykraft.server.proxy.controller_addresses import Address, ControllerAddresses
 from pykraft.server.settings import WILDCARD_HOSTS
@@ -127,14 +127,14 @@ class _Connection:
             request = KafkaRequest(frame, self._peer, is_incoming=True)
             try:
                 response = await self._gate.pass_on(request, self._deliver, is_incoming=True)
-            except UnansweredError as fault:
+            except NoResponseError as fault:
                 await self._client.break_off(fault)
                 return
             await self._client.write(response)
 
     async def _deliver(self, request: KafkaRequest) -> bytes:
         if request.error:
-            return refusal(request)
+            return error_response(request)
         header = decode_request_header(request.frame)[0]
         if header.request_api_key != ApiKey.ENVELOPE:
             return await self._exchange(request.frame)
@@ -143,9 +143,9 @@ class _Connection:
 
         async def deliver_inner(inner: KafkaRequest) -> bytes:
             if inner.error is ErrorCode.NOT_CONTROLLER:  # It makes the broker retry, unless it is inside.
-                raise _RejectedEnvelopeError(refusal(replace(request, error=inner.error)))
+                raise _RejectedEnvelopeError(error_response(replace(request, error=inner.error)))
             if inner.error:
-                return refusal(inner)
+                return error_response(inner)
             envelope.request_data = inner.frame
             response = await self._exchange(encode_request(header, envelope))
             body: Any = decode_response(response, ApiKey.ENVELOPE, header.request_api_version).body

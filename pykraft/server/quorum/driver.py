@@ -32,9 +32,9 @@ from pykraft.raft.node import RaftNode
 from pykraft.raft.roles import Role
 from pykraft.raft.voter_set import Endpoint, VoterNode
 from pykraft.server.quorum.recorded_quorum import voters_in, voters_in_snapshot
-from pykraft.server.quorum.voter_changes import NodeClient, VoterChanges, VoterRequest
+from pykraft.server.quorum.voter_changes import VoterChanges, VoterClient, VoterRequest
 from pykraft.server.services import MetadataWriter
-from pykraft.server.unsent import UnsentAnswers
+from pykraft.server.unsent import UnsentResponses
 from pykraft.server.writer import LeadershipLostError
 
 log = logging.getLogger(__name__)
@@ -75,9 +75,9 @@ class QuorumDriver:
         *,
         now_ms: Callable[[], int],
         on_leader_change: Callable[[LeaderChanged], None],
-        unsent: UnsentAnswers,
+        unsent: UnsentResponses,
         own: VoterNode,
-        connect: Callable[[], NodeClient],
+        connect: Callable[[], VoterClient],
         cluster_id: str = "",
         joins: bool = False,
         upgrades_live: bool = False,
@@ -181,7 +181,7 @@ class QuorumDriver:
         return () if voters is None else voters.control_records()
 
     @cached_property
-    def _others(self) -> NodeClient:
+    def _others(self) -> VoterClient:
         return self._connect()
 
     def _spawn(self, task: Callable[..., Awaitable[None]], *arguments: object) -> None:
@@ -413,7 +413,7 @@ class QuorumDriver:
             log.debug("%s", error)
             await self._step(events.RequestFailed(effect.request_id))
         except UnknownRequestError:
-            await self._step(events.RequestFailed(effect.request_id, is_unknown=True))
+            await self._step(events.RequestFailed(effect.request_id, is_unsupported=True))
         else:
             if self.role is not Role.LEADER and self._appending.locked():
                 # An append that this node started as the leader must end before it follows or leads on that log.

@@ -37,7 +37,7 @@ _IN_PROGRESS: Final = "Another voter set change is in progress: try again."
 VoterRequest: TypeAlias = AddRaftVoterRequestData | RemoveRaftVoterRequestData | UpdateRaftVoterRequestData
 
 
-class NodeClient(Protocol):
+class VoterClient(Protocol):
     """Sends requests to other controllers."""
 
     async def ask(self, endpoint: Endpoint | None, request: Message, /) -> Any:
@@ -67,7 +67,7 @@ class VoterChanges:
         self,
         quorum: RaftNode,
         own: VoterNode,
-        others: Callable[[], NodeClient],
+        others: Callable[[], VoterClient],
         now_ms: Callable[[], int],
         *,
         spawn: Callable[..., None],

@@ -9,7 +9,7 @@ from typing import Any, Final, NamedTuple
 import trio
 
 from pykraft.client.metadata_log import set_replica
-from pykraft.client.quorum import AskError, Node
+from pykraft.client.quorum import NodeClient, NodeRequestError
 from pykraft.errors import PykraftError
 from pykraft.gate import Gate
 from pykraft.protocol.api import response_class
@@ -35,7 +35,7 @@ class UnknownRequestError(PykraftError):
 
 class _Channel(NamedTuple):
     stream: trio.SocketStream
-    node: Node
+    node: NodeClient
 
 
 def _is_pre_vote(request: Message) -> bool:
@@ -77,7 +77,14 @@ class VoterConnections:
                 response = await channel.node.ask(request, response_class(request.API_KEY))
                 is_reusable = True
                 return response
-        except (AskError, FrameError, OSError, ProtocolError, trio.BrokenResourceError, trio.TooSlowError) as error:
+        except (
+            NodeRequestError,
+            FrameError,
+            OSError,
+            ProtocolError,
+            trio.BrokenResourceError,
+            trio.TooSlowError,
+        ) as error:
             host, port = endpoint
             raise VoterUnreachableError(f"{host}:{port}: {str(error) or 'the request timed out'}") from error
         finally:
@@ -92,7 +99,7 @@ class VoterConnections:
         stream = await trio.open_tcp_stream(host, port)
         try:
             inside = await secured(stream, host, self._security)
-            node = Node(Connection(inside, f"{host}:{port}", self._client_id, self._gate), f"{host}:{port}")
+            node = NodeClient(Connection(inside, f"{host}:{port}", self._client_id, self._gate), f"{host}:{port}")
             await node.read_versions()
         except BaseException:
             stream.socket.close()

@@ -12,13 +12,13 @@ from msgspec.structs import replace
 from pykraft.address import HostPort
 from pykraft.controller.releases import Release
 from pykraft.fakes.broker.channel import BACKOFF_S_MIN, CONNECTION_ERRORS, REQUEST_TIMEOUT_S, ControllerChannel
-from pykraft.gate import UnansweredError
+from pykraft.gate import NoResponseError
 from pykraft.protocol.api import ApiKey, response_class
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages.default_principal_data import DefaultPrincipalData
 from pykraft.protocol.messages.envelope_request import EnvelopeRequestData
-from pykraft.server.dispatch import refusal
+from pykraft.server.dispatch import error_response
 from pykraft.server.registry import handler
 from pykraft.transport import KafkaRequest
 
@@ -44,11 +44,11 @@ class Forwarder:
         try:
             response = await self.send(EnvelopeRequestData(request.frame, b"\0\0" + principal, host))
         except trio.TooSlowError:
-            return refusal(replace(request, error=ErrorCode.REQUEST_TIMED_OUT))
+            return error_response(replace(request, error=ErrorCode.REQUEST_TIMED_OUT))
         if response.error_code == ErrorCode.UNSUPPORTED_VERSION:
-            raise UnansweredError(closes=True)  # The client reconnects and sends ApiVersions again.
+            raise NoResponseError(closes=True)  # The client reconnects and sends ApiVersions again.
         if response.error_code:
-            return refusal(replace(request, error=ErrorCode.UNKNOWN_SERVER_ERROR))
+            return error_response(replace(request, error=ErrorCode.UNKNOWN_SERVER_ERROR))
         return bytes(response.response_data)
 
     async def send(self, request: Message) -> Any:
