@@ -6,6 +6,7 @@ The module `pykraft.server.handlers.create_topics` handles CREATE_TOPICS; it is 
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from importlib import import_module
 from typing import Any, Final, TypeVar, cast
 
@@ -24,6 +25,21 @@ def top_level_code(context: RequestContext, request: object, error: RequestError
 def top_level_error(context: RequestContext, request: object, error: RequestError) -> Any:
     """The error code and its message at the top of the response."""
     return cast("Any", response_class(context.api_key))(error_code=error.code, error_message=error.message)
+
+
+def at_each(entries: str, results: str, result: Callable[..., object], *copied: str) -> PlaceError:
+    """Place the error code and its message in one `result` for each entry of the request.
+
+    `entries` and `results` name the lists in the request and the response. A result repeats the `copied` fields of its
+    entry.
+    """
+
+    def place_error(context: RequestContext, request: object, error: RequestError) -> Any:
+        failed = partial(result, error_code=error.code, error_message=error.message)
+        placed = [failed(**{name: getattr(entry, name) for name in copied}) for entry in getattr(request, entries)]
+        return cast("Any", response_class(context.api_key))(**{results: placed})
+
+    return place_error
 
 
 def handles(
@@ -61,6 +77,10 @@ _SHARED_MODULES: Final = {
     ApiKey.DESCRIBE_USER_SCRAM_CREDENTIALS: "not_handled",
     ApiKey.SASL_HANDSHAKE: "sasl",
     ApiKey.SASL_AUTHENTICATE: "sasl",
+    ApiKey.VOTE: "raft",
+    ApiKey.BEGIN_QUORUM_EPOCH: "raft",
+    ApiKey.END_QUORUM_EPOCH: "raft",
+    ApiKey.DESCRIBE_QUORUM: "raft",
     ApiKey.ADD_RAFT_VOTER: "raft_voters",
     ApiKey.REMOVE_RAFT_VOTER: "raft_voters",
     ApiKey.UPDATE_RAFT_VOTER: "raft_voters",

@@ -12,16 +12,10 @@ from pykraft.controller.authorizer import AclOperation
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages.create_acls_request import CreateAclsRequestData
 from pykraft.protocol.messages.create_acls_response import AclCreationResult, CreateAclsResponseData
-from pykraft.server.registry import handles
-from pykraft.server.services import RequestContext, RequestError
+from pykraft.server.registry import at_each, handles
+from pykraft.server.services import RequestContext
 
-
-def _place_error(
-    context: RequestContext, request: CreateAclsRequestData, error: RequestError
-) -> CreateAclsResponseData:
-    return CreateAclsResponseData(
-        results=[AclCreationResult(error_code=error.code, error_message=error.message) for _ in request.creations]
-    )
+_place_error = at_each("creations", "results", AclCreationResult)
 
 
 def _check_body(request: CreateAclsRequestData, api_version: int) -> None:

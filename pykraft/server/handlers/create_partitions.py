@@ -18,21 +18,13 @@ from pykraft.protocol.messages.create_partitions_response import (
     CreatePartitionsResponseData,
     CreatePartitionsTopicResult,
 )
-from pykraft.server.registry import handles
-from pykraft.server.services import RequestContext, RequestError
+from pykraft.server.registry import at_each, handles
+from pykraft.server.services import RequestContext
 
 STRICT_SINCE: Final = 3
 
 
-def _place_error(
-    context: RequestContext, request: CreatePartitionsRequestData, error: RequestError
-) -> CreatePartitionsResponseData:
-    return CreatePartitionsResponseData(
-        results=[
-            CreatePartitionsTopicResult(name=topic.name, error_code=error.code, error_message=error.message)
-            for topic in request.topics
-        ]
-    )
+_place_error = at_each("topics", "results", CreatePartitionsTopicResult, "name")
 
 
 @handles(ApiKey.CREATE_PARTITIONS, place_error=_place_error, forwardable=True)

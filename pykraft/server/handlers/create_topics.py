@@ -15,21 +15,13 @@ from pykraft.controller.topics import create_topics
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages.create_topics_request import CreateTopicsRequestData
 from pykraft.protocol.messages.create_topics_response import CreatableTopicResult, CreateTopicsResponseData
-from pykraft.server.registry import handles
-from pykraft.server.services import RequestContext, RequestError
+from pykraft.server.registry import at_each, handles
+from pykraft.server.services import RequestContext
 
 STRICT_SINCE: Final = 6
 
 
-def _place_error(
-    context: RequestContext, request: CreateTopicsRequestData, error: RequestError
-) -> CreateTopicsResponseData:
-    return CreateTopicsResponseData(
-        topics=[
-            CreatableTopicResult(name=topic.name, error_code=error.code, error_message=error.message)
-            for topic in request.topics
-        ]
-    )
+_place_error = at_each("topics", "topics", CreatableTopicResult, "name")
 
 
 @handles(ApiKey.CREATE_TOPICS, place_error=_place_error, forwardable=True)

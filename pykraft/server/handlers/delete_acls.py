@@ -13,18 +13,10 @@ from pykraft.controller.authorizer import AclOperation
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages.delete_acls_request import DeleteAclsRequestData
 from pykraft.protocol.messages.delete_acls_response import DeleteAclsFilterResult, DeleteAclsResponseData
-from pykraft.server.registry import handles
-from pykraft.server.services import RequestContext, RequestError
+from pykraft.server.registry import at_each, handles
+from pykraft.server.services import RequestContext
 
-
-def _place_error(
-    context: RequestContext, request: DeleteAclsRequestData, error: RequestError
-) -> DeleteAclsResponseData:
-    return DeleteAclsResponseData(
-        filter_results=[
-            DeleteAclsFilterResult(error_code=error.code, error_message=error.message) for _ in request.filters
-        ]
-    )
+_place_error = at_each("filters", "filter_results", DeleteAclsFilterResult)
 
 
 @handles(

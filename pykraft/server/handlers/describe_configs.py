@@ -20,8 +20,8 @@ from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.describe_configs_request import DescribeConfigsRequestData, DescribeConfigsResource
 from pykraft.protocol.messages.describe_configs_response import DescribeConfigsResponseData, DescribeConfigsResult
-from pykraft.server.registry import handles
-from pykraft.server.services import RequestContext, RequestError
+from pykraft.server.registry import at_each, handles
+from pykraft.server.services import RequestContext
 
 CONFIGS_DESCRIBED_MAX: Final = 200_000
 """Those of 6 000 topics."""
@@ -32,20 +32,7 @@ DISTINCT_AT_ONCE: Final = 20_000
 """The same for resources that are rejected, or compared: some 5 ms."""
 
 
-def _place_error(
-    context: RequestContext, request: DescribeConfigsRequestData, error: RequestError
-) -> DescribeConfigsResponseData:
-    return DescribeConfigsResponseData(
-        results=[
-            DescribeConfigsResult(
-                error_code=error.code,
-                error_message=error.message,
-                resource_type=resource.resource_type,
-                resource_name=resource.resource_name,
-            )
-            for resource in request.resources
-        ]
-    )
+_place_error = at_each("resources", "results", DescribeConfigsResult, "resource_type", "resource_name")
 
 
 @handles(ApiKey.DESCRIBE_CONFIGS, place_error=_place_error)

@@ -13,24 +13,10 @@ from pykraft.protocol.messages.incremental_alter_configs_response import (
     AlterConfigsResourceResponse,
     IncrementalAlterConfigsResponseData,
 )
-from pykraft.server.registry import handles
-from pykraft.server.services import RequestContext, RequestError
+from pykraft.server.registry import at_each, handles
+from pykraft.server.services import RequestContext
 
-
-def _place_error(
-    context: RequestContext, request: IncrementalAlterConfigsRequestData, error: RequestError
-) -> IncrementalAlterConfigsResponseData:
-    return IncrementalAlterConfigsResponseData(
-        responses=[
-            AlterConfigsResourceResponse(
-                error_code=error.code,
-                error_message=error.message,
-                resource_type=resource.resource_type,
-                resource_name=resource.resource_name,
-            )
-            for resource in request.resources
-        ]
-    )
+_place_error = at_each("resources", "responses", AlterConfigsResourceResponse, "resource_type", "resource_name")
 
 
 @handles(ApiKey.INCREMENTAL_ALTER_CONFIGS, place_error=_place_error, forwardable=True)

@@ -32,12 +32,6 @@ def _place_scram_error(
 
 
 @handles(ApiKey.CONTROLLED_SHUTDOWN, ApiKey.DESCRIBE_DELEGATION_TOKEN)
-async def handle(context: RequestContext, request: Any) -> Any:
-    raise ApiError(ErrorCode.UNKNOWN_SERVER_ERROR, f"Unsupported ApiKey {context.api_key.name}")
-
-
 @handles(ApiKey.DESCRIBE_USER_SCRAM_CREDENTIALS, place_error=_place_scram_error)
-async def handle_scram(
-    context: RequestContext, request: DescribeUserScramCredentialsRequestData
-) -> DescribeUserScramCredentialsResponseData:
+async def handle(context: RequestContext, request: Any) -> Any:
     raise ApiError(ErrorCode.UNKNOWN_SERVER_ERROR, f"Unsupported ApiKey {context.api_key.name}")

@@ -1,0 +1,26 @@
+"""The quorum's APIs that `pykraft.raft.node` handles; errors of the partition name the leader and its epoch.
+
+Vote (52): v0–2. A candidate asks for our vote; from v2 on also for a pre-vote, which is not binding.
+BeginQuorumEpoch (53): v0–1. A new leader announces itself.
+EndQuorumEpoch (54): v0–1. A leader resigns and names its preferred successors.
+DescribeQuorum (55): v0–2. Leader, epoch, high watermark, and the log ends of voters and observers. v1 adds the
+replicas' times, v2 directory ids and endpoints.
+
+- The only voter of a quorum gives no vote to a candidate of a later epoch, and leads on. It rejects a later epoch of
+  another node with INCONSISTENT_VOTER_SET (94). In both cases Kafka 3.9 and later step down.
+- DescribeQuorum needs DESCRIBE on the cluster, the others CLUSTER_ACTION.
+"""
+
+from __future__ import annotations
+
+from pykraft.controller.authorizer import AclOperation
+from pykraft.protocol.api import ApiKey
+from pykraft.raft.events import RaftRequest, RaftResponse
+from pykraft.server.registry import handles
+from pykraft.server.services import RequestContext
+
+
+@handles(ApiKey.VOTE, ApiKey.BEGIN_QUORUM_EPOCH, ApiKey.END_QUORUM_EPOCH, needs=AclOperation.CLUSTER_ACTION)
+@handles(ApiKey.DESCRIBE_QUORUM, needs=AclOperation.DESCRIBE, forwardable=True)
+async def handle(context: RequestContext, request: RaftRequest) -> RaftResponse:
+    return await context.services.quorum.ask(request, context.api_version, context.requester.listener)
