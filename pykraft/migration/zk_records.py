@@ -244,18 +244,16 @@ class BatchBuffer:
 
 @dataclass(slots=True)
 class Manifest:
-    """Statistics of a copy: record types, batches, and its duration by step in ms."""
+    """Statistics of a copy: record types, batches, and the time spent reading, in ms."""
 
     record_types: Counter[str] = field(default_factory=Counter)
     batches: int = 0
     read_ms: float = 0.0
-    commit_ms: float = 0.0
     brokers: set[int] = field(default_factory=set)
 
-    def add(self, batch: Records, commit_ms: float) -> None:
-        """Count a batch that took `commit_ms` to be committed, and the brokers that it names."""
+    def add(self, batch: Records) -> None:
+        """Count a committed batch, and the brokers that it names."""
         self.batches += 1
-        self.commit_ms += commit_ms
         for message, _ in batch:
             self.record_types[type(message).__name__] += 1
             if type(message) is PartitionRecord:

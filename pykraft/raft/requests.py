@@ -47,6 +47,11 @@ def vote(
     return m.VoteRequestData(cluster_id=cluster_id, voter_id=voter.id, topics=[topic])
 
 
+def is_pre_vote(request: object) -> bool:
+    """Return whether a request is a pre-vote, which releases before 4.0 cannot read."""
+    return isinstance(request, vote_request.VoteRequestData) and request.topics[0].partitions[0].pre_vote
+
+
 def begin_quorum_epoch(
     cluster_id: str, voter: ReplicaKey, leader_id: int, epoch: int, endpoints: dict[str, Endpoint]
 ) -> begin_quorum_epoch_request.BeginQuorumEpochRequestData:

@@ -38,6 +38,7 @@ from pykraft.raft.events import (
     TruncateLog,
 )
 from pykraft.raft.node import RaftNode
+from pykraft.raft.requests import is_pre_vote
 from pykraft.raft.roles import Role
 from pykraft.raft.voter_changes import VoterChangeError
 from pykraft.raft.voter_set import KRAFT_VOTERS, RecordedVoters, ReplicaKey, VoterNode, VoterSet
@@ -79,11 +80,6 @@ class World(Protocol):
 
     def note(self, node_id: int, what: object) -> None:
         """Keep an event or effect for the trace."""
-
-
-def is_pre_vote(request: object) -> bool:
-    """Whether a node only asks if it would be elected, which releases before 4.0 cannot read."""
-    return isinstance(request, VoteRequestData) and request.topics[0].partitions[0].pre_vote
 
 
 def directory_id(node_id: int) -> Uuid:

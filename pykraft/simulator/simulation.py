@@ -12,10 +12,11 @@ from typing import Final, NamedTuple
 
 from pykraft.errors import PykraftError
 from pykraft.raft.events import RequestFailed, ResponseReceived, SendRequest, Tick
+from pykraft.raft.requests import is_pre_vote
 from pykraft.raft.voter_set import ReplicaKey, VoterNode, VoterSet
 from pykraft.simulator.disk import Disk
 from pykraft.simulator.invariants import InvariantError, Invariants
-from pykraft.simulator.process import ChangesVoters, ClientWrites, Process, Response, directory_id, is_pre_vote
+from pykraft.simulator.process import ChangesVoters, ClientWrites, Process, Response, directory_id
 
 FAULTS_MS: Final = 8_000
 """How long there are faults."""

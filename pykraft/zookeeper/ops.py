@@ -73,16 +73,6 @@ async def set_data(port: ZooKeeperPort, path: str, data: bytes | None, version: 
     return stat.version
 
 
-async def create_sequential(port: ZooKeeperPort, prefix: str, data: bytes | None) -> str:
-    """Create `prefix` plus ZooKeeper's counter and return the whole path. Raises RequestFailedError."""
-    ops = [Create(prefix, data, sequential=True)]
-    results = await port.multi(ops)
-    require_applied("creating", ops, results)
-    path = results[0].path
-    assert path is not None
-    return path
-
-
 async def ensure_paths(port: ZooKeeperPort, wanted: Iterable[str]) -> None:
     """Create those of these paths and their ancestors that are missing, without data. Raises RequestFailedError."""
     all_paths = sorted({part for path in wanted for part in (*paths.ancestors(path), path)})

@@ -185,7 +185,7 @@ def test_c31_the_default_of_all_brokers_has_the_empty_name() -> None:
     records: list[Any] = [message for batch in other_records(contents, Random(1)) for message, _ in batch]
     assert [(r.resource_type, r.resource_name, r.value) for r in records] == [(4, "7", "2"), (4, "", "1")]
     manifest = Manifest()
-    manifest.add([ApiMessageAndVersion(record, 0) for record in records], 0.0)
+    manifest.add([ApiMessageAndVersion(record, 0) for record in records])
     assert manifest.brokers == set()
 
 

@@ -39,9 +39,9 @@ from pykraft.raft.events import (
     Tick,
     TruncateLog,
 )
+from pykraft.raft.requests import is_pre_vote
 from pykraft.raft.roles import Role
 from pykraft.raft.voter_set import RecordedVoters, ReplicaKey, VoterNode, VoterSet
-from pykraft.simulator.process import is_pre_vote
 from tests.raft.quorum_samples import FactLog, node
 
 RECORDINGS: Final = Path(__file__).parents[1] / "data/quorums"

@@ -11,7 +11,8 @@ import trio
 from pykraft.fakes.zookeeper.fake import FakeZooKeeper, FakeZooKeeperPort
 from pykraft.lab.cluster import Node
 from pykraft.zookeeper.kazoo_port import KazooPort, ZooKeeperConfig, open_zookeeper
-from pykraft.zookeeper.port import ZooKeeperPort
+from pykraft.zookeeper.ops import require_applied
+from pykraft.zookeeper.port import Create, ZooKeeperPort
 
 USER, PASSWORD = "super", "secret"
 # Their digest in ZooKeeper's scheme: base64 of the SHA-1 of "super:secret".
@@ -120,3 +121,13 @@ class RealHarness:
 
     async def start(self) -> None:
         await trio.to_thread.run_sync(self._node.start)
+
+
+async def create_sequential(port: ZooKeeperPort, prefix: str, data: bytes | None) -> str:
+    """Create `prefix` plus ZooKeeper's counter and return the whole path. Raises RequestFailedError."""
+    ops = [Create(prefix, data, sequential=True)]
+    results = await port.multi(ops)
+    require_applied("creating", ops, results)
+    path = results[0].path
+    assert path is not None
+    return path

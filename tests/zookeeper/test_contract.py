@@ -19,7 +19,6 @@ from pykraft.zookeeper.errors import (
 )
 from pykraft.zookeeper.gated_port import BreakablePort
 from pykraft.zookeeper.ops import (
-    create_sequential,
     ensure_paths,
     get_children,
     get_data,
@@ -46,7 +45,7 @@ from pykraft.zookeeper.port import (
     failed_index,
 )
 
-from .harness import DIGEST_ID, Harness
+from .harness import DIGEST_ID, Harness, create_sequential
 
 SESSION_DEADLINE_S = 60
 
@@ -255,7 +254,7 @@ async def test_paths_are_made_with_what_is_missing_above_them(harness: Harness) 
         await make_path(port, "/x/y/z", b"data")
         assert (await data_of(port, "/x/y/z")).data == b"data"
         assert (await data_of(port, "/x/y")).data is None
-        with pytest.raises(RequestFailedError, match="/x/y/z: ZooKeeper answered NODE_EXISTS"):
+        with pytest.raises(RequestFailedError, match="/x/y/z: ZooKeeper returned NODE_EXISTS"):
             await make_path(port, "/x/y/z", b"other")
         await ensure_paths(port, ["/x/y", "/x/new/one", "/two"])
         await ensure_paths(port, ["/x/y", "/x/new/one", "/two"])

@@ -16,12 +16,12 @@ from pykraft.zookeeper.dump import (
     tree_to_json,
 )
 from pykraft.zookeeper.errors import RequestFailedError
-from pykraft.zookeeper.ops import create_sequential, get_data
+from pykraft.zookeeper.ops import get_data
 from pykraft.zookeeper.znodes import ZnodeError
 from tools.surface.samples import in_memory_zookeeper, run
 
 from .fixture_trees import TREES, tree, tree_path
-from .harness import Harness
+from .harness import Harness, create_sequential
 
 
 @pytest.mark.parametrize("name", TREES)

@@ -71,14 +71,13 @@ async def copy_metadata(
     in_transaction = await _write(writer, _begin)
 
     async def append(batch: Records) -> None:
-        started_s = trio.current_time()
         try:
             await writer.write(
                 lambda ctx: ControllerResult(None, batch), runs_in_premigration=True, raises=(EncodeError,)
             )
         except EncodeError as error:
             raise unwritable(batch, error) from None
-        manifest.add(batch, (trio.current_time() - started_s) * 1000)
+        manifest.add(batch)
 
     async def add(entities: Iterable[Records]) -> None:
         for records in entities:

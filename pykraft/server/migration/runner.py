@@ -49,9 +49,6 @@ from pykraft.zookeeper.znodes import ZnodeError
 
 log = logging.getLogger(__name__)
 
-NO_IMAGE: Final = -1
-"""The metric ZkMigrationState before the first image."""
-
 CHANGES_MAX: Final = 10_000
 """Changes that may wait for a step; with more than that, everything is compared and sent again."""
 
@@ -66,8 +63,6 @@ _LOST: Final = (ConnectionLossError, NotConnectedError, SessionExpiredError)
 class MigrationMetrics:
     """Kafka's gauges, with Kafka's meaning; times are in ms, of the last write of their kind."""
 
-    zk_migration_state: int = NO_IMAGE
-    migrating_zk_broker_count: int = 0
     zk_write_behind_lag: int = 0
     zk_write_snapshot_time_ms: int = 0
     zk_write_delta_time_ms: int = 0
@@ -184,11 +179,7 @@ class MigrationRunner:
                 self._do(effect, image)
             except Exception:  # An effect that fails, such as sending to brokers, must not stop the others.
                 log.exception("%s of the migration failed in %s", type(effect).__name__, self.driver.state.name)
-        metrics = self.metrics
-        if image.offset >= 0:
-            metrics.zk_migration_state = image.zk_migration_state
-        metrics.migrating_zk_broker_count = sum(b.is_migrating_zk_broker for b in image.brokers.values())
-        metrics.zk_write_behind_lag = self.driver.lag(image)
+        self.metrics.zk_write_behind_lag = self.driver.lag(image)
 
     async def _watch_changes(self) -> None:
         while True:

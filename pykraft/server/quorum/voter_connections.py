@@ -16,7 +16,7 @@ from pykraft.protocol.api import response_class
 from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages.fetch_request import FetchRequestData
-from pykraft.protocol.messages.vote_request import VoteRequestData
+from pykraft.raft.requests import is_pre_vote
 from pykraft.raft.voter_set import Endpoint
 from pykraft.security.client import ClientSecurity
 from pykraft.transport import Connection, FrameError, secured
@@ -36,10 +36,6 @@ class UnknownRequestError(PykraftError):
 class _Channel(NamedTuple):
     stream: trio.SocketStream
     node: NodeClient
-
-
-def _is_pre_vote(request: Message) -> bool:
-    return isinstance(request, VoteRequestData) and request.topics[0].partitions[0].pre_vote
 
 
 class VoterConnections:
@@ -71,7 +67,7 @@ class VoterConnections:
                 if isinstance(request, FetchRequestData):
                     request = copy(request)
                     set_replica(request, channel.node.version(request.API_KEY), request.replica_state.replica_id)
-                if _is_pre_vote(request) and channel.node.version(request.API_KEY) < PRE_VOTE_FROM:
+                if is_pre_vote(request) and channel.node.version(request.API_KEY) < PRE_VOTE_FROM:
                     is_reusable = True
                     raise UnknownRequestError
                 response = await channel.node.ask(request, response_class(request.API_KEY))
