@@ -13,6 +13,8 @@ import pytest
 
 from tests.replay.samples import CONTROLLER_DATA
 
+pytestmark = pytest.mark.integration
+
 TIMEOUT_S: Final = 60
 PYKRAFT: Final = (sys.executable, "-m", "pykraft")
 

@@ -29,6 +29,7 @@ def control(tmp_path: Path) -> Iterator[list[str]]:
         assert process.wait(30) == 0
 
 
+@pytest.mark.integration
 def test_rules_from_the_command_line(control: list[str], capsys: pytest.CaptureFixture[str]) -> None:
     def run(words: str) -> str:
         assert main.main(["faults", *words.split(), *control]) == 0
@@ -60,6 +61,7 @@ def test_what_is_wrong_is_said(words: str, message: str, capsys: pytest.CaptureF
     assert message in capsys.readouterr().err
 
 
+@pytest.mark.integration
 def test_who_does_not_ask_for_faults_imports_nothing_of_them() -> None:
     code = (
         "import sys; import pykraft.cli.controller, pykraft.server.node;"

@@ -65,6 +65,7 @@ def lines(capsys: pytest.CaptureFixture[str], *words: str, code: int = 0) -> lis
     return capsys.readouterr().out.splitlines()
 
 
+@pytest.mark.integration
 def test_a_controller_writes_one(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     path = tmp_path / "journal"
     with process("controller", "--listen", "127.0.0.1:0", "--data", str(tmp_path), "--journal", str(path)) as ready:
@@ -77,6 +78,7 @@ def test_a_controller_writes_one(tmp_path: Path, capsys: pytest.CaptureFixture[s
     assert f", records {broker.epoch}" in line
 
 
+@pytest.mark.integration
 def test_fault_rules_for_any_controller(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     plan, path = tmp_path / "plan.toml", tmp_path / "journal"
     plan.write_text("[[on]]\napi = 'BrokerRegistration'\nerror = 'NOT_CONTROLLER'\n")
@@ -90,6 +92,7 @@ def test_fault_rules_for_any_controller(tmp_path: Path, capsys: pytest.CaptureFi
     assert ": ok, " in accepted
 
 
+@pytest.mark.integration
 def test_show(journal: Path, capsys: pytest.CaptureFixture[str]) -> None:
     everything = lines(capsys, "journal", "show", str(journal))
     assert [line.split()[4] for line in everything[:3]] == ["ApiVersions", "BrokerRegistration", "BrokerHeartbeat"]

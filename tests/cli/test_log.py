@@ -95,6 +95,7 @@ def test_a_file_of_any_name_is_a_segment(tmp_path: Path, capfd: pytest.CaptureFi
     assert main(["log", "verify", str(copy)]) == 0
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("path", ["-", "/dev/fd/0"])
 def test_stdin_and_pipes(path: str) -> None:
     for arguments in (
@@ -112,6 +113,7 @@ def test_stdin_and_pipes(path: str) -> None:
         assert bool(done.stdout) == (arguments[0] != "diff")
 
 
+@pytest.mark.integration
 def test_a_closed_pipe_is_quiet(tmp_path: Path) -> None:
     (tmp_path / SEGMENT).write_bytes(partitions_log(20, 1000)[0])
     command = [sys.executable, "-m", "pykraft", "log", "dump", str(tmp_path / SEGMENT)]
@@ -181,6 +183,7 @@ def test_image_and_diff(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> N
     assert main(["log", "image", "--until", "yesterday", str(CONTROLLER_DATA)]) == 2
 
 
+@pytest.mark.integration
 def test_bisect(capsys: pytest.CaptureFixture[str]) -> None:
     check = "import json, os; assert 'during-dual-write' not in json.load(open(os.environ['PYKRAFT_IMAGE']))['topics']"
     arguments = ["log", "bisect", "--json", str(CONTROLLER_DATA), "--", sys.executable, "-c", check]
@@ -234,6 +237,7 @@ def test_serve_needs_what_the_log_does_not_say(tmp_path: Path, capsys: pytest.Ca
     assert main(["log", "serve", str(CONTROLLER_DATA), "--pace", "0"]) == 2
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("until", [[], ["--until", MIDWAY]])
 def test_serve(until: list[str]) -> None:
     end_offset = RecordedLog.at(CONTROLLER_DATA).image(MIDWAY).offset + 1 if until else 155

@@ -109,6 +109,7 @@ BESIDE: Final = st.fixed_dictionaries(
 )
 
 
+@pytest.mark.integration
 @pytest.mark.timeout(3_600)
 @given(st.dictionaries(st.sampled_from(NAMES), mutated() | st.binary(max_size=200), min_size=1), BESIDE, st.booleans())
 @settings(max_examples=EXAMPLES, deadline=None)
@@ -236,6 +237,7 @@ def test_images_that_are_none(tmp_path: Path, content: str) -> None:
     assert err.count("\n") == (code == 2)
 
 
+@pytest.mark.integration
 def test_names_that_no_terminal_can_show(tmp_path: Path) -> None:
     """The name of a file may be no UTF-8, and the locale may have no letters beyond ASCII."""
     path = os.fsencode(tmp_path) + b"/\xff"

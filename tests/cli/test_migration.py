@@ -172,6 +172,7 @@ def test_preflight_names_what_is_in_the_way(run: Run, zookeeper: FakeZooKeeper, 
 # -- status, wait ------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.integration
 def test_the_log_is_read_from_a_live_controller_with_and_without_a_snapshot(run: Run, tmp_path: Path) -> None:
     data = append(tmp_path / "data", *COPIED, zk_broker(1))
     image = RecordedLog.at(data).image()
@@ -210,6 +211,7 @@ def test_a_log_is_read_on_from_the_middle_of_a_batch(tmp_path: Path) -> None:
     assert pieces | {"offset": 0} == whole | {"offset": 0}
 
 
+@pytest.mark.integration
 def test_status_of_every_stage(run: Run, zookeeper: FakeZooKeeper, tmp_path: Path) -> None:
     data = append(tmp_path / "data", *COPIED, zk_broker(1))
     make(zookeeper, {"/controller_epoch": "2", "/controller": controller_znode(NODE_ID, 1)})
@@ -271,6 +273,7 @@ def test_c39_the_gauges_have_kafkas_names_and_numbers(state: ZkMigrationState, v
     assert 4 not in list(ZkMigrationState)
 
 
+@pytest.mark.integration
 def test_c16_status_tells_what_the_log_has_no_record_for(run: Run, zookeeper: FakeZooKeeper, tmp_path: Path) -> None:
     load(zookeeper, tree("before"))
     format_directory(tmp_path / "data")
@@ -316,6 +319,7 @@ def test_status_of_a_cluster_that_was_never_in_zookeeper(run: Run) -> None:
 # -- finalize ----------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.integration
 def test_finalize_refuses_while_a_zookeeper_broker_is_registered(run: Run, tmp_path: Path) -> None:
     data = append(tmp_path / "data", *COPIED, zk_broker(1))
     finalize = ("migration", "finalize", "--data", str(data))

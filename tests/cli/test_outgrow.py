@@ -94,6 +94,7 @@ def test_a_cluster_with_passwords(tmp_path: Path, capsys: pytest.CaptureFixture[
         assert tool in capsys.readouterr().out
 
 
+@pytest.mark.integration
 def test_a_controller_that_copies_the_log_is_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(voter_changes, "announcement", lambda *_, **__: None)
     monkeypatch.setattr(outgrow, "LAG_MAX", -1)

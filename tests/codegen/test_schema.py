@@ -96,6 +96,7 @@ def test_files_that_hold_no_schema(tmp_path: Path, text: str) -> None:
         load(path)
 
 
+@pytest.mark.integration
 def test_every_schema_is_written_as_it_was_read() -> None:
     messages = load_all(ROOT)
     assert len(messages) > 200

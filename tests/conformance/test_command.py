@@ -29,6 +29,7 @@ def accept(_: object, response: BrokerRegistrationResponseData) -> None:
     response.error_code = ErrorCode.NONE
 
 
+@pytest.mark.integration
 def test_exit_codes(controller: pykraft.testing.Controller, capsys: pytest.CaptureFixture[str]) -> None:
     command_line = "controller", "--bootstrap-controller", controller.address, "--case"
     assert conformance(*command_line, "C-REG") == 0

@@ -87,6 +87,7 @@ async def run_cases(*failures: Exception | None, stall_s: float = 0.0) -> list[R
     return await run([group], Nothing(), Selection())
 
 
+@pytest.mark.integration
 async def test_a_failure_while_the_machine_stands_still_does_not_count() -> None:
     assert [each.verdict for each in await run_cases(None, stall_s=2 * STALL_S)] == [Verdict.PASS]
 

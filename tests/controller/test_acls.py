@@ -248,6 +248,7 @@ def test_without_an_authorizer_there_are_no_acls() -> None:
         assert refused.value.code is ErrorCode.SECURITY_DISABLED
 
 
+@pytest.mark.integration
 def test_too_many_records_are_refused_as_a_whole(cluster: Cluster) -> None:
     creations = [acl(f"t{number}") for number in range(10_001)]
     with pytest.raises(ApiError) as refused:

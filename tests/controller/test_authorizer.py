@@ -222,6 +222,7 @@ ENTRIES = st.builds(
 )
 
 
+@pytest.mark.integration
 @given(st.lists(st.lists(st.tuples(st.integers(0, 5), ENTRIES | st.none()), max_size=6), max_size=6), st.booleans())
 def test_the_index_follows_every_change(commits: list[list[tuple[int, Acl | None]]], default: bool) -> None:
     """Entries come, are replaced and go, several in a commit; each answer is that of a look at all entries."""

@@ -67,6 +67,7 @@ def test_values_that_cannot_be_read_are_refused_by_key(value_type: ConfigType, t
         parse_value("the.key", text, value_type)
 
 
+@pytest.mark.integration
 @given(st.integers())
 def test_integers_are_read_within_their_bits(number: int) -> None:
     if -(2**31) <= number < 2**31:
@@ -76,6 +77,7 @@ def test_integers_are_read_within_their_bits(number: int) -> None:
             parse_integer(str(number), 32)
 
 
+@pytest.mark.integration
 @given(st.floats(allow_nan=False))
 def test_a_shown_double_reads_back(value: float) -> None:
     assert parse_value("key", value_text(value), ConfigType.DOUBLE) == value

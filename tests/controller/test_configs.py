@@ -238,6 +238,7 @@ def test_checking_only_writes_nothing(cluster: Cluster) -> None:
     assert cluster.messages == []
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("validate_only", [False, True])
 def test_too_many_records_are_refused_as_a_whole(cluster: Cluster, validate_only: bool) -> None:
     changes = [(f"key.{number}", SET, "1") for number in range(10_001)]

@@ -39,6 +39,7 @@ def test_creating_1_000_partitions_takes_30_ms_at_most() -> None:
     assert cost < 30, f"{cost:.1f} ms"
 
 
+@pytest.mark.integration
 def test_fencing_costs_in_proportion_to_the_broker_s_partitions() -> None:
     cluster = Cluster()
     cluster.start(1, 2, 3)

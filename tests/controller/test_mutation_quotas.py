@@ -222,6 +222,7 @@ def test_a_bucket_that_nobody_uses_for_an_hour_is_forgotten(harness: Harness) ->
     assert harness.draw(1) is None
 
 
+@pytest.mark.integration
 def test_buckets_do_not_pile_up() -> None:
     harness = Harness()
     harness.set(RATE, {"user": None})

@@ -27,6 +27,7 @@ def clusters(draw: st.DrawFn) -> list[UsableBroker]:
     return [UsableBroker(i, rack, off) for i, (rack, off) in enumerate(zip(racks, fenced, strict=True))]
 
 
+@pytest.mark.integration
 @given(clusters(), st.data(), st.integers(0, 2**32))
 def test_what_always_holds(usable: list[UsableBroker], data: st.DataObject, seed: int) -> None:
     factor = data.draw(st.integers(1, len(usable)))

@@ -172,6 +172,7 @@ def test_checking_only_writes_nothing() -> None:
     assert alter(cluster) == []
 
 
+@pytest.mark.integration
 def test_too_many_records_are_refused_as_a_whole() -> None:
     entries = [([("user", f"u{number}")], RATE) for number in range(10_001)]
     with pytest.raises(ApiError) as refused:

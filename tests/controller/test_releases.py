@@ -356,6 +356,7 @@ def test_the_lab_migrates_brokers_at_the_last_metadata_version_of_their_release(
     assert last == lab_releases.METADATA_VERSIONS
 
 
+@pytest.mark.integration
 def test_texts_name_the_newest_release() -> None:
     found = {}
     for path in [ROOT / "README.md", *ROOT.glob("docs/**/*.md"), *ROOT.glob("pykraft/**/*.py")]:

@@ -153,6 +153,7 @@ def test_metadata_versions_before_scram() -> None:
     assert alter(Cluster(MetadataVersion.IBP_3_5_IV2), upsertions=[("a", 1, 4096)]) == {"a": NONE}
 
 
+@pytest.mark.integration
 def test_too_many_records_are_refused_as_a_whole() -> None:
     with pytest.raises(ApiError) as refused:
         alter(Cluster(), upsertions=[(f"u{number}", 1, 4096) for number in range(10_001)])

@@ -206,6 +206,7 @@ def test_each_topic_of_a_request_is_described_with_its_own_configs() -> None:
     assert all(len(each) == len(described[0]) for each in described)
 
 
+@pytest.mark.integration
 def test_more_records_than_a_request_may_write_refuse_it_whole() -> None:
     cluster = ready()
     limit = RECORDS_PER_USER_OPERATION_MAX

@@ -8,6 +8,8 @@ from collections import Counter
 from functools import cache
 from pathlib import Path
 
+import pytest
+
 TESTS = Path(__file__).parent.parent
 PAGE = TESTS.parent / "docs" / "internals" / "kip-866.md"
 ROWS = [f"C-{number}" for number in range(1, 71)] + [f"L-{number}" for number in range(1, 26)]
@@ -60,6 +62,7 @@ def test_every_row_is_there_once_and_says_something() -> None:
         assert (len(does) > 20) == is_held, row
 
 
+@pytest.mark.integration
 def test_every_test_that_is_named_exists() -> None:
     assert named(PAGE.read_text()) - all_tests() == set()
 

@@ -58,6 +58,7 @@ def ask(port: int, key: ApiKey, version: int, request: Message) -> Message:
     return body
 
 
+@pytest.mark.integration
 def test_kraft_brokers_register_and_are_unfenced() -> None:
     with pykraft.testing.controller() as controller:
         brokers = [
@@ -72,6 +73,7 @@ def test_kraft_brokers_register_and_are_unfenced() -> None:
     assert epochs == {broker.broker_id: broker.epoch for broker in brokers}
 
 
+@pytest.mark.integration
 def test_a_broker_that_fetches_gets_the_whole_log() -> None:
     batches: dict[int, list[bytes]] = {2: [], 3: []}  # another id than the controller has
 
@@ -96,6 +98,7 @@ def test_a_broker_that_fetches_gets_the_whole_log() -> None:
         assert [header.base_offset for header in headers] == [0, *(header.next_offset for header in headers[:-1])]
 
 
+@pytest.mark.integration
 def test_a_silent_broker_is_fenced(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(maintenance, "FENCING_CHECK_INTERVAL_MS_MAX", 10)
     with pykraft.testing.controller(broker_session_timeout_ms=500) as controller:

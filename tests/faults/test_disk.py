@@ -21,6 +21,7 @@ def c() -> Iterator[Controller]:
         yield handle
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(("op", "error"), [("append", "ENOSPC"), ("fsync", "EIO")])
 def test_a_controller_whose_log_cannot_be_written_ends_and_can_be_restarted(c: Controller, op: Any, error: str) -> None:
     """The NoOpRecord that comes twice a second is enough to find out."""
@@ -34,6 +35,7 @@ def test_a_controller_whose_log_cannot_be_written_ends_and_can_be_restarted(c: C
     assert c.read(lambda image: image.offset) > 0
 
 
+@pytest.mark.integration
 def test_a_slow_disk_delays_what_is_committed(c: Controller) -> None:
     c.on_disk("fsync", delay_s=0.1, times=None)
     with simulated_brokers(c, [2]):

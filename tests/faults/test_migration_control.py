@@ -18,6 +18,7 @@ from tests.migration.migrating_controller import make
 from .migrating_cluster import migrating_cluster
 
 
+@pytest.mark.integration
 def test_step_by_step() -> None:
     with migrating_cluster(held_before="WAIT_FOR_BROKERS") as cluster:
         assert isinstance(cluster.zookeeper, FakeZooKeeper)
@@ -41,6 +42,7 @@ def test_step_by_step() -> None:
         cluster.finish()
 
 
+@pytest.mark.integration
 def test_a_topic_that_is_marked_for_deletion_while_it_is_copied_is_deleted() -> None:
     with migrating_cluster(held_before="SYNC_KRAFT_TO_ZK") as cluster:
         assert isinstance(cluster.zookeeper, FakeZooKeeper)

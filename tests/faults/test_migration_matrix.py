@@ -20,6 +20,8 @@ from tests.zookeeper.conftest import zookeeper_node as zookeeper_node
 
 from .migrating_cluster import disturbed_migrations, migrating_cluster
 
+pytestmark = pytest.mark.integration
+
 NIGHTLY: Final = os.environ.get("PYKRAFT_PROFILE") == "nightly"
 REQUESTS_MIN: Final = 45
 """That a migration sends to ZooKeeper."""

@@ -184,6 +184,7 @@ VALUES = st.recursive(
 )  # fmt: skip
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("kind", KINDS.values(), ids=KINDS)
 @settings(deadline=None)
 @given(data=st.data())
@@ -196,6 +197,7 @@ def test_any_value_is_taken_or_refused(kind: Kind, data: st.DataObject) -> None:
         kind.make(Rules(), options)
 
 
+@pytest.mark.integration
 def test_a_controller_with_a_plan(tmp_path: Path) -> None:
     text = """
 [[on]]
@@ -230,6 +232,7 @@ hold = true
     assert b"rules that never fired: <on('Fetch', hold=True): applied to 0 of 0>" in log
 
 
+@pytest.mark.integration
 def test_a_process_is_killed_where_a_plan_says_so(tmp_path: Path) -> None:
     text = """
 [[crash]]
@@ -276,6 +279,7 @@ before = true
     ]
 
 
+@pytest.mark.integration
 def test_a_proxy_with_a_plan(c: Controller, tmp_path: Path) -> None:
     path = plan(tmp_path, "[[on]]\napi = 'BrokerHeartbeat'\nerror = 'NOT_CONTROLLER'")
     options = ["--listen", "127.0.0.1:0", "--to", c.address, "--faults", str(path), "--json"]

@@ -319,6 +319,7 @@ def test_an_aborted_transaction_is_undone() -> None:
     assert delta.topics == {}
 
 
+@pytest.mark.integration
 @settings(max_examples=100)
 @given(st.lists(sundry_records(), max_size=20), st.lists(sundry_records(), min_size=1, max_size=20))
 def test_every_type_of_record_can_be_undone(

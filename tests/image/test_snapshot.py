@@ -148,6 +148,7 @@ def apply_what_fits(image: MetadataImage, records: list[Any]) -> None:
             continue
 
 
+@pytest.mark.integration
 @settings(max_examples=150, deadline=None)
 @given(
     before=st.lists(anything(), max_size=40),

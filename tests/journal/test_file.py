@@ -58,6 +58,7 @@ def test_what_is_written_can_be_read(tmp_path: Path) -> None:
     assert [json.loads(line)["type"] for line in path.read_text().splitlines()][:3] == ["journal", "request", "answer"]
 
 
+@pytest.mark.integration
 def test_every_beginning_can_be_read_and_appended_to(tmp_path: Path) -> None:
     """As a kill at any moment leaves it."""
     path = tmp_path / "journal"
@@ -146,6 +147,7 @@ def test_files_that_are_no_journals(tmp_path: Path) -> None:
         JournalFile(path, "a test")
 
 
+@pytest.mark.integration
 def test_following(tmp_path: Path) -> None:
     path = tmp_path / "journal"
     with closing(JournalFile(path, "a test")) as file, path.open("rb") as stream:

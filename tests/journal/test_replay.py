@@ -62,6 +62,7 @@ async def replayed(journal: Iterable[Request], node: Node) -> tuple[Counter[str]
     return sent, found
 
 
+@pytest.mark.integration
 async def test_another_controller_answers_the_same(nursery: trio.Nursery, node: Node) -> None:
     journal = await lived(node)
     other = await pykraft.testing.serve_controller(nursery, seed=2)
@@ -78,6 +79,7 @@ async def test_another_controller_answers_the_same(nursery: trio.Nursery, node: 
     assert Counter(each.api for each in recorded) == sent + Counter(DescribeCluster=1, Fetch=1)
 
 
+@pytest.mark.integration
 async def test_differences_are_found(nursery: trio.Nursery, node: Node) -> None:
     journal = await lived(node)
     other = await pykraft.testing.serve_controller(nursery, seed=2)
@@ -88,6 +90,7 @@ async def test_differences_are_found(nursery: trio.Nursery, node: Node) -> None:
     assert found["CreateTopics"][0] == "topics[0].errorCode: NONE → TOPIC_ALREADY_EXISTS"
 
 
+@pytest.mark.integration
 async def test_pykraft_answers_as_kafkas_controller_did(nursery: trio.Nursery) -> None:
     other = await pykraft.testing.serve_controller(
         nursery, seed=1, node_id=3000, controller_quorum_voters="3000@127.0.0.1:9093",

@@ -225,6 +225,7 @@ def test_what_has_no_secrets_is_kept_as_it_is() -> None:
     assert sum(may_hold_secrets(record_class(key)) for key in RECORDS) == 2
 
 
+@pytest.mark.integration
 @given(
     st.binary(max_size=200),
     st.sampled_from([*APIS_WITH_SECRETS, (1, "Fetch"), (58, "Envelope"), (59, "FetchSnapshot")]),

@@ -35,6 +35,7 @@ def start_sleepers(lab: Lab, *_: object) -> None:
         lab.nodes[name] = Node(sleeper.start(), 1, lab.folder / name)
 
 
+@pytest.mark.integration
 def test_up_prints_how_to_connect(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -55,6 +56,7 @@ def test_up_prints_how_to_connect(
     assert last == f"to stop the cluster: pykraft lab down --data {tmp_path / 'text'}"
 
 
+@pytest.mark.integration
 def test_up_passes_on_what_the_controller_does_wrong(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -78,6 +80,7 @@ def test_up_passes_on_what_the_controller_does_wrong(
     assert "--faults and --control need a single pykraft controller" in capsys.readouterr().err
 
 
+@pytest.mark.integration
 def test_down_ends_what_was_left_running(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     with Lab(tmp_path) as lab:
         start_sleepers(lab)

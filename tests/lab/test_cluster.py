@@ -47,6 +47,7 @@ def test_an_open_port_that_answers_nothing_is_not_enough(tmp_path: Path, monkeyp
         process.kill()
 
 
+@pytest.mark.integration
 def test_a_refused_finalize_is_told_with_its_reason(tmp_path: Path) -> None:
     node = PykraftNode(EventProcess("controller-1", ["true"], tmp_path), 1, tmp_path)
     with pytest.raises(LabError, match=r"controller-1-finalize: was rejected(.|\n)*data"):

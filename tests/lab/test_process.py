@@ -80,6 +80,7 @@ def test_a_second_start_waits_for_lines_of_the_second_run(sleeper: Process) -> N
     assert sleeper.log.read_text() == "up\nup\n"
 
 
+@pytest.mark.integration
 def test_waiting_in_vain_names_process_log_and_last_lines(sleeper: Process) -> None:
     sleeper.start()
     sleeper.wait_log("up", DEADLINE_S)
@@ -133,6 +134,7 @@ def test_half_a_line_is_not_read(tmp_path: Path) -> None:
     assert reader.new_lines() == ["two"]
 
 
+@pytest.mark.integration
 def test_killing_the_parent_ends_its_processes(tmp_path: Path) -> None:
     code = (
         "import pathlib, signal, sys, os\n"

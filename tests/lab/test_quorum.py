@@ -14,6 +14,7 @@ from pykraft.lab.quorum import PYKRAFT, Quorum
 QUICK = {"controller.quorum.fetch.timeout.ms": 1000, "controller.quorum.election.timeout.ms": 150}
 
 
+@pytest.mark.integration
 def test_another_controller_leads_when_one_is_killed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with Lab(tmp_path) as lab:
         controllers = Quorum(lab, (PYKRAFT,) * 3, extra=QUICK).start(new_cluster_id())

@@ -133,6 +133,7 @@ def described_batch(
     return built
 
 
+@pytest.mark.integration
 @given(values_of_records, offsets, epochs, timestamps)
 def test_data_batches_round_trip_and_are_built_as_described(
     values: list[bytes], base_offset: int, epoch: int, timestamp_ms: int
@@ -146,6 +147,7 @@ def test_data_batches_round_trip_and_are_built_as_described(
     assert found.header.size == len(data)
 
 
+@pytest.mark.integration
 @given(values_of_records, offsets, epochs, timestamps, st.sampled_from(ControlRecordType))
 def test_control_batches_round_trip_and_are_built_as_described(
     values: list[bytes], base_offset: int, epoch: int, timestamp_ms: int, control_type: ControlRecordType
@@ -275,6 +277,7 @@ def test_a_record_count_that_is_not_what_follows_is_refused(more: int) -> None:
         decode_batch(with_crc(data))
 
 
+@pytest.mark.integration
 @given(st.data())
 def test_bytes_that_are_no_batch_give_a_typed_error_or_a_batch(data: st.DataObject) -> None:
     good = bytearray(batch(0, [b"abc", b"defgh", b"x" * 200]))

@@ -60,6 +60,7 @@ def served(log: MetadataLog) -> bytes:
     return b"".join(parts)
 
 
+@pytest.mark.integration
 def test_a_flipped_byte_is_placed_and_nothing_is_cut(path: Path) -> None:
     for position in places(len(CONTENT)):
         for mask in flips(position):
@@ -74,6 +75,7 @@ def test_a_flipped_byte_is_placed_and_nothing_is_cut(path: Path) -> None:
             assert path.read_bytes() == damaged
 
 
+@pytest.mark.integration
 def test_a_file_cut_anywhere_keeps_all_whole_batches(path: Path) -> None:
     for size in places(len(CONTENT) + 1):
         path.write_bytes(CONTENT[:size])
@@ -87,6 +89,7 @@ def test_a_file_cut_anywhere_keeps_all_whole_batches(path: Path) -> None:
             assert torn is None or (torn.position, torn.size) == (kept, size - kept)
 
 
+@pytest.mark.integration
 def test_damage_under_an_open_log_is_never_served(path: Path) -> None:
     """Whatever happens to the file, a reader gets the bytes that were written or an error that names the place."""
     with MetadataLog.open(path.parents[1]) as log:
@@ -114,6 +117,7 @@ def checkpoint(tmp_path: Path) -> Path:
     return write_checkpoint(directory, 20, 1, [NO_OP] * 5)
 
 
+@pytest.mark.integration
 def test_a_damaged_checkpoint_is_neither_loaded_nor_served(checkpoint: Path) -> None:
     content = checkpoint.read_bytes()
     aside = checkpoint.with_name(checkpoint.name + ".damaged")

@@ -7,12 +7,15 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from pykraft.log.batch import BATCH_BYTES_MAX
 from pykraft.log.metadata_log import LogConfig, MetadataLog
 
 ROUNDS = 8
 
 
+@pytest.mark.integration
 def test_nothing_acknowledged_is_lost_when_the_process_is_killed(tmp_path: Path) -> None:
     rng = random.Random(20)
     acknowledged = 0

@@ -213,6 +213,7 @@ def test_after_close_everything_is_refused(tmp_path: Path) -> None:
     assert log.end_offset == 1
 
 
+@pytest.mark.integration
 def test_readers_see_only_whole_acknowledged_batches_while_another_thread_appends(log: MetadataLog) -> None:
     fill(log, 1)
     stop = threading.Event()

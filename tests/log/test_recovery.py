@@ -105,6 +105,7 @@ def test_a_bad_crc_before_what_is_no_batch_is_never_cut(tmp_path: Path) -> None:
     assert "7 bytes follow that are not a batch" in reason
 
 
+@pytest.mark.integration
 @given(at=st.integers(0, len(KEPT + LAST) - 1), bit=st.integers(0, 7))
 @settings(max_examples=400, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
 def test_a_flipped_bit_is_never_overlooked(tmp_path: Path, at: int, bit: int) -> None:

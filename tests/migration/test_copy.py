@@ -297,6 +297,7 @@ async def test_a_broken_znode_is_named_nothing_is_kept_and_the_copy_waits_for_it
         assert await h.differences() == []
 
 
+@pytest.mark.integration
 async def test_c35_a_copy_that_loses_zookeeper_half_way_is_aborted_and_done_again(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
@@ -310,6 +311,7 @@ async def test_c35_a_copy_that_loses_zookeeper_half_way_is_aborted_and_done_agai
     assert server.unused_faults == []
 
 
+@pytest.mark.integration
 async def test_c35_a_copy_called_off_leaves_no_transaction_in_the_way_of_the_next(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
@@ -410,6 +412,7 @@ async def test_c36_the_manifest_counts_each_record_once(
         assert "Saw 2 brokers in the migrated metadata [0, 1]" in caplog.text
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("version", [MetadataVersion.IBP_3_4_IV0, MetadataVersion.IBP_3_5_IV2])
 async def test_without_transactions_a_second_attempt_removes_what_the_first_left(
     version: MetadataVersion, autojump_clock: trio.testing.MockClock

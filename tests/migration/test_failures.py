@@ -224,6 +224,7 @@ async def test_the_undisturbed_migration(autojump_clock: trio.testing.MockClock)
     ) == ["brokers/0", "clients/c%20d", "topics/new"]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("kind", [FaultKind.LOSE_BEFORE_APPLY, FaultKind.LOSE_AFTER_APPLY, FaultKind.EXPIRE])
 async def test_c11_a_lost_request_loses_and_doubles_nothing(
     kind: FaultKind, autojump_clock: trio.testing.MockClock
@@ -239,6 +240,7 @@ async def test_c11_a_lost_request_loses_and_doubles_nothing(
         assert tree(server) == tree(expected), f"request {at}"
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("moment", ["before", "after"])
 async def test_a_controller_that_dies_at_a_request_is_carried_on(
     moment: str, autojump_clock: trio.testing.MockClock
@@ -290,6 +292,7 @@ def another_takes_over(server: FakeZooKeeper, kraft_epoch: int) -> None:
     assert all(result.code == 0 for result in results)
 
 
+@pytest.mark.integration
 async def test_a_controller_that_is_taken_over_writes_nothing_more(autojump_clock: trio.testing.MockClock) -> None:
     """By a ZooKeeper broker: before the claim that is claimed over, after it this controller is fenced."""
     _, requests = await undisturbed()
@@ -407,6 +410,7 @@ async def test_c26_a_leader_change_is_heard_of_without_any_metadata(autojump_clo
         assert json.loads(server.tree.nodes[paths.CONTROLLER].data or b"")["kraftControllerEpoch"] == 3
 
 
+@pytest.mark.integration
 async def test_c49_the_predecessor_may_write_migration_at_any_moment(autojump_clock: trio.testing.MockClock) -> None:
     """KAFKA-16171: a version of `/migration` that was read is no longer right when the claim is made."""
     counted = Meddled(zookeeper().connect())

@@ -5,6 +5,7 @@ from __future__ import annotations
 from random import Random
 from typing import Any
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -19,6 +20,8 @@ from pykraft.protocol.records.remove_user_scram_credential_record import RemoveU
 from pykraft.protocol.records.topic_record import TopicRecord
 
 from .zk_sides import BROKER, TOPIC, WRITER, Entity, Sides, acl, config, quota, scram
+
+pytestmark = pytest.mark.integration
 
 
 def random_change(image: MetadataImage, rng: Random) -> Any:

@@ -13,6 +13,7 @@ def case(name: str) -> codec.Case:
     return next(found for found in codec.cases() if found.name == name)
 
 
+@pytest.mark.integration
 def test_pykraft_is_measured_in_every_way() -> None:
     every = [case("BrokerHeartbeat v1"), case("BrokerHeartbeat v1, looked up once"),
              case("FetchResponse v17, 1000 partitions")]  # fmt: skip

@@ -161,6 +161,7 @@ QUESTIONS: Final = st.fixed_dictionaries(
 )
 
 
+@pytest.mark.integration
 @given(
     st.sampled_from(["decode", "encode", "frame"]),
     st.binary() | (QUESTIONS | VALUES).map(lambda found: json.dumps(found).encode()),
@@ -172,6 +173,7 @@ def test_any_line_whatever_gets_an_answer(action: str, line: bytes) -> None:
     assert "Traceback" not in str(answer.get("error", ""))
 
 
+@pytest.mark.integration
 def test_a_closed_output_ends_it_quietly() -> None:
     process = subprocess.Popen(
         [sys.executable, "-m", "pykraft", "protocol", "decode"],

@@ -62,6 +62,7 @@ def test_size_with_bytecode() -> None:
     assert sum(path.stat().st_size for path in files) + bytecode <= PROTOCOL_BYTES_MAX
 
 
+@pytest.mark.integration
 def test_size_of_the_wheel() -> None:
     """Of the whole of pykraft, packed as wheels are and unpacked again, without the bytecode an installer may add."""
     files = sources(PROTOCOL.parent)

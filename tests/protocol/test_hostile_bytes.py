@@ -130,6 +130,7 @@ def test_error_names_path_and_offset(
     assert str(caught.value) == f"{path} at byte {offset}: {reason}"
 
 
+@pytest.mark.integration
 def test_records() -> None:
     rng = random.Random(1)
     whole = b"\x01\x03\x02" + message_value(PartitionRecord, 2, rng).encode(2)

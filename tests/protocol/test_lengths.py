@@ -54,6 +54,7 @@ def test_texts(length: int) -> None:
     same(MetadataRequestData(topics=[MetadataRequestTopic(name="t" * length)]), 12)
 
 
+@pytest.mark.integration
 def test_a_long_array_takes_no_more_than_its_bytes_and_a_copy() -> None:
     """Its parts, a small object for each struct, would take three times as much again."""
     results = [PartitionResult(number, 3, "No such partition") for number in range(100_000)]

@@ -209,6 +209,7 @@ def test_what_is_no_partition_is_named() -> None:
         metadata(partitions).encode(METADATA)
 
 
+@pytest.mark.integration
 def test_truncated_in_a_run() -> None:
     raw = metadata([partition(number) for number in range(300)]).encode(METADATA)
     MetadataResponseData.decode(raw, METADATA)
@@ -270,6 +271,7 @@ def same(reads: codec_runs.ReadRuns, writes: codec_runs.WriteRuns, partitions: l
     return b"".join(parts) == raw and reads.read(raw, 0, len(partitions)) == (partitions, len(raw))
 
 
+@pytest.mark.integration
 def test_the_number_of_shapes_with_code_is_limited() -> None:
     one_by_one = Counted()
     reads, writes = reader(one_by_one), writer(one_by_one)
@@ -300,6 +302,7 @@ def test_the_number_of_counted_shapes_is_limited() -> None:
         assert not shapes.coded
 
 
+@pytest.mark.integration
 def test_where_nothing_repeats_runs_are_looked_for_less_and_less_often() -> None:
     lengths = itertools.product(range(22), repeat=3)
     partitions = [MetadataResponsePartition(0, 0, 0, 0, [1] * a, [2] * b, [3] * c) for a, b, c in lengths]
@@ -366,6 +369,7 @@ def test_after_structs_of_an_unknown_shape_runs_are_looked_for_again() -> None:
     assert one_by_one.count == 2 * codec_runs.SAMPLE
 
 
+@pytest.mark.integration
 def test_threads_learn_side_by_side() -> None:
     one_by_one = Counted()
     reads, writes = reader(one_by_one), writer(one_by_one)
@@ -394,6 +398,7 @@ def test_threads_learn_side_by_side() -> None:
     assert len(writes.coded) == len(writes.write_run) > 20
 
 
+@pytest.mark.integration
 def test_without_runs_there_is_no_trace_of_them() -> None:
     for runs in (True, False):
         with mock.patch.object(compiler, "RUNS", runs):

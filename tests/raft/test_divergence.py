@@ -95,6 +95,7 @@ def histories() -> st.SearchStrategy[tuple[list[int], list[int]]]:
     return st.tuples(epochs, epochs, epochs).map(build)
 
 
+@pytest.mark.integration
 @given(histories())
 def test_a_follower_that_does_as_told_ends_at_the_common_prefix(logs: tuple[list[int], list[int]]) -> None:
     """Kafka's follower truncates to the end of the diverging epoch in its own log, or to the told offset."""

@@ -38,6 +38,7 @@ def one_by_one(path: Path, release: str, *, skip_record_metadata: bool = False) 
         return dump_text(path, release, skip_record_metadata=skip_record_metadata)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("skip", [False, True])
 @pytest.mark.parametrize(("topics", "partitions"), [(1, 9_990), (400, 7), (2, 6_000)])
 def test_rows_say_what_single_records_say(tmp_path: Path, topics: int, partitions: int, skip: bool) -> None:
@@ -75,6 +76,7 @@ def test_rows_of_arrays_that_all_differ(tmp_path: Path, replicas: int) -> None:
     assert single.call_count == (1 if replicas <= record_runs.ITEMS_MAX else len(partitions))
 
 
+@pytest.mark.integration
 def test_damage_in_a_row(tmp_path: Path) -> None:
     rng = random.Random(5)
     sound = partitions_log(4, 60)[0]

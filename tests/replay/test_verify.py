@@ -52,6 +52,7 @@ def test_a_sound_directory() -> None:
     assert (verifier.batches, verifier.records) == (98, 155)
 
 
+@pytest.mark.integration
 def test_every_flipped_byte_of_some_batches(tmp_path: Path) -> None:
     sound = CONTROLLER_LOG.read_bytes()
     path = tmp_path / SEGMENT

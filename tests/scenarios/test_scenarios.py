@@ -10,6 +10,7 @@ from pykraft.cli import main
 from pykraft.scenarios.scenario import ScenarioError, ScenarioRun, ScenarioStep, scenarios
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("name", scenarios())
 def test_it_ends_well(name: str) -> None:
     steps: list[ScenarioStep] = []

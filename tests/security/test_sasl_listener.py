@@ -191,6 +191,7 @@ async def test_a_delegation_token(nursery: trio.Nursery) -> None:
         assert another.error_code == ErrorCode.DELEGATION_TOKEN_REQUEST_NOT_ALLOWED
 
 
+@pytest.mark.integration
 async def test_bearer_tokens(nursery: trio.Nursery, tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     """Only those that the provider has signed, for this cluster, and until they expire."""
     provider = IdentityProvider(tmp_path)
@@ -227,6 +228,7 @@ async def test_bearer_tokens(nursery: trio.Nursery, tmp_path: Path, caplog: pyte
         await logged(caplog, reason)
 
 
+@pytest.mark.integration
 async def test_logging_in_again(nursery: trio.Nursery, caplog: pytest.LogCaptureFixture) -> None:
     """KIP-368. The answer says when; whoever does not is cut off, and nobody becomes somebody else."""
 

@@ -16,6 +16,7 @@ OWN = f'{PLAIN} required username="controller" password="secret" user_controller
 KEYS: dict[str, Any] = {"ssl_keystore_type": "PEM", "ssl_truststore_type": "PEM"}
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     "settings",
     [

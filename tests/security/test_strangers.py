@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
 import trio
 
 from pykraft.controller.configs.controller_config import ControllerConfig
@@ -12,6 +13,7 @@ from tests.security import strangers
 from tests.security.certificates import HOST
 
 
+@pytest.mark.integration
 async def test_what_a_stranger_can_do(nursery: trio.Nursery, tmp_path: Path) -> None:
     properties = {key: str(value) for key, value in strangers.settings(tmp_path).items()}
     further = tuple(FurtherListener(name, HOST, 0) for name in list(strangers.LISTENERS)[1:])

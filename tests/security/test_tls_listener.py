@@ -234,6 +234,7 @@ async def test_settings_that_no_check_expects_do_not_end_the_controller(
         assert await served_certificate(node) == served
 
 
+@pytest.mark.integration
 async def test_many_unfinished_handshakes_hold_up_nobody(
     nursery: trio.Nursery, tmp_path: Path, caplog: pytest.LogCaptureFixture, mock_clock: trio.testing.MockClock
 ) -> None:
@@ -255,6 +256,7 @@ async def test_many_unfinished_handshakes_hold_up_nobody(
     assert sum("took longer than 10 s" in line for line in caplog.messages) == UNFINISHED
 
 
+@pytest.mark.integration
 async def test_a_dynamic_config_holds_after_a_restart(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level("INFO")
     certificates: list[bytes] = []

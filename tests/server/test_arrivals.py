@@ -83,6 +83,7 @@ async def test_only_some_go_on_in_one_turn_of_the_loop(arrivals: Arrivals, nurse
     assert max(turns.growth) <= ARRIVALS_AT_ONCE
 
 
+@pytest.mark.integration
 async def test_only_some_fetches_are_read_in_one_turn_of_the_loop(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     asked = 0
 

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+import pytest
 import trio
 
 from pykraft.controller.authorizer import AclOperation
@@ -97,6 +98,7 @@ def test_every_api_is_accounted_for() -> None:
     assert NEED_CLUSTER_OPERATION == OFFERED - ASK_THEMSELVES - SERVE_EVERYONE
 
 
+@pytest.mark.integration
 async def test_refusals_stand_where_errors_of_whole_requests_do(nursery: trio.Nursery) -> None:
     """Without rights, the answer to any request is the refusal and nothing else."""
     nodes = [await serve(nursery, release=str(release)) for release in (DEFAULT_RELEASE, RELEASES[-1])]

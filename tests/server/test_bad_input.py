@@ -230,6 +230,7 @@ async def until_accepted(node: Node) -> Client:
             return client
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("sent", [b"", framed(HELLO), framed(HELLO)[:-1]], ids=["nothing", "one request", "a half"])
 async def test_an_idle_connection_is_closed(
     nursery: trio.Nursery, caplog: pytest.LogCaptureFixture, sent: bytes
@@ -271,6 +272,7 @@ async def test_another_cluster_is_refused(node: Node) -> None:
         await register(client, node)
 
 
+@pytest.mark.integration
 async def test_a_directory_id_twice_is_refused(node: Node) -> None:
     async with connected(node) as client:
         await register(client, node)

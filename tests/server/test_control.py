@@ -67,6 +67,7 @@ async def c(nursery: trio.Nursery, tmp_path: Path) -> Controlled:
     return controlled
 
 
+@pytest.mark.integration
 async def test_a_rule_is_added_and_seen(c: Controlled, nursery: trio.Nursery) -> None:
     rule = await c.ask("POST", "/on", {"api": "BrokerHeartbeat", "broker": 2, "error": "NOT_CONTROLLER"})
     assert rule == {
@@ -88,6 +89,7 @@ async def test_a_rule_is_added_and_seen(c: Controlled, nursery: trio.Nursery) ->
     assert broker["rack"] is None
 
 
+@pytest.mark.integration
 async def test_rules_are_released_and_removed(c: Controlled, nursery: trio.Nursery) -> None:
     for options in ({"hold": True}, {"drop": True, "broker": 9}, {"drop": True, "broker": 8}):
         await c.ask("POST", "/on", {"api": "BrokerRegistration", **options})
@@ -104,6 +106,7 @@ async def test_rules_are_released_and_removed(c: Controlled, nursery: trio.Nurse
         await c.ask("DELETE", "/rules/3")
 
 
+@pytest.mark.integration
 async def test_a_broker_is_fenced_until_it_may_come_back(c: Controlled, nursery: trio.Nursery) -> None:
     await nursery.start(c.broker(2).serve)
     await c.ask("GET", "/brokers?id=2&fenced=false&wait_s=10")
@@ -116,6 +119,7 @@ async def test_a_broker_is_fenced_until_it_may_come_back(c: Controlled, nursery:
         await c.ask("POST", "/fence", {"broker": 3})
 
 
+@pytest.mark.integration
 async def test_a_response_that_cannot_be_sent_is_reported(c: Controlled, nursery: trio.Nursery) -> None:
     await c.ask("POST", "/on", {"api": "ApiVersions", "respond": {"api_keys": None}})
     await nursery.start(c.broker(2).serve)
@@ -125,6 +129,7 @@ async def test_a_response_that_cannot_be_sent_is_reported(c: Controlled, nursery
     assert rule["failure"] == "apiKeys: null, which version 4 cannot say"
 
 
+@pytest.mark.integration
 async def test_the_migration_is_held_step_by_step(nursery: trio.Nursery, tmp_path: Path) -> None:
     """What the migration does in each state is tested with the handle that Python has."""
     c = Controlled(tmp_path, fake_zookeeper())
@@ -150,18 +155,21 @@ async def test_the_migration_is_held_step_by_step(nursery: trio.Nursery, tmp_pat
         await c.ask("POST", "/migration/step")
 
 
+@pytest.mark.integration
 async def test_it_leads_again_after_a_restart(c: Controlled) -> None:
     before = await c.ask("GET", "/")
     assert await c.ask("POST", "/restart") == before
     await c.ask("GET", "/events?event=leader&epoch=2&wait_s=10")
 
 
+@pytest.mark.integration
 async def test_a_topic_can_be_waited_for(c: Controlled) -> None:
     assert await c.ask("GET", "/topics") == []
     with pytest.raises(ControlRequestError, match=r"no match within 0\.01 s; there is \[\]"):
         await c.ask("GET", "/topics?name=orders&wait_s=0.01")
 
 
+@pytest.mark.integration
 async def test_a_wait_in_vain_says_what_came(c: Controlled, nursery: trio.Nursery) -> None:
     await nursery.start(c.broker(2).serve)
     await c.ask("GET", "/brokers?id=2&wait_s=10")

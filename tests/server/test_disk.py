@@ -8,6 +8,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from pykraft.log.metadata_log import MetadataLog
 
 FILE_BYTES_MAX = 16_384
@@ -29,6 +31,7 @@ def command(data: Path) -> list[str]:
     ]
 
 
+@pytest.mark.integration
 def test_a_full_disk_stops_the_controller_cleanly_and_loses_nothing(tmp_path: Path) -> None:
     ended = subprocess.run(
         ["prlimit", f"--fsize={FILE_BYTES_MAX}", *command(tmp_path)],

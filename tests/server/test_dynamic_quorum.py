@@ -85,6 +85,7 @@ async def control_types(node: Node) -> list[list[int]]:
     return [list(batch.control_types) for batch in await first_batches(node) if batch.header.is_control]
 
 
+@pytest.mark.integration
 async def test_only_another_address_is_written_again(tmp_path: Path) -> None:
     port, found = 0, []
     # The same port, the same without the setting, as Kafka does at kraft.version 1, then another port.
@@ -98,6 +99,7 @@ async def test_only_another_address_is_written_again(tmp_path: Path) -> None:
     assert found == [[LEADER_CHANGE, VERSION, VOTERS], *[[LEADER_CHANGE]] * 3, [LEADER_CHANGE, VOTERS]]
 
 
+@pytest.mark.integration
 async def test_a_new_log_names_the_voters_unless_they_are_configured(tmp_path: Path) -> None:
     """Brokers that only know controller.quorum.bootstrap.servers find the controller in the log, and nowhere else."""
     cases: tuple[tuple[dict[str, Any], int], ...] = (({}, 1), (STATIC, 0), ({"release": "3.8"}, 0))

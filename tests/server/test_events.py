@@ -21,6 +21,7 @@ ADDED_TO_READY: Final = {"metrics", "control", "control_token", "ui"}
 """Where else it listens."""
 
 
+@pytest.mark.integration
 def test_the_list_has_what_is_reported() -> None:
     reported: dict[str, set[str]] = {"ready": set(ADDED_TO_READY)}
     for path in Path(events.__file__).parent.rglob("*.py"):
@@ -117,6 +118,7 @@ class StalledStream(io.BytesIO):
         return super().write(data)
 
 
+@pytest.mark.integration
 def test_a_log_that_nobody_reads_does_not_block(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(events, "LOG_LINES_QUEUED_MAX", 10)
     stream = StalledStream()

@@ -47,6 +47,7 @@ def random_request(key: ApiKey, version: int, rng: random.Random) -> Any:
     return request
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("seed", range(2))
 async def test_random_requests_are_answered(node: Node, caplog: pytest.LogCaptureFixture, seed: int) -> None:
     rng = random.Random(seed)

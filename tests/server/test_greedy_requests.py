@@ -53,6 +53,7 @@ async def test_a_resource_named_many_times_is_described_once(node: Node) -> None
         assert (await client.ask(describe(*["1"] * 1_000))).results == [once]
 
 
+@pytest.mark.integration
 async def test_an_answer_has_a_limit(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     """These names are all those of node 1."""
     monkeypatch.setattr(handler, "CONFIGS_DESCRIBED_MAX", 20_000)
@@ -74,6 +75,7 @@ async def fill(node: Node, size: int) -> None:
         await node.writer.write(lambda ctx: ControllerResult(None, [ApiMessageAndVersion(record, 0)] * 4))
 
 
+@pytest.mark.integration
 async def test_answers_that_are_not_read_take_little_memory(node: Node) -> None:
     """Who reads gets the whole log meanwhile, in smaller pieces."""
     await fill(node, 2_000_000)
@@ -103,6 +105,7 @@ async def test_an_error_text_that_quotes_a_huge_value_is_shortened(node: Node) -
     assert "(31808 characters left out)" in refused.error_message
 
 
+@pytest.mark.integration
 async def test_names_that_are_slow_to_resolve_hold_up_nobody(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     """The log is written in threads, too, and trio has 40 for all."""
     answered, resolve = threading.Event(), socket.getaddrinfo

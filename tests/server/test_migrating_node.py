@@ -199,6 +199,7 @@ async def test_c37_heartbeats_are_answered_while_the_copy_is_under_way(
         assert await node.writer.read(lambda image: image.in_transaction), "the copy still waits for ZooKeeper"
 
 
+@pytest.mark.integration
 async def test_a_leader_that_dies_before_it_is_unfenced_is_replaced(
     nursery: trio.Nursery, zookeeper: FakeZooKeeper
 ) -> None:

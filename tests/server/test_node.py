@@ -347,6 +347,7 @@ async def fetch_snapshot(client: Any, snapshot: OffsetAndEpoch, position: int, m
     return ErrorCode(only.error_code) if only.error_code else only.unaligned_records, only.size
 
 
+@pytest.mark.integration
 async def test_a_peer_that_reads_late_gets_its_answers_in_order(node: Node) -> None:
     count = 3_000
     async with connected(node) as lazy, connected(node) as other:

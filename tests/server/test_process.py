@@ -61,6 +61,7 @@ async def register_and_unfence(process: ControllerProcess, client: Client) -> No
     assert not (await client.ask(beat)).is_fenced
 
 
+@pytest.mark.integration
 async def test_kill_loses_nothing_acknowledged(tmp_path: Path) -> None:
     acknowledged: list[str] = []
     for life, more in enumerate((1, 30)):
@@ -87,6 +88,7 @@ async def test_kill_loses_nothing_acknowledged(tmp_path: Path) -> None:
     assert set(acknowledged) <= set(image.topics_by_name)
 
 
+@pytest.mark.integration
 async def test_sigterm_ends_it_in_order_and_answers_what_waits(tmp_path: Path) -> None:
     with ControllerProcess(tmp_path, *LISTEN, "--override", "metadata.max.idle.interval.ms=0") as process:
         await process.ready()
@@ -109,6 +111,7 @@ async def test_sigterm_ends_it_in_order_and_answers_what_waits(tmp_path: Path) -
         assert "Traceback" not in process.log
 
 
+@pytest.mark.integration
 @pytest.mark.skipif(sys.platform != "linux", reason="needs prlimit")
 async def test_connections_leave_descriptors_for_the_log(tmp_path: Path) -> None:
     """Each change begins a segment here, and the handlers are imported with their first request."""
@@ -133,6 +136,7 @@ async def test_connections_leave_descriptors_for_the_log(tmp_path: Path) -> None
     assert len(list((tmp_path / "data/__cluster_metadata-0").glob("*.log"))) > 2
 
 
+@pytest.mark.integration
 def test_nobody_has_to_read_stderr(tmp_path: Path) -> None:
     with subprocess.Popen(
         [sys.executable, "-m", "pykraft", "controller", "--data", str(tmp_path), *LISTEN],
@@ -193,6 +197,7 @@ def test_a_damaged_log_is_not_started_on(tmp_path: Path, caplog: pytest.LogCaptu
     assert segment.read_bytes() == data
 
 
+@pytest.mark.integration
 async def test_a_damaged_last_record_is_left_out_only_if_asked(tmp_path: Path) -> None:
     with ControllerProcess(tmp_path, *LISTEN) as process:
         await process.ready()
@@ -246,6 +251,7 @@ def test_wrong_use(capsys: pytest.CaptureFixture[str], arguments: list[str]) -> 
     assert arguments[0] in capsys.readouterr().err
 
 
+@pytest.mark.integration
 def test_a_properties_file(tmp_path: Path) -> None:
     properties = tmp_path / "server.properties"
     properties.write_text(

@@ -78,6 +78,7 @@ async def test_a_broker_that_registers_during_the_check_is_not_reported(autojump
     assert [event["broker_id"] for event in events] == [6]
 
 
+@pytest.mark.integration
 async def test_a_broker_whose_registration_is_kept_back(nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch) -> None:
     """It has found the controller: nothing is wrong with its controller.quorum.voters."""
     monkeypatch.setattr(module, "REGISTRATION_MS_MAX", 0)

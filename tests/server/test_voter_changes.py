@@ -85,6 +85,7 @@ async def remove(node: Node, node_id: int) -> int:
     return int(answer.error_code)
 
 
+@pytest.mark.integration
 async def test_a_lone_controller_grows_and_goes(nursery: trio.Nursery, tmp_path: Path) -> None:
     first = await start(nursery, tmp_path, 1)
     async with connected(first) as client:
@@ -197,6 +198,7 @@ async def test_no_change_is_derived_from_voters_that_a_queued_change_replaces(
     await until(lambda: first.services.quorum.voter_ids == (1, 3))
 
 
+@pytest.mark.integration
 async def test_a_removed_voter_that_joins_by_itself_is_back(nursery: trio.Nursery, tmp_path: Path) -> None:
     first = await start(nursery, tmp_path, 1)
     second = await join(nursery, tmp_path, 2, first)
@@ -205,6 +207,7 @@ async def test_a_removed_voter_that_joins_by_itself_is_back(nursery: trio.Nurser
     await until(lambda: is_voter(second))
 
 
+@pytest.mark.integration
 async def test_a_voter_with_another_disk_takes_the_place_of_the_old_one(tmp_path: Path) -> None:
     async with trio.open_nursery() as nursery:
         first = await start(nursery, tmp_path, 1)
@@ -275,6 +278,7 @@ async def test_who_cannot_be_added_or_removed(nursery: trio.Nursery, tmp_path: P
     assert await voters(node) == {1: DIRECTORIES[1]}
 
 
+@pytest.mark.integration
 async def test_configured_voters_move_to_the_log(nursery: trio.Nursery, tmp_path: Path) -> None:
     """Each has told the leader who it is."""
     ports = [await _free_port() for _ in range(3)]

@@ -101,6 +101,7 @@ async def test_a_read_sees_committed_state_only(harness: Harness, nursery: trio.
     assert await writer.read(configs) == {"a": "1", "b": "1"}
 
 
+@pytest.mark.integration
 async def test_an_atomic_result_is_one_batch_and_another_is_split(harness: Harness, nursery: trio.Nursery) -> None:
     writer = await harness.start(nursery)
     many = [config(str(number)) for number in range(BATCH_RECORDS_MAX + 1)]

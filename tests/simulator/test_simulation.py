@@ -17,6 +17,7 @@ SEARCHED_SEEDS = 300
 PARTS = 100 if NIGHTLY else 10
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("part", range(PARTS))
 @pytest.mark.parametrize("scenario", SCENARIOS)
 def test_every_seed_ends_well(scenario: str, part: int) -> None:
@@ -36,6 +37,7 @@ def test_a_mistake_is_found(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     assert outcome.trace
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("scenario", SCENARIOS)
 def test_a_seed_is_always_the_same(scenario: str) -> None:
     first, second = simulation(scenario, 7), simulation(scenario, 7)

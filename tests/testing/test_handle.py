@@ -37,6 +37,7 @@ def test_brokers_register_with_it_and_its_image_can_be_read() -> None:
     assert not c.data_directory.exists()
 
 
+@pytest.mark.integration
 def test_release_and_overrides(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(maintenance, "FENCING_CHECK_INTERVAL_MS_MAX", 10)
     options = {"node_id": 7, "cluster_id": "MkU3OEVBNTcwNTJENDM2Qg", "broker_session_timeout_ms": 300}
@@ -58,6 +59,7 @@ def test_a_misspelt_option_is_refused(misspelt: str, meant: str) -> None:
         pykraft.testing.controller(**options).__enter__()
 
 
+@pytest.mark.integration
 def test_the_fixture_takes_options_by_name_only(tmp_path: Path) -> None:
     (tmp_path / "test_it.py").write_text(
         """
@@ -135,6 +137,7 @@ async def test_in_a_nursery(nursery: trio.Nursery) -> None:
     assert node.address.startswith("127.0.0.1:")
 
 
+@pytest.mark.integration
 def test_the_fixture_takes_options_from_its_mark(tmp_path: Path) -> None:
     (tmp_path / "test_mine.py").write_text(
         "import pytest\n"
@@ -160,6 +163,7 @@ def test_any_state_of_the_cluster_can_be_waited_for() -> None:
             c.wait(lambda image: image.topics)  # type: ignore[attr-defined]
 
 
+@pytest.mark.integration
 def test_a_broker_can_be_fenced() -> None:
     with pykraft.testing.controller() as c, running([broker_of(c)]):
         c.wait(lambda image: 1 in image.brokers and not image.brokers[1].fenced)

@@ -21,6 +21,7 @@ def run(folder: Path, text: str, *options: str, path: str | None = None) -> str:
     return done.stdout + done.stderr
 
 
+@pytest.mark.integration
 def test_a_failure_shows_the_requests_and_the_events(tmp_path: Path) -> None:
     printed = run(
         tmp_path,
@@ -51,6 +52,7 @@ def test_that_has_nothing_to_do_with_it():
     assert "controller" not in third.partition("short test summary")[0]
 
 
+@pytest.mark.integration
 def test_a_factory_serves_fixtures_of_any_scope(tmp_path: Path) -> None:
     printed = run(
         tmp_path,
@@ -94,6 +96,7 @@ def test_cluster(kafka_cluster_factory):
 """
 
 
+@pytest.mark.integration
 def test_real_kafka_is_skipped_where_it_cannot_run(tmp_path: Path) -> None:
     printed = run(tmp_path, REAL, "-rs", path=str(tmp_path))
     assert printed.count("cannot run here: not found on the PATH: java") == 3
@@ -101,12 +104,14 @@ def test_real_kafka_is_skipped_where_it_cannot_run(tmp_path: Path) -> None:
     assert "3 skipped" in printed
 
 
+@pytest.mark.integration
 def test_loading_the_plugin_imports_nothing_of_the_server() -> None:
     code = "import sys, pykraft.testing.pytest_plugin; print(*(name for name in sys.modules if 'pykraft' in name))"
     done = subprocess.run([sys.executable, "-c", code], cwd=ROOT, capture_output=True, text=True, check=True)
     assert set(done.stdout.split()) == {"pykraft", "pykraft.testing", "pykraft.testing.pytest_plugin"}
 
 
+@pytest.mark.integration
 def test_examples_run(tmp_path: Path) -> None:
     options = ["-q", "-c", "/dev/null", "--rootdir", str(tmp_path)]
     path = ROOT / "docs/examples/test_simulated_brokers.py"

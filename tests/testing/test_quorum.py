@@ -15,6 +15,7 @@ from pykraft.testing import Quorum
 from tests.waiting import until
 
 
+@pytest.mark.integration
 def test_another_controller_goes_on_when_one_is_killed(kraft_quorum: Quorum) -> None:
     q = kraft_quorum
     with pykraft.testing.simulated_brokers(q.leader, [9]) as (broker,):
@@ -29,6 +30,7 @@ def test_another_controller_goes_on_when_one_is_killed(kraft_quorum: Quorum) -> 
         each.wait(lambda image: {"before", "after"} <= image.topics_by_name.keys())
 
 
+@pytest.mark.integration
 @pytest.mark.kraft_quorum(controller_quorum_fetch_timeout_ms=120_000)
 def test_an_election_can_be_called_while_all_run(kraft_quorum: Quorum) -> None:
     q = kraft_quorum
@@ -39,6 +41,7 @@ def test_an_election_can_be_called_while_all_run(kraft_quorum: Quorum) -> None:
     until(lambda: q.leader.read(lambda image: image.epoch) > epoch, "there was an election", deadline_s=60)
 
 
+@pytest.mark.integration
 def test_a_controller_that_is_cut_off_serves_nobody(kraft_quorum: Quorum) -> None:
     q = kraft_quorum
     alone = q.leader
@@ -52,6 +55,7 @@ def test_a_controller_that_is_cut_off_serves_nobody(kraft_quorum: Quorum) -> Non
     assert not alone.is_active
 
 
+@pytest.mark.integration
 @pytest.mark.kraft_quorum(controllers=2)
 def test_without_a_majority_nothing_is_acknowledged(kraft_quorum: Quorum) -> None:
     leader = kraft_quorum.leader

@@ -14,6 +14,7 @@ from tests import waiting
 until = partial(waiting.until, deadline_s=15.0, poll_s=0.01)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("release", ["3.4", "3.9.1", "4.4"])
 def test_they_follow_the_metadata(release: str) -> None:
     with controller(release=release.removesuffix(".1")) as c, simulated_brokers(c, 3, release=release) as brokers:
@@ -28,6 +29,7 @@ def test_they_follow_the_metadata(release: str) -> None:
                 assert broker.broker_id in partition.replicas
 
 
+@pytest.mark.integration
 def test_a_controlled_shutdown_moves_the_leaders_first() -> None:
     with controller(broker_session_timeout_ms=60_000) as c, simulated_brokers(c, 3) as brokers:
         brokers[0].create_topic("orders", 6, 2)
@@ -46,6 +48,7 @@ def test_a_controlled_shutdown_moves_the_leaders_first() -> None:
         assert requests[0].message.listeners == requests[1].message.listeners
 
 
+@pytest.mark.integration
 def test_a_killed_broker_is_fenced_when_its_session_ends() -> None:
     with controller(broker_session_timeout_ms=60_000) as c, simulated_brokers(c, 2) as brokers:
         brokers[0].create_topic("orders", 2, 2)
@@ -58,6 +61,7 @@ def test_a_killed_broker_is_fenced_when_its_session_ends() -> None:
         assert c.requests("BrokerRegistration", broker=2)[-1].message.previous_broker_epoch == -1
 
 
+@pytest.mark.integration
 def test_a_new_one_begins_with_the_snapshot(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(snapshots, "CHECK_INTERVAL_MS", 1)
     with controller(metadata_log_max_record_bytes_between_snapshots=1) as c, simulated_brokers(c) as [first]:
@@ -70,6 +74,7 @@ def test_a_new_one_begins_with_the_snapshot(monkeypatch: pytest.MonkeyPatch) -> 
             late.wait(lambda each: ("payments", 0) in each.leaders)
 
 
+@pytest.mark.integration
 def test_a_broker_killed_in_its_session_has_to_wait_for_its_end() -> None:
     with controller(broker_session_timeout_ms=60_000) as c, simulated_brokers(c) as [broker]:
         broker.kill()
@@ -79,6 +84,7 @@ def test_a_broker_killed_in_its_session_has_to_wait_for_its_end() -> None:
         broker.wait_unfenced()
 
 
+@pytest.mark.integration
 def test_groups_side_by_side_have_other_ids_and_those_one_after_the_other_the_same() -> None:
     with controller(broker_session_timeout_ms=60_000) as c:
         for _ in range(2):

@@ -120,6 +120,7 @@ def test_an_unknown_part_is_refused(capsys: pytest.CaptureFixture[str]) -> None:
     assert "no such part: nothing" in capsys.readouterr().err
 
 
+@pytest.mark.integration
 def test_a_small_run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(admin, "TOPIC_PARTITIONS", 5)
     monkeypatch.setattr(admin, "LED_PARTITIONS", 10)

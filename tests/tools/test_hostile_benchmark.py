@@ -19,6 +19,7 @@ def test_a_long_delay_counts_for_all_heartbeats_that_it_would_have_met() -> None
     assert percentile(delays, 0.95) == pytest.approx(6 * interval_ms)
 
 
+@pytest.mark.integration
 def test_a_small_run(monkeypatch: pytest.MonkeyPatch) -> None:
     small = {"PARTITIONS": 10, "REQUEST_PARTITIONS": 5, "REQUEST_BYTES": 40_000, "SILENT": 5, "READERS": 3}
     monkeypatch.setattr(large_requests, "REQUEST_BYTES", 40_000)

@@ -12,6 +12,8 @@ from typing import Final
 
 import pytest
 
+pytestmark = pytest.mark.integration
+
 EXAMPLES: Final = Path(__file__).parent / "examples.py"
 PYRIGHT_CONFIG: Final = {
     "typeCheckingMode": "strict",

@@ -40,6 +40,7 @@ def test_the_oldest_requests_go_and_links_stay_right(monkeypatch: pytest.MonkeyP
     assert page.cause(8) is None
 
 
+@pytest.mark.integration
 def test_small_requests_take_no_more_memory_than_they_may(monkeypatch: pytest.MonkeyPatch) -> None:
     """A controller gets heartbeats for days."""
     memory_max = 2_000_000

@@ -14,6 +14,7 @@ from tests.replay.samples import CONTROLLER_DATA, DATA
 from tests.ui.conftest import Open
 
 
+@pytest.mark.integration
 def test_a_file_can_be_rewound(tmp_path: Path, open_page: Open) -> None:
     path = tmp_path / "cluster.html"
     assert main(["log", "view", "--export", str(path), str(DATA / "replay/4.4.0")]) == 0
@@ -33,6 +34,7 @@ def test_a_file_can_be_rewound(tmp_path: Path, open_page: Open) -> None:
     expect(again.locator(".list")).to_contain_text("User:alice")
 
 
+@pytest.mark.integration
 def test_it_has_the_latest_steps(
     tmp_path: Path, open_page: Open, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -46,6 +48,7 @@ def test_it_has_the_latest_steps(
     expect(page.locator(".moments a[href]")).to_have_count(5)
 
 
+@pytest.mark.integration
 def test_names_can_be_left_out(tmp_path: Path) -> None:
     path = tmp_path / "cluster.html"
     assert main(["log", "view", "--anonymise", "--export", str(path), str(CONTROLLER_DATA)]) == 0
@@ -55,6 +58,7 @@ def test_names_can_be_left_out(tmp_path: Path) -> None:
         assert name not in text
 
 
+@pytest.mark.integration
 def test_a_journal_can_be_attached_to_a_ticket(tmp_path: Path, open_page: Open) -> None:
     path = tmp_path / "requests.html"
     journal = str(DATA / "journal/kafka-3.9.1.journal")

@@ -26,6 +26,8 @@ from pykraft.testing import Controller
 from pykraft.transport import BlockingConnection
 from tests.ui.conftest import Open
 
+pytestmark = pytest.mark.integration
+
 BROKER = 2
 
 

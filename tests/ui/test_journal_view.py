@@ -21,6 +21,8 @@ from tests.ui.conftest import Open, Serve
 from tests.ui.readable import check_readable
 from tools.screenshots import serving
 
+pytestmark = pytest.mark.integration
+
 REGISTRATION = "?at=9"
 
 

@@ -21,6 +21,7 @@ from pykraft.ui import beside
 from tests.ui.conftest import Open
 
 
+@pytest.mark.integration
 def test_a_page_shows_what_happens_and_who_asked_for_it(open_page: Open) -> None:
     with pykraft.testing.controller() as c:
         page = open_page(c.ui())
@@ -35,6 +36,7 @@ def test_a_page_shows_what_happens_and_who_asked_for_it(open_page: Open) -> None
         page.goto("about:blank")
 
 
+@pytest.mark.integration
 def test_why_a_broker_does_not_start_is_two_clicks_away(open_page: Open) -> None:
     with pykraft.testing.controller() as c:
         page = open_page(c.ui())
@@ -49,6 +51,7 @@ def test_why_a_broker_does_not_start_is_two_clicks_away(open_page: Open) -> None
         page.goto("about:blank")
 
 
+@pytest.mark.integration
 def test_a_request_can_be_sent_again(open_page: Open) -> None:
     with pykraft.testing.controller() as c:
         page = open_page(c.ui() + "?page=requests")
@@ -64,6 +67,7 @@ def test_a_request_can_be_sent_again(open_page: Open) -> None:
         page.goto("about:blank")
 
 
+@pytest.mark.integration
 def test_a_quorum_shows_who_was_elected_by_whom(kraft_quorum: Quorum, open_page: Open) -> None:
     killed = kraft_quorum.kill_leader()
     leader = kraft_quorum.wait_leader(other_than=killed)
@@ -85,6 +89,7 @@ def test_a_page_that_hangs_does_not_hold_the_controller(monkeypatch: pytest.Monk
         assert process.returncode == -signal.SIGKILL
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(("host", "has_token"), [("127.0.0.1", False), ("0.0.0.0", True)])
 def test_others_need_the_token(host: str, has_token: bool, tmp_path: Path) -> None:
     words = ("controller", "--listen", "127.0.0.1:0", "--data", str(tmp_path), "--ui", f"{host}:0")

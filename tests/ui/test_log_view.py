@@ -18,6 +18,8 @@ from tests.ui.conftest import Open, Serve
 from tests.ui.readable import check_readable
 from tools.screenshots import serving
 
+pytestmark = pytest.mark.integration
+
 SHUTDOWN_STEP: Final = 22
 """Broker 2 begins its controlled shutdown, with offset 86."""
 

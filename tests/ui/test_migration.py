@@ -12,6 +12,8 @@ from tests.ui.conftest import Open
 from tests.ui.migrating import in_dual_write, write
 from tests.ui.readable import check_readable
 
+pytestmark = pytest.mark.integration
+
 
 @pytest.fixture
 def cluster() -> Iterator[MigratingCluster]:

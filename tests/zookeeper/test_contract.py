@@ -106,6 +106,7 @@ async def test_reads_answer_in_order_and_errors_are_values(harness: Harness) -> 
         assert await port.read_many([]) == []
 
 
+@pytest.mark.integration
 async def test_five_thousand_reads_at_once_equal_single_reads(harness: Harness) -> None:
     count = 5_000
     async with harness.open() as port:

@@ -62,6 +62,7 @@ def _world(_path: str) -> ZkAcls:
     return WORLD_ALL
 
 
+@pytest.mark.integration
 @given(st.lists(ops, max_size=5), st.sampled_from(["", "/base", "/a/b"]))
 def test_a_multi_has_the_bytes_kazoo_gives_it_and_its_size_is_never_underestimated(
     transaction: list[Op], root: str

@@ -30,6 +30,7 @@ from .stub_server import GET_DATA, MULTI, MULTI_READ, StubServer
 DEADLINE_S = 60
 
 
+@pytest.mark.integration
 async def test_no_answer_within_the_timeout_is_an_error(nursery: trio.Nursery) -> None:
     config = ZooKeeperConfig(connect=f"127.0.0.1:{free_port()}", connection_timeout_ms=300)
     with trio.fail_after(DEADLINE_S), pytest.raises(ConnectTimeoutError, match=r"within 300 ms .*zookeeper\.connect"):
@@ -53,6 +54,7 @@ async def test_an_error_in_the_block_is_raised_unchanged(nursery: trio.Nursery) 
     nursery.cancel_scope.cancel()
 
 
+@pytest.mark.integration
 async def test_a_zookeeper_before_3_6_is_read_one_by_one(nursery: trio.Nursery) -> None:
     server = StubServer({f"/{i}": str(i).encode() for i in range(0, 450, 2)})
     await nursery.start(server.serve)
@@ -121,6 +123,7 @@ async def test_requests_queued_while_the_connection_is_lost_are_removed() -> Non
     assert port.session.status.state is SessionState.SUSPENDED
 
 
+@pytest.mark.integration
 async def test_refused_credentials_are_reported_and_tried_again(
     nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch
 ) -> None:

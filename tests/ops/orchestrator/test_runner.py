@@ -119,6 +119,7 @@ class StalledCluster(TimedCluster):
         self.times.append(trio.current_time())
 
 
+@pytest.mark.integration
 async def test_elections_are_called_after_a_while_and_not_for_ever(autojump_clock: trio.abc.Clock) -> None:
     cluster = StalledCluster(settle_s=10, sync_s=0)
     assert await run(cluster, FORWARD, timeout_s=200) is Outcome.TIMED_OUT
