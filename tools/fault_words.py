@@ -10,7 +10,7 @@ import sys
 from pathlib import Path
 from typing import Final
 
-from pykraft.faults.kinds import KINDS, Words
+from pykraft.faults.kinds import KINDS, RuleOptions
 from pykraft.server.control.resources import ROUTES
 from tools import page_parts
 from tools.page_parts import table
@@ -18,7 +18,7 @@ from tools.page_parts import table
 DOCS: Final = Path(__file__).parents[1] / "docs"
 
 
-def rules(words: Words) -> str:
+def rules(words: RuleOptions) -> str:
     return table(
         "option | value | meaning", ((f"`{name}`", form.value, meaning) for name, (form, meaning) in words.items())
     )

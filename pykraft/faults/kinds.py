@@ -50,14 +50,14 @@ _TYPES: Final[Mapping[Form, tuple[type, ...]]] = {
 }
 
 
-class Word(NamedTuple):
+class RuleOption(NamedTuple):
     """An option of a rule."""
 
     form: Form
     meaning: str
 
 
-Words: TypeAlias = Mapping[str, Word]
+RuleOptions: TypeAlias = Mapping[str, RuleOption]
 
 
 @dataclass(frozen=True)
@@ -67,7 +67,7 @@ class Kind:
     name: str
     meaning: str
     add: Callable[..., Rule[Any]]
-    words: Words
+    words: RuleOptions
 
     def make(self, rules: Rules, options: Mapping[str, object]) -> Rule[Any]:
         """Add a rule with options out of TOML or JSON; those that are no `words` are fields of the request.
@@ -77,7 +77,7 @@ class Kind:
         return call(partial(self.add, rules), self.words, _with_fields(self.words, options))
 
 
-def call(function: Callable[..., T], words: Words, options: Mapping[str, object]) -> T:
+def call(function: Callable[..., T], words: RuleOptions, options: Mapping[str, object]) -> T:
     """Call a function with options out of TOML or JSON, of which `words` says what they take. Raises FaultError."""
     checked = {name: _checked(name, words.get(name), value) for name, value in options.items()}
     try:
@@ -94,7 +94,7 @@ def kind_named(name: str) -> Kind:
     return KINDS[name]
 
 
-def _checked(name: str, word: Word | None, value: object) -> object:
+def _checked(name: str, word: RuleOption | None, value: object) -> object:
     """The value as Python has it. Raises FaultError when the word does not take it."""
     if word is None:
         return value
@@ -108,7 +108,7 @@ def _checked(name: str, word: Word | None, value: object) -> object:
     return value
 
 
-def options_from_text(words: Words, texts: Mapping[str, str]) -> dict[str, object]:
+def options_from_text(words: RuleOptions, texts: Mapping[str, str]) -> dict[str, object]:
     """Options as a command line or a URL has them: values are written as in TOML, texts also without quotes.
 
     `change.error_code` is the word in a table. Raises FaultError.
@@ -147,7 +147,7 @@ def _request_rule(rules: Rules, /, api: str, **options: Any) -> Rule[Any]:
     return request_rule(rules, api, **options)
 
 
-def _with_fields(words: Words, options: Mapping[str, object]) -> dict[str, object]:
+def _with_fields(words: RuleOptions, options: Mapping[str, object]) -> dict[str, object]:
     """The options with fields of the request as they are in Python. Raises FaultError."""
     if not isinstance(api := options.get("api"), str):
         return dict(options)
@@ -166,30 +166,32 @@ def match_from_text(texts: Mapping[str, str]) -> Match:
     return call(match_requests, REQUESTS, _with_fields(REQUESTS, options_from_text(REQUESTS, texts)))
 
 
-REQUESTS: Final[Words] = {
-    "api": Word(Form.TEXT, "Kafka's name of the API, such as `BrokerHeartbeat`"),
-    "broker": Word(Form.WHOLE, "the broker that sends the request, or that it is sent to"),
-    "version": Word(Form.WHOLE, "the version of the request"),
-    "client_id": Word(Form.TEXT, "the client id of the request"),
-    "when": Word(Form.FUNCTION, "a predicate that is called with the request"),
+REQUESTS: Final[RuleOptions] = {
+    "api": RuleOption(Form.TEXT, "Kafka's name of the API, such as `BrokerHeartbeat`"),
+    "broker": RuleOption(Form.WHOLE, "the broker that sends the request, or that it is sent to"),
+    "version": RuleOption(Form.WHOLE, "the version of the request"),
+    "client_id": RuleOption(Form.TEXT, "the client id of the request"),
+    "when": RuleOption(Form.FUNCTION, "a predicate that is called with the request"),
 }
 """The options that select requests."""
 
-FREQUENCY: Final[Words] = {
-    "times": Word(
+FREQUENCY: Final[RuleOptions] = {
+    "times": RuleOption(
         Form.TIMES, "how often the rule fires (default: once); unlimited: `inf`, in JSON `null`, in Python `None`"
     ),
-    "nth": Word(Form.WHOLE, "fire from the nth match on"),
-    "every": Word(Form.WHOLE, "fire on every nth match"),
-    "probability": Word(Form.NUMBER, "fire on each match with this probability, at most 1"),
+    "nth": RuleOption(Form.WHOLE, "fire from the nth match on"),
+    "every": RuleOption(Form.WHOLE, "fire on every nth match"),
+    "probability": RuleOption(Form.NUMBER, "fire on each match with this probability, at most 1"),
 }
 
-COMMON: Final[Words] = {
-    "delay_s": Word(Form.NUMBER, "delay by this many seconds"),
-    "hold": Word(Form.FLAG, "wait until the rule is released"),
+COMMON: Final[RuleOptions] = {
+    "delay_s": RuleOption(Form.NUMBER, "delay by this many seconds"),
+    "hold": RuleOption(Form.FLAG, "wait until the rule is released"),
 }
 
-OPTIONAL: Final[Words] = {"optional": Word(Form.FLAG, "do not report the rule at the end if it never fired")}
+OPTIONAL: Final[RuleOptions] = {
+    "optional": RuleOption(Form.FLAG, "do not report the rule at the end if it never fired")
+}
 
 ON: Final = Kind(
     "on",
@@ -199,16 +201,16 @@ ON: Final = Kind(
         **REQUESTS,
         **FREQUENCY,
         **COMMON,
-        "error": Word(Form.TEXT, "respond with this Kafka error, such as `NOT_CONTROLLER`"),
-        "drop": Word(Form.FLAG, "never respond, and leave the connection open"),
-        "close": Word(Form.FLAG, "close the connection instead of responding"),
-        "truncate": Word(Form.WHOLE, "send only this many bytes of the response, length included, then close"),
-        "corrupt": Word(
+        "error": RuleOption(Form.TEXT, "respond with this Kafka error, such as `NOT_CONTROLLER`"),
+        "drop": RuleOption(Form.FLAG, "never respond, and leave the connection open"),
+        "close": RuleOption(Form.FLAG, "close the connection instead of responding"),
+        "truncate": RuleOption(Form.WHOLE, "send only this many bytes of the response, length included, then close"),
+        "corrupt": RuleOption(
             Form.TEXT, "damage the `crc`, `length`, `offset` or `epoch` of the first batch in a Fetch response"
         ),
-        "respond": Word(Form.FIELDS, "the whole response"),
-        "change": Word(Form.FIELDS, "fields to change in the response"),
-        "change_request": Word(Form.FIELDS, "fields to change in the request before it is handled"),
+        "respond": RuleOption(Form.FIELDS, "the whole response"),
+        "change": RuleOption(Form.FIELDS, "fields to change in the response"),
+        "change_request": RuleOption(Form.FIELDS, "fields to change in the request before it is handled"),
         **OPTIONAL,
     },
 )
@@ -218,13 +220,13 @@ ON_ZOOKEEPER: Final = Kind(
     "The migration's requests to ZooKeeper.",
     zookeeper_rule,
     {
-        "op": Word(Form.TEXT, f"{', '.join(f'`{op}`' for op in OPS)}; `multi` is any transaction"),
-        "path": Word(Form.TEXT, "the path of the znode, in which `*` stands for any text"),
+        "op": RuleOption(Form.TEXT, f"{', '.join(f'`{op}`' for op in OPS)}; `multi` is any transaction"),
+        "path": RuleOption(Form.TEXT, "the path of the znode, in which `*` stands for any text"),
         **FREQUENCY,
         **COMMON,
-        "error": Word(Form.TEXT, "fail with this ZooKeeper error, such as `BadVersion` or `ConnectionLoss`"),
-        "applied": Word(Form.FLAG, "ZooKeeper applies the request before the connection is lost"),
-        "stale": Word(Form.FLAG, "return the previous result of the same read"),
+        "error": RuleOption(Form.TEXT, "fail with this ZooKeeper error, such as `BadVersion` or `ConnectionLoss`"),
+        "applied": RuleOption(Form.FLAG, "ZooKeeper applies the request before the connection is lost"),
+        "stale": RuleOption(Form.FLAG, "return the previous result of the same read"),
         **OPTIONAL,
     },
 )
@@ -234,11 +236,11 @@ ON_DISK: Final = Kind(
     "File operations of the metadata log.",
     disk_rule,
     {
-        "op": Word(Form.TEXT, ", ".join(f"`{step}`" for step in STEPS)),
-        "path": Word(Form.TEXT, "the path of the file, in which `*` stands for any text"),
+        "op": RuleOption(Form.TEXT, ", ".join(f"`{step}`" for step in STEPS)),
+        "path": RuleOption(Form.TEXT, "the path of the file, in which `*` stands for any text"),
         **FREQUENCY,
         **COMMON,
-        "error": Word(Form.TEXT, "fail with this errno, such as `EIO` or `ENOSPC`"),
+        "error": RuleOption(Form.TEXT, "fail with this errno, such as `EIO` or `ENOSPC`"),
         **OPTIONAL,
     },
 )
@@ -248,10 +250,10 @@ CRASH: Final = Kind(
     "The controller crashes, as if its process were killed.",
     crash_rule,
     {
-        "at": Word(Form.TEXT, f"the crash point: {', '.join(f'`{point}`' for point in POINTS)}"),
-        "before": Word(Form.FLAG, "crash before that step instead of after it"),
+        "at": RuleOption(Form.TEXT, f"the crash point: {', '.join(f'`{point}`' for point in POINTS)}"),
+        "before": RuleOption(Form.FLAG, "crash before that step instead of after it"),
         **REQUESTS,
-        "path": Word(Form.TEXT, "the path of the znode that is written, in which `*` stands for any text"),
+        "path": RuleOption(Form.TEXT, "the path of the znode that is written, in which `*` stands for any text"),
         **{name: word for name, word in FREQUENCY.items() if name in ("nth", "probability")},
         **OPTIONAL,
     },

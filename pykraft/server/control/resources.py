@@ -13,7 +13,7 @@ import trio
 
 from pykraft.controller.errors import ApiError
 from pykraft.faults.errors import FaultError, unknown
-from pykraft.faults.kinds import KINDS, Form, Kind, Word, Words, call, match_from_text, value_from_text
+from pykraft.faults.kinds import KINDS, Form, Kind, RuleOption, RuleOptions, call, match_from_text, value_from_text
 from pykraft.faults.migration import STATES, state_named
 from pykraft.faults.requests import Match
 from pykraft.faults.rule import Rule, Rules
@@ -244,11 +244,11 @@ def rule_to_json(rule: Rule[Any]) -> Json:
 
 Look: TypeAlias = Callable[[Control, Options], Awaitable[object]]
 
-BROKER: Final[Words] = {"broker": Word(Form.WHOLE, "the broker id")}
-BEFORE: Final[Words] = {"before": Word(Form.TEXT, "a state of the migration")}
-FENCE: Final[Words] = {
+BROKER: Final[RuleOptions] = {"broker": RuleOption(Form.WHOLE, "the broker id")}
+BEFORE: Final[RuleOptions] = {"before": RuleOption(Form.TEXT, "a state of the migration")}
+FENCE: Final[RuleOptions] = {
     **BROKER,
-    "hold": Word(Form.FLAG, "keep the broker fenced until unfence; otherwise its next heartbeat unfences it"),
+    "hold": RuleOption(Form.FLAG, "keep the broker fenced until unfence; otherwise its next heartbeat unfences it"),
 }
 
 
