@@ -1,0 +1,17 @@
+"""The errors of reading a configuration."""
+
+from __future__ import annotations
+
+from pykraft.errors import PykraftError
+
+
+class ConfigError(PykraftError, ValueError):
+    """An invalid configuration. The message names the key and what would be valid, and has no secret."""
+
+
+class UnknownValueError(ConfigError):
+    """The value of `key` is needed, and comes from a config provider that cannot supply it here."""
+
+    def __init__(self, key: str, reason: str) -> None:
+        super().__init__(f"{key}: {reason}")
+        self.key = key

@@ -1,0 +1,272 @@
+"""The effective values of a Kafka configuration: providers resolved, values trimmed and typed, synonyms applied.
+
+Source: AbstractConfig.java, ConfigDef.parseType, KafkaConfig.scala.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import re
+from collections.abc import Callable, Iterator, Mapping
+from pathlib import Path
+from typing import Final, TypeVar
+
+from pykraft.address import HostPort
+from pykraft.config.errors import ConfigError, UnknownValueError
+from pykraft.config.listeners import (
+    DEFAULT_PROTOCOL_MAP,
+    ConfiguredVoter,
+    SecurityProtocol,
+    parse_listener_names,
+    parse_listeners,
+    parse_names,
+    parse_protocol,
+    parse_protocol_map,
+    parse_servers,
+    parse_voters,
+)
+from pykraft.config.properties import Properties
+from pykraft.config.providers import PROVIDERS, Providers, placeholders
+from pykraft.config.values import ConfigType, parse_integer, parse_value, trim
+
+T = TypeVar("T")
+
+BOOTSTRAP_SERVERS: Final = "controller.quorum.bootstrap.servers"
+CONTROLLER_LISTENERS: Final = "controller.listener.names"
+PROTOCOL_MAP: Final = "listener.security.protocol.map"
+VOTERS: Final = "controller.quorum.voters"
+
+_SWALLOWED_SETTING: Final = re.compile(r"\.[a-z]+\s?=")
+"""A backslash at the end of a line makes the next setting, which may be a password, part of the value."""
+
+log = logging.getLogger(__name__)
+
+
+def parse_boolean(text: str) -> bool:
+    """Parse a BOOLEAN. Raises ConfigError."""
+    try:
+        return bool(parse_value("", text, ConfigType.BOOLEAN))
+    except ValueError:
+        raise ConfigError("give true or false") from None
+
+
+def parse_long(text: str) -> int:
+    """Parse a LONG. Raises ConfigError."""
+    try:
+        return parse_integer(text, 64)
+    except ValueError:
+        raise ConfigError("give a whole number, without a unit") from None
+
+
+class KafkaConfig(Mapping[str, str]):
+    """The configuration of a node or a client, as a mapping from each key to its resolved and trimmed value.
+
+    A value is unknown if its config provider cannot supply it. The key is then in the mapping, and reading the value
+    raises UnknownValueError; so does `dict(config)`. Combine configurations with `|`, which keeps unknown values.
+    Every method that reads a value raises ConfigError, which names the key.
+    """
+
+    def __init__(self, written: Mapping[str, str], values: Mapping[str, str], unknown: Mapping[str, str]) -> None:
+        self.written = written
+        """The values as they were given."""
+        self.known = values
+        """The effective values, except the unknown ones."""
+        self.unknown = unknown
+        """The reason for each key whose value is unknown."""
+
+    @classmethod
+    def of(cls, properties: Mapping[str, str], environment: Mapping[str, str] = os.environ) -> KafkaConfig:
+        """Resolve settings that apply on this machine. A KafkaConfig is returned as it is."""
+        if isinstance(properties, KafkaConfig):
+            return properties
+        providers = Providers(properties, environment)
+        for key, value in properties.items():
+            if any(found.provider not in providers.names for found in placeholders(value)):
+                log.warning("%s has a placeholder whose provider is not in %s: its text is the value", key, PROVIDERS)
+        return cls._resolved(properties, providers)
+
+    @classmethod
+    def of_other_machine(cls, properties: Mapping[str, str]) -> KafkaConfig:
+        """Read the settings of a node that runs elsewhere: every value from a provider is unknown."""
+        if isinstance(properties, KafkaConfig):
+            return properties
+        return cls._resolved(properties, Providers(properties, None))
+
+    @classmethod
+    def read(cls, path: Path) -> KafkaConfig:
+        """Read and resolve a file that applies on this machine. Raises ConfigError, UserFileError."""
+        return cls.of(Properties.read(path))
+
+    @classmethod
+    def _resolved(cls, properties: Mapping[str, str], providers: Providers) -> KafkaConfig:
+        values, unknown = {}, {}
+        for key, value in properties.items():
+            try:
+                values[key] = trim(providers.resolve(value))
+            except ConfigError as error:
+                unknown[key] = str(error)
+        return cls(dict(properties), values, unknown)
+
+    # -- the mapping -----------------------------------------------------------------------------------------------
+
+    def __getitem__(self, key: str) -> str:
+        if key in self.unknown:
+            raise UnknownValueError(key, self.unknown[key])
+        return self.known[key]
+
+    def __contains__(self, key: object) -> bool:
+        return key in self.written
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self.written)
+
+    def __len__(self) -> int:
+        return len(self.written)
+
+    def __eq__(self, other: object) -> bool:
+        if isinstance(other, KafkaConfig):
+            return (self.known, self.unknown) == (other.known, other.unknown)
+        return not self.unknown and self.known == other
+
+    def __repr__(self) -> str:
+        return f"KafkaConfig({', '.join(self)})"  # Values may be secrets.
+
+    def __or__(self, changes: Mapping[str, str]) -> KafkaConfig:
+        """Return this configuration with other values. Placeholders in a plain mapping of `changes` stay text."""
+        other = changes if isinstance(changes, KafkaConfig) else _literal(changes)
+        return KafkaConfig(
+            {**self.written, **other.written},
+            {key: value for key, value in self.known.items() if key not in other} | dict(other.known),
+            {key: reason for key, reason in self.unknown.items() if key not in other} | dict(other.unknown),
+        )
+
+    def __ror__(self, defaults: Mapping[str, str]) -> KafkaConfig:
+        return _literal(defaults) | self
+
+    # -- typed values ----------------------------------------------------------------------------------------------
+
+    def is_set(self, key: str) -> bool:
+        """Return whether a key has a value that is not empty. An unknown value counts."""
+        return key in self.unknown or bool(self.known.get(key))
+
+    def parsed(self, key: str, parse: Callable[[str], T], default: str = "") -> T:
+        """Parse the value of a key, or else `default`. A ValueError of `parse` becomes a ConfigError with the key."""
+        text = self.get(key, default)
+        try:
+            return parse(text)
+        except ValueError as error:
+            if self._may_be_secret(key):
+                raise ConfigError(f"{self.shown(key)}: the value is not valid for this setting") from None
+            raise ConfigError(f"{self.shown(key)}: {error}") from error
+
+    def shown(self, key: str) -> str:
+        """Return `key=value` for a message, with a placeholder in the place of its value. Not for keys of secrets."""
+        written = trim(self.written.get(key, ""))
+        if _SWALLOWED_SETTING.search(written):
+            return f"{key} (whose value runs on into the next setting)"
+        return f"{key}={written}"
+
+    def _may_be_secret(self, key: str) -> bool:
+        written = trim(self.written.get(key, ""))
+        return written != self.known.get(key, "") or _SWALLOWED_SETTING.search(written) is not None
+
+    def boolean(self, key: str, *, default: bool = False) -> bool:
+        """Return a BOOLEAN: true or false in any letter case."""
+        return self.parsed(key, parse_boolean) if key in self else default
+
+    def integer(self, key: str, default: int) -> int:
+        """Return an INT or a LONG."""
+        return self.parsed(key, parse_long) if key in self else default
+
+    def names(self, key: str, default: str = "") -> tuple[str, ...]:
+        """Return the entries of a LIST that are not empty."""
+        return self.parsed(key, parse_names, default)
+
+    # -- synonyms and prefixes -------------------------------------------------------------------------------------
+
+    def first_key(self, *keys: str) -> str:
+        """Return the first of these synonyms that is in the configuration, else the last."""
+        return next((key for key in keys if key in self), keys[-1])
+
+    def key_for(self, key: str, listener: str, mechanism: str = "") -> str:
+        """Return the key that applies to a listener: `listener.name.LISTENER.MECHANISM.KEY`, else
+        `listener.name.LISTENER.KEY`, else `KEY`. Kafka finds the prefixes only in small letters."""
+        prefix = listener_prefix(listener)
+        own = [f"{prefix}{mechanism.lower()}.{key}"] if mechanism else []
+        return self.first_key(*own, prefix + key, key)
+
+    @property
+    def node_id(self) -> int | None:
+        """node.id, else broker.id."""
+        key = self.first_key("node.id", "broker.id")
+        return self.parsed(key, parse_long) if key in self else None
+
+    @property
+    def process_roles(self) -> frozenset[str]:
+        """The roles; none in ZooKeeper mode."""
+        return frozenset(self.names("process.roles"))
+
+    @property
+    def log_directories(self) -> tuple[str, ...]:
+        """log.dirs, else log.dir. Empty where Kafka would use its default."""
+        return self.names("log.dirs") or self.names("log.dir")
+
+    @property
+    def metadata_log_directory(self) -> str | None:
+        """metadata.log.dir, else the first log directory."""
+        return self.get("metadata.log.dir") or next(iter(self.log_directories), None)
+
+    # -- listeners and the quorum ----------------------------------------------------------------------------------
+
+    @property
+    def listeners(self) -> dict[str, HostPort]:
+        """The addresses of `listeners`, by name in capitals."""
+        return self.parsed("listeners", parse_listeners)
+
+    @property
+    def advertised_listeners(self) -> dict[str, HostPort]:
+        """The addresses of `advertised.listeners`, by name in capitals."""
+        return self.parsed("advertised.listeners", parse_listeners)
+
+    @property
+    def controller_listener_names(self) -> tuple[str, ...]:
+        """The names of the controllers' listeners, in capitals."""
+        return self.parsed(CONTROLLER_LISTENERS, parse_listener_names)
+
+    @property
+    def inter_broker_listener_name(self) -> str:
+        """inter.broker.listener.name in capitals, else the name of security.inter.broker.protocol."""
+        named = self.get("inter.broker.listener.name", "").upper()
+        key = "security.inter.broker.protocol"
+        return named or (self.parsed(key, parse_protocol) if self.is_set(key) else SecurityProtocol.PLAINTEXT).name
+
+    @property
+    def protocol_map(self) -> dict[str, SecurityProtocol]:
+        """The security protocol of each listener. Without a map, a node in KRaft mode takes its controller listeners
+        for PLAINTEXT, unless a listener is named after a secure protocol."""
+        protocols = self.parsed(PROTOCOL_MAP, parse_protocol_map, DEFAULT_PROTOCOL_MAP)
+        if PROTOCOL_MAP not in self and self.process_roles:
+            names = self.controller_listener_names
+            if not any(protocols.get(name) for name in (*names, *self.listeners)):
+                protocols |= dict.fromkeys(names, SecurityProtocol.PLAINTEXT)
+        return protocols
+
+    @property
+    def voters(self) -> tuple[ConfiguredVoter, ...]:
+        """The voters of a static quorum."""
+        return self.parsed(VOTERS, parse_voters)
+
+    @property
+    def bootstrap_servers(self) -> tuple[HostPort, ...]:
+        """The addresses of controller.quorum.bootstrap.servers."""
+        return self.parsed(BOOTSTRAP_SERVERS, parse_servers)
+
+
+def listener_prefix(listener: str) -> str:
+    """Return the prefix of the keys that apply to one listener only."""
+    return f"listener.name.{listener.lower()}."
+
+
+def _literal(properties: Mapping[str, str]) -> KafkaConfig:
+    return KafkaConfig(dict(properties), {key: trim(value) for key, value in properties.items()}, {})

@@ -1,0 +1,192 @@
+"""A Java properties file: parsed as java.util.Properties.load parses it, and edited without changing other bytes."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping, MutableMapping
+from pathlib import Path
+from typing import Final, NamedTuple, Self
+
+from pykraft.config.errors import ConfigError
+from pykraft.user_files import MIB, Encoding, decode, read_bytes
+
+PROPERTIES_BYTES_MAX: Final = 2 * MIB
+LATIN_1: Final = "iso-8859-1"
+"""The encoding in which Kafka reads its configuration. Every byte is a character, so edits preserve UTF-8 too."""
+
+_BLANKS: Final = " \t\f"
+_LINE: Final = re.compile(r"([^\r\n]*)(\r\n|\r|\n|)")
+_LINE_END: Final = re.compile(r"\r\n|\r|\n")
+_KEY_AND_SEPARATOR: Final = re.compile(r"([^\\=: \t\f]*(?:\\.[^\\=: \t\f]*)*)[ \t\f]*[=:]?[ \t\f]*")
+_ESCAPE: Final = re.compile(r"\\(u[0-9a-fA-F]{4}|.)")
+_CONTROLS: Final = {"t": "\t", "n": "\n", "r": "\r", "f": "\f"}
+_ESCAPED: Final = {control: f"\\{letter}" for letter, control in _CONTROLS.items()}
+_SPECIAL_IN_VALUE: Final = re.compile(r"^ |\\|[^ -~]")
+_SPECIAL_IN_KEY: Final = re.compile(r"[ =:#!\\]|[^ -~]")
+
+
+class _Entry(NamedTuple):
+    """The lines of one setting. With `key` None, the comments and blank lines between two settings."""
+
+    lines: str
+    key: str | None = None
+    value: str = ""
+    head: str = ""
+    """The key and the separator as they were written."""
+
+
+class Properties(MutableMapping[str, str]):
+    """The settings of a properties file, untrimmed and with placeholders unresolved. Of duplicate keys the last counts.
+
+    Assigning rewrites the last occurrence of a key or appends a line; deleting removes every occurrence. `str()` is
+    the text of the file.
+    """
+
+    def __init__(self, text: str = "", name: object = "the properties", encoding: Encoding | None = None) -> None:
+        """Parse `text`; `name` is the file's name for errors. Raises ConfigError for a malformed Unicode escape."""
+        self.encoding = encoding or Encoding(LATIN_1)
+        self._name = name
+        self._entries = list(_entries(text, name))
+        self._values = {entry.key: entry.value for entry in self._entries if entry.key is not None}
+        line_end = _LINE_END.search(text)
+        self._line_end = "\n" if line_end is None else line_end[0]
+
+    @classmethod
+    def read(cls, path: Path, codec: str = LATIN_1) -> Self:
+        """Read a file. Unlike Java, skip a byte-order mark and decode UTF-16. Raises ConfigError, UserFileError."""
+        text, encoding = decode(read_bytes(path, PROPERTIES_BYTES_MAX), path, codec)
+        return cls(text, path, encoding)
+
+    def __str__(self) -> str:
+        return "".join(entry.lines for entry in self._entries)
+
+    def __repr__(self) -> str:
+        return f"Properties({', '.join(self)})"  # Values may be secrets.
+
+    def __bytes__(self) -> bytes:
+        return self.encoding.encode(str(self))
+
+    def as_kafka_reads(self) -> Properties:
+        """Return the settings that Kafka finds in the same bytes: a byte-order mark is part of the first key there."""
+        return Properties(bytes(self).decode(LATIN_1), self._name)
+
+    def encoding_problem(self) -> str | None:
+        """Return why Kafka would miss settings of this file, or None if Kafka reads them all."""
+        if self.encoding.codec != LATIN_1:
+            return f"is saved as {self.encoding.codec.upper()}, in which Kafka finds no setting"
+        if self.encoding.mark:
+            found = self.as_kafka_reads()
+            for key in self:
+                if found.get(key) != self[key]:
+                    return f"begins with a byte-order mark, because of which Kafka does not find {key}"
+        return None
+
+    def __getitem__(self, key: str) -> str:
+        return self._values[key]
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._values)
+
+    def __len__(self) -> int:
+        return len(self._values)
+
+    def __setitem__(self, key: str, value: str) -> None:
+        if key not in self._values:
+            self._end_last_line()
+            head = f"{_escape(key, _SPECIAL_IN_KEY)}="
+            self._entries.append(_Entry(head + _escape(value, _SPECIAL_IN_VALUE) + self._line_end, key, value, head))
+        elif self._values[key] != value:
+            at = max(at for at, entry in enumerate(self._entries) if entry.key == key)
+            self._entries[at] = _with_value(self._entries[at], value)
+        self._values[key] = value
+
+    def __delitem__(self, key: str) -> None:
+        del self._values[key]
+        self._entries = [entry for entry in self._entries if entry.key != key]
+
+    def _end_last_line(self) -> None:
+        """Make sure that the next line begins a setting, also after a last line with a backslash or no line end."""
+        while self._entries:
+            last = self._entries[-1]
+            if list(_entries(f"{last.lines}next=", self._name))[-1].lines == "next=":
+                return
+            self._entries[-1] = last._replace(lines=last.lines + self._line_end)
+
+
+def properties_text(settings: Mapping[str, str]) -> str:
+    """Return the text of a new file with these settings, in ASCII."""
+    return "".join(
+        f"{_escape(key, _SPECIAL_IN_KEY)}={_escape(value, _SPECIAL_IN_VALUE)}\n" for key, value in settings.items()
+    )
+
+
+def _entries(text: str, name: object) -> Iterator[_Entry]:
+    """Split a text into entries whose lines add up to the text."""
+    done = start = 0  # The text before `done` was yielded; the current setting begins at `start`.
+    parts: list[str] = []
+    for line in _LINE.finditer(text):
+        content = line[1].lstrip(_BLANKS)
+        if not parts and (not content or content[0] in "#!"):
+            start = line.end()
+            continue
+        continues = (len(content) - len(content.rstrip("\\"))) % 2 == 1
+        if part := content[: len(content) - continues]:
+            parts.append(part)
+        if continues and line.end() < len(text):
+            continue
+        if not parts:  # A backslash alone on the last line. Java makes an empty key of it, which nothing reads.
+            break
+        if done < start:
+            yield _Entry(text[done:start])
+        try:
+            yield _setting(text[start : line.end()], "".join(parts))
+        except ConfigError as error:
+            raise ConfigError(f"{name}, line {len(_LINE_END.findall(text, 0, start)) + 1}: {error}") from None
+        done = start = line.end()
+        parts = []
+    if done < len(text):
+        yield _Entry(text[done:])
+
+
+def _setting(lines: str, joined: str) -> _Entry:
+    head = _KEY_AND_SEPARATOR.match(joined)
+    assert head is not None
+    return _Entry(lines, _unescape(head[1]), _unescape(joined[head.end() :]), head[0])
+
+
+def _with_value(entry: _Entry, value: str) -> _Entry:
+    """Return a setting with another value, and with its indentation, separator and line end."""
+    lines, head = entry.lines, entry.head
+    found = _KEY_AND_SEPARATOR.match(head)
+    assert found is not None
+    separator = head[found.end(1) :]
+    if not separator or (not separator.strip(_BLANKS) and value.startswith(("=", ":"))):
+        head += "="
+    indentation = lines[: len(lines) - len(lines.lstrip(_BLANKS))]
+    line_end = "\r\n" if lines.endswith("\r\n") else lines[-1] if lines[-1] in "\r\n" else ""
+    return _Entry(indentation + head + _escape(value, _SPECIAL_IN_VALUE) + line_end, entry.key, value, head)
+
+
+def _unescape(text: str) -> str:
+    if "\\" not in text:
+        return text
+    # Two escapes can be the halves of one character.
+    return _ESCAPE.sub(_character, text).encode("utf-16", "surrogatepass").decode("utf-16", "surrogatepass")
+
+
+def _character(escape: re.Match[str]) -> str:
+    code = escape[1]
+    if code == "u":
+        raise ConfigError(r"\u is not followed by four hexadecimal digits: write a backslash as \\")
+    return chr(int(code[1:], 16)) if len(code) > 1 else _CONTROLS.get(code, code)
+
+
+def _escape(text: str, special: re.Pattern[str]) -> str:
+    def escape(found: re.Match[str]) -> str:
+        character = found[0]
+        if " " <= character <= "~":
+            return f"\\{character}"
+        units = character.encode("utf-16-be", "surrogatepass").hex(" ", 2).split()
+        return _ESCAPED.get(character) or "".join(f"\\u{unit}" for unit in units)
+
+    return special.sub(escape, text)
