@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 import shutil
 import sys
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Self, TypeVar
 
@@ -66,10 +67,13 @@ class Lab:
         self.close()
 
     def close(self) -> None:
-        """Kill all processes: clients first, then the nodes in reverse order of their start."""
-        for process in reversed([*(node.process for node in self.nodes.values()), *self._processes]):
-            if process.running:
-                process.kill()
+        """Kill all processes: clients first, then the nodes in reverse order of their start.
+
+        An error about one process is raised after all the others have been killed.
+        """
+        with ExitStack() as stack:
+            for process in [*(node.process for node in self.nodes.values()), *self._processes]:
+                stack.callback(_kill_if_running, process)
 
     def own(self, process: Process) -> None:
         """Make `close` kill this process too."""
@@ -295,6 +299,11 @@ class Lab:
             return node.start()
         node.process.start()
         return node
+
+
+def _kill_if_running(process: Process) -> None:
+    if process.running:
+        process.kill()
 
 
 def _format(node: Node, cluster_id: str, version: str, release: str | None, *, joins: bool = False) -> None:

@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import atexit
 import contextlib
 import json
 import os
 import signal
 import subprocess
-import sys
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -16,6 +14,7 @@ from pathlib import Path
 from typing import IO, Any, Self
 
 from pykraft.lab.errors import LabError
+from pykraft.lab.guard import Guard
 from pykraft.lab.ports import is_open
 from pykraft.polling import poll
 
@@ -24,59 +23,7 @@ EVENTS_MAX = 1_000_000
 
 Json = dict[str, Any]
 
-# Runs in its own interpreter. Reads "add PID" and "end PID"; at the end of its input, that is when the lab's
-# own process has died in whatever way, kills what is still there. A pidfd cannot hit the pid's next owner.
-_GUARD = """
-import os, signal, sys
-watched = {}
-signal.signal(signal.SIGINT, signal.SIG_IGN)
-for line in sys.stdin:
-    word, pid = line.split()
-    if word == "add":
-        try:
-            watched[pid] = os.pidfd_open(int(pid))
-        except OSError:
-            pass
-    elif pid in watched:
-        os.close(watched.pop(pid))
-for fd in watched.values():
-    try:
-        signal.pidfd_send_signal(fd, signal.SIGKILL)
-    except OSError:
-        pass
-"""
-
-
-class _Guard:
-    """A helper process that kills the lab's processes when this process dies, even by SIGKILL."""
-
-    def __init__(self) -> None:
-        self._lock = threading.Lock()
-        self._process: subprocess.Popen[str] | None = None
-
-    def send(self, word: str, pid: int) -> None:
-        with self._lock:
-            if self._process is None:
-                self._process = subprocess.Popen(
-                    [sys.executable, "-I", "-S", "-c", _GUARD],
-                    stdin=subprocess.PIPE,
-                    stdout=subprocess.DEVNULL,
-                    text=True,
-                    start_new_session=True,
-                )
-                atexit.register(self._end)
-            assert self._process.stdin is not None
-            self._process.stdin.write(f"{word} {pid}\n")
-            self._process.stdin.flush()
-
-    def _end(self) -> None:
-        assert self._process is not None
-        assert self._process.stdin is not None
-        self._process.stdin.close()
-        self._process.wait()
-
-
-_guard = _Guard()
+_guard = Guard()
 
 
 class Process:
@@ -115,7 +62,7 @@ class Process:
                 self._process = self._spawn(output)
             except OSError as error:
                 raise LabError(f"cannot start {self.command[0]}: {error}", process=self.name) from error
-        _guard.send("add", self._process.pid)
+        _guard.watch(self._process.pid)
         return self
 
     def _spawn(self, log: IO[bytes]) -> subprocess.Popen[bytes]:
@@ -170,7 +117,7 @@ class Process:
             except subprocess.TimeoutExpired:
                 process.kill()
                 process.wait()
-        _guard.send("end", process.pid)
+        _guard.forget(process.pid)
         self._ended(process)
         return process.returncode
 
@@ -187,7 +134,7 @@ class Process:
 
     def release(self) -> None:
         """Let the process keep running after the lab exits."""
-        _guard.send("end", self.pid)
+        _guard.forget(self.pid)
         process, self._process = self._process, None
         assert process is not None
         process.returncode = 0  # it is not ours any more: no warning about a child left behind

@@ -14,6 +14,7 @@ import msgspec
 from pykraft.formats import check_format_version
 from pykraft.lab.cluster import Lab
 from pykraft.lab.errors import LabError
+from pykraft.lab.guard import start_time
 from pykraft.polling import poll
 
 STATE_FILE: Final = "lab.json"
@@ -35,7 +36,7 @@ def leave_running(lab: Lab) -> Path:
     for node in lab.nodes.values():
         if node.process.running:
             pid = node.process.pid
-            entries.append({"name": node.name, "pid": pid, "began": _began(pid), "address": node.address})
+            entries.append({"name": node.name, "pid": pid, "began": start_time(pid), "address": node.address})
             node.process.release()
     path = lab.folder / STATE_FILE
     path.write_text(json.dumps({"format": FORMAT, "version": lab.version, "processes": entries}, indent=1) + "\n")
@@ -51,7 +52,7 @@ def end(directory: Path) -> list[str]:
     path = directory / STATE_FILE
     stopped = []
     for entry in sorted(_read(path), key=lambda entry: _LAST.get(entry.name.partition("-")[0], 0)):
-        if entry.began is not None and _began(entry.pid) == entry.began:
+        if entry.began is not None and start_time(entry.pid) == entry.began:
             _stop(entry)
             stopped.append(entry.name)
     path.unlink()
@@ -73,15 +74,6 @@ def _stop(entry: _Entry) -> None:
     with suppress(ProcessLookupError):  # The process may exit by itself right now; the others must still be stopped.
         for number in (signal.SIGTERM, signal.SIGKILL):
             os.kill(entry.pid, number)
-            if poll(lambda: _began(entry.pid) != entry.began, STOP_TIMEOUT_S):
+            if poll(lambda: start_time(entry.pid) != entry.began, STOP_TIMEOUT_S):
                 return
         raise LabError(f"{entry.name} (pid {entry.pid}) is still running {STOP_TIMEOUT_S:.0f} s after SIGKILL")
-
-
-def _began(pid: int) -> str | None:
-    """Return the start time of a process in clock ticks since boot; None if it is gone or a zombie."""
-    try:
-        fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    except (FileNotFoundError, ProcessLookupError):
-        return None
-    return None if fields[0] == "Z" else fields[19]

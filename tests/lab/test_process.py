@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import os
 import signal
 import subprocess
 import sys
 from collections.abc import Iterator
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
@@ -38,10 +38,11 @@ def sleeper(tmp_path: Path) -> Iterator[Process]:
 
 def state_of(pid: int) -> str:
     """The state letter of a process (T: stopped), or - when it is gone."""
-    try:
+    with suppress(FileNotFoundError):
         return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
-    except FileNotFoundError:
-        return "-"
+    return (
+        subprocess.run(["ps", "-o", "stat=", "-p", str(pid)], capture_output=True, text=True).stdout.strip()[:1] or "-"
+    )
 
 
 def test_what_a_broker_logged_before_its_restart_does_not_count(tmp_path: Path) -> None:
@@ -80,7 +81,6 @@ def test_a_second_start_waits_for_lines_of_the_second_run(sleeper: Process) -> N
     assert sleeper.log.read_text() == "up\nup\n"
 
 
-@pytest.mark.integration
 def test_waiting_in_vain_names_process_log_and_last_lines(sleeper: Process) -> None:
     sleeper.start()
     sleeper.wait_log("up", DEADLINE_S)
@@ -132,26 +132,6 @@ def test_half_a_line_is_not_read(tmp_path: Path) -> None:
     assert reader.new_lines() == ["one"]
     path.write_text("one\ntwo\n")
     assert reader.new_lines() == ["two"]
-
-
-@pytest.mark.integration
-def test_killing_the_parent_ends_its_processes(tmp_path: Path) -> None:
-    code = (
-        "import pathlib, signal, sys, os\n"
-        "from pykraft.lab.process import Process\n"
-        f"process = Process('child', [{sys.executable!r}, '-c', 'import time; time.sleep(600)'], "
-        f"pathlib.Path({str(tmp_path)!r})).start()\n"
-        "print(process.pid, flush=True)\n"
-        "signal.pause()\n"
-    )
-    parent = subprocess.Popen([sys.executable, "-c", code], stdout=subprocess.PIPE, text=True, cwd=os.getcwd())
-    assert parent.stdout is not None
-    with parent.stdout:
-        child = int(parent.stdout.readline())
-    assert state_of(child) in "SRD"
-    parent.kill()
-    parent.wait()
-    until(lambda: state_of(child) in "-Z", "the child is gone")
 
 
 def test_ports_are_below_those_of_outgoing_connections_and_not_given_twice() -> None:
