@@ -2,7 +2,7 @@
 
 The jars are kept in `$PYKRAFT_JARS`, else in `.jars/` of the checkout, else in `~/.cache/pykraft/jars`. Each release
 has a directory with `libs/`, the classes compiled from `pykraft/lab/java/`, the marker file `complete`, and the class
-archive of `pykraft.lab.prepare`.
+archive of `pykraft.lab.prepare`. The jars of a download in `$PYKRAFT_KAFKA_HOME` take precedence and stay in place.
 """
 
 from __future__ import annotations
@@ -15,10 +15,11 @@ import shutil
 import subprocess
 import tempfile
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
+from pykraft.lab import downloads, programs
 from pykraft.lab.errors import LabError
 from pykraft.protocol.api import releases
 
@@ -26,9 +27,7 @@ DEFAULT_VERSION = "3.9.1"
 JAVA_SOURCES = Path(__file__).parent / "java"
 FETCH_TIMEOUT_S = 1200.0
 COMPILE_TIMEOUT_S = 120.0
-
-_JDK = "JDK 17", "openjdk-17-jdk-headless"
-_MAVEN = "Maven", "maven"
+KAFKA_3_JAVA_VERSION = 8
 
 _NAMED = re.compile(r"(?P<release>\d+\.\d+)(?:(?P<patch>\.\d+)|-IV\d+)?")
 
@@ -46,14 +45,16 @@ def release(version: str) -> str:
 
 
 def patch_release(text: str) -> str:
-    """Return the version to fetch for `4.4`, `4.4-IV2` or `4.4.0`: the given patch release, else the newest known.
+    """Return the version to run for `4.4`, `4.4-IV2` or `4.4.0`: the given patch release, else that of the user's
+    download, else the newest known.
 
-    Raises LabError for an unknown release.
+    Raises LabError for an unknown release, and for a download that is not Kafka.
     """
-    named = _NAMED.fullmatch(text)
+    named, downloaded = _NAMED.fullmatch(text), downloads.downloads()
     for known in releases():
         if named is not None and release(known) == named["release"]:
-            return text if named["patch"] else known
+            preferred = (each for each in downloaded if release(each) == release(known))
+            return text if named["patch"] else next(preferred, known)
     raise LabError(f"unknown release {text!r}: use one of {', '.join(map(release, releases()))}, or a patch release")
 
 
@@ -70,25 +71,23 @@ def cache_folder() -> Path:
 
 def java() -> str:
     """Return the path of `java`. Raises LabError if it is missing."""
-    return programs("java")[0]
+    return programs.require({"java": 0})[0]
 
 
-def programs(*names: str) -> list[str]:
-    """Return the paths of these programs, in `$JAVA_HOME/bin` or on the PATH. Raises LabError naming all missing."""
-    home = os.environ.get("JAVA_HOME")
-    found = {name: (home and shutil.which(name, path=Path(home) / "bin")) or shutil.which(name) for name in names}
-    if missing := [name for name, path in found.items() if path is None]:
-        products, packages = zip(*dict.fromkeys(_MAVEN if name == "mvn" else _JDK for name in missing), strict=True)
-        raise LabError(
-            f"not found on the PATH: {', '.join(missing)}. Install {' and '.join(products)}, for example:"
-            f" apt-get install {' '.join(packages)}"
-        )
-    return [path for path in found.values() if path is not None]
+def require_programs(versions: Collection[str], *, compiled: Collection[str] = ()) -> None:
+    """Raise one LabError that names all that is missing to run `versions`, and the lab's clients for `compiled`."""
+    needs_jdk_version = compiled or any(map(has_no_zookeeper, versions))
+    needed = {"java": programs.JDK_VERSION if needs_jdk_version else KAFKA_3_JAVA_VERSION}
+    if not all(classes_directory(version).exists() for version in compiled):
+        needed["javac"] = programs.JDK_VERSION
+    if not all(map(is_present, versions)):
+        needed["mvn"] = 0
+    programs.require(needed, downloads.advice())
 
 
 def is_present(version: str = DEFAULT_VERSION) -> bool:
-    """Return whether the jars of this release have been fetched."""
-    return (cache_folder() / version / "complete").exists()
+    """Return whether the jars of this release are in a download of the user's, or have been fetched."""
+    return version in downloads.downloads() or (cache_folder() / version / "complete").exists()
 
 
 def class_path(version: str = DEFAULT_VERSION) -> str:
@@ -98,7 +97,7 @@ def class_path(version: str = DEFAULT_VERSION) -> str:
             f"the jars of Kafka {version} are not in {cache_folder()}: fetch them with"
             f" `python -m pykraft.lab.prepare {version}`"
         )
-    return f"{cache_folder() / version / 'libs'}/*"
+    return f"{downloads.downloads().get(version) or cache_folder() / version / 'libs'}/*"
 
 
 def class_archive(version: str) -> Path:
@@ -112,18 +111,22 @@ def class_archive(version: str) -> Path:
 
 
 def ensure(version: str = DEFAULT_VERSION, progress: Progress = lambda _: None) -> str:
-    """Fetch the jars of a release through Maven unless they are cached, and return the class path.
+    """Fetch the jars of a release through Maven unless they are present, and return the class path.
 
     `progress` receives a line every few seconds while Maven runs. Safe to call from several processes at once. Raises
     LabError if Java or Maven is missing, or if the download fails.
     """
     wanted = [("org.apache.kafka", name, version) for name in ("kafka_2.13", "kafka-tools")]
-    _ensure(version, cache_folder() / version, progress, [*wanted, *_logging(version)])
+    if not is_present(version):
+        require_programs([version])
+        _ensure(version, cache_folder() / version, progress, [*wanted, *_logging(version)])
     return class_path(version)
 
 
 def ensure_metadata_shell(version: str = DEFAULT_VERSION) -> str:
-    """Like `ensure`, for `kafka-metadata-shell`, which is a separate artifact."""
+    """Like `ensure`, for `kafka-metadata-shell`, which is a separate artifact and part of a download."""
+    if version in downloads.downloads():
+        return class_path(version)
     return ensure_more(version, "metadata-shell", [("org.apache.kafka", "kafka-shell", version), *_logging(version)])
 
 
@@ -140,6 +143,7 @@ def ensure_more(version: str, folder: str, wanted: Sequence[tuple[str, ...]]) ->
 @contextmanager
 def locked(path: Path) -> Iterator[None]:
     """Hold an exclusive lock on the file `path` during the block."""
+    path.parent.mkdir(parents=True, exist_ok=True)
     with path.open("w") as file:
         fcntl.flock(file, fcntl.LOCK_EX)
         yield
@@ -147,14 +151,13 @@ def locked(path: Path) -> Iterator[None]:
 
 def _ensure(version: str, home: Path, progress: Progress, wanted: Sequence[tuple[str, ...]]) -> None:
     if not (home / "complete").exists():
-        home.mkdir(parents=True, exist_ok=True)
         with locked(home / "lock"):
             if not (home / "complete").exists():
                 _fetch(version, home, progress, wanted)
 
 
 def _fetch(version: str, home: Path, progress: Progress, wanted: Sequence[tuple[str, ...]]) -> None:
-    _, maven = programs("java", "mvn")
+    _, maven = programs.require({"java": 0, "mvn": 0})
     (home / "pom.xml").write_text(_pom(version, wanted))
     log = home / "maven.log"
     progress(f"fetching the jars of Kafka {version} with Maven into {home}")
@@ -195,7 +198,8 @@ def _watch_maven(process: subprocess.Popen[bytes], libs: Path, log: Path, progre
             progress(f"  {elapsed_s:3.0f} s: {len(list(libs.iterdir()))} jars")
             continue
         if code:
-            raise LabError(f"Maven exited with code {code}: is its repository reachable?", process="mvn", log=log)
+            reason = f"Maven exited with code {code}: is its repository reachable? {downloads.advice()}"
+            raise LabError(reason, process="mvn", log=log)
         return
 
 
@@ -247,7 +251,7 @@ def classes_directory(version: str, sources: Path = JAVA_SOURCES) -> Path:
 
 
 def _compile(folder: Path, libs: str, classes: Path) -> None:
-    (javac,) = programs("javac")
+    (javac,) = programs.require({"javac": programs.JDK_VERSION})
     target = Path(tempfile.mkdtemp(prefix="classes-", dir=classes.parent))
     done = subprocess.run(
         [javac, "-nowarn", "-proc:none", "-cp", libs, "-d", str(target), *map(str, sorted(folder.rglob("*.java")))],

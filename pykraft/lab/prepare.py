@@ -28,14 +28,9 @@ END_TIMEOUT_S: Final = 300.0
 def prepare_all(versions: Collection[str], progress: jars.Progress, *, compiled: Collection[str] = ()) -> None:
     """Prepare each release, and compile the lab's Java clients for those in `compiled`.
 
-    Raises LabError. Before any work starts, one error names all the programs that are needed and missing.
+    Raises LabError. Before any work starts, one error names all the programs that are missing or too old.
     """
-    needed = {
-        "java": True,
-        "javac": not all(jars.classes_directory(version).exists() for version in compiled),
-        "mvn": not all(map(jars.is_present, versions)),
-    }
-    jars.programs(*(name for name, is_needed in needed.items() if is_needed))
+    jars.require_programs(versions, compiled=compiled)
     for version in dict.fromkeys(versions):
         prepare(version, progress)
     for version in compiled:

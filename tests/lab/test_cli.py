@@ -13,6 +13,7 @@ from pykraft.cli.main import main
 from pykraft.lab import jars, releases, state
 from pykraft.lab.cluster import Lab, Node
 from pykraft.lab.errors import LabError
+from pykraft.lab.guard import start_time
 from pykraft.lab.migrate import Settings
 from pykraft.lab.process import Process
 
@@ -22,10 +23,7 @@ def run(*arguments: str) -> int:
 
 
 def runs(pid: int) -> bool:
-    try:
-        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
-    except FileNotFoundError:
-        return False
+    return start_time(pid) is not None
 
 
 def start_sleepers(lab: Lab, *_: object) -> None:
@@ -173,15 +171,6 @@ def test_missing_jars_are_told_with_what_to_do(tmp_path: Path, monkeypatch: pyte
     assert jars.class_path("3.6.2") == f"{tmp_path}/3.6.2/libs/*"
 
 
-def test_a_machine_without_maven_is_told_how_to_get_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("PYKRAFT_JARS", str(tmp_path))
-    monkeypatch.setenv("PATH", str(tmp_path))
-    monkeypatch.delenv("JAVA_HOME", raising=False)
-    (tmp_path / "java").touch(0o755)
-    with pytest.raises(LabError, match=r"not found on the PATH: mvn\. .*apt-get install maven$"):
-        jars.ensure("3.6.2")
-
-
 @pytest.mark.parametrize(("command", "missing"), [("up", "java, mvn"), ("migrate", "java, javac, mvn")])
 def test_all_missing_programs_are_named_at_once(command, missing, tmp_path, monkeypatch, capsys) -> None:
     monkeypatch.setenv("PYKRAFT_JARS", str(tmp_path))
@@ -190,7 +179,8 @@ def test_all_missing_programs_are_named_at_once(command, missing, tmp_path, monk
     assert run(command) == 2
     assert capsys.readouterr().err == (
         f"pykraft lab: not found on the PATH: {missing}. Install JDK 17 and Maven, for example:"
-        " apt-get install openjdk-17-jdk-headless maven\n"
+        " apt-get install openjdk-17-jdk-headless maven."
+        " Maven is not needed if PYKRAFT_KAFKA_HOME names the directory of an unpacked Kafka download\n"
     )
     assert not list(tmp_path.iterdir())
 

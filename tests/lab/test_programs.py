@@ -1,0 +1,84 @@
+"""The lab names all missing programs at once, and needs no Maven for a Kafka download."""
+
+import sys
+
+import pytest
+
+from pykraft.lab import jars
+from pykraft.lab.errors import LabError
+
+
+@pytest.fixture(autouse=True)
+def machine(tmp_path, monkeypatch):
+    """A machine without programs and jars."""
+    monkeypatch.setenv("PYKRAFT_JARS", str(tmp_path / "jars"))
+    monkeypatch.setenv("PATH", str(tmp_path / "bin"))
+    monkeypatch.delenv("JAVA_HOME", raising=False)
+    monkeypatch.delenv("PYKRAFT_KAFKA_HOME", raising=False)
+    monkeypatch.setattr(sys, "platform", "linux")
+    (tmp_path / "bin").mkdir()
+
+
+def install(tmp_path, name, output, code=0):
+    (tmp_path / "bin" / name).write_text(f"#!/bin/sh\necho '{output}' >&2\nexit {code}\n")
+    (tmp_path / "bin" / name).chmod(0o755)
+
+
+def download(tmp_path, *versions):
+    home = tmp_path / f"kafka {versions[0]}"
+    (home / "libs").mkdir(parents=True)
+    for version in versions:
+        (home / f"libs/kafka_2.13-{version}.jar").touch()
+    return home
+
+
+def test_a_machine_without_maven_is_told_how_to_get_it(tmp_path):
+    install(tmp_path, "java", 'openjdk version "11.0.2" 2019-01-15')
+    with pytest.raises(LabError, match=r"^not found on the PATH: mvn\. .*apt-get install maven\. .*PYKRAFT_KAFKA_HOME"):
+        jars.ensure("3.6.2")
+
+
+@pytest.mark.parametrize(("output", "version"), [('java version "1.8.0_392"', 8), ('openjdk version "11.0.2"', 11)])
+def test_an_old_java_is_named_with_all_that_is_missing(output, version, tmp_path):
+    install(tmp_path, "java", f"Picked up JAVA_TOOL_OPTIONS: -Xmx1g\n{output}")
+    problems = rf"^not found on the PATH: javac, mvn; \S+/java is Java {version}, but 17 or later is needed\."
+    with pytest.raises(LabError, match=problems + " Install JDK 17 and Maven"):
+        jars.require_programs(["4.0.2"], compiled=["4.0.2"])
+
+
+def test_the_version_is_read_from_the_release_file_of_a_jdk(tmp_path):
+    install(tmp_path, "java", "is not run", code=1)
+    (tmp_path / "release").write_text('JAVA_RUNTIME_VERSION="16.0.2+7"\nJAVA_VERSION="16.0.2"\n')
+    with pytest.raises(LabError, match="is Java 16, but 17"):
+        jars.ensure("4.0.2")
+
+
+def test_the_java_of_macos_without_a_jdk_counts_as_missing(tmp_path, monkeypatch):
+    monkeypatch.setattr(sys, "platform", "darwin")
+    install(tmp_path, "java", "Unable to locate a Java Runtime.", code=1)
+    with pytest.raises(LabError, match=r"java -version` fails\. .*brew install openjdk@17 maven"):
+        jars.ensure("3.9.1")
+
+
+def test_downloads_are_used_in_place_without_maven(tmp_path, monkeypatch):
+    install(tmp_path, "java", 'openjdk version "21" 2023-09-19')
+    old, new = download(tmp_path, "3.9.0"), download(tmp_path, "4.1.0")
+    monkeypatch.setenv("PYKRAFT_KAFKA_HOME", f"{old}:{new}")
+    assert [jars.patch_release(each) for each in ("3.9", "4.1", "3.9.1", "3.8")] == ["3.9.0", "4.1.0", "3.9.1", "3.8.1"]
+    jars.require_programs(["3.9.0", "4.1.0"])
+    assert jars.ensure("3.9.0") == jars.ensure_metadata_shell("3.9.0") == f"{old}/libs/*"
+    assert jars.ensure("4.1.0") == f"{new}/libs/*"
+    with pytest.raises(LabError, match=r"mvn.*select a release that PYKRAFT_KAFKA_HOME has: 3\.9\.0, 4\.1\.0"):
+        jars.ensure("3.9.1")
+
+
+@pytest.mark.parametrize(
+    ("name", "message"),
+    [("kafka.tgz", "unpack it"), ("bin", "has no libs/"), ("absent", "has no libs/"), ("kafka 3.8.1", "mixes Kafka")],
+)
+def test_a_wrong_download_is_rejected(name, message, tmp_path, monkeypatch):
+    (tmp_path / "kafka.tgz").touch()
+    download(tmp_path, "3.8.1", "3.9.1")
+    monkeypatch.setenv("PYKRAFT_KAFKA_HOME", str(tmp_path / name))
+    with pytest.raises(LabError, match=message):
+        jars.patch_release("3.9.1")
