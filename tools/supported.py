@@ -30,7 +30,14 @@ from tools.page_parts import table
 ROOT: Final = Path(__file__).parents[1]
 PAGE: Final = ROOT / "docs" / "supported.md"
 
-READERS: Final = ("server/**/*.py", "security/*.py", "controller/*.py", "cli/controller*.py", "cli/controller/*.py")
+READERS: Final = (
+    "server/**/*.py",
+    "security/*.py",
+    "config/*.py",
+    "controller/*.py",
+    "cli/controller*.py",
+    "cli/controller/*.py",
+)
 """The modules that read settings by name, in addition to the fields of ControllerConfig."""
 _STORES: Final = [
     f"ssl.{store}.{part}" for store in ("keystore", "truststore") for part in ("location", "password", "type")
@@ -40,7 +47,7 @@ COMPOSED: Final = (
     *(f"zookeeper.{key}" for key in (*_STORES, "ssl.client.enable", "ssl.enabled.protocols")),
     "zookeeper.ssl.endpoint.identification.algorithm",
     "sasl.jaas.config",
-    "security.inter.broker.protocol",
+    "delegation.token.master.key",
     *JVM_PROPERTIES,
 )
 """The settings whose names those modules build from parts, or that ControllerConfig reads without a field."""
@@ -116,9 +123,9 @@ def probe(keys: Iterable[str]) -> tuple[set[str], set[str]]:
                 ControllerConfig.from_properties({key: "true"})
             except ConfigError:
                 refused.add(key)
-            if warnings.buffer:
+            if any("has no effect" in record.getMessage() for record in warnings.buffer):
                 warned.add(key)
-                warnings.flush()
+            warnings.flush()
     finally:
         log.removeHandler(warnings)
     return refused, warned

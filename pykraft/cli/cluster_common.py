@@ -7,7 +7,8 @@ from contextlib import AbstractAsyncContextManager
 from functools import partial
 from pathlib import Path
 
-from pykraft.cli.common import alias, client_security, command_config_option, host_port, load_properties, say
+from pykraft.cli.common import alias, client_security, command_config_option, host_port, say
+from pykraft.config.kafka_config import KafkaConfig
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.ops import zk_survey as survey
 from pykraft.ops.status_facts import leaders_image
@@ -45,9 +46,9 @@ def zookeeper_option(parser: argparse.ArgumentParser, *, required: bool) -> None
 
 
 def zookeeper_security(options: argparse.Namespace) -> ZooKeeperSecurity:
-    """Read --zk-tls-config-file. Raises UsageError, SecurityError."""
+    """Read --zk-tls-config-file. Raises ConfigError, SecurityError, UserFileError."""
     path = options.zk_tls_config_file
-    return ZooKeeperSecurity.of({} if path is None else load_properties(path))
+    return ZooKeeperSecurity.of({} if path is None else KafkaConfig.read(path))
 
 
 def zookeeper(options: argparse.Namespace) -> AbstractAsyncContextManager[ZooKeeperPort]:

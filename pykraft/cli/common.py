@@ -214,12 +214,13 @@ def command_config_option(parser: argparse.ArgumentParser) -> None:
 
 
 def client_security(options: argparse.Namespace) -> ClientSecurity | None:
-    """Return the security settings of --command-config; None for PLAINTEXT. Raises UsageError, SecurityError."""
+    """Return the security settings of --command-config; None for PLAINTEXT. Raises PykraftError."""
     if options.command_config is None:
         return None
+    from pykraft.config.kafka_config import KafkaConfig
     from pykraft.security.client import ClientSecurity
 
-    return ClientSecurity.of_client(load_properties(options.command_config))
+    return ClientSecurity.of_client(KafkaConfig.read(options.command_config))
 
 
 def host_port(text: str) -> HostPort:
@@ -228,14 +229,3 @@ def host_port(text: str) -> HostPort:
         return HostPort.parse(text)
     except AddressError as error:
         raise argparse.ArgumentTypeError(str(error)) from None
-
-
-def load_properties(path: Path) -> dict[str, str]:
-    """Read a Java properties file, such as server.properties. Raises UsageError."""
-    from javaproperties import InvalidUEscapeError, load
-
-    try:
-        with path.open("rb") as file:
-            return dict(load(file))
-    except (OSError, InvalidUEscapeError) as error:
-        raise UsageError(f"{path} cannot be read: {error}") from error

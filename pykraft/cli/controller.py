@@ -12,7 +12,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from pykraft.cli.common import CANNOT_RUN, DONE, UsageError, alias, host_port, load_properties, set_up_logging
+from pykraft.cli.common import CANNOT_RUN, DONE, UsageError, alias, host_port, set_up_logging
 from pykraft.errors import is_expected, root_causes
 from pykraft.gate import KilledError
 from pykraft.server.event_loop import favour_event_loop, importing
@@ -48,7 +48,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )  # fmt: skip
     option(
         "--data", type=Path, metavar="DIR",
-        help="data directory (default: metadata.log.dir or log.dirs in the file, else ./pykraft-data)",
+        help="data directory (default: metadata.log.dir, log.dirs or log.dir in the file, else ./pykraft-data)",
     )  # fmt: skip
     option(
         "--listen", type=host_port, metavar="HOST:PORT",
@@ -196,18 +196,20 @@ def _configure(options: argparse.Namespace) -> tuple[ControllerConfig, NodeSetti
     """Return configuration and settings; flags take precedence over the file. Raises ConfigError, UsageError."""
     from msgspec.structs import replace
 
+    from pykraft.config.properties import Properties
     from pykraft.controller.configs.controller_config import ControllerConfig
     from pykraft.controller.known_keys import check_keys
-    from pykraft.server.settings import check_distinct_ports, settings_from_config
+    from pykraft.server.settings import check_distinct_ports, check_earlier_directory, settings_from_config
 
     if options.control_token is not None and options.control is None:
         raise UsageError("--control-token is for --control: give that, too")
     check_keys(key for key, _ in options.override)
-    properties = load_properties(options.properties) if options.properties is not None else {}
-    properties.update(options.override)
+    file = Properties() if options.properties is None else Properties.read(options.properties)
+    overrides = dict(options.override)
     if options.node_id is not None:
-        properties["node.id"] = str(options.node_id)
-    if options.release is not None and "inter.broker.protocol.version" not in dict(options.override):
+        overrides["node.id"] = overrides["broker.id"] = str(options.node_id)
+    properties = {**file, **overrides}
+    if options.release is not None and "inter.broker.protocol.version" not in overrides:
         properties["inter.broker.protocol.version"] = options.release
     if options.voters is not None:
         properties["controller.quorum.voters"] = options.voters
@@ -217,8 +219,10 @@ def _configure(options: argparse.Namespace) -> tuple[ControllerConfig, NodeSetti
     if options.zookeeper is not None:
         properties["zookeeper.connect"] = options.zookeeper
         properties["zookeeper.metadata.migration.enable"] = "true"
-    config = ControllerConfig.from_properties(properties, options.release)
+    config = ControllerConfig.from_properties(properties, options.release, strict=True)
     settings = settings_from_config(config, options.data, options.listen)
+    if options.data is None:
+        check_earlier_directory({**file.as_kafka_reads(), **overrides}, settings.data_directory)
     listeners = {f"listener {each.name}": (each.host, each.port) for each in settings.further}
     flags = {"--control": options.control, "--ui": options.ui, "--metrics": options.metrics}
     check_distinct_ports({"the controller listener": (settings.host, settings.port), **listeners, **flags})

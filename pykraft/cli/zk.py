@@ -10,7 +10,8 @@ from typing import Final
 import msgspec
 
 from pykraft.cli.cluster_common import image_options, read_image, zookeeper, zookeeper_option
-from pykraft.cli.common import CHECK_FAILED, DONE, add_commands, alias, in_trio, json_option, load_properties, say
+from pykraft.cli.common import CHECK_FAILED, DONE, add_commands, alias, in_trio, json_option, say
+from pykraft.config.kafka_config import KafkaConfig
 from pykraft.migration.operations import ZkOperation
 from pykraft.migration.passwords import password_encoder
 from pykraft.migration.zk_contents import PlainPasswords
@@ -105,7 +106,7 @@ def _add_diff(parser: argparse.ArgumentParser) -> None:
 
 async def run_diff(options: argparse.Namespace) -> int:
     """Print the differences and return the exit code."""
-    properties = {} if options.properties is None else load_properties(options.properties)
+    properties = KafkaConfig.of({}) if options.properties is None else KafkaConfig.read(options.properties)
     passwords = password_encoder(properties.get("password.encoder.secret", "")) or PlainPasswords()
 
     async def read(compare: Compare) -> list[ZkOperation]:

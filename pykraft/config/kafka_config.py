@@ -67,10 +67,12 @@ class KafkaConfig(Mapping[str, str]):
     Every method that reads a value raises ConfigError, which names the key.
     """
 
-    def __init__(self, written: Mapping[str, str], values: Mapping[str, str], unknown: Mapping[str, str]) -> None:
+    def __init__(self, written: Mapping[str, str], originals: Mapping[str, str], unknown: Mapping[str, str]) -> None:
         self.written = written
         """The values as they were given."""
-        self.known = values
+        self.originals = originals
+        """Resolved but not trimmed, as Kafka describes them to clients. An unknown value is as it was given."""
+        self.known = {key: trim(value) for key, value in originals.items() if key not in unknown}
         """The effective values, except the unknown ones."""
         self.unknown = unknown
         """The reason for each key whose value is unknown."""
@@ -100,13 +102,13 @@ class KafkaConfig(Mapping[str, str]):
 
     @classmethod
     def _resolved(cls, properties: Mapping[str, str], providers: Providers) -> KafkaConfig:
-        values, unknown = {}, {}
+        originals, unknown = dict(properties), {}
         for key, value in properties.items():
             try:
-                values[key] = trim(providers.resolve(value))
+                originals[key] = providers.resolve(value)
             except ConfigError as error:
                 unknown[key] = str(error)
-        return cls(dict(properties), values, unknown)
+        return cls(dict(properties), originals, unknown)
 
     # -- the mapping -----------------------------------------------------------------------------------------------
 
@@ -137,7 +139,7 @@ class KafkaConfig(Mapping[str, str]):
         other = changes if isinstance(changes, KafkaConfig) else _literal(changes)
         return KafkaConfig(
             {**self.written, **other.written},
-            {key: value for key, value in self.known.items() if key not in other} | dict(other.known),
+            {**self.originals, **other.originals},
             {key: reason for key, reason in self.unknown.items() if key not in other} | dict(other.unknown),
         )
 
@@ -269,4 +271,4 @@ def listener_prefix(listener: str) -> str:
 
 
 def _literal(properties: Mapping[str, str]) -> KafkaConfig:
-    return KafkaConfig(dict(properties), {key: trim(value) for key, value in properties.items()}, {})
+    return KafkaConfig(dict(properties), dict(properties), {})

@@ -16,6 +16,8 @@ from pykraft.config.values import parse_integer, split_list, trim
 
 HOST_PATTERN: Final = re.compile(r"[0-9a-zA-Z%._:-]*")
 _ADDRESS: Final = re.compile(rf"\[?{HOST_PATTERN.pattern}\]?:[0-9]+")
+_ADDRESS_BACKWARDS: Final = re.compile(rf"[0-9]+:\]?{HOST_PATTERN.pattern}\[?")
+"""Finds the longest address at the end of a text in linear time."""
 
 
 class SecurityProtocol(IntEnum):
@@ -87,7 +89,7 @@ def parse_listeners(text: str) -> dict[str, HostPort]:
 
 
 def parse_servers(text: str) -> tuple[HostPort, ...]:
-    """Parse `HOST:PORT,…`. Kafka ignores a listener's name before a host, as in `CONTROLLER://HOST:PORT`."""
+    """Parse `HOST:PORT,…`. As in Kafka 3.9, text before a host is ignored, such as `CONTROLLER://` or `1@`."""
     return tuple(map(_server, parse_names(text)))
 
 
@@ -100,14 +102,20 @@ def parse_voters(text: str) -> tuple[ConfiguredVoter, ...]:
             voter = ConfiguredVoter(parse_integer(node_id, 32), *_server(address))
         except ValueError:
             voter = None
-        if voter is None or voter.id < 0 or voter.id in voters:
+        if voter is None or "@" in address or voter.id < 0 or voter.id in voters:
             raise ConfigError(f"{entry!r} is no voter: name each one once, as ID@HOST:PORT")
         voters[voter.id] = voter
     return tuple(voters.values())
 
 
+def is_plain_address(text: str) -> bool:
+    """Return whether Kafka 4 accepts an address of the quorum: only a listener's name may precede the host."""
+    return _ADDRESS.fullmatch(text.rpartition("://")[2]) is not None
+
+
 def _server(text: str) -> HostPort:
-    address = _address(text.rpartition("://")[2])
+    backwards = _ADDRESS_BACKWARDS.match(text[::-1])
+    address = _address(text if backwards is None else backwards[0][::-1])
     if not address.host:
         raise ConfigError(f"{text!r} is not HOST:PORT, such as 127.0.0.1:9093")
     return address

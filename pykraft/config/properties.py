@@ -141,7 +141,9 @@ def _entries(text: str, name: object) -> Iterator[_Entry]:
         try:
             yield _setting(text[start : line.end()], "".join(parts))
         except ConfigError as error:
-            raise ConfigError(f"{name}, line {len(_LINE_END.findall(text, 0, start)) + 1}: {error}") from None
+            raise ConfigError(
+                f"{name} cannot be read at line {len(_LINE_END.findall(text, 0, start)) + 1}: {error}"
+            ) from None
         done = start = line.end()
         parts = []
     if done < len(text):

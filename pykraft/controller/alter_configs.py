@@ -12,6 +12,7 @@ from enum import IntEnum
 from functools import partial
 from typing import Final, Protocol, TypeAlias, TypeVar
 
+from pykraft.config.values import ConfigType, ConfigValueError, parse_integer, split_like_java
 from pykraft.controller.authorizer import CLUSTER_NAME, AclOperation, AclResourceType, Authorize, allow_all
 from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS, default_of_list
 from pykraft.controller.configs.client_metrics import check_client_metrics_configs
@@ -21,7 +22,6 @@ from pykraft.controller.configs.effective import static_configs
 from pykraft.controller.configs.elr import check_min_insync_replicas, clear_elr_records
 from pykraft.controller.configs.group_definitions import check_group_configs
 from pykraft.controller.configs.topic_definitions import topic_configs
-from pykraft.controller.configs.values import ConfigType, ConfigValueError, parse_integer, split_like_java
 from pykraft.controller.errors import ApiError, check_record_limit, default_error, default_message
 from pykraft.controller.parts import ANSWERED_US, JUDGED_US, Parts, Records, TimeSlice, in_parts, validated
 from pykraft.controller.releases import Release

@@ -5,12 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
+from pykraft.config.providers import PROVIDERS
 from pykraft.controller.activation import FINALIZE_FORCE
 from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS, broker_config_synonyms
 from pykraft.controller.configs.controller_config import SETTINGS, ConfigError
 from pykraft.security.settings import JVM_PROPERTIES
 
-KNOWN: Final = frozenset({*BROKER_CONFIGS, FINALIZE_FORCE, *SETTINGS, *JVM_PROPERTIES})
+KNOWN: Final = frozenset({*BROKER_CONFIGS, FINALIZE_FORCE, PROVIDERS, *SETTINGS, *JVM_PROPERTIES})
 
 
 def check_keys(keys: Iterable[str], *, others: Iterable[str] = (), separator: str = ".") -> None:
@@ -20,7 +21,8 @@ def check_keys(keys: Iterable[str], *, others: Iterable[str] = (), separator: st
     ConfigError, which names the key that was probably meant.
     """
     for key in keys:
-        if not KNOWN.isdisjoint(broker_config_synonyms(key.replace(separator, "."))):
+        dotted = key.replace(separator, ".")
+        if not KNOWN.isdisjoint(broker_config_synonyms(dotted)) or dotted.startswith(f"{PROVIDERS}."):
             continue
         from difflib import get_close_matches  # only a wrong key needs it
 

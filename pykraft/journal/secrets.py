@@ -10,8 +10,8 @@ from collections.abc import Iterator
 from functools import cache
 from typing import Any, Final
 
+from pykraft.config.values import ConfigType
 from pykraft.controller.configs.broker_definitions import broker_config_type
-from pykraft.controller.configs.values import ConfigType
 from pykraft.image.model import ResourceType
 from pykraft.log.batch import CRC_START, HEADER_SIZE, LENGTH_OVERHEAD, decode_batch, encode_batch, read_header
 from pykraft.log.errors import LogError

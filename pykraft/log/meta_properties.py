@@ -6,19 +6,18 @@ ZooKeeper mode and has `broker.id`, version 1 has `node.id`; unknown keys are ig
 
 from __future__ import annotations
 
-import re
 from pathlib import Path
 
 import msgspec
 
+from pykraft.config.errors import ConfigError
+from pykraft.config.properties import Properties, properties_text
 from pykraft.log.errors import LogStateError
 from pykraft.log.files import replace_file
 from pykraft.protocol.uuids import Uuid, uuid_from_text, uuid_to_text
+from pykraft.user_files import UserFileError
 
 FILE_NAME = "meta.properties"
-
-# Lines without escapes or other separators; only files that have them need javaproperties, slow to import.
-_PLAIN = re.compile(r"(?:[A-Za-z0-9_.-]+=[A-Za-z0-9_.+/-]*|[#!].*|)")
 
 
 class ForeignDirectoryError(LogStateError):
@@ -55,10 +54,13 @@ def read_meta_properties(directory: Path) -> MetaProperties | None:
     """Reads the file in `directory`; None when there is none. Raises `LogStateError`, OSError."""
     path = directory / FILE_NAME
     try:
-        text = path.read_text(encoding="latin-1")
-    except FileNotFoundError:
-        return None
-    found = _parse(path, text)
+        found = Properties.read(path)
+    except (ConfigError, UserFileError) as error:
+        if isinstance(error.__cause__, FileNotFoundError):
+            return None
+        if isinstance(error.__cause__, OSError):
+            raise error.__cause__ from None
+        raise LogStateError(path, f"is not a properties file: {error}") from error
     version = _integer(path, found, "version") or 0
     if version not in (0, 1):
         raise LogStateError(path, f"has version {version}, 0 and 1 are known")
@@ -80,31 +82,10 @@ def write_meta_properties(directory: Path, properties: MetaProperties) -> None:
         rows.append(("node.id" if properties.version else "broker.id", str(properties.node_id)))
     if properties.directory_id is not None:
         rows.append(("directory.id", uuid_to_text(properties.directory_id)))
-    replace_file(directory / FILE_NAME, "".join(_line(key, value) for key, value in rows))
+    replace_file(directory / FILE_NAME, properties_text(dict(rows)))
 
 
-def _line(key: str, value: str) -> str:
-    line = f"{key}={value}"
-    if not _PLAIN.fullmatch(line):
-        from javaproperties import join_key_value
-
-        line = str(join_key_value(key, value))
-    return line + "\n"
-
-
-def _parse(path: Path, text: str) -> dict[str, str]:
-    lines = text.splitlines()
-    if all(_PLAIN.fullmatch(line) for line in lines):
-        return dict(line.split("=", 1) for line in lines if line and line[0] not in "#!")
-    from javaproperties import InvalidUEscapeError, loads
-
-    try:
-        return dict(loads(text))
-    except InvalidUEscapeError as error:
-        raise LogStateError(path, f"is not a properties file: {error}") from error
-
-
-def _integer(path: Path, found: dict[str, str], key: str) -> int | None:
+def _integer(path: Path, found: Properties, key: str) -> int | None:
     value = found.get(key)
     if value is None:
         return None

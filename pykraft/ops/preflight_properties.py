@@ -8,9 +8,15 @@ docs/ops.html (kraft_zk_migration), Kafka 3.9.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import Final
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import suppress
+from typing import Final, NamedTuple, TypeVar
 
+from pykraft.address import HostPort
+from pykraft.config.errors import ConfigError, UnknownValueError
+from pykraft.config.kafka_config import BOOTSTRAP_SERVERS, CONTROLLER_LISTENERS, VOTERS, KafkaConfig
+from pykraft.config.listeners import SecurityProtocol
+from pykraft.config.properties import Properties
 from pykraft.image.metadata_version import (
     LATEST_PRODUCTION,
     MetadataVersion,
@@ -20,120 +26,142 @@ from pykraft.image.metadata_version import (
 from pykraft.migration.preconditions import contents_without_record, some
 from pykraft.ops.preflight import MIN_ISR, Finding, SurveyedCluster, blocker, warning
 
-Properties = Mapping[str, str]
+T = TypeVar("T")
 
 MIGRATION_FLAG: Final = "zookeeper.metadata.migration.enable"
-VOTERS: Final = "controller.quorum.voters"
-BOOTSTRAP_SERVERS: Final = "controller.quorum.bootstrap.servers"
-CONTROLLER_LISTENERS: Final = "controller.listener.names"
 IBP: Final = "inter.broker.protocol.version"
 RESERVED_BROKER_MAX_ID: Final = 1000
 ACL_AUTHORIZER: Final = "kafka.security.authorizer.AclAuthorizer"
 STANDARD_AUTHORIZER: Final = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
 REMOVED_AUTHORIZER: Final = "kafka.security.auth.SimpleAclAuthorizer"
 SECRET: Final = "password.encoder.secret"
-_PROTOCOLS: Final = ("PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL")
-_VOTER: Final = re.compile(r"\s*(\d+)@[^@\s,]+:\d+\s*")
 _RELEASE: Final = re.compile(r"(\d+)\.(\d+)")
 
 
+class _File(NamedTuple):
+    """One node's file, with the facts about ZooKeeper and the connect string from which they were read."""
+
+    name: str
+    config: KafkaConfig
+    facts: SurveyedCluster
+    connect: str | None
+
+
 def check_properties(
-    files: Mapping[str, Properties], facts: SurveyedCluster | None = None, connect: str | None = None
+    files: Mapping[str, Mapping[str, str]], facts: SurveyedCluster | None = None, connect: str | None = None
 ) -> list[Finding]:
-    """Findings about each file, about all files together, and compared with ZooKeeper at `connect` if it was read."""
+    """Findings about each file, about all files together, and compared with ZooKeeper at `connect` if it was read.
+
+    The files are those of other machines. A check that needs a config provider is left out, with a warning.
+    """
     facts = facts or SurveyedCluster()
+    configs = {name: KafkaConfig.of_other_machine(properties) for name, properties in files.items()}
     found: list[Finding] = []
     for name, properties in files.items():
-        role = _role(properties)
-        if connect is not None and role in ("", "controller"):
-            found += _chroot(name, properties, connect)
-        if role == "":
-            found += _zk_broker(name, properties, facts)
-        elif role == "broker":
-            found += _kraft_broker(name, properties, facts)
-        elif role == "controller":
-            found += _controller(name, properties, facts)
-        else:
-            found.append(
-                blocker(
-                    "combined-node",
-                    name,
-                    f"process.roles={role}: a node cannot be broker and controller in a migration",
-                    "run dedicated controllers, with process.roles=controller",
-                )
-            )
-    return [*found, *_together(files, facts)]
+        if isinstance(properties, Properties) and (problem := properties.encoding_problem()):
+            found.append(warning("encoding", name, problem, "save the node's file as UTF-8 without a byte-order mark"))
+        found += _check_file(_File(name, configs[name], facts, connect))
+    return [*found, *_together(configs, facts)]
 
 
-def _role(properties: Properties) -> str:
-    return ",".join(sorted(_names(properties.get("process.roles", ""))))
+def _check_file(file: _File) -> list[Finding]:
+    found: list[Finding] = []
+    unknown: set[str] = set()
+    roles = None if "process.roles" in file.config.unknown else _role(file.config)
+    for check in (_roles, *_CHECKS.get(roles, ()), _shared_values):
+        try:
+            for finding in check(file):
+                found.append(finding)  # noqa: PERF402 - keeps the findings before an error
+        except UnknownValueError as error:
+            unknown.add(error.key)
+        except ConfigError as error:
+            found.append(blocker("invalid-setting", file.name, f"has {error}", "correct it: Kafka does not start"))
+    if unknown:
+        problem = f"takes {', '.join(sorted(unknown))} from a config provider: the preflight cannot tell the value"
+        found.append(warning("unknown-value", file.name, problem, "to have it checked, pass a copy with the value"))
+    return list(dict.fromkeys(found))
 
 
-def _names(text: str) -> list[str]:
-    return [name.strip() for name in text.split(",") if name.strip()]
+def _role(config: KafkaConfig) -> str:
+    return ",".join(sorted(config.process_roles))
 
 
-def _is_true(properties: Properties, key: str) -> bool:
-    return properties.get(key, "").strip().lower() == "true"
+def _roles(file: _File) -> Iterator[Finding]:
+    if (role := _role(file.config)) not in _CHECKS:
+        yield blocker(
+            "combined-node",
+            file.name,
+            f"process.roles={role}: a node cannot be broker and controller in a migration",
+            "run dedicated controllers, with process.roles=controller",
+        )
 
 
-def node_id_of(properties: Properties) -> int | None:
-    """Return the node.id or broker.id of these settings, or None if neither is set."""
-    for key in ("node.id", "broker.id"):
-        text = properties.get(key, "").strip()
-        if re.fullmatch(r"-?\d+", text):
-            return int(text)
-    return None
+def _shared_values(file: _File) -> Iterable[Finding]:
+    """Raise the error of a value that `_together` would compare and has to leave out."""
+    file.config.integer(MIN_ISR, 1)
+    file.config.get(IBP)
+    return ()
 
 
-def _chroot(name: str, properties: Properties, connect: str) -> Iterator[Finding]:
-    given = properties.get("zookeeper.connect", "").strip()
-    chroots = [text.partition("/")[2].strip("/") for text in (given, connect)]
+def node_id_of(config: KafkaConfig) -> int | None:
+    """Return the node.id or broker.id of a configuration, or None without a number. Raises UnknownValueError."""
+    try:
+        return config.node_id
+    except UnknownValueError:
+        raise
+    except ConfigError:
+        return None
+
+
+def _chroot(file: _File) -> Iterator[Finding]:
+    if file.connect is None:
+        return
+    given = file.config.get("zookeeper.connect", "")
+    chroots = [text.partition("/")[2].strip("/") for text in (given, file.connect)]
     if given and chroots[0] != chroots[1]:
         yield blocker(
             "chroot",
-            name,
+            file.name,
             f"zookeeper.connect={given} has the chroot /{chroots[0]}, ZooKeeper was read at /{chroots[1]}",
             "use the same chroot everywhere",
         )
 
 
-def _zk_broker(name: str, properties: Properties, facts: SurveyedCluster) -> Iterator[Finding]:
-    if not _is_true(properties, MIGRATION_FLAG):
+def _zk_broker_flag(file: _File) -> Iterator[Finding]:
+    if not file.config.boolean(MIGRATION_FLAG):
         yield blocker(
             "migration-flag",
-            name,
+            file.name,
             f"{MIGRATION_FLAG} is not true: the broker does not join the migration",
             f"set it to true with {CONTROLLER_LISTENERS} and {VOTERS}, and restart the broker when the controllers run",
         )
-    if not properties.get("zookeeper.connect", "").strip():
+
+
+def _zk_broker(file: _File) -> Iterator[Finding]:
+    name, config, facts, _ = file
+    if not config.is_set("zookeeper.connect"):
         yield blocker(
             "zookeeper-connect", name, "has no zookeeper.connect", "keep it until the broker is in KRaft mode"
         )
-    yield from _broker_id(name, properties)
-    yield from _quorum(name, properties)
-    yield from _broker_listeners(name, properties)
-    yield from _version(name, properties, facts)
-    yield from _zk_authorizer(name, properties)
-    if facts.secrets and not properties.get(SECRET):
+    if facts.secrets and not config.is_set(SECRET):
         yield blocker(
             "password-encoder",
             name,
             f"has no {SECRET}, and ZooKeeper holds secrets ({some(facts.secrets)})",
             "set it to the secret that encrypted those values",
         )
-    if control := properties.get("control.plane.listener.name", "").strip():
+    if config.is_set("control.plane.listener.name"):
         yield warning(
             "control-plane-listener",
             name,
-            f"control.plane.listener.name={control} is not supported in KRaft mode",
+            f"{config.shown('control.plane.listener.name')} is not supported in KRaft mode",
             "remove it when the broker moves to KRaft mode",
         )
 
 
-def _broker_id(name: str, properties: Properties) -> Iterator[Finding]:
-    texts = {key: properties.get(key, "").strip() for key in ("broker.id", "node.id")}
-    number = node_id_of(properties)
+def _broker_id(file: _File) -> Iterator[Finding]:
+    name, config, _, _ = file
+    number = node_id_of(config)
     if number is None or number < 0:
         yield blocker(
             "generated-broker-id",
@@ -142,16 +170,15 @@ def _broker_id(name: str, properties: Properties) -> Iterator[Finding]:
             "set broker.id to the id in the broker's meta.properties",
         )
         return
-    if texts["broker.id"] and texts["node.id"] and texts["broker.id"] != texts["node.id"]:
+    if config.integer("broker.id", number) != number:
         yield blocker(
             "broker-id",
             name,
-            f"broker.id={texts['broker.id']} and node.id={texts['node.id']} differ",
+            f"{config.shown('broker.id')} and {config.shown('node.id')} differ",
             "set both to the broker's id, or only broker.id",
         )
-    highest = properties.get("reserved.broker.max.id", "").strip()
-    limit = int(highest) if highest.isdecimal() else RESERVED_BROKER_MAX_ID
-    if number > limit and properties.get("broker.id.generation.enable", "true").strip().lower() == "true":
+    limit = config.integer("reserved.broker.max.id", RESERVED_BROKER_MAX_ID)
+    if number > limit and config.boolean("broker.id.generation.enable", default=True):
         yield blocker(
             "broker-id",
             name,
@@ -160,76 +187,75 @@ def _broker_id(name: str, properties: Properties) -> Iterator[Finding]:
         )
 
 
-def _quorum(name: str, properties: Properties) -> Iterator[Finding]:
-    voters, servers = properties.get(VOTERS, "").strip(), properties.get(BOOTSTRAP_SERVERS, "").strip()
-    if not voters and not servers:
-        yield blocker(
-            "quorum-voters",
-            name,
-            f"names no controllers: neither {VOTERS} nor {BOOTSTRAP_SERVERS} is set",
-            f"set {VOTERS}=ID@HOST:PORT,… of the controllers",
-        )
-    elif voters and not all(_VOTER.fullmatch(voter) for voter in voters.split(",")):
-        yield blocker(
-            "quorum-voters", name, f"{VOTERS}={voters} cannot be read", "write it as ID@HOST:PORT,ID@HOST:PORT"
-        )
-    if not _names(properties.get(CONTROLLER_LISTENERS, "")):
+def _quorum(file: _File) -> Iterator[Finding]:
+    name, config, _, _ = file
+    if not config.is_set(CONTROLLER_LISTENERS):
         yield blocker(
             "controller-listener-names",
             name,
             f"{CONTROLLER_LISTENERS} is not set",
             "set it to the name of the controllers' listener, such as CONTROLLER",
         )
+    try:
+        has_controllers = any([config.voters, config.bootstrap_servers])
+    except UnknownValueError:
+        raise
+    except ConfigError as error:
+        remedy = f"write {VOTERS} as ID@HOST:PORT,… and {BOOTSTRAP_SERVERS} as HOST:PORT,…"
+        yield blocker("quorum-voters", name, f"has {error}", remedy)
+        return
+    if not has_controllers:
+        yield blocker(
+            "quorum-voters",
+            name,
+            f"names no controllers: neither {VOTERS} nor {BOOTSTRAP_SERVERS} is set",
+            f"set {VOTERS}=ID@HOST:PORT,… of the controllers",
+        )
 
 
-def _broker_listeners(name: str, properties: Properties) -> Iterator[Finding]:
-    own = _listener_names(properties)
-    for listener in _names(properties.get(CONTROLLER_LISTENERS, "")):
-        if listener in own and listener != properties.get("control.plane.listener.name", "").strip():
+def _controller_listeners_of_broker(file: _File) -> Iterator[Finding]:
+    name, config, _, _ = file
+    for listener in config.controller_listener_names:
+        is_own = listener in config.listeners or listener in _advertised_if_known(config)
+        if is_own and listener != config.get("control.plane.listener.name", "").upper():
             yield blocker(
                 "controller-listener-names",
                 name,
                 f"{listener}, a listener of the controllers, is in listeners too",
                 "brokers have no controller listener: remove it from listeners and advertised.listeners",
             )
-        if listener not in protocol_map(properties) and listener not in _PROTOCOLS:
+
+
+def _advertised_if_known(config: KafkaConfig) -> Iterable[str]:
+    return () if "advertised.listeners" in config.unknown else config.advertised_listeners
+
+
+def _controller_protocols_of_broker(file: _File) -> Iterator[Finding]:
+    for listener in file.config.controller_listener_names:
+        if listener not in file.config.protocol_map and listener not in SecurityProtocol.__members__:
             yield blocker(
                 "listener-protocol-map",
-                name,
+                file.name,
                 f"listener.security.protocol.map has no {listener}",
                 f"add {listener}:PLAINTEXT, or the security protocol of the controller listener",
             )
-    inter_broker = _inter_broker_listener(properties)
+
+
+def _inter_broker_listener_of_broker(file: _File) -> Iterator[Finding]:
+    inter_broker = file.config.inter_broker_listener_name
+    own = {*file.config.listeners, *file.config.advertised_listeners}
     if own and inter_broker not in own:
         yield blocker(
             "inter-broker-listener",
-            name,
+            file.name,
             f"the inter-broker listener {inter_broker} is not in listeners",
             "set inter.broker.listener.name to one of the listeners",
         )
 
 
-def _listener_names(properties: Properties) -> list[str]:
-    text = properties.get("listeners", "") + "," + properties.get("advertised.listeners", "")
-    return [entry.partition("://")[0] for entry in _names(text)]
-
-
-def protocol_map(properties: Properties) -> dict[str, str]:
-    """The protocol of each listener that listener.security.protocol.map names."""
-    entries = [entry.partition(":") for entry in _names(properties.get("listener.security.protocol.map", ""))]
-    return {name.strip(): protocol.strip() for name, _, protocol in entries}
-
-
-def _inter_broker_listener(properties: Properties) -> str:
-    return (
-        properties.get("inter.broker.listener.name", "").strip()
-        or properties.get("security.inter.broker.protocol", "").strip()
-        or "PLAINTEXT"
-    )
-
-
-def _version(name: str, properties: Properties, facts: SurveyedCluster) -> Iterator[Finding]:
-    text = properties.get(IBP, "").strip()
+def _version(file: _File) -> Iterator[Finding]:
+    name, config, facts, _ = file
+    text = config.get(IBP, "")
     if not text:
         yield warning(
             "inter-broker-protocol",
@@ -262,8 +288,8 @@ def _version(name: str, properties: Properties, facts: SurveyedCluster) -> Itera
     if version is not None and (lost := contents_without_record(version, facts.scram_users, facts.tokens)):
         problem, _, remedy = lost.partition(": ")
         yield blocker("no-record", name, f"{IBP}={text}: {problem}", remedy)
-    directories = _names(properties.get("log.dirs") or properties.get("log.dir", ""))
-    if len(directories) > 1 and (version is None or version < MetadataVersion.IBP_3_7_IV2):
+    directories = config.log_directories if version is None or version < MetadataVersion.IBP_3_7_IV2 else ()
+    if len(directories) > 1:
         yield blocker(
             "several-log-dirs",
             name,
@@ -284,9 +310,10 @@ def _parse_version(text: str) -> MetadataVersion | None:
         return MetadataVersion.IBP_3_0_IV1 if is_old else LATEST_PRODUCTION
 
 
-def _zk_authorizer(name: str, properties: Properties) -> Iterator[Finding]:
-    authorizer = properties.get("authorizer.class.name", "").strip()
-    version = _parse_version(properties.get(IBP, "").strip())
+def _zk_authorizer(file: _File) -> Iterator[Finding]:
+    name, config, _, _ = file
+    authorizer = config.get("authorizer.class.name", "")
+    version = _parse_version(config.known.get(IBP, ""))
     if authorizer and version is not None and version < MetadataVersion.IBP_3_6_IV0:
         yield warning(
             "authorizer",
@@ -317,7 +344,8 @@ def _zk_authorizer(name: str, properties: Properties) -> Iterator[Finding]:
         )
 
 
-def _kraft_broker(name: str, properties: Properties, facts: SurveyedCluster) -> Iterator[Finding]:
+def _kraft_broker(file: _File) -> Iterator[Finding]:
+    name, config, facts, _ = file
     if not facts.is_migrated:
         yield blocker(
             "kraft-mode-too-early",
@@ -325,44 +353,43 @@ def _kraft_broker(name: str, properties: Properties, facts: SurveyedCluster) -> 
             "is in KRaft mode (process.roles=broker) before ZooKeeper's metadata was copied",
             f"run the broker in ZooKeeper mode with {MIGRATION_FLAG}=true until the copy is done",
         )
-    left = [key for key in ("zookeeper.connect", MIGRATION_FLAG, "control.plane.listener.name") if properties.get(key)]
+    left = [key for key in ("zookeeper.connect", MIGRATION_FLAG, "control.plane.listener.name") if config.is_set(key)]
     if left:
         yield blocker("zookeeper-left", name, f"has {', '.join(left)} in KRaft mode", "remove these settings")
-    if node_id_of(properties) is None:
-        yield blocker("node-id", name, "has no node.id", "set it to the former broker.id")
-    yield from _quorum(name, properties)
-    yield from _broker_listeners(name, properties)
-    if properties.get("authorizer.class.name", "").strip() == ACL_AUTHORIZER:
+    if config.get("authorizer.class.name") == ACL_AUTHORIZER:
         yield blocker("authorizer", name, "AclAuthorizer does not work in KRaft mode", f"use {STANDARD_AUTHORIZER}")
 
 
-def _controller(name: str, properties: Properties, facts: SurveyedCluster) -> Iterator[Finding]:
-    if not _is_true(properties, MIGRATION_FLAG):
+def _node_id(file: _File) -> Iterator[Finding]:
+    if node_id_of(file.config) is None:
+        wanted = "the former broker.id" if _role(file.config) == "broker" else "an id that no broker has"
+        yield blocker("node-id", file.name, "has no node.id", f"set it to {wanted}")
+
+
+def _controller_flag(file: _File) -> Iterator[Finding]:
+    if not file.config.boolean(MIGRATION_FLAG):
         yield blocker(
             "migration-flag",
-            name,
+            file.name,
             f"{MIGRATION_FLAG} is not true: a controller that was first started without it has"
             " a log that can never migrate",
             "set it to true before the first start",
         )
-    if not properties.get("zookeeper.connect", "").strip():
+
+
+def _controller(file: _File) -> Iterator[Finding]:
+    name, config, facts, _ = file
+    if not config.is_set("zookeeper.connect"):
         yield blocker("zookeeper-connect", name, "has no zookeeper.connect", "set it to the brokers' value")
-    if node_id_of(properties) is None:
-        yield blocker("node-id", name, "has no node.id", "set it to an id that no broker has")
-    yield from _quorum(name, properties)
-    authorizer = properties.get("authorizer.class.name", "").strip()
-    if authorizer == ACL_AUTHORIZER or (facts.has_acls and not authorizer):
-        held = "ZooKeeper holds ACLs and the controller has no authorizer" if not authorizer else "AclAuthorizer"
-        yield blocker("authorizer", name, f"{held}: requests would not be authorized", f"use {STANDARD_AUTHORIZER}")
-    if facts.secrets and not properties.get(SECRET):
+    if facts.secrets and not config.is_set(SECRET):
         yield blocker(
             "password-encoder",
             name,
             f"has no {SECRET}, and ZooKeeper holds secrets ({some(facts.secrets)}): they would be copied encrypted",
             "copy the brokers' password.encoder.* settings",
         )
-    if facts.tokens and not (
-        properties.get("delegation.token.secret.key") or properties.get("delegation.token.master.key")
+    if facts.tokens and not config.is_set(
+        config.first_key("delegation.token.secret.key", "delegation.token.master.key")
     ):
         yield blocker(
             "delegation-tokens",
@@ -370,7 +397,15 @@ def _controller(name: str, properties: Properties, facts: SurveyedCluster) -> It
             "has no delegation.token.secret.key, and ZooKeeper holds delegation tokens",
             "set it to the brokers' value",
         )
-    listener = _inter_broker_listener(properties)
+    authorizer = config.get("authorizer.class.name", "")
+    if authorizer == ACL_AUTHORIZER or (facts.has_acls and not authorizer):
+        held = "ZooKeeper holds ACLs and the controller has no authorizer" if not authorizer else "AclAuthorizer"
+        yield blocker("authorizer", name, f"{held}: requests would not be authorized", f"use {STANDARD_AUTHORIZER}")
+
+
+def _inter_broker_listener_of_controller(file: _File) -> Iterator[Finding]:
+    name, config, facts, _ = file
+    listener = config.inter_broker_listener_name
     without = sorted(
         id_ for id_, broker in facts.brokers.items()
         if listener not in [endpoint.partition("://")[0] for endpoint in broker.endpoints]
@@ -383,12 +418,7 @@ def _controller(name: str, properties: Properties, facts: SurveyedCluster) -> It
             f" broker {some([str(id_) for id_ in without])} has not registered: the controller could not reach it",
             "set it to the brokers' inter-broker listener",
         )
-    yield from _inter_broker_security(name, properties, facts)
-
-
-def _inter_broker_security(name: str, properties: Properties, facts: SurveyedCluster) -> Iterator[Finding]:
-    listener = _inter_broker_listener(properties)
-    here = protocol_map(properties).get(listener, listener)
+    here = config.protocol_map[listener].name if listener in config.protocol_map else listener
     protocols = {broker.listener_security_protocol_map.get(listener, here) for broker in facts.brokers.values()}
     if others := sorted(protocols - {here}):
         yield blocker(
@@ -399,10 +429,30 @@ def _inter_broker_security(name: str, properties: Properties, facts: SurveyedClu
         )
 
 
-def _without_spare_replica(brokers: Mapping[str, Properties], facts: SurveyedCluster) -> Iterator[Finding]:
+_BROKER_LISTENERS: Final = (
+    _controller_listeners_of_broker, _controller_protocols_of_broker, _inter_broker_listener_of_broker
+)  # fmt: skip
+_CHECKS: Final[Mapping[str | None, tuple[Callable[[_File], Iterable[Finding]], ...]]] = {
+    "": (_chroot, _zk_broker_flag, _zk_broker, _broker_id, _quorum, *_BROKER_LISTENERS, _version, _zk_authorizer),
+    "broker": (_kraft_broker, _node_id, _quorum, *_BROKER_LISTENERS),
+    "controller": (_chroot, _controller_flag, _controller, _node_id, _quorum, _inter_broker_listener_of_controller),
+}
+"""The checks of a file, by its process.roles. An unknown or invalid value ends only the check that reads it."""
+
+
+def _each(files: Mapping[str, KafkaConfig], read: Callable[[KafkaConfig], T | None]) -> dict[str, T]:
+    """Read a value of each file that has it. `_check_file` reports the values that are unknown or invalid."""
+    found = {}
+    for name, config in files.items():
+        with suppress(ConfigError):
+            if (value := read(config)) is not None:
+                found[name] = value
+    return found
+
+
+def _without_spare_replica(brokers: Mapping[str, KafkaConfig], facts: SurveyedCluster) -> Iterator[Finding]:
     """Every broker restarts twice in a migration."""
-    texts = [found.get(MIN_ISR, "").strip() for found in brokers.values()]
-    default = facts.min_isr.get("", max((int(text) for text in texts if text.isdecimal()), default=1))
+    default = facts.min_isr.get("", max(_each(brokers, lambda config: config.integer(MIN_ISR, 1)).values(), default=1))
     topics = [topic for topic, count in facts.replicas.items() if count <= facts.min_isr.get(topic, default)]
     if topics:
         yield warning(
@@ -414,66 +464,64 @@ def _without_spare_replica(brokers: Mapping[str, Properties], facts: SurveyedClu
         )
 
 
-def _together(files: Mapping[str, Properties], facts: SurveyedCluster) -> Iterator[Finding]:
-    controllers = {name: found for name, found in files.items() if _role(found) == "controller"}
-    brokers = {name: found for name, found in files.items() if name not in controllers}
+def _together(files: Mapping[str, KafkaConfig], facts: SurveyedCluster) -> Iterator[Finding]:
+    roles = _each(files, _role)
+    controllers = {name: files[name] for name, role in roles.items() if role == "controller"}
+    brokers = {name: files[name] for name in roles if name not in controllers}
     yield from _ids_together(brokers, controllers, facts)
     yield from _without_spare_replica(brokers, facts)
+    versions = _each(brokers, lambda config: config.get(IBP) or None)
     shared = {
-        VOTERS: (files, "the same controllers, in every file"),
-        IBP: (brokers, "the same on every broker; the controllers' metadata.version must equal it"),
-        SECRET: (files, "the same secret everywhere"),
+        VOTERS: (_each(files, _voters_text), "the same controllers, in every file"),
+        IBP: (versions, "the same on every broker; the controllers' metadata.version must equal it"),
+        SECRET: (_each(files, lambda config: config.get(SECRET) or None), "the same secret everywhere"),
     }
-    for key, (where, wanted) in shared.items():
-        values = _values(where, key)
-        if len(values) > 1:
-            shown = some(sorted(f"{'…' if key == SECRET else value} in {files_}" for value, files_ in values.items()))
-            yield blocker("not-the-same", key, f"differs: {shown}", f"set {wanted}")
-    for controller, properties in controllers.items():
-        version = properties.get(IBP, "").strip()
-        other = [value for value in _values(brokers, IBP) if _parse_version(value) != _parse_version(version)]
-        if version and other:
+    for key, (values, wanted) in shared.items():
+        names: dict[str, list[str]] = {}
+        for name, value in values.items():
+            names.setdefault(value, []).append(name)
+        if len({_parse_version(value) or value if key == IBP else value for value in names}) > 1:
+            shown = (f"{'…' if key == SECRET else value} in {', '.join(names[value])}" for value in names)
+            yield blocker("not-the-same", key, f"differs: {some(sorted(shown))}", f"set {wanted}")
+    for controller, version in _each(controllers, lambda config: config.get(IBP) or None).items():
+        other = [
+            value for value in dict.fromkeys(versions.values()) if _parse_version(value) != _parse_version(version)
+        ]
+        if other:
             yield blocker(
                 "metadata-version",
                 controller,
                 f"{IBP}={version} is the metadata.version, the brokers have {some(other)}",
                 "use the same version everywhere: a broker registers only with a controller at its own version",
             )
-        listeners = {_inter_broker_listener(found) for found in brokers.values()}
-        if listeners and _inter_broker_listener(properties) not in listeners:
+    listeners = set(_each(brokers, lambda config: config.inter_broker_listener_name).values())
+    for controller, listener in _each(controllers, lambda config: config.inter_broker_listener_name).items():
+        if listeners and listener not in listeners:
             yield blocker(
                 "inter-broker-listener",
                 controller,
-                f"inter.broker.listener.name is {_inter_broker_listener(properties)}, the brokers have"
-                f" {some(sorted(listeners))}",
+                f"inter.broker.listener.name is {listener}, the brokers have {some(sorted(listeners))}",
                 "set it to the brokers' value: the controller connects to that listener",
             )
 
 
-def _values(files: Mapping[str, Properties], key: str) -> dict[str, str]:
-    """The values of a key, each with the files that have it."""
-    found: dict[str, list[str]] = {}
-    for name, properties in files.items():
-        value = ",".join(sorted(_names(properties.get(key, ""))))
-        if value:
-            found.setdefault(value, []).append(name)
-    return {value: ", ".join(names) for value, names in found.items()}
+def _voters_text(config: KafkaConfig) -> str | None:
+    return ",".join(f"{voter.id}@{HostPort(voter.host, voter.port)}" for voter in sorted(config.voters)) or None
 
 
-def other_version(brokers: Iterable[Properties], version: MetadataVersion) -> str | None:
+def other_version(brokers: Iterable[KafkaConfig], version: MetadataVersion) -> str | None:
     """An inter.broker.protocol.version of these brokers that is not the metadata.version of their controllers."""
-    texts = (properties.get(IBP, "").strip() for properties in brokers)
+    texts = (config.known.get(IBP) for config in brokers)
     return next((text for text in texts if text and _parse_version(text) is not version), None)
 
 
 def _ids_together(
-    brokers: Mapping[str, Properties], controllers: Mapping[str, Properties], facts: SurveyedCluster
+    brokers: Mapping[str, KafkaConfig], controllers: Mapping[str, KafkaConfig], facts: SurveyedCluster
 ) -> Iterator[Finding]:
+    files = {**brokers, **controllers}
+    ids = _each(files, node_id_of)
     seen: dict[int, str] = {}
-    for name, properties in {**brokers, **controllers}.items():
-        number = node_id_of(properties)
-        if number is None:
-            continue
+    for name, number in ids.items():
         if number in seen:
             yield blocker("id-clash", name, f"has the same id {number} as {seen[number]}", "give each node its own id")
         elif name in controllers and number in facts.brokers:
@@ -484,29 +532,25 @@ def _ids_together(
                 "give the controller another id: brokers and controllers share one id space",
             )
         seen.setdefault(number, name)
-    broker_ids = {*facts.brokers, *_numbers(brokers.values())}
-    for name, properties in {**brokers, **controllers}.items():
-        voters = [int(found[1]) for voter in _names(properties.get(VOTERS, "")) if (found := _VOTER.fullmatch(voter))]
-        if clash := sorted(broker_ids.intersection(voters)):
+    given = {ids[name] for name in brokers if name in ids}
+    for name, voters in _each(files, lambda config: {voter.id for voter in config.voters}).items():
+        if clash := sorted(voters & {*facts.brokers, *given}):
             yield blocker(
                 "id-clash",
                 name,
                 f"{VOTERS} names {some([str(id_) for id_ in clash])}, the id of a broker",
                 "give the controllers ids that no broker has",
             )
-        if name in controllers and voters and node_id_of(properties) not in voters:
+        if name in controllers and name in ids and voters and ids[name] not in voters:
             yield blocker(
                 "quorum-voters", name, f"{VOTERS} does not name the node itself", "add this controller on all nodes"
             )
-    unseen = sorted(facts.brokers.keys() - set(_numbers(brokers.values())))
-    if brokers and unseen:
+    unseen = sorted(facts.brokers.keys() - given)
+    has_unknown_id = any(config.first_key("node.id", "broker.id") in config.unknown for config in brokers.values())
+    if brokers and unseen and not has_unknown_id:
         yield warning(
             "no-properties",
             f"broker {some([str(id_) for id_ in unseen])}",
             "is registered, but its properties were not given",
             "pass its server.properties with --properties; otherwise errors show only when the broker restarts",
         )
-
-
-def _numbers(files: Iterable[Properties]) -> Sequence[int]:
-    return [number for properties in files if (number := node_id_of(properties)) is not None]

@@ -15,6 +15,7 @@ from difflib import get_close_matches
 from pathlib import Path
 from typing import Any, Final
 
+from pykraft.config.properties import Properties
 from pykraft.image.snapshot import UnwritableMetadataError, snapshot_records
 from pykraft.log.batch import Batch, ControlRecordType, encode_batches, encode_control_batch
 from pykraft.log.checkpoint import (
@@ -54,7 +55,7 @@ NAMING_CONTROL_RECORDS: Final[Mapping[int, type[LeaderChangeMessage | VotersReco
 """The control records that name nodes and hosts."""
 
 PARTITION_METADATA_NAME: Final = "partition.metadata"
-PROPERTIES_ENCODING: Final = "latin-1"
+
 CHECKPOINT_RECORDS_PER_WRITE: Final = 1_000
 
 _ENTRY: Final = re.compile(r"(\d+)(?:-(\d+))?")
@@ -344,12 +345,11 @@ class _Copy:
             self._rewrite_file(bootstrap, self._target / BOOTSTRAP_NAME, replace(edits, drop=(), renumber=False))
         properties = log.root.parent / "meta.properties"
         if properties.exists():
-            lines = []
-            for line in properties.read_text(PROPERTIES_ENCODING).splitlines():
-                key, equals, value = line.partition("=")
-                mapped = key in ("node.id", "broker.id") and value.strip().isdecimal()
-                lines.append(f"{key}{equals}{edits.node_ids.get(int(value), int(value))}" if mapped else line)
-            (self._target / "meta.properties").write_text("\n".join([*lines, ""]), PROPERTIES_ENCODING)
+            meta = Properties.read(properties)
+            for key in ("node.id", "broker.id"):
+                if (text := meta.get(key, "").strip()).isdecimal():
+                    meta[key] = str(edits.node_ids.get(int(text), int(text)))
+            (self._target / "meta.properties").write_bytes(bytes(meta))
         state = read_quorum_state(log.root)
         if state is not None:
             state.leader_id = edits.node_ids.get(state.leader_id, state.leader_id)

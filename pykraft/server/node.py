@@ -8,12 +8,12 @@ from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import ExitStack, asynccontextmanager, closing
 from functools import partial
 from random import Random
-from types import MappingProxyType
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 import trio
 from msgspec.structs import replace
 
+from pykraft.config.kafka_config import KafkaConfig
 from pykraft.controller.authorizer import Authorizer
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.controller.configs.unsupported import drop_unsupported_configs
@@ -391,9 +391,7 @@ async def _listen(
     return BoundListener(sockets, Endpoint(wanted.name, host, port, config.protocol_of(wanted.name)), security)
 
 
-def _own_properties(
-    config: ControllerConfig, settings: NodeSettings, endpoints: Sequence[Endpoint]
-) -> Mapping[str, str]:
+def _own_properties(config: ControllerConfig, settings: NodeSettings, endpoints: Sequence[Endpoint]) -> KafkaConfig:
     """Return the configured properties, and those that the file of a Kafka controller would have for this node."""
     addresses = {each.name: f"{each.host}:{each.port}" for each in endpoints}
     own = {
@@ -401,11 +399,11 @@ def _own_properties(
         "node.id": str(config.node_id),
         "controller.listener.names": ",".join(addresses),
         "listeners": ",".join(f"{name}://{each}" for name, each in addresses.items()),
-        "log.dirs": str(settings.data_directory),
+        config.properties.first_key("log.dir", "log.dirs"): str(settings.data_directory),
     }
     if not config.has_dynamic_quorum:
         own["controller.quorum.voters"] = f"{config.node_id}@{addresses[endpoints[0].name]}"
-    return MappingProxyType(own | dict(config.properties))
+    return own | config.properties
 
 
 def _quorum(

@@ -2,15 +2,22 @@
 
 from __future__ import annotations
 
+import logging
+import os
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from itertools import combinations
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from pykraft.address import AddressError, HostPort
-from pykraft.controller.configs.controller_config import ConfigError, ControllerConfig
+from pykraft.address import HostPort
+from pykraft.config.errors import ConfigError
+from pykraft.config.kafka_config import VOTERS
+from pykraft.controller.configs.controller_config import ControllerConfig
+from pykraft.log.errors import LogStateError
+from pykraft.log.meta_properties import FILE_NAME, read_meta_properties
 
 if TYPE_CHECKING:
     from pykraft.server.migration.session import ZooKeeperClient
@@ -18,6 +25,8 @@ if TYPE_CHECKING:
 DEFAULT_DATA: Final = "./pykraft-data"
 DEFAULT_LISTEN: Final = HostPort("127.0.0.1", 9093)
 WILDCARD_HOSTS: Final = ("", "0.0.0.0", "::")
+
+log = logging.getLogger(__name__)
 
 
 class FurtherListener(msgspec.Struct, frozen=True):
@@ -59,23 +68,47 @@ def settings_from_config(
     """
     _check_node(config)
     properties = config.properties
+    listeners, advertised = properties.listeners, properties.advertised_listeners
     first, *others = config.controller_listener_names
     as_voter = next(
         ((each.host, each.port) for each in config.controller_quorum_voters if each.id == config.node_id), None
     )
-    host, port = listen or _address(properties, "listeners", first) or as_voter or DEFAULT_LISTEN
-    directory = data_directory or properties.get("metadata.log.dir") or properties.get("log.dirs", "").split(",")[0]
+    host, port = listen or listeners.get(first) or as_voter or DEFAULT_LISTEN
+    directory = data_directory or properties.metadata_log_directory or DEFAULT_DATA
+    if data_directory is None and any(each < " " or "\ud800" <= each < "\udc80" for each in str(directory)):
+        key = properties.first_key("metadata.log.dir", "log.dirs", "log.dir")
+        raise ConfigError(f"{key} has a control character: write a backslash in a path as two, or use /")
     return NodeSettings(
-        data_directory=Path(directory or DEFAULT_DATA),
+        data_directory=Path(directory),
         host=host,
         port=port,
-        advertised=_address(properties, "advertised.listeners", first),
+        advertised=advertised.get(first),
         further=tuple(
-            FurtherListener(name, *address, _address(properties, "advertised.listeners", name))
-            for name in others
-            if (address := _address(properties, "listeners", name)) is not None
+            FurtherListener(name, *listeners[name], advertised.get(name)) for name in others if name in listeners
         ),
     )
+
+
+def check_earlier_directory(written: Mapping[str, str], directory: Path) -> None:
+    """Raise ConfigError instead of beginning a new cluster in `directory` while an earlier release's is elsewhere.
+
+    Earlier releases ignored log.dir and byte-order marks, and neither trimmed paths nor resolved placeholders.
+    `written` is the configuration as they read it. If both directories are formatted, log a warning.
+    """
+    earlier = Path(written.get("metadata.log.dir") or written.get("log.dirs", "").split(",")[0] or DEFAULT_DATA)
+    if not os.path.exists(earlier / FILE_NAME) or earlier.resolve() == directory.resolve():
+        return
+    with suppress(LogStateError, ValueError):
+        meta = read_meta_properties(earlier)
+        if meta is not None and meta.node_id != int(written.get("node.id", 1)):
+            return
+    found = f"{str(earlier)!r} holds a cluster, where earlier releases of pykraft kept the data of this configuration"
+    if not (directory / FILE_NAME).exists():
+        raise ConfigError(
+            f"{found}; as in Kafka, the configuration now means {str(directory)!r}. Move the data there, or choose one"
+            " of the two with --data"
+        )
+    log.warning("%s; as in Kafka, the controller now uses %r", found, str(directory))
 
 
 def check_distinct_ports(addresses: Mapping[str, tuple[str, int] | None]) -> None:
@@ -89,27 +122,15 @@ def check_distinct_ports(addresses: Mapping[str, tuple[str, int] | None]) -> Non
 
 def _check_node(config: ControllerConfig) -> None:
     properties, listener = config.properties, config.controller_listener_names[0]
-    roles = properties.get("process.roles", "controller").strip()
-    if roles != "controller":
-        raise ConfigError(f"process.roles={roles}: pykraft is only a controller; run brokers by themselves")
+    if "process.roles" in properties and properties.process_roles != {"controller"}:
+        raise ConfigError(
+            f"{properties.shown('process.roles')}: pykraft is only a controller; run brokers by themselves"
+        )
     if config.node_id not in config.voter_ids:
         raise ConfigError(
-            f"controller.quorum.voters={properties['controller.quorum.voters']}: node {config.node_id} is not among"
-            " them; add the node, or give its --node-id"
+            f"{properties.shown(VOTERS)}: node {config.node_id} is not among them; add the node, or give its --node-id"
         )
-    listeners = properties.get("listeners", "")
-    if listeners and _address(properties, "listeners", listener) is None:
-        raise ConfigError(f"listeners={listeners} has no {listener}, the first of controller.listener.names: add it")
-
-
-def _address(properties: Mapping[str, str], key: str, name: str) -> HostPort | None:
-    """Return the address of a listener in `listeners` or `advertised.listeners` (NAME://host:port, …)."""
-    text = properties.get(key, "")
-    for each in text.split(","):
-        scheme, separator, address = each.strip().partition("://")
-        if separator and scheme == name:
-            try:
-                return HostPort.parse(address)
-            except AddressError as error:
-                raise ConfigError(f"{key}={text}: {error}") from error
-    return None
+    if properties.listeners and listener not in properties.listeners:
+        raise ConfigError(
+            f"{properties.shown('listeners')} has no {listener}, the first of controller.listener.names: add it"
+        )

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from pykraft.config.properties import properties_text
 from pykraft.fakes.broker.mode import BrokerMode, is_zookeeper_mode
 
 if TYPE_CHECKING:
@@ -18,7 +19,7 @@ class BrokerProperties(dict[str, str]):
     """Broker properties by Kafka's keys. `str()` gives the text of a server.properties file."""
 
     def __str__(self) -> str:
-        return "".join(f"{key}={value}\n" for key, value in self.items())
+        return properties_text({key: str(value) for key, value in self.items()})
 
 
 def broker_properties(
@@ -29,11 +30,12 @@ def broker_properties(
     Raises ConfigError for a key that Kafka does not have, and for ZooKeeper mode without a migration; ValueError for
     an unknown mode.
     """
-    from pykraft.controller.configs.controller_config import ConfigError
+    from pykraft.config.errors import ConfigError
+    from pykraft.config.kafka_config import KafkaConfig
+    from pykraft.config.listeners import SecurityProtocol
     from pykraft.controller.known_keys import check_keys
     from pykraft.lab.cluster import free_port
     from pykraft.log.meta_properties import MetaProperties, write_meta_properties
-    from pykraft.security.settings import SecurityProtocol
 
     is_kraft = not is_zookeeper_mode(mode)
     check_keys(overrides, separator="_")
@@ -70,7 +72,7 @@ def broker_properties(
         }
     for name, value in overrides.items():
         properties[name.replace("_", ".")] = str(value).lower() if isinstance(value, bool) else str(value)
-    for directory in map(Path, properties["log.dirs"].split(",")):
+    for directory in map(Path, KafkaConfig.of(properties).log_directories):
         directory.mkdir(parents=True, exist_ok=True)
         if is_kraft and not (directory / "meta.properties").exists():
             write_meta_properties(directory, MetaProperties(services.cluster_id, node_id))

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 import trio
 
-from pykraft.cli.common import load_properties
 from pykraft.cli.main import main
+from pykraft.config.kafka_config import KafkaConfig
 from pykraft.gate import Gate
 from pykraft.protocol.errors import ErrorCode
 from pykraft.security.client import ClientSecurity
@@ -63,7 +63,7 @@ async def test_a_proxy_logs_in(secured: tuple[Controller, Path], nursery: trio.N
     """`pykraft record` reaches the controller with its own settings, whoever asks it."""
     c, settings = secured
     host, _, port = c.address.rpartition(":")
-    security = ClientSecurity.of_client(load_properties(settings))
+    security = ClientSecurity.of_client(KafkaConfig.read(settings))
     [(_, reached)] = await nursery.start(run_proxy, [Route((host, 0), (host, int(port)))], Gate(), security)
     async with connected(f"{host}:{reached}") as client:
         assert (await client.ask(create("topic"), 7)).topics[0].error_code == ErrorCode.INVALID_REPLICATION_FACTOR

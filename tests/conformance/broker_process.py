@@ -8,13 +8,13 @@ from pathlib import Path
 
 import trio
 
-from pykraft.cli.common import load_properties
+from pykraft.config.kafka_config import KafkaConfig
 from pykraft.fakes.broker.broker import SimulatedBroker
 from pykraft.log.meta_properties import read_meta_properties
 
 
 async def main() -> None:
-    properties = load_properties(Path(sys.argv[1]))
+    properties = KafkaConfig.read(Path(sys.argv[1]))
     host, _, port = properties["controller.quorum.voters"].partition("@")[2].rpartition(":")
     directory = read_meta_properties(Path(properties["log.dirs"]))
     assert directory is not None

@@ -8,10 +8,10 @@ from typing import Any
 
 import pytest
 
+from pykraft.config.values import ConfigType
 from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.controller.configs.effective import ConfigSource, describe_topic_configs, unclean_leader_election_enabled
-from pykraft.controller.configs.values import ConfigType
 from pykraft.controller.describe_configs import describe_configs
 from pykraft.controller.errors import ApiError
 from pykraft.image.metadata_version import MetadataVersion

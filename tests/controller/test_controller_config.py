@@ -49,6 +49,17 @@ def test_what_would_not_be_obeyed_is_refused(key: str, value: str, reason: str) 
         ControllerConfig.from_properties({key: harmless})
 
 
+def test_a_setting_without_effect_gets_a_warning_that_has_no_secret(caplog) -> None:
+    ControllerConfig.from_properties(
+        {"password.encoder.iterations": "4096", "eligible.leader.replicas.enable": "FALSE"}
+    )
+    assert caplog.messages == []
+    ControllerConfig.from_properties({"metric.reporters": "org.example.Reporter", "password.encoder.old.secret": "a"})
+    assert [message.partition(" has no effect: ")[0] for message in caplog.messages] == [
+        "metric.reporters=org.example.Reporter", "password.encoder.old.secret"
+    ]  # fmt: skip
+
+
 def test_numbers_of_connections_by_host() -> None:
     key = "max.connections.per.ip.overrides"
     config = ControllerConfig.from_properties({key: "127.0.0.1:5, ::1:6,kafka.example:0"})

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from pykraft.config.values import ConfigValueError
 from pykraft.controller.configs.topic_definitions import TopicConfigRules, listed_topic_configs, topic_configs
-from pykraft.controller.configs.values import ConfigValueError
 from pykraft.controller.releases import DEFAULT_RELEASE, RELEASES, Release
 
 

@@ -7,11 +7,11 @@ import sys
 from pathlib import Path
 from typing import Final
 
-import javaproperties
 import pytest
 from ruamel.yaml import YAML
 
 from pykraft.cli.main import parse
+from pykraft.config.properties import Properties
 from pykraft.ops.preflight import Severity
 from pykraft.ops.preflight_properties import check_properties
 
@@ -41,7 +41,7 @@ def test_the_preflight_finds_no_obstacle() -> None:
         "zookeeper.connect": options.zookeeper,
         "zookeeper.metadata.migration.enable": "true",
     }
-    shared = javaproperties.loads(content["configs"]["broker"]["content"])
+    shared = Properties(content["configs"]["broker"]["content"])
     files = {"pykraft": controller}
     for name in BROKERS:
         words = content["services"][name]["command"]

@@ -6,9 +6,9 @@ import re
 from pathlib import Path
 from typing import Final
 
-import javaproperties
 import pytest
 
+from pykraft.config.properties import Properties
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.create_topics_request import CreatableTopic, CreateTopicsRequestData
@@ -32,7 +32,7 @@ async def test_the_shown_settings(tmp_path: Path) -> None:
     path.write_text(controller)
     with ControllerProcess(tmp_path, str(path)) as process:
         await process.ready()
-        config = ControllerConfig.from_properties(javaproperties.loads(broker))
+        config = ControllerConfig.from_properties(Properties(broker))
         security = ClientSecurity.of_node(
             config.properties, "CONTROLLER", config.controller_protocol, "sasl.mechanism.controller.protocol"
         )

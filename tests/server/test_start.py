@@ -11,9 +11,7 @@ from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestDat
 from pykraft.protocol.messages.api_versions_response import ApiVersionsResponseData
 from pykraft.transport import BlockingConnection
 
-LIBRARIES = (
-    "asyncio cryptography h11 http importlib.metadata javaproperties jwt kazoo multiprocessing prometheus_client"
-)
+LIBRARIES = "asyncio cryptography h11 http importlib.metadata jwt kazoo multiprocessing prometheus_client"
 PACKAGES = "client conformance fakes faults lab migration ops replay scenarios simulator testing ui zookeeper"
 MODULES = """
 controller.configs.client_metrics controller.configs.group_definitions

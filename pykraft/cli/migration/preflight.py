@@ -9,7 +9,8 @@ from pathlib import Path
 import msgspec
 
 from pykraft.cli.cluster_common import zookeeper, zookeeper_option, zookeeper_security
-from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, in_trio, json_option, load_properties
+from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, in_trio, json_option
+from pykraft.config.properties import Properties
 from pykraft.ops.preflight import Finding, Severity, check_zookeeper
 from pykraft.ops.preflight_properties import check_properties
 from pykraft.ops.zk_survey import survey
@@ -37,12 +38,12 @@ def add_preflight(parser: argparse.ArgumentParser) -> None:
 async def _preflight(options: argparse.Namespace) -> int:
     if options.zookeeper is None and not options.properties:
         raise UsageError("nothing to check: give --zookeeper, --properties, or both")
+    files = {str(path): Properties.read(path) for path in options.properties}
     findings: list[Finding] = []
     facts = None
     if options.zookeeper is not None:
         async with zookeeper(options) as port:
             findings, facts = check_zookeeper(await survey(port, zookeeper_security(options)))
-    files = {str(path): load_properties(path) for path in options.properties}
     findings += check_properties(files, facts, options.zookeeper)
     blockers = sum(finding.severity is Severity.BLOCKER for finding in findings)
     if options.json:

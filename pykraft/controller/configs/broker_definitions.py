@@ -13,7 +13,7 @@ from typing import Final
 
 import msgspec
 
-from pykraft.controller.configs.values import ConfigType, ConfigValueError, parse_value
+from pykraft.config.values import ConfigType, ConfigValueError, parse_value
 from pykraft.controller.releases import Release
 
 BOOLEAN, STRING, SHORT, INT = ConfigType.BOOLEAN, ConfigType.STRING, ConfigType.SHORT, ConfigType.INT

@@ -9,7 +9,7 @@ import re
 from collections.abc import Mapping
 from typing import Final
 
-from pykraft.controller.configs.values import (
+from pykraft.config.values import (
     ConfigType,
     ConfigValue,
     ConfigValueError,

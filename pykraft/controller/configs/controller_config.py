@@ -8,16 +8,30 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Mapping
-from types import MappingProxyType
-from typing import Any, Final, NamedTuple
+from functools import partial
+from typing import Any, Final
 
 import msgspec
 from msgspec.structs import replace
 
+from pykraft.address import HostPort
+from pykraft.config.errors import ConfigError as ConfigError
+from pykraft.config.errors import UnknownValueError
+from pykraft.config.kafka_config import PROTOCOL_MAP, KafkaConfig, parse_boolean, parse_long
+from pykraft.config.listeners import (
+    HOST_PATTERN,
+    parse_listener_names,
+    parse_names,
+    parse_protocol_map,
+    parse_servers,
+    parse_voters,
+)
+from pykraft.config.listeners import ConfiguredVoter as ConfiguredVoter
+from pykraft.config.values import ConfigType, parse_integer, trim
 from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS
-from pykraft.controller.configs.values import ConfigType
+from pykraft.controller.configs.kafka_checks import invalid_values, tolerated
+from pykraft.controller.configs.topic_definitions import topic_configs
 from pykraft.controller.releases import DEFAULT_RELEASE, Release
-from pykraft.errors import PykraftError
 from pykraft.image.metadata_version import MetadataVersion, UnknownMetadataVersionError, metadata_version_from_text
 from pykraft.security.settings import SecurityProtocol
 
@@ -25,29 +39,30 @@ STANDARD_AUTHORIZER: Final = "org.apache.kafka.metadata.authorizer.StandardAutho
 
 
 _POLICY_KEYS: Final = ("alter.config.policy.class.name", "create.topic.policy.class.name")
-_UNSTABLE_KEYS: Final = ("unstable.api.versions.enable", "unstable.feature.versions.enable")
-"""Kafka's test harnesses set these for every node, so they get a warning instead of an error."""
+_WITHOUT_EFFECT: Final = {
+    **dict.fromkeys(
+        ("unstable.api.versions.enable", "unstable.feature.versions.enable"),
+        "pykraft offers only the stable versions of its release. For newer versions, choose a later release",
+    ),
+    **dict.fromkeys(
+        ("metric.reporters", "kafka.metrics.reporters"), "pykraft cannot run a Java class. Use --metrics instead"
+    ),
+    **dict.fromkeys(
+        (
+            f"password.encoder.{name}"
+            for name in ("cipher.algorithm", "iterations", "key.length", "keyfactory.algorithm")
+        ),
+        "pykraft encrypts with Kafka's default parameters, which are stored with each secret",
+    ),
+    "client.quota.callback.class": "pykraft cannot run a Java class, and applies the quotas in the metadata log",
+    "eligible.leader.replicas.enable": "use the feature eligible.leader.replicas.version of release 4.0 or later",
+    "password.encoder.old.secret": "pykraft decrypts only with password.encoder.secret",
+}
+"""Settings that get a warning instead of an error, since Kafka's test harnesses and operators set them on all nodes."""
+
+_NO_PROPERTIES: Final = KafkaConfig.of({})
 
 log = logging.getLogger(__name__)
-
-
-class ConfigError(PykraftError, ValueError):
-    """An invalid configuration; the message names the key, the value and what would be valid."""
-
-
-def _boolean(text: str) -> bool:
-    lowered = text.strip().lower()
-    if lowered not in ("true", "false"):
-        raise ValueError("true or false")
-    return lowered == "true"
-
-
-def _text(text: str) -> str:
-    return text.strip()
-
-
-def _names(text: str) -> tuple[str, ...]:
-    return tuple(name.strip() for name in text.split(",") if name.strip())
 
 
 def _principals(text: str) -> tuple[str, ...]:
@@ -61,83 +76,57 @@ def _principals(text: str) -> tuple[str, ...]:
 
 def _counts(text: str) -> tuple[tuple[str, int], ...]:
     """Numbers by host, as `host:number` with commas between; the host may be an IPv6 address."""
-    counts = []
-    for item in _names(text):
-        host, _, number = item.rpartition(":")
-        if not host or not number.isdecimal():
+    counts = {}
+    for item in parse_names(text):
+        host, _, number = map(trim, item.rpartition(":"))
+        try:
+            counts[host] = parse_integer(number, 32)
+        except ValueError:
+            host = ""
+        if not host or not HOST_PATTERN.fullmatch(host):
             raise ConfigError(f"{item!r} is no host with a number: give it as host:number, such as 127.0.0.1:100")
-        counts.append((host, int(number)))
-    return tuple(counts)
-
-
-class ConfiguredVoter(NamedTuple):
-    """A controller of `controller.quorum.voters`, and where the others reach it."""
-
-    id: int
-    host: str
-    port: int
-
-
-def _voters(text: str) -> tuple[ConfiguredVoter, ...]:
-    """Raises ConfigError."""
-    voters: dict[int, ConfiguredVoter] = {}
-    for voter in _names(text):
-        node_id, _, address = voter.partition("@")
-        host, _, port = address.rpartition(":")
-        if not (node_id.isdecimal() and host and port.isdecimal()) or int(node_id) in voters:
-            raise ConfigError(f"{voter!r} is no voter: name each one once, as ID@HOST:PORT")
-        voters[int(node_id)] = ConfiguredVoter(int(node_id), host.strip("[]"), int(port))
-    return tuple(voters.values())
-
-
-def _protocols(text: str) -> tuple[tuple[str, SecurityProtocol], ...]:
-    """The security protocols of listeners, as `name:protocol` with commas between. Raises ConfigError."""
-    protocols = []
-    for item in _names(text):
-        name, _, protocol = item.partition(":")
-        if protocol.strip() not in SecurityProtocol.__members__:
-            raise ConfigError(f"{item!r} names no protocol: give it as name:{'|'.join(SecurityProtocol.__members__)}")
-        protocols.append((name.strip(), SecurityProtocol[protocol.strip()]))
-    return tuple(protocols)
+    return tuple(counts.items())
 
 
 def _is_true(text: str) -> bool:
     """As StandardAuthorizer reads it: anything but true is false."""
-    return text.strip().lower() == "true"
+    return text.lower() == "true"
 
 
-def _authorizer(text: str) -> str:
-    name = text.strip()
+def _authorizer(name: str) -> str:
     if name not in ("", STANDARD_AUTHORIZER):
         raise ConfigError(f"this controller decides only as {STANDARD_AUTHORIZER} does: give that, or nothing")
     return name
 
 
 _BY_TYPE: Final[Mapping[ConfigType, Callable[[str], Any]]] = {
-    ConfigType.BOOLEAN: _boolean,
-    ConfigType.INT: int,
-    ConfigType.LONG: int,
-    ConfigType.STRING: _text,
-    ConfigType.PASSWORD: _text,
-    ConfigType.LIST: _text,
+    ConfigType.BOOLEAN: parse_boolean,
+    ConfigType.INT: parse_long,
+    ConfigType.LONG: parse_long,
+    ConfigType.STRING: str,
+    ConfigType.PASSWORD: str,
+    ConfigType.LIST: str,
 }
 
 
 _BY_KEY: Final[Mapping[str, Callable[[str], Any]]] = {
     "allow.everyone.if.no.acl.found": _is_true,
     "authorizer.class.name": _authorizer,
-    "controller.quorum.auto.join.enable": _boolean,
-    "controller.listener.names": _names,
-    "controller.quorum.voters": _voters,
+    "controller.quorum.auto.join.enable": parse_boolean,
+    "controller.listener.names": parse_listener_names,
+    "controller.quorum.bootstrap.servers": lambda text: ",".join(map(str, parse_servers(text))),
+    "controller.quorum.voters": parse_voters,
     "inter.broker.protocol.version": metadata_version_from_text,
-    "listener.security.protocol.map": _protocols,
+    "listener.security.protocol.map": lambda text: tuple(
+        (name, SecurityProtocol(each)) for name, each in parse_protocol_map(text).items()
+    ),
     "max.connections.per.ip.overrides": _counts,
     "super.users": _principals,
 }
 
 
 def parse_setting(key: str, text: str) -> Any:
-    """The value of a key's text. Raises ConfigError, UnknownMetadataVersionError, ValueError."""
+    """Parse the trimmed text of a setting. Raises ConfigError, UnknownMetadataVersionError, ValueError."""
     parse = _BY_KEY.get(key) or _BY_TYPE[BROKER_CONFIGS[key].type]
     return parse(text)
 
@@ -165,7 +154,7 @@ class ControllerConfig(msgspec.Struct, frozen=True):
     zookeeper_metadata_migration_enable: bool = _key("zookeeper.metadata.migration.enable")
     zookeeper_metadata_migration_min_batch_size: int = _key("zookeeper.metadata.migration.min.batch.size")
     zookeeper_session_timeout_ms: int = _key("zookeeper.session.timeout.ms")
-    # Kafka has no default and uses zookeeper.session.timeout.ms; this is the default of that.
+    # Kafka has no default and uses zookeeper.session.timeout.ms, as from_properties does.
     zookeeper_connection_timeout_ms: int = _key("zookeeper.connection.timeout.ms", default=18_000)
     zookeeper_max_in_flight_requests: int = _key("zookeeper.max.in.flight.requests")
     zookeeper_set_acl: bool = _key("zookeeper.set.acl")
@@ -220,7 +209,7 @@ class ControllerConfig(msgspec.Struct, frozen=True):
     controller_quorum_request_timeout_ms: int = _key("controller.quorum.request.timeout.ms")
     controller_quorum_retry_backoff_ms: int = _key("controller.quorum.retry.backoff.ms")
     release: Release = DEFAULT_RELEASE
-    properties: Mapping[str, str] = MappingProxyType({})
+    properties: KafkaConfig = _NO_PROPERTIES
 
     @property
     def voter_ids(self) -> tuple[int, ...]:
@@ -255,15 +244,9 @@ class ControllerConfig(msgspec.Struct, frozen=True):
         return self.has_dynamic_quorum and self.controller_quorum_auto_join_enable
 
     @property
-    def bootstrap_addresses(self) -> tuple[tuple[str, int], ...]:
-        """Host and port of the servers that know the quorum. Raises ConfigError."""
-        addresses = []
-        for address in _names(self.controller_quorum_bootstrap_servers):
-            host, _, port = address.rpartition(":")
-            if not (host and port.isdecimal()):
-                raise ConfigError(f"controller.quorum.bootstrap.servers: {address!r} is not HOST:PORT")
-            addresses.append((host.strip("[]"), int(port)))
-        return tuple(addresses)
+    def bootstrap_addresses(self) -> tuple[HostPort, ...]:
+        """Host and port of the servers that know the quorum."""
+        return parse_servers(self.controller_quorum_bootstrap_servers)
 
     @property
     def leaves_quorum_open(self) -> bool:
@@ -277,21 +260,21 @@ class ControllerConfig(msgspec.Struct, frozen=True):
         )
 
     @classmethod
-    def from_properties(cls, properties: Mapping[str, str], release: str | None = None) -> ControllerConfig:
+    def from_properties(
+        cls, properties: Mapping[str, str], release: str | None = None, *, strict: bool = False
+    ) -> ControllerConfig:
         """Read Kafka's keys; unknown keys are ignored, as in Kafka.
 
         `release` is any name of a metadata.version, such as `3.6`; the default is 3.9, or the release of a
-        metadata.version that 3.9 does not have.
+        metadata.version that 3.9 does not have. A value outside Kafka's range gets a warning, or an error if `strict`.
 
         Raises ConfigError for an invalid value, for values that contradict each other, and for what it cannot
         obey.
         """
-        _check_unsupported(properties)
-        config = cls(**_parsed(properties), properties=MappingProxyType(dict(properties)))
-        named_by_protocol = properties.get("security.inter.broker.protocol", "").strip()
-        if named_by_protocol and not properties.get("inter.broker.listener.name", "").strip():
-            config = replace(config, inter_broker_listener_name=named_by_protocol)
-        config = replace(config, release=_release(release, config.metadata_version))
+        given = KafkaConfig.of(properties)
+        _check_unsupported(given)
+        config = cls(**_parsed(given), properties=given)
+        config = replace(config, release=_release(release, config.metadata_version))._with_synonyms()
         config._check_release()
         if config.zookeeper_metadata_migration_enable and not config.zookeeper_connect:
             raise ConfigError(
@@ -299,19 +282,52 @@ class ControllerConfig(msgspec.Struct, frozen=True):
                 " that is to migrate"
             )
         config._check_connections()
-        for name in config.controller_listener_names if "listener.security.protocol.map" in properties else ():
+        for name in config.controller_listener_names if PROTOCOL_MAP in given else ():
             if name not in dict(config.listener_security_protocol_map):
                 raise ConfigError(
-                    f"listener.security.protocol.map={properties['listener.security.protocol.map']} has no {name}, a"
-                    f" listener of the controller: add {name}:PLAINTEXT, or the protocol that it shall have"
+                    f"{given.shown(PROTOCOL_MAP)} has no {name}, a listener of the controller: add {name}:PLAINTEXT, or"
+                    " the protocol that it shall have"
                 )
+        config._check_as_kafka(strict=strict)
         return config
 
     def with_changes(self, properties: Mapping[str, str]) -> ControllerConfig:
         """This configuration with some of Kafka's keys changed. Raises ConfigError."""
-        config = replace(self, **_parsed(properties))
+        config = replace(self, **_parsed(_NO_PROPERTIES | properties))
         config._check_connections()
         return config
+
+    def _with_synonyms(self) -> ControllerConfig:
+        """Fill in the fields that Kafka takes from a second key when their own is not set."""
+        given, secret = self.properties, self.delegation_token_secret_key
+        if "delegation.token.secret.key" not in given and self.release.has_zookeeper:
+            secret = given.get("delegation.token.master.key", "")
+        return replace(
+            self,
+            node_id=self.node_id if given.node_id is None else given.node_id,
+            inter_broker_listener_name=given.inter_broker_listener_name,
+            zookeeper_connection_timeout_ms=given.integer(
+                "zookeeper.connection.timeout.ms", self.zookeeper_session_timeout_ms
+            ),
+            delegation_token_secret_key=secret,
+        )
+
+    def _check_as_kafka(self, *, strict: bool) -> None:
+        given = self.properties
+        if not self.controller_listener_names:
+            raise ConfigError("controller.listener.names is empty: name the controller's listener, such as CONTROLLER")
+        topic_defaults = (each.name for config in topic_configs(self.release).values() for each in config.synonyms)
+        for key, reason in given.unknown.items():
+            if key.startswith(("group.", "remote.log.storage.system.")):  # Read only when a request needs them.
+                raise UnknownValueError(key, reason)
+        keys = dict.fromkeys([*SETTINGS, "broker.id", *topic_defaults])
+        reasons = list(invalid_values(given, keys, self.release))
+        if reasons and strict:
+            raise ConfigError(reasons[0])
+        if "process.roles" in given:  # Other configurations rely on pykraft's defaults and are not meant for Kafka.
+            reasons += tolerated(given, self.release)
+        for reason in reasons:
+            log.warning("Kafka %s would reject this configuration: %s", self.release, reason)
 
     def _check_connections(self) -> None:
         if self.max_connections_per_ip == 0 and not self.max_connections_per_ip_overrides:
@@ -350,39 +366,23 @@ SETTINGS: Final[Mapping[str, str]] = {
 """The fields of ControllerConfig by their Kafka key; those without one are left out."""
 
 
-def _check_unsupported(properties: Mapping[str, str]) -> None:
-    """Raise ConfigError for a policy class, and log a warning for a setting that enables unstable versions."""
-    for key in (*_POLICY_KEYS, *_UNSTABLE_KEYS):
-        if properties.get(key, "").strip().lower() in ("", "false"):
-            continue
-        if key in _POLICY_KEYS:
+def _check_unsupported(properties: KafkaConfig) -> None:
+    """Raise ConfigError for a policy class, and log a warning for each setting that has no effect here."""
+    for key in _POLICY_KEYS:
+        if properties.get(key, "").lower() not in ("", "false"):
             raise ConfigError(
-                f"{key}={properties[key]}: a policy is a Java class, and pykraft cannot run it. Remove the key: topics"
+                f"{properties.shown(key)}: a policy is a Java class, and pykraft cannot run it. Remove the key: topics"
                 " and configs are then accepted without the policy"
             )
-        log.warning(
-            "%s=%s has no effect: pykraft offers only the stable versions of its release. For newer versions, choose a"
-            " later release",
-            key,
-            properties[key],
-        )
+    for key, reason in _WITHOUT_EFFECT.items():
+        definition = BROKER_CONFIGS[key]
+        if properties.is_set(key) and properties.known.get(key, "?").lower() != (definition.default or "").lower():
+            log.warning("%s has no effect: %s", key if definition.type.is_sensitive else properties.shown(key), reason)
 
 
-def _parsed(properties: Mapping[str, str]) -> dict[str, Any]:
+def _parsed(given: KafkaConfig) -> dict[str, Any]:
     """The fields that are given by Kafka's keys. Raises ConfigError."""
-    values: dict[str, Any] = {}
-    for key, name in SETTINGS.items():
-        text = properties.get(key)
-        if text is None:
-            continue
-        try:
-            values[name] = parse_setting(key, text)
-        except (ConfigError, UnknownMetadataVersionError) as error:
-            raise ConfigError(f"{key}={text}: {error}") from error
-        except ValueError as error:
-            default = getattr(ControllerConfig(), name)
-            raise ConfigError(f"{key}={text}: give a value of the kind of the default, {default}") from error
-    return values
+    return {name: given.parsed(key, partial(parse_setting, key)) for key, name in SETTINGS.items() if key in given}
 
 
 def _release(named: str | None, version: MetadataVersion) -> Release:

@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from enum import IntEnum
 from typing import Final, NamedTuple, TypeAlias
 
+from pykraft.config.values import ConfigValueError, parse_integer, parse_value
 from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS, SYNONYMS, applicable_dynamic_configs
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.controller.configs.topic_definitions import (
@@ -20,7 +21,6 @@ from pykraft.controller.configs.topic_definitions import (
     listed_topic_configs,
     topic_configs,
 )
-from pykraft.controller.configs.values import ConfigValueError, parse_integer, parse_value
 from pykraft.controller.releases import Release
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ConfigResource, ResourceType
@@ -56,7 +56,7 @@ MIN_INSYNC_REPLICAS: Final = "min.insync.replicas"
 def static_configs(config: ControllerConfig) -> Mapping[str, str]:
     """What was given at start, by Kafka's key; node.id and broker.id are the same."""
     node_id = str(config.node_id)
-    return {"broker.id": node_id, "node.id": node_id, **config.properties}
+    return {"broker.id": node_id, "node.id": node_id, **config.properties.originals}
 
 
 def node_configs(image: MetadataImage, config: ControllerConfig) -> Mapping[str, str]:
@@ -73,7 +73,7 @@ def _dynamic_and_static(image: MetadataImage, config: ControllerConfig) -> _Laye
     return (
         (ConfigSource.DYNAMIC_BROKER_CONFIG, node_configs(image, config)),
         (ConfigSource.DYNAMIC_DEFAULT_BROKER_CONFIG, cluster_configs(image)),
-        (ConfigSource.STATIC_BROKER_CONFIG, config.properties),
+        (ConfigSource.STATIC_BROKER_CONFIG, config.properties.originals),
     )
 
 

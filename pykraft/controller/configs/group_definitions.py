@@ -12,7 +12,7 @@ from typing import Final
 
 import msgspec
 
-from pykraft.controller.configs.values import (
+from pykraft.config.values import (
     Check,
     ConfigType,
     ConfigValue,

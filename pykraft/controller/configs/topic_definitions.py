@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from pykraft.controller.configs.values import (
+from pykraft.config.values import (
     Check,
     ConfigType,
     ConfigValue,

@@ -7,18 +7,20 @@ that holds the lock is the orchestrator.
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
 from contextlib import suppress
 from typing import Final
 
 import trio
 
 from pykraft.client.quorum import NodeRequestError
+from pykraft.config.kafka_config import KafkaConfig
+from pykraft.config.properties import Properties
+from pykraft.config.providers import PROVIDERS
 from pykraft.ops.orchestrator import znodes
 from pykraft.ops.orchestrator.cluster import PlannedCluster
 from pykraft.ops.orchestrator.lock import read_state, update_state
 from pykraft.ops.orchestrator.managed_node import CommandError, ManagedNode
-from pykraft.ops.orchestrator.node_properties import NodeProperties, SettingsError, parse
+from pykraft.ops.orchestrator.node_properties import NodeProperties, SettingsError
 from pykraft.ops.orchestrator.runner import Reporter, Runner, approve_all
 from pykraft.ops.orchestrator.steps import GOALS, NodeState, Step
 from pykraft.ops.orchestrator.znodes import REPORTS, AgentReport, SharedState, report_path
@@ -103,10 +105,11 @@ class AgentsCluster(PlannedCluster):
         return reports
 
     @property
-    def _controller(self) -> Mapping[str, str]:
+    def _controller(self) -> KafkaConfig:
         """Reports have no secrets, so password.encoder.secret, which all nodes share, comes from the local node."""
-        secret = "" if self.own is None else parse(self.own.settings().text).get(SECRET, "")
-        return {**super()._controller, SECRET: secret}
+        own = Properties() if self.own is None else Properties(self.own.settings().text)
+        needed = {key: own[key] for key in own if key == SECRET or key.startswith(PROVIDERS)}
+        return super()._controller | KafkaConfig.of({SECRET: "", **needed})
 
     async def _change(self, step: Step, node: NodeState) -> None:
         """Wait until the node's agent has applied the change. Raises CommandError if the agent reports a failure."""

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import logging
 import time
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
@@ -14,16 +15,16 @@ import trio
 
 from pykraft.client.quorum import NodeRequestError, call_election
 from pykraft.client.zk_reader import read_topics, topic_names
+from pykraft.config.kafka_config import KafkaConfig
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import NO_LEADER, ZkMigrationState
-from pykraft.migration.operations import ZkOperation
+from pykraft.migration.operations import ZkOperation, ZkOperationType
 from pykraft.migration.passwords import password_encoder
 from pykraft.migration.preconditions import has_metadata
 from pykraft.migration.zk_contents import PlainPasswords
 from pykraft.ops import zk_survey as survey
 from pykraft.ops.orchestrator.lock import MigrationLock, fail_when_disconnected, read_state
 from pykraft.ops.orchestrator.managed_node import CommandError, Execute, ManagedNode, in_shell
-from pykraft.ops.orchestrator.node_files import ENCODING
 from pykraft.ops.orchestrator.node_properties import (
     Kind,
     Mode,
@@ -34,7 +35,7 @@ from pykraft.ops.orchestrator.node_properties import (
     for_brokers,
     parse,
 )
-from pykraft.ops.orchestrator.plan import Plan, PlanError
+from pykraft.ops.orchestrator.plan import Plan
 from pykraft.ops.orchestrator.steps import Action, ClusterState, NodeState, Phase, Step, changes_ahead
 from pykraft.ops.preflight import Severity, check_zookeeper
 from pykraft.ops.preflight_properties import IBP, SECRET, check_properties, other_version
@@ -51,6 +52,8 @@ CONCURRENT_CHECKS_MAX: Final = 10
 DAY_S: Final = 86_400
 MISSING_SETTLE_S: Final = 10.0
 """How long ZooKeeper and the log are compared again while they differ: a write may be in flight."""
+
+_log = logging.getLogger(__name__)
 
 Connect: TypeAlias = Callable[[], AbstractAsyncContextManager[ZooKeeperPort]]
 """Opens a connection to ZooKeeper."""
@@ -80,7 +83,7 @@ class PlannedCluster:
     ) -> None:
         """`connect` replaces the connection to the plan's ZooKeeper, and `execute` the shell that runs its commands.
 
-        Raises PlanError, SecurityError.
+        Raises ConfigError, SecurityError, UserFileError.
         """
         self.plan, self._directory = plan, directory
         self.nodes = {
@@ -91,7 +94,7 @@ class PlannedCluster:
         self._settings: dict[int, NodeProperties] = {}
         self._security: ClientSecurity | None = None
         if plan.command_config is not None:
-            self._security = ClientSecurity.of_client(_read_settings(directory / plan.command_config))
+            self._security = ClientSecurity.of_client(KafkaConfig.read(directory / plan.command_config))
         self._zookeeper_security = zookeeper_security(plan, directory)
         self._connect = connect or partial(survey.zookeeper, plan.zookeeper, self._zookeeper_security)
         self._log: LeadersLog | None = None
@@ -102,6 +105,7 @@ class PlannedCluster:
         """Raise PlanError or SettingsError unless every server.properties is readable and the quorum is configured."""
         self._settings = {node_id: node.settings() for node_id, node in self.nodes.items()}
         controller_addresses(self._controller)
+        for_brokers(self._controller)
 
     @asynccontextmanager
     async def opened(self) -> AsyncIterator[Self]:
@@ -208,7 +212,7 @@ class PlannedCluster:
         return runs
 
     @property
-    def _controller(self) -> Mapping[str, str]:
+    def _controller(self) -> KafkaConfig:
         """The settings of a controller: how to reach the quorum, and the secret that it shares with the brokers."""
         return parse(self._settings[min(self.plan.controllers.hosts)].text)
 
@@ -216,8 +220,15 @@ class PlannedCluster:
         async def read(compare: survey.Compare) -> list[ZkOperation]:
             return compare((await log.read())[1])
 
-        passwords = password_encoder(self._controller.get(SECRET, "")) or PlainPasswords()
-        return len(await survey.missing_operations(port, read, passwords, MISSING_SETTLE_S))
+        controller = self._controller
+        passwords = password_encoder(controller.known.get(SECRET, "")) or PlainPasswords()
+        missing = await survey.missing_operations(port, read, passwords, MISSING_SETTLE_S)
+        if SECRET in controller.unknown:
+            others = [each for each in missing if each.type is not ZkOperationType.UPDATE_BROKER_CONFIG]
+            if others != missing:
+                _log.warning("%s comes from a config provider: broker configs are not compared with ZooKeeper", SECRET)
+            missing = others
+        return len(missing)
 
     async def _blockers(self, port: ZooKeeperPort, image: MetadataImage | None) -> list[str]:
         """Return the preflight blockers for the settings that the nodes will have in migration mode, and any mismatch
@@ -301,16 +312,9 @@ class PlannedCluster:
 
 
 def zookeeper_security(plan: Plan, directory: Path) -> ZooKeeperSecurity:
-    """Return the TLS and SASL settings for the plan's ZooKeeper. Raises PlanError, SecurityError."""
+    """Return the TLS and SASL settings for the plan's ZooKeeper. Raises PykraftError."""
     path = plan.zk_tls_config_file
-    return ZooKeeperSecurity.of({} if path is None else _read_settings(directory / path))
-
-
-def _read_settings(path: Path) -> dict[str, str]:
-    try:
-        return parse(path.read_text(ENCODING))
-    except (OSError, ValueError) as error:
-        raise PlanError(f"{path} cannot be read: {error}") from error
+    return ZooKeeperSecurity.of({} if path is None else KafkaConfig.read(directory / path))
 
 
 async def release(port: ZooKeeperPort) -> None:

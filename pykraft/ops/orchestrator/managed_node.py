@@ -10,9 +10,10 @@ from typing import Final, TypeAlias
 
 import trio
 
+from pykraft.config.errors import ConfigError
 from pykraft.errors import PykraftError
 from pykraft.ops.orchestrator.node_files import NodeFile
-from pykraft.ops.orchestrator.node_properties import Kind, Mode, NodeProperties, parse
+from pykraft.ops.orchestrator.node_properties import Kind, Mode, NodeProperties, mode_of, parse
 from pykraft.ops.orchestrator.plan import Plan, PlanError
 from pykraft.ops.preflight_properties import node_id_of
 
@@ -51,8 +52,10 @@ class ManagedNode:
         """Read the node's server.properties."""
         settings = self.file.read()
         try:
-            named = node_id_of(parse(settings.text))
-        except ValueError as error:
+            config = parse(settings.text)
+            mode_of(config)
+            named = None if config.first_key("node.id", "broker.id") in config.unknown else node_id_of(config)
+        except ConfigError as error:
             raise PlanError(f"{self.file.path} cannot be read: {error}") from error
         if named not in (None, self.node_id):
             node = f"{self.kind} {self.node_id}"

@@ -10,17 +10,18 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Final
 
+from pykraft.config.errors import ConfigError
+from pykraft.config.properties import LATIN_1, Properties
 from pykraft.log.files import replace_file
 from pykraft.ops.orchestrator.node_properties import BEFORE_MIGRATION, Kind, Mode, NodeProperties
 from pykraft.ops.orchestrator.plan import PlanError
+from pykraft.user_files import UserFileError
 
 DUE: Final = ".restart-due"
-ENCODING: Final = "iso-8859-1"
-"""The encoding of Java properties. Every byte maps to a character, so a UTF-8 file is preserved too."""
 
 
 class NodeFile:
-    """The file of one node at `path`. Methods raise OSError."""
+    """The file of one node at `path`. Methods raise OSError, PlanError."""
 
     def __init__(self, path: Path, kind: Kind) -> None:
         self.path, self.kind = path, kind
@@ -30,21 +31,21 @@ class NodeFile:
         """Read the three files. Raises PlanError if the server.properties is missing."""
         if not self.path.is_file():
             raise PlanError(f"{self.path} is missing: copy the server.properties of the {self.kind} there")
-        before, due = (path.read_text(ENCODING) if path.exists() else None for path in (self._before, self._due))
-        text = self.path.read_text(ENCODING) if due is None else due
+        before, due = (_read(path) if path.exists() else None for path in (self._before, self._due))
+        text = _read(self.path) if due is None else due
         # Until the backup exists, the file itself still has the text from before the migration.
         if before is None and due is not None:
-            before = self.path.read_text(ENCODING)
+            before = _read(self.path)
         return NodeProperties(self.kind, text, before, due is not None)
 
     def begin(self, text: str) -> None:
         """Write the new server.properties, after backing up the original."""
         before = self._before if self._before.exists() else self.path
-        original = before.read_text(ENCODING)
-        replace_file(self._due, text, ENCODING)  # From here on, an interrupted run resumes with this text.
-        replace_file(self._before, original, ENCODING)
+        original = _read(before)
+        replace_file(self._due, text, LATIN_1)  # From here on, an interrupted run resumes with this text.
+        replace_file(self._before, original, LATIN_1)
         # Written in place, to keep the file's owner and permissions.
-        self.path.write_text(text, ENCODING)
+        self.path.write_bytes(text.encode(LATIN_1))
 
     def end(self, mode: Mode) -> None:
         """Record that the node has restarted in `mode`. A rollback also deletes the backup."""
@@ -55,4 +56,16 @@ class NodeFile:
     def restore(self, text: str) -> None:
         """Restore the original server.properties of a stopped controller."""
         self.end(Mode.ZOOKEEPER)
-        self.path.write_text(text, ENCODING)
+        self.path.write_bytes(text.encode(LATIN_1))
+
+
+def _read(path: Path) -> str:
+    """Return the bytes of a file as Latin-1 text. Raises PlanError for a file that Kafka would not read as meant."""
+    try:
+        file = Properties.read(path)
+        problem = file.encoding_problem()
+    except (ConfigError, UserFileError) as error:
+        raise PlanError(str(error)) from error
+    if problem is not None:
+        raise PlanError(f"{path} {problem}: save it as UTF-8 without a byte-order mark")
+    return bytes(file).decode(LATIN_1)

@@ -1,6 +1,6 @@
 """Rewrites a node's server.properties for each mode of a migration. Pure.
 
-Comments, order and settings that do not concern the migration stay. Source: docs/ops.html (kraft_zk_migration),
+Every line that does not concern the migration stays, byte for byte. Source: docs/ops.html (kraft_zk_migration),
 KafkaConfig.scala (3.9).
 """
 
@@ -11,23 +11,18 @@ from enum import IntEnum, StrEnum
 from typing import Final
 
 import msgspec
-from javaproperties import PropertiesFile
 
+from pykraft.address import HostPort
+from pykraft.config.errors import ConfigError
+from pykraft.config.kafka_config import BOOTSTRAP_SERVERS, CONTROLLER_LISTENERS, PROTOCOL_MAP, VOTERS, KafkaConfig
+from pykraft.config.listeners import DEFAULT_PROTOCOL_MAP, SecurityProtocol
+from pykraft.config.properties import Properties
+from pykraft.config.providers import is_placeholder
+from pykraft.config.values import trim
 from pykraft.errors import PykraftError
-from pykraft.ops.preflight_properties import (
-    ACL_AUTHORIZER,
-    BOOTSTRAP_SERVERS,
-    CONTROLLER_LISTENERS,
-    IBP,
-    MIGRATION_FLAG,
-    STANDARD_AUTHORIZER,
-    VOTERS,
-    protocol_map,
-)
+from pykraft.ops.preflight_properties import ACL_AUTHORIZER, IBP, MIGRATION_FLAG, STANDARD_AUTHORIZER
 
 ZOOKEEPER_CONNECT: Final = "zookeeper.connect"
-PROTOCOL_MAP: Final = "listener.security.protocol.map"
-DEFAULT_PROTOCOL_MAP: Final = "PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT,SASL_SSL:SASL_SSL"
 CHANGED: Final = frozenset({
     "process.roles", "node.id", "broker.id", "authorizer.class.name", "control.plane.listener.name", PROTOCOL_MAP,
     BOOTSTRAP_SERVERS, CONTROLLER_LISTENERS, IBP, VOTERS,
@@ -86,22 +81,26 @@ class NodeProperties(msgspec.Struct, frozen=True):
         return NodeProperties(self.kind, _without_secrets(self.text), before, self.is_due)
 
 
-def parse(text: str) -> dict[str, str]:
-    """Parse the text of a properties file. Raises ValueError for an invalid Unicode escape."""
-    return dict(PropertiesFile.loads(text).items())
+def parse(text: str) -> KafkaConfig:
+    """Parse the file of a node, whose config providers cannot be asked. Raises ConfigError."""
+    return KafkaConfig.of_other_machine(Properties(text))
 
 
-def mode_of(settings: Mapping[str, str]) -> Mode:
-    """The mode in which a node with these settings starts."""
-    if settings.get(MIGRATION_FLAG, "").strip().lower() == "true":
+def mode_of(settings: KafkaConfig) -> Mode:
+    """The mode in which a node with these settings starts. Raises ConfigError."""
+    if settings.boolean(MIGRATION_FLAG):
         return Mode.MIGRATION
-    return Mode.KRAFT if settings.get("process.roles", "").strip() else Mode.ZOOKEEPER
+    return Mode.KRAFT if settings.process_roles else Mode.ZOOKEEPER
 
 
 def controller_addresses(controller: Mapping[str, str]) -> list[str]:
     """Return the HOST:PORT of each voter that a controller's settings name. Raises SettingsError."""
-    named = controller.get(VOTERS) or controller.get(BOOTSTRAP_SERVERS) or ""
-    found = [entry.rpartition("@")[2].strip() for entry in named.split(",") if entry.strip()]
+    config = KafkaConfig.of_other_machine(controller)
+    try:
+        addresses = [HostPort(voter.host, voter.port) for voter in config.voters] or config.bootstrap_servers
+    except ConfigError as error:
+        raise SettingsError(f"the first controller's properties must name the quorum: {error}") from error
+    found = list(map(str, addresses))
     if not found:
         raise SettingsError(f"the first controller's properties name no quorum: set {VOTERS}=ID@HOST:PORT,…")
     return found
@@ -113,33 +112,40 @@ def in_mode(mode: Mode, kind: Kind, now: str, before: str, controller: Mapping[s
     `now` is the current text and `before` the text in ZooKeeper mode; unrelated edits since then are kept. `controller`
     has the settings of a controller, which tell brokers how to reach the quorum. Raises SettingsError.
     """
-    earlier = _reverted(now, before)
-    if kind is Kind.BROKER and mode_of(parse(earlier)) > mode:
+    try:
+        return _in_mode(mode, kind, _reverted(now, before), KafkaConfig.of_other_machine(controller), zookeeper)
+    except ConfigError as error:
+        raise SettingsError(str(error)) from error
+
+
+def _in_mode(mode: Mode, kind: Kind, earlier: str, controller: KafkaConfig, zookeeper: str) -> str:
+    config = parse(earlier)
+    if kind is Kind.BROKER and mode_of(config) > mode:
         raise SettingsError(
             "there is no backup of the broker's ZooKeeper-mode settings: save them under the same file name plus"
             f" {BEFORE_MIGRATION}"
         )
     if mode is Mode.ZOOKEEPER:
         return earlier
-    file = PropertiesFile.loads(earlier)
+    file = Properties(earlier)
     if kind is Kind.CONTROLLER:
         if mode is Mode.MIGRATION:
             file[MIGRATION_FLAG] = "true"
             file.setdefault(ZOOKEEPER_CONNECT, zookeeper)
         else:
             _leave_zookeeper(file)
-        return str(file.dumps())
-    _name_controllers(file, controller)
+        return str(file)
+    _name_controllers(file, config, controller)
     if mode is Mode.MIGRATION:
         file[MIGRATION_FLAG] = "true"
     else:
-        _become_kraft_broker(file)
-    return str(file.dumps())
+        _become_kraft_broker(file, config)
+    return str(file)
 
 
 def differences(now: str, then: str) -> list[str]:
     """Return the settings that a change removes (`-`) and adds (`+`), one per line, with secrets masked."""
-    old, new = parse(now), parse(then)
+    old, new = Properties(now), Properties(then)
     lines = []
     for key in sorted(old.keys() | new.keys()):
         if old.get(key) != new.get(key):
@@ -150,15 +156,15 @@ def differences(now: str, then: str) -> list[str]:
 
 
 def _without_secrets(text: str) -> str:
-    file = PropertiesFile.loads(text)
+    file = Properties(text)
     for key, value in list(file.items()):
         if _shown(key, value) != value:
             file[key] = HIDDEN
-    return str(file.dumps())
+    return str(file)
 
 
 def for_brokers(controller: Mapping[str, str]) -> dict[str, str]:
-    """Return the controller settings that brokers need to reach the quorum."""
+    """Return the controller settings that brokers need to reach the quorum. Raises UnknownValueError."""
     return {
         key: controller[key]
         for key in (VOTERS, BOOTSTRAP_SERVERS, CONTROLLER_LISTENERS, PROTOCOL_MAP)
@@ -167,7 +173,8 @@ def for_brokers(controller: Mapping[str, str]) -> dict[str, str]:
 
 
 def _shown(key: str, value: str) -> str:
-    return HIDDEN if any(word in key for word in ("password", "secret", "jaas", "keystore.key")) else value
+    is_secret = any(word in key for word in ("password", "secret", "jaas", "keystore.key"))
+    return HIDDEN if is_secret and not is_placeholder(value) else value
 
 
 def _is_changed(key: str) -> bool:
@@ -176,7 +183,7 @@ def _is_changed(key: str) -> bool:
 
 def _reverted(now: str, before: str) -> str:
     """Return `now` with the settings that a migration changes reverted to their values in `before`."""
-    old, file = parse(before), PropertiesFile.loads(now)
+    old, file = Properties(before), Properties(now)
     for key in list(file):
         if _is_changed(key) and key not in old:
             del file[key]
@@ -184,34 +191,39 @@ def _reverted(now: str, before: str) -> str:
         if _is_changed(key) and file.get(key) != value:
             file[key] = value
     # Without unrelated edits, the original file is restored exactly.
-    return before if dict(file.items()) == old else str(file.dumps())
+    return before if file == old else str(file)
 
 
-def _name_controllers(file: PropertiesFile, controller: Mapping[str, str]) -> None:
+def _name_controllers(file: Properties, broker: KafkaConfig, controller: KafkaConfig) -> None:
     for key in (VOTERS, BOOTSTRAP_SERVERS, CONTROLLER_LISTENERS):
         if key in controller:
             file[key] = controller[key]
-    protocols = file.get(PROTOCOL_MAP, DEFAULT_PROTOCOL_MAP)
-    known = protocol_map({PROTOCOL_MAP: protocols})
-    theirs = protocol_map({PROTOCOL_MAP: DEFAULT_PROTOCOL_MAP}) | protocol_map(controller)
-    listeners = [name.strip() for name in controller.get(CONTROLLER_LISTENERS, "").split(",")]
-    added = [f"{name}:{theirs.get(name, 'PLAINTEXT')}" for name in listeners if name and name not in known]
-    file[PROTOCOL_MAP] = ",".join([protocols, *added])
+    # If a provider supplies the map, the controller's listeners are appended to the placeholder.
+    known = {} if PROTOCOL_MAP in broker.unknown else broker.protocol_map
+    theirs = {**SecurityProtocol.__members__, **controller.protocol_map}
+    added = [
+        f"{name}:{theirs.get(name, SecurityProtocol.PLAINTEXT).name}"
+        for name in controller.controller_listener_names
+        if name not in known
+    ]
+    if added:
+        protocols = trim(file.get(PROTOCOL_MAP, DEFAULT_PROTOCOL_MAP)).rstrip(", \t")
+        file[PROTOCOL_MAP] = ",".join(filter(None, [protocols, *added]))
 
 
-def _become_kraft_broker(file: PropertiesFile) -> None:
-    node_id = file.get("broker.id") or file.get("node.id")
-    if node_id is None:
+def _become_kraft_broker(file: Properties, broker: KafkaConfig) -> None:
+    node_id = trim(file.get(broker.first_key("broker.id", "node.id"), ""))  # A placeholder stays a placeholder.
+    if not node_id or node_id.startswith("-"):
         raise SettingsError("broker.id is not set: set it to the id in the broker's meta.properties")
     _leave_zookeeper(file)
     for key in ("broker.id", "control.plane.listener.name", IBP):
         file.pop(key, None)
     file["process.roles"] = "broker"
     file["node.id"] = node_id
-    if file.get("authorizer.class.name") == ACL_AUTHORIZER:
+    if broker.get("authorizer.class.name") == ACL_AUTHORIZER:
         file["authorizer.class.name"] = STANDARD_AUTHORIZER
 
 
-def _leave_zookeeper(file: PropertiesFile) -> None:
+def _leave_zookeeper(file: Properties) -> None:
     for key in [key for key in file if key.startswith("zookeeper.")]:
         del file[key]

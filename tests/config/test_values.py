@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pykraft.controller.configs.values import (
+from pykraft.config.values import (
     ConfigType,
     ConfigValue,
     ConfigValueError,

@@ -1,0 +1,148 @@
+"""Finds what Kafka's controller would reject in a configuration that pykraft can parse.
+
+Source: the validators of KafkaConfig's definitions, and KafkaConfig.validateValues.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import Final
+
+from pykraft.config.kafka_config import BOOTSTRAP_SERVERS, CONTROLLER_LISTENERS, PROTOCOL_MAP, VOTERS, KafkaConfig
+from pykraft.config.listeners import SecurityProtocol, is_plain_address
+from pykraft.config.values import ConfigType, ConfigValueError, parse_value, split_like_java, split_list
+from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS
+from pykraft.controller.releases import Release
+
+_MINIMUMS: Final = {
+    "connection.failed.authentication.delay.ms": 0,
+    "controller.quota.window.num": 1,
+    "controller.quota.window.size.seconds": 1,
+    "delegation.token.expiry.check.interval.ms": 1,
+    "delegation.token.expiry.time.ms": 1,
+    "delegation.token.max.lifetime.ms": 1,
+    "leader.imbalance.check.interval.seconds": 1,
+    "log.roll.hours": 1,
+    "log.roll.ms": 1,
+    "max.connections": 0,
+    "max.connections.per.ip": 0,
+    "metadata.log.max.record.bytes.between.snapshots": 1,
+    "metadata.log.max.snapshot.interval.ms": 0,
+    "metadata.log.segment.bytes": 12,
+    "metadata.max.idle.interval.ms": 0,
+    "min.insync.replicas": 1,
+    "node.id": 0,
+    "num.partitions": 1,
+    "socket.request.max.bytes": 1,
+    "unclean.leader.election.interval.ms": 1,
+    "zookeeper.max.in.flight.requests": 1,
+    "zookeeper.metadata.migration.min.batch.size": 1,
+}
+_MINIMUMS_SINCE_4: Final = {
+    f"controller.quorum.{name}.ms": 0
+    for name in ("election.backoff.max", "election.timeout", "fetch.timeout", "request.timeout", "retry.backoff")
+}
+_SEGMENT_BYTES_MIN_SINCE_4_1: Final = 8 << 20
+_EXPECTED: Final = {
+    ConfigType.BOOLEAN: "true or false",
+    ConfigType.SHORT: "a whole number that fits 16 bits",
+    ConfigType.INT: "a whole number that fits 32 bits",
+    ConfigType.LONG: "a whole number that fits 64 bits",
+    ConfigType.DOUBLE: "a number",
+}
+
+
+def invalid_values(config: KafkaConfig, keys: Iterable[str], release: Release) -> Iterator[str]:
+    """Yield a message for each of `keys` whose value has the wrong type or is out of range. Raises ConfigError."""
+    minimums = _MINIMUMS | (_MINIMUMS_SINCE_4 if release >= (4, 0) else {})
+    for key in keys:
+        if key not in config or key not in BROKER_CONFIGS:
+            continue
+        value_type, text = BROKER_CONFIGS[key].type, config[key]
+        try:
+            value = parse_value(key, text, value_type)
+        except ConfigValueError:
+            yield f"{config.shown(key)}: give {_EXPECTED[value_type]}"
+            continue
+        minimum = minimums.get("node.id" if key == "broker.id" else key)
+        if minimum is not None and isinstance(value, int) and value < minimum:
+            yield f"{config.shown(key)}: give at least {minimum}"
+    retention = config.first_key("log.retention.ms", "log.retention.minutes", "log.retention.hours")
+    if config.known.get(retention, "").strip("+-0") == "" and config.is_set(retention):
+        yield f"{config.shown(retention)}: give at least 1, or -1 for no limit"
+    protocol = "security.inter.broker.protocol"
+    if config.get(protocol, "PLAINTEXT") not in SecurityProtocol.__members__:
+        yield f"{config.shown(protocol)}: give one of {', '.join(SecurityProtocol.__members__)}"
+    if "broker.id" in config and config.integer("broker.id", 0) != config.node_id:
+        yield f"{config.shown('node.id')} and {config.shown('broker.id')} differ: remove broker.id, a synonym"
+
+
+def tolerated(config: KafkaConfig, release: Release) -> Iterator[str]:
+    """Yield each reason for which Kafka would reject a configuration that has one clear meaning to pykraft.
+
+    A missing setting is no reason if pykraft has a default for it. Raises ConfigError.
+    """
+    yield from _listeners(config, release)
+    yield from _inter_broker(config, release)
+    lists = [VOTERS, BOOTSTRAP_SERVERS, "process.roles"]
+    if release >= (4, 2):
+        lists += ["listeners", "advertised.listeners", CONTROLLER_LISTENERS, "log.dirs", "log.dir"]
+    for key in lists:
+        if "" in split_list(config.known.get(key, "")):
+            yield f"{key} has an empty entry"
+    for key in ("log.dirs", "log.dir") if release >= (4, 2) else (config.first_key("log.dirs", "log.dir"),):
+        if config.known.get(key) == "":
+            yield f"{key} is empty"
+    addresses = (*config.names(BOOTSTRAP_SERVERS), *(voter.partition("@")[2] for voter in config.names(VOTERS)))
+    if release >= (4, 0) and not all(map(is_plain_address, addresses)):
+        yield f"{VOTERS} or {BOOTSTRAP_SERVERS} has text before a host; pykraft ignores that text"
+    if release.has_zookeeper and "control.plane.listener.name" in config:
+        yield "control.plane.listener.name is not supported in KRaft mode"
+    idle_ms = config.integer("connections.max.idle.ms", _default("connections.max.idle.ms"))
+    delay = "connection.failed.authentication.delay.ms"
+    if 0 <= idle_ms <= config.integer(delay, _default(delay)):
+        yield f"{delay} is not less than connections.max.idle.ms"
+    segment_bytes = config.integer("metadata.log.segment.bytes", _default("metadata.log.segment.bytes"))
+    if release >= (4, 1) and segment_bytes < _SEGMENT_BYTES_MIN_SINCE_4_1:
+        yield f"metadata.log.segment.bytes is less than {_SEGMENT_BYTES_MIN_SINCE_4_1}"
+
+
+def _default(key: str) -> int:
+    return int(BROKER_CONFIGS[key].default or 0)
+
+
+def _listeners(config: KafkaConfig, release: Release) -> Iterator[str]:
+    names, listeners, advertised = config.controller_listener_names, config.listeners, config.advertised_listeners
+    if not names:
+        return
+    text = config[CONTROLLER_LISTENERS]
+    if any(name not in names for name in (split_list(text) if release >= (4, 2) else split_like_java(text)) if name):
+        yield f"{CONTROLLER_LISTENERS} has blanks or small letters"
+    for name in listeners:
+        if name not in names:
+            yield f"listeners has {name}, which is not in {CONTROLLER_LISTENERS}; pykraft does not open that listener"
+    for name in names if listeners else ():
+        if name not in listeners:
+            yield f"{CONTROLLER_LISTENERS} has {name}, which is not in listeners"
+    for name in dict.fromkeys([*names, *advertised]):
+        if name not in config.protocol_map:
+            yield f"{PROTOCOL_MAP} has no {name}; pykraft takes it for PLAINTEXT"
+    if any(address.host == "0.0.0.0" for address in advertised.values()):
+        yield "advertised.listeners has the host 0.0.0.0; pykraft advertises the name of this machine"
+
+
+def _inter_broker(config: KafkaConfig, release: Release) -> Iterator[str]:
+    name, named = config.inter_broker_listener_name, "inter.broker.listener.name"
+    protocol = config.protocol_map.get(name)
+    if named not in config:
+        protocol = SecurityProtocol[name]
+    elif "security.inter.broker.protocol" in config:
+        yield f"both {named} and security.inter.broker.protocol are set; pykraft takes the first"
+    elif protocol is None:
+        yield f"{PROTOCOL_MAP} has no {name}, the {named}; pykraft takes it for PLAINTEXT"
+    elif release >= (4, 1) and name in config.controller_listener_names:
+        yield f"{named} is a listener of the controller"
+    if protocol is not None and protocol.has_sasl:
+        enabled = config.names(config.key_for("sasl.enabled.mechanisms", name), "GSSAPI")
+        if config.get("sasl.mechanism.inter.broker.protocol", "GSSAPI") not in enabled:
+            yield "sasl.mechanism.inter.broker.protocol is not in sasl.enabled.mechanisms"

@@ -1,0 +1,114 @@
+"""Config providers, unknown values, synonyms and prefixes."""
+
+import pytest
+
+from pykraft.config.errors import ConfigError, UnknownValueError
+from pykraft.config.kafka_config import KafkaConfig
+from pykraft.config.listeners import SecurityProtocol
+from pykraft.config.providers import is_placeholder
+from tests.config.providers import PROVIDERS
+
+ENVIRONMENT = {"NAME": " rose ", "NESTED": "${env:NAME}", "LARGE": "x" * 1_000_000}
+
+
+@pytest.fixture
+def secrets(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "allowed").mkdir()
+    (tmp_path / "secrets").write_text("admin = tülip\nwith\\:colon=daisy\n", "utf-8")
+    (tmp_path / "allowed" / "password").write_text("lily\n")
+    (tmp_path / "allowed" / "link").symlink_to(tmp_path / "secrets")
+    return tmp_path
+
+
+@pytest.mark.parametrize(
+    ("written", "value"),
+    [
+        ('user="${file:secrets:admin}" other="${file:secrets:with:colon}";', 'user="tülip" other="daisy";'),
+        ("${dir:allowed:password}", "lily"),
+        ("${env:NAME}", "rose"),
+        ("${env:NESTED}", "${env:NAME}"),
+        ("${env:NAME", "${env:NAME"),
+        ("${NAME}", "${NAME}"),
+    ],
+)
+def test_providers(secrets, written, value):
+    assert KafkaConfig.of(PROVIDERS | {"key": written}, ENVIRONMENT)["key"] == value
+
+
+@pytest.mark.parametrize(
+    ("written", "more", "reason"),
+    [
+        ("${vault:a:b}", {}, "config.providers.vault.class is 'org.example.Vault'"),
+        ("${env:UNSET}", {}, "UNSET is not set"),
+        ("${env:path:NAME}", {}, "takes no path"),
+        ("${env:NAME}", {"config.providers": "file, env"}, "remove the blanks"),
+        ("${env:NAME}", {"config.providers.env.param.allowlist.pattern": "NAM"}, "does not match NAME"),
+        ("${env:NAME}", {"config.providers.env.param.allowlist.pattern": "("}, "not a regular expression"),
+        ("${env:LARGE}" * 20, {}, "more than 16 MiB"),
+        ("${file:absent:admin}", {}, "absent cannot be read"),
+        ("${file:secrets:absent}", {}, "secrets has no key absent"),
+        ("${dir:allowed:../secrets}", {}, "has no file ../secrets"),
+        ("${file:secrets:admin}", {"config.providers.file.param.allowed.paths": "allowed"}, "not the absolute path"),
+        ("${file:allowed/../secrets:admin}", {"config.providers.file.param.allowed.paths": "{}/allowed"}, "not allow"),
+        ("${file:allowed/link:admin}", {"config.providers.file.param.allowed.paths": "{}/allowed"}, "not allow"),
+    ],
+)
+def test_a_placeholder_that_stays_is_refused_only_where_it_is_read(secrets, written, more, reason):
+    more = {key: value.format(secrets) for key, value in more.items()}
+    config = KafkaConfig.of(PROVIDERS | more | {"key": f"tulip{written}", "other": "1"}, ENVIRONMENT)
+    assert (config["other"], "key" in config, config.is_set("key")) == ("1", True, True)
+    for holder in (config, config | {"more": "2"}, {"key": "default"} | config):
+        with pytest.raises(UnknownValueError, match=f"^key: .* cannot be resolved: .*{reason}") as raised:
+            holder.get("key", "default")
+        assert "tulip" not in str(raised.value)
+    assert (config | {"key": "known"})["key"] == "known"
+
+
+def test_a_provider_that_is_not_configured_leaves_the_text_with_a_warning(caplog):
+    assert KafkaConfig.of({"key": "${env:NAME}"}, ENVIRONMENT)["key"] == "${env:NAME}"
+    assert caplog.messages == ["key has a placeholder whose provider is not in config.providers: its text is the value"]
+
+
+def test_no_provider_of_another_machine_is_asked(secrets):
+    config = KafkaConfig.of_other_machine(PROVIDERS | {"a": "${file:secrets:admin}", "b": "${env:PATH}", "c": " 1"})
+    assert (set(config.unknown), config["c"]) == ({"a", "b"}, "1")
+
+
+@pytest.mark.parametrize("written", ["${env:NAME}", "A://:1,ssl.key.password=rose"])
+def test_errors_show_no_secret(written):
+    config = KafkaConfig.of(PROVIDERS | {"listeners": written}, ENVIRONMENT)
+    with pytest.raises(ConfigError, match=r"^listeners") as raised:
+        _ = config.listeners
+    assert "rose" not in f"{raised.value} {config!r}"
+
+
+def test_only_a_whole_placeholder_is_no_secret():
+    texts = ("${a:b} ", "${a:b:c}", "x${a:b}", "${a:b}${a:b}", "${ab}", "")
+    assert list(map(is_placeholder, texts)) == [True, True, False, False, False, False]
+
+
+def test_synonyms():
+    config = KafkaConfig.of({"broker.id": " +7", "log.dir": "a , b "})
+    assert (config.node_id, config.log_directories, config.metadata_log_directory) == (7, ("a", "b"), "a")
+    assert (config | {"log.dirs": "c"}).metadata_log_directory == "c"
+    assert (config | {"log.dirs": "c", "metadata.log.dir": "d "}).metadata_log_directory == "d"
+
+
+def test_the_most_specific_prefix_applies():
+    keys = ["listener.name.ctl.plain.key", "listener.name.ctl.key", "key"]
+    for at, key in enumerate(keys):
+        config = KafkaConfig.of(dict.fromkeys([*keys[at:], "listener.name.CTL.key", "listener.name.other.key"], ""))
+        assert config.key_for("key", "CTL", "PLAIN") == key
+
+
+def test_listeners():
+    config = KafkaConfig.of({
+        "process.roles": "broker", "controller.listener.names": "CTL", "listeners": "a://:1 , b://[::1]:2,",
+        "controller.quorum.voters": "1@CTL://[::1]:3", "controller.quorum.bootstrap.servers": "1@host:4",
+    })  # fmt: skip
+    assert config.listeners == {"A": ("", 1), "B": ("::1", 2)}
+    assert (config.voters, config.bootstrap_servers) == (((1, "::1", 3),), (("host", 4),))
+    assert config.protocol_map["CTL"] is SecurityProtocol.PLAINTEXT
+    assert "CTL" not in (config | {"listeners": "ssl://:1"}).protocol_map
+    assert (config | {"listener.security.protocol.map": "ctl : ssl"}).protocol_map == {"CTL": SecurityProtocol.SSL}
