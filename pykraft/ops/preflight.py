@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Mapping
-from enum import StrEnum
 from typing import Final
 
 import msgspec
@@ -17,6 +16,10 @@ import msgspec
 from pykraft.migration.client_entities import SCRAM_CODES
 from pykraft.migration.preconditions import ASSIGN_TOPIC_IDS, some
 from pykraft.migration.zk_contents import is_password_config
+from pykraft.ops.findings import Finding as Finding
+from pykraft.ops.findings import Severity as Severity
+from pykraft.ops.findings import blocker as blocker
+from pykraft.ops.findings import warning as warning
 from pykraft.protocol.uuids import ZERO_UUID, uuid_from_text
 from pykraft.security.zookeeper import IN_PLAINTEXT, ZooKeeperSecurity
 from pykraft.zookeeper import paths
@@ -44,21 +47,6 @@ _BROKEN_MAX: Final = 50
 """Broken znodes that are reported one by one; the others are counted."""
 
 
-class Severity(StrEnum):
-    BLOCKER = "blocker"
-    WARNING = "warning"
-
-
-class Finding(msgspec.Struct, frozen=True):
-    """One precondition that does not hold. `code` is stable, for machines; `subject` a znode, a file or a broker."""
-
-    code: str
-    severity: Severity
-    subject: str
-    problem: str
-    remedy: str
-
-
 class Survey(msgspec.Struct, frozen=True, kw_only=True):
     """The contents of ZooKeeper. `refused` has the znodes that could not be read, `acls` the ACLs of the existing
     WRITTEN_PATHS, and `security` the credentials of the reader."""
@@ -81,14 +69,6 @@ class SurveyedCluster(msgspec.Struct, kw_only=True):
     replicas: dict[str, int] = {}
     min_isr: dict[str, int] = {}
     is_migrated: bool = False
-
-
-def blocker(code: str, subject: str, problem: str, remedy: str) -> Finding:
-    return Finding(code, Severity.BLOCKER, subject, problem, remedy)
-
-
-def warning(code: str, subject: str, problem: str, remedy: str) -> Finding:
-    return Finding(code, Severity.WARNING, subject, problem, remedy)
 
 
 def check_zookeeper(survey: Survey) -> tuple[list[Finding], SurveyedCluster]:
@@ -160,7 +140,7 @@ def _access(survey: Survey) -> Iterator[Finding]:
     if closed:
         yield blocker(
             "zookeeper-acl",
-            some(sorted(closed)),
+            sorted(closed),
             "can be changed only by an authenticated ZooKeeper client",
             "give the brokers' java.security.auth.login.config and zookeeper.set.acl to the controllers, and to this"
             " check with --zk-tls-config-file; or remove the ACLs for the migration"
@@ -284,14 +264,14 @@ def _topics(values: Mapping[str, object], brokers: Mapping[int, BrokerRegistrati
     if stateless:
         yield blocker(
             "partition-without-state",
-            some(stateless),
+            stateless,
             "has no partition state znode: the partition never had a leader",
             "check that the ZooKeeper-mode controller is running and creates the state, or delete the topic",
         )
     if leaderless:
         yield warning(
             "partition-offline",
-            some(leaderless),
+            leaderless,
             "has no leader",
             "start the brokers in its ISR; the migration does not change its state",
         )
@@ -302,7 +282,7 @@ def _topic_ids(topics: Mapping[str, TopicAssignment]) -> Iterator[Finding]:
     if without:
         yield blocker(
             "topic-without-id",
-            some(without),
+            without,
             "has no topic_id in ZooKeeper",
             ASSIGN_TOPIC_IDS,
         )
@@ -311,7 +291,7 @@ def _topic_ids(topics: Mapping[str, TopicAssignment]) -> Iterator[Finding]:
     if wrong:
         yield blocker(
             "topic-id-broken",
-            some(wrong),
+            wrong,
             "has a topic_id that is not a UUID",
             "restore the topic's znode from a backup",
         )
@@ -320,7 +300,7 @@ def _topic_ids(topics: Mapping[str, TopicAssignment]) -> Iterator[Finding]:
             names = sorted(name for name, held in ids.items() if held == topic_id)
             yield blocker(
                 "topic-id-twice",
-                some(names),
+                names,
                 f"have the same topic_id {topic_id}",
                 "delete all but one of these topics",
             )
@@ -330,7 +310,7 @@ def _reassignments(values: Mapping[str, object], moving: list[str]) -> Iterator[
     if moving or paths.REASSIGN_PARTITIONS in values:
         yield blocker(
             "reassignment",
-            some(moving) or paths.REASSIGN_PARTITIONS,
+            moving or paths.REASSIGN_PARTITIONS,
             "is being reassigned",
             "wait until `kafka-reassign-partitions --list` is empty, or cancel the reassignments",
         )
@@ -341,7 +321,7 @@ def _deletions(tree: TreeDump) -> Iterator[Finding]:
     if deleted:
         yield warning(
             "pending-deletion",
-            some(deleted),
+            deleted,
             "is marked for deletion and still exists; the migration skips the topic and"
             " removes it from ZooKeeper, but its replicas on brokers that are down stay on their disks",
             "start the brokers that have its replicas and wait until the topic is deleted",

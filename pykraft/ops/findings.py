@@ -1,0 +1,107 @@
+"""Findings of the checks before and during a migration, their ids, and the ids that an operator has accepted. Pure."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterable, Sequence
+from enum import StrEnum
+from typing import Final
+from urllib.parse import quote
+
+import msgspec
+
+from pykraft.migration.preconditions import some
+
+ID_NAMES_MAX: Final = 3
+"""Names that an id spells out. An id of more names has the first name, the count of the others, and a hash of all."""
+_ID_HASH_CHARS: Final = 8
+_UNESCAPED: Final = "/:@="
+
+
+class Severity(StrEnum):
+    BLOCKER = "blocker"
+    WARNING = "warning"
+    ACCEPTED = "accepted"
+
+
+class Finding(msgspec.Struct, frozen=True):
+    """A precondition that does not hold. `code` names the check, `subject` a znode, a file or a broker. `id` is the
+    same in every run that finds the same thing, and accepts the finding in a plan."""
+
+    code: str
+    severity: Severity
+    subject: str
+    problem: str
+    remedy: str
+    id: str
+
+    def __str__(self) -> str:
+        head = f"{self.severity.upper()} {self.code}: {self.subject} {self.problem}"
+        return f"{head}\n    {self.remedy}\n    id: {self.id}"
+
+
+def finding_id(code: str, *names: str) -> str:
+    """Return `code:name,name`. The id needs no quoting in TOML or a shell, and changes with the set of names, so an
+    accepted id never covers a topic or znode that the operator has not seen."""
+    words = [quote(name.replace(" ", "-"), safe=_UNESCAPED, errors="backslashreplace") for name in sorted(set(names))]
+    if len(words) > ID_NAMES_MAX:
+        digest = hashlib.sha256(",".join(words).encode()).hexdigest()[:_ID_HASH_CHARS]
+        return f"{code}:{words[0]}+{len(words) - 1}.{digest}"
+    return f"{code}:{','.join(words)}" if words else code
+
+
+def blocker(code: str, subject: str | Sequence[str], problem: str, remedy: str, *, about: str = "") -> Finding:
+    """Return a finding that prevents a migration. `subject` is one name or several. `about`, such as the key of a
+    setting, tells apart the ids of findings with the same code and subject."""
+    return _finding(Severity.BLOCKER, code, subject, problem, remedy, about)
+
+
+def warning(code: str, subject: str | Sequence[str], problem: str, remedy: str, *, about: str = "") -> Finding:
+    """Return a finding that the operator should check. The arguments are those of `blocker`."""
+    return _finding(Severity.WARNING, code, subject, problem, remedy, about)
+
+
+def _finding(
+    severity: Severity, code: str, subject: str | Sequence[str], problem: str, remedy: str, about: str
+) -> Finding:
+    names = [subject] if isinstance(subject, str) else list(subject)
+    id_ = finding_id(code, *names)
+    return Finding(code, severity, some(names), problem, remedy, finding_id(id_, about) if about else id_)
+
+
+def blockers(findings: Iterable[Finding]) -> list[Finding]:
+    """Return the findings that prevent a migration."""
+    return [finding for finding in findings if finding.severity is Severity.BLOCKER]
+
+
+class Acceptances:
+    """The ids that an operator has judged harmless. Remembers which of them have matched."""
+
+    def __init__(self, ids: Iterable[str] = ()) -> None:
+        self._has_matched = dict.fromkeys(ids, False)
+
+    def accepts(self, id_: str) -> bool:
+        """Whether the operator has accepted this id."""
+        if id_ in self._has_matched:
+            self._has_matched[id_] = True
+        return id_ in self._has_matched
+
+    def apply(self, findings: Iterable[Finding]) -> list[Finding]:
+        """Return the findings, the accepted ones with the severity ACCEPTED."""
+        return [
+            msgspec.structs.replace(finding, severity=Severity.ACCEPTED) if self.accepts(finding.id) else finding
+            for finding in findings
+        ]
+
+    def unmatched(self) -> list[Finding]:
+        """Return a warning for each accepted id that has matched nothing so far."""
+        return [
+            warning(
+                "unmatched-accept",
+                id_,
+                "is accepted, but no finding has this id",
+                "check its spelling, or remove it if the cause is gone",
+            )
+            for id_, has_matched in self._has_matched.items()
+            if not has_matched
+        ]
