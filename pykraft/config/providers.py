@@ -10,7 +10,6 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Callable, Iterator, Mapping
-from functools import cache
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -22,6 +21,8 @@ from pykraft.user_files import MIB, UserFileError, read_bytes
 PROVIDERS: Final = "config.providers"
 PROVIDED_CHARACTERS_MAX: Final = 16 * MIB
 """The limit on all that providers put into one configuration."""
+PROVIDER_FILES_MAX: Final = 100
+"""The limit on the files that FileConfigProvider reads for one configuration."""
 
 _PACKAGE: Final = "org.apache.kafka.common.config.provider."
 FILE_PROVIDER: Final = f"{_PACKAGE}FileConfigProvider"
@@ -64,7 +65,8 @@ class Providers:
         self._written, self._environment = written, environment
         self.names = frozenset(split_list(written.get(PROVIDERS, "")))
         self._exact_names = frozenset(split_like_java(written.get(PROVIDERS, "")))
-        self._read = cache(lambda path: Properties.read(path, "utf-8"))
+        self._files: dict[Path, Properties | str] = {}
+        """The settings of each file, or why it cannot be read."""
         self._characters = 0
 
     def resolve(self, value: str) -> str:
@@ -103,10 +105,20 @@ class Providers:
         return value
 
     def _from_file(self, found: Placeholder) -> str:
-        value = self._read(self._allowed_path(found)).get(found.key)
-        if value is None:
+        path = self._allowed_path(found)
+        if path not in self._files:
+            if len(self._files) >= PROVIDER_FILES_MAX:
+                raise ConfigError(f"the placeholders name more than {PROVIDER_FILES_MAX} files, the limit")
+            try:
+                self._files[path] = Properties.read(path, "utf-8")
+            except (ConfigError, UserFileError) as error:
+                self._files[path] = str(error)
+        file = self._files[path]
+        if isinstance(file, str):
+            raise ConfigError(file)
+        if found.key not in file:
             raise ConfigError(f"{found.path} has no key {found.key}")
-        return value
+        return file[found.key]
 
     def _from_directory(self, found: Placeholder) -> str:
         path = self._allowed_path(found) / found.key

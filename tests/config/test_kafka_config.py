@@ -65,6 +65,11 @@ def test_a_placeholder_that_stays_is_refused_only_where_it_is_read(secrets, writ
     assert (config | {"key": "known"})["key"] == "known"
 
 
+def test_the_number_of_files_is_limited(secrets):
+    config = KafkaConfig.of(PROVIDERS | {str(number): f"${{file:{number}:key}}" for number in range(101)})
+    assert ["more than 100 files" in config.unknown[key] for key in ("99", "100")] == [False, True]
+
+
 def test_a_provider_that_is_not_configured_leaves_the_text_with_a_warning(caplog):
     assert KafkaConfig.of({"key": "${env:NAME}"}, ENVIRONMENT)["key"] == "${env:NAME}"
     assert caplog.messages == ["key has a placeholder whose provider is not in config.providers: its text is the value"]
