@@ -1,1 +1,1 @@
-"""Who is on the other side of a connection: TLS and the logins of SASL, by Kafka's settings."""
+"""Authentication of both sides of a connection with TLS and SASL, configured by Kafka's settings."""

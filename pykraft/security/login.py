@@ -6,22 +6,29 @@ Source: clients/.../security/authenticator/SaslServerAuthenticator.java (KIP-43,
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import TypeAlias
+from typing import NamedTuple, TypeAlias
 
 from pykraft.security.sasl import Identity, LoginError, SaslServer
 
-Mechanisms: TypeAlias = Mapping[str, Callable[[], SaslServer]]
-"""What makes a new login, by the name of its mechanism."""
+
+class Mechanism(NamedTuple):
+    """An enabled mechanism: the factory of its servers, and its `connections.max.reauth.ms`."""
+
+    new_server: Callable[[], SaslServer]
+    session_ms_max: int
+
+
+Mechanisms: TypeAlias = Mapping[str, Mechanism]
 
 
 class Login:
     """The login of one connection.
 
-    With `session_ms_max` above 0 the peer has to log in again within this time (`connections.max.reauth.ms`), and
-    before a token expires. It has to be as the same principal then, and by the same mechanism.
+    The peer has to re-authenticate before its token expires, and within its mechanism's `session_ms_max` if that is
+    above 0. The principal and the mechanism must stay the same.
     """
 
-    def __init__(self, mechanisms: Mechanisms, session_ms_max: int = 0) -> None:
+    def __init__(self, mechanisms: Mechanisms) -> None:
         self.mechanisms = mechanisms
         self.identity: Identity | None = None
         """Who has logged in; None until then."""
@@ -31,7 +38,6 @@ class Login:
         """How long the login that has just ended holds; 0 for ever, or while it goes on."""
         self.failure: str | None = None
         """Why the login failed: nothing more is answered."""
-        self._session_ms_max = session_ms_max
         self._mechanism = ""
         self._server: SaslServer | None = None
 
@@ -50,7 +56,7 @@ class Login:
         elif self.identity is not None and mechanism != self._mechanism:
             self.failure = f"re-authentication cannot change the mechanism from {self._mechanism} to {mechanism}"
         else:
-            self._mechanism, self._server = mechanism, self.mechanisms[mechanism]()
+            self._mechanism, self._server = mechanism, self.mechanisms[mechanism].new_server()
         return self.failure is None
 
     def answer(self, message: bytes, now_ms: int) -> bytes | None:
@@ -74,8 +80,8 @@ class Login:
                 f"re-authentication cannot change the principal from {self.identity.principal} to {identity.principal}"
             )
         ends_ms = [] if identity.expires_ms is None else [identity.expires_ms]
-        if self._session_ms_max > 0:
-            ends_ms.append(now_ms + self._session_ms_max)
+        if (session_ms_max := self.mechanisms[self._mechanism].session_ms_max) > 0:
+            ends_ms.append(now_ms + session_ms_max)
         self.identity, self._server = identity, None
         self.expires_ms = min(ends_ms, default=None)
         if self.expires_ms is not None:

@@ -10,16 +10,18 @@ import re
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, TypeAlias
 
+from pykraft.security.der import split_der
+from pykraft.security.java_regex import JavaRegexError, compile_java, find_all
 from pykraft.security.settings import ANONYMOUS, HandshakeError, SecurityError
 
 if TYPE_CHECKING:
     from cryptography.x509 import Name, NameAttribute
 
-KEY: Final = "ssl.principal.mapping.rules"
+RULES_KEY: Final = "ssl.principal.mapping.rules"
 
 _PART: Final = r"(?:\\.|[^\\/])*"
-_RULE: Final = re.compile(rf"\s*(?:(DEFAULT)|RULE:({_PART})/({_PART})/([LU]?))?\s*(?:,|$)")
-_GROUP_OR_ESCAPED: Final = re.compile(r"\$(\d+)|\\(.)", re.DOTALL)
+_RULE: Final = re.compile(rf"\s*(?:(DEFAULT)|RULE:({_PART})/({_PART})/([LU]?))?\s*(?:,|\Z)", re.ASCII)
+_PIECE: Final = re.compile(r"\$([0-9]{1,9})|\$\{([a-zA-Z0-9]+)\}|\\(.)|([^$\\]+)|.", re.DOTALL)
 _NAMED: Final = {
     "2.5.4.3": "CN", "2.5.4.6": "C", "2.5.4.7": "L", "2.5.4.8": "ST", "2.5.4.9": "STREET", "2.5.4.10": "O",
     "2.5.4.11": "OU", "0.9.2342.19200300.100.1.1": "UID", "0.9.2342.19200300.100.1.25": "DC",
@@ -39,9 +41,8 @@ def principal_rules(text: str) -> list[Rule]:
         found = _RULE.match(text, position)
         if found is None:
             raise SecurityError(
-                f"{KEY}={text}: {text[position:]!r} is not a rule; write DEFAULT or RULE:pattern/replacement/, with L"
-                " or U"
-                " at the end for lower or upper case"
+                f"{RULES_KEY}={text}: {text[position:]!r} is not a rule; write DEFAULT or RULE:pattern/replacement/,"
+                " with L or U at the end for lower or upper case"
             )
         position = found.end()
         default, pattern, replacement, letters = found.groups()
@@ -54,30 +55,59 @@ def principal_rules(text: str) -> list[Rule]:
 
 def _rule(text: str, pattern: str, replacement: str, letters: str) -> Rule:
     try:
-        compiled = re.compile(pattern)
-    except re.error as error:
-        raise SecurityError(f"{KEY}={text}: {pattern!r} is not a regular expression: {error}") from None
-
-    if not compiled.groups and any(piece[1] for piece in _GROUP_OR_ESCAPED.finditer(replacement)):
-        raise SecurityError(f"{KEY}={text}: {replacement!r} names a group, and {pattern!r} has none: use (…) there")
-
-    def expand(found: re.Match[str]) -> str:
-        def part(piece: re.Match[str]) -> str:
-            if piece[1] is None:
-                return piece[2]
-            # Only as many digits belong to the number as there are groups; what names none stands for itself.
-            digits = next((n for n in range(len(piece[1]), 0, -1) if int(piece[1][:n]) <= compiled.groups), 0)
-            return (found[int(piece[1][:digits])] or "") + piece[1][digits:] if digits else piece[0]
-
-        return _GROUP_OR_ESCAPED.sub(part, replacement)
+        compiled = compile_java(pattern)
+    except JavaRegexError as error:
+        raise SecurityError(
+            f"{RULES_KEY}={text}: {pattern!r} is not a regular expression that pykraft can apply as Java does: {error}"
+        ) from None
+    try:
+        pieces = _pieces(_escape_missing_groups(replacement, compiled.groups), compiled)
+    except JavaRegexError as error:
+        raise SecurityError(f"{RULES_KEY}={text}: the replacement {replacement!r} {error}") from None
 
     def apply(name: str) -> str | None:
         if compiled.fullmatch(name) is None:
             return None
-        name = compiled.sub(expand, name)
-        return name.lower() if letters == "L" else name.upper() if letters == "U" else name
+        result, done = "", 0
+        for found in find_all(compiled, name):
+            result += name[done : found.start()]
+            result += "".join(each if isinstance(each, str) else found[each] or "" for each in pieces)
+            done = found.end()
+        result += name[done:]
+        return result.lower() if letters == "L" else result.upper() if letters == "U" else result
 
     return apply
+
+
+def _escape_missing_groups(replacement: str, groups: int) -> str:
+    """Make `$4` stand for itself where the pattern has fewer groups.
+
+    Like Kafka, this does not shift positions after an insertion, so a second such reference is usually rejected.
+    """
+    escaped = replacement
+    for found in re.finditer(r"\$([1-9])", replacement) if groups else ():
+        if int(found[1]) > groups:
+            escaped = f"{escaped[: found.start()]}\\{escaped[found.start() :]}"
+    return escaped
+
+
+def _pieces(replacement: str, pattern: re.Pattern[str]) -> list[str | int]:
+    """Split a replacement into texts and group numbers, as Java's Matcher does. Raises JavaRegexError."""
+    pieces: list[str | int] = []
+    for found in _PIECE.finditer(replacement):
+        digits, name, escaped, plain = found.groups()
+        if digits and int(digits[0]) <= pattern.groups:
+            size = 1  # A digit belongs to the number only while such a group exists.
+            while size < len(digits) and int(digits[: size + 1]) <= pattern.groups:
+                size += 1
+            pieces += int(digits[:size]), digits[size:]
+        elif name in pattern.groupindex:
+            pieces.append(pattern.groupindex[name])
+        elif escaped or plain:
+            pieces.append(escaped or plain)
+        else:
+            raise JavaRegexError(rf"has {found[0]}, which names no group of the pattern: add (…) there, or write \$")
+    return pieces
 
 
 def principal_of(certificate: bytes | None, rules: list[Rule]) -> str:
@@ -91,7 +121,9 @@ def principal_of(certificate: bytes | None, rules: list[Rule]) -> str:
         principal = rule(name)
         if principal is not None:
             return f"User:{principal}"
-    raise HandshakeError(f"no rule of {KEY} applies to the client's certificate, {name}: add one, such as DEFAULT")
+    raise HandshakeError(
+        f"no rule of {RULES_KEY} applies to the client's certificate, {name}: add one, such as DEFAULT"
+    )
 
 
 def distinguished_name(name: Name) -> str:
@@ -114,10 +146,5 @@ def _encoded_value(attribute: NameAttribute[str | bytes]) -> bytes:
 
     data = Name([attribute]).public_bytes()
     for _ in range(3):  # Name, RelativeDistinguishedName, AttributeTypeAndValue (RFC 5280)
-        data = data[_header_size(data) :]
-    return data[2 + data[1] :]
-
-
-def _header_size(data: bytes) -> int:
-    """Of type and length before a value in DER."""
-    return 2 + (data[1] & 0x7F if data[1] & 0x80 else 0)
+        data = split_der(data)[0]
+    return split_der(data)[1]

@@ -6,13 +6,16 @@ Source: clients/.../security/plain/internals/PlainSaslServer.java, RFC 4616.
 from __future__ import annotations
 
 import hmac
-from collections.abc import Mapping
+from collections.abc import Generator, Mapping
 from typing import Final, NamedTuple, Protocol, TypeAlias
 
 from pykraft.errors import PykraftError
 
-TOKEN_EXTENSION: Final = "tokenauth=true"
-"""What a peer adds to its first message of SCRAM that logs in with a delegation token."""
+SASL_NAME: Final = r"(?:[\x01-\x2b\x2d-\x3c\x3e-\x7f]|=2C|=3D)+"
+"""The pattern of a name in the messages of SCRAM and OAUTHBEARER: ASCII, with ',' and '=' escaped."""
+
+Messages: TypeAlias = Generator[bytes, bytes, None]
+"""A client's authentication: yields each message and receives the response. Raises HandshakeError for a wrong one."""
 
 
 class LoginError(PykraftError):
@@ -70,10 +73,12 @@ class PlainServer:
             authorization, name, password = message.decode().split("\0")
         except ValueError:
             raise LoginError("the client's message is not valid PLAIN") from None
+        if not name or not password:
+            raise LoginError("the client's user name or password is empty")
         expected = self._passwords.get(name)
         if expected is None:
             raise LoginError(f"there is no user {name}: add user_{name} to the listener's sasl.jaas.config")
-        if not hmac.compare_digest(expected.encode(), password.encode()):
+        if not hmac.compare_digest(expected.encode(errors="replace"), password.encode()):
             raise LoginError(f"the password of {name} does not match the listener's sasl.jaas.config")
         if authorization not in ("", name):
             raise LoginError(f"{name} asks to be {authorization}: the authorization id must equal the user name")

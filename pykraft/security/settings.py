@@ -2,38 +2,31 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from enum import IntEnum
+from pathlib import Path
 from typing import Final
 
 import msgspec
+from msgspec.structs import replace
 
+from pykraft.config.kafka_config import KafkaConfig, listener_prefix
+from pykraft.config.listeners import SecurityProtocol as SecurityProtocol
 from pykraft.errors import PykraftError
+from pykraft.user_files import MIB, UserFileError, read_bytes
 
 ANONYMOUS: Final = "User:ANONYMOUS"
 """The principal of a peer that proves no name."""
 
 LOGIN_FILE: Final = "java.security.auth.login.config"
 JVM_PROPERTIES: Final = (LOGIN_FILE, "zookeeper.sasl.client", "zookeeper.sasl.clientconfig")
-"""How a client of ZooKeeper logs in. Kafka takes them as properties of its JVM, in KAFKA_OPTS; here they are settings.
-The first one names a JAAS file."""
+"""Kafka takes these as properties of its JVM, in KAFKA_OPTS; here they are settings. The first names a JAAS file."""
 
+FILE_BYTES_MAX: Final = 4 * MIB
+"""The limit for a key store, a JAAS file or a JSON Web Key Set."""
 
-class SecurityProtocol(IntEnum):
-    """What connections to a listener begin with. Source: clients/.../security/auth/SecurityProtocol.java."""
-
-    PLAINTEXT = 0
-    SSL = 1
-    SASL_PLAINTEXT = 2
-    SASL_SSL = 3
-
-    @property
-    def has_tls(self) -> bool:
-        return self in (SecurityProtocol.SSL, SecurityProtocol.SASL_SSL)
-
-    @property
-    def has_sasl(self) -> bool:
-        return self in (SecurityProtocol.SASL_PLAINTEXT, SecurityProtocol.SASL_SSL)
+_PER_MECHANISM_ONLY: Final = (
+    "sasl.jaas.config", "sasl.server.callback.handler.class", "sasl.login.callback.handler.class", "sasl.login.class",
+)  # fmt: skip
+"""For a listener, Kafka reads these only with the prefixes of both listener and mechanism."""
 
 
 class SecurityError(PykraftError):
@@ -46,29 +39,51 @@ class HandshakeError(ConnectionError):
 
 
 class SecuritySettings(msgspec.Struct, frozen=True):
-    """The values of `ssl.*` and `sasl.*` for one listener, whose own come first: `listener.name.<name>.<key>`.
+    """A view of a configuration for one listener and SASL mechanism, or for a client if `listener` is empty.
 
-    Source: AbstractConfig.valuesWithPrefixOverride.
+    The methods take the plain name of a setting, and read or name the key that applies. `prefix` precedes every key,
+    as `zookeeper.` does. They raise ConfigError for a value that is unknown or of the wrong type.
     """
 
-    properties: Mapping[str, str]
-    listener: str
+    config: KafkaConfig
+    listener: str = ""
+    mechanism: str = ""
+    prefix: str = ""
 
-    def get(self, key: str, default: str = "") -> str:
-        """The text of a key."""
-        own = self.properties.get(self._own_key(key))
-        return (self.properties.get(key, default) if own is None else own).strip()
+    def of_mechanism(self, mechanism: str) -> SecuritySettings:
+        return replace(self, mechanism=mechanism)
 
-    def own(self, key: str) -> str:
-        """The text that only this listener has for a key."""
-        return self.properties.get(self._own_key(key), "").strip()
+    def key(self, name: str) -> str:
+        """Return the key that applies, or the one to add."""
+        if not self.listener:
+            return self.prefix + name
+        if self.mechanism and name in _PER_MECHANISM_ONLY:
+            return f"{listener_prefix(self.listener)}{self.mechanism.lower()}.{name}"
+        return self.config.key_for(name, self.listener, self.mechanism)
 
-    def _own_key(self, key: str) -> str:
-        return f"listener.name.{self.listener.lower()}.{key}"
+    def get(self, name: str, default: str = "") -> str:
+        return self.config.get(self.key(name), default)
 
-    def names(self, key: str) -> tuple[str, ...]:
-        """The values of a list."""
-        return tuple(name.strip() for name in self.get(key).split(",") if name.strip())
+    def is_set(self, name: str) -> bool:
+        return self.config.is_set(self.key(name))
 
-    def __repr__(self) -> str:
-        return f"SecuritySettings({self.listener})"  # The values are secrets.
+    def names(self, name: str, default: str = "") -> tuple[str, ...]:
+        return self.config.names(self.key(name), default)
+
+    def boolean(self, name: str, *, default: bool = False) -> bool:
+        return self.config.boolean(self.key(name), default=default)
+
+    def integer(self, name: str, default: int) -> int:
+        return self.config.integer(self.key(name), default)
+
+    def shown(self, name: str) -> str:
+        """Return `key=value` for a message. Not for secrets."""
+        return self.config.shown(self.key(name))
+
+    def read_file(self, name: str) -> bytes:
+        """Read the file whose path is the value of a setting. Raises SecurityError."""
+        location = self.get(name)
+        try:
+            return read_bytes(Path(location), FILE_BYTES_MAX)
+        except UserFileError as error:  # The path may come from a provider, so the message has the placeholder.
+            raise SecurityError(self.shown(name) + str(error).removeprefix(str(Path(location)))) from None

@@ -1,74 +1,22 @@
-"""TLS as Kafka's settings want it: contexts of Python's ssl module, and handshakes over trio's streams.
-
-Source: clients/.../security/ssl/DefaultSslEngineFactory.java.
-"""
+"""TLS handshakes over trio's streams, with the cause of each failure in an operator's words."""
 
 from __future__ import annotations
 
 import socket
 import ssl
-from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any, Final, TypeAlias, cast
 
 import trio
 
-from pykraft.errors import require_extra
-from pykraft.security.key_stores import load_own_certificate, load_trusted_certificates
-from pykraft.security.settings import HandshakeError, SecurityError, SecurityProtocol, SecuritySettings
+from pykraft.security.settings import HandshakeError
 
 HANDSHAKE_S_MAX: Final = 10.0
 """How long a peer may take for its handshake."""
 TLS_HANDSHAKE: Final = 22
 """The first byte of a connection with TLS (RFC 8446, ContentType)."""
 
-_VERSIONS: Final[Mapping[str, ssl.TLSVersion]] = {"TLSv1.2": ssl.TLSVersion.TLSv1_2, "TLSv1.3": ssl.TLSVersion.TLSv1_3}
-_CLIENT_AUTH: Final = {"none": ssl.CERT_NONE, "requested": ssl.CERT_OPTIONAL, "required": ssl.CERT_REQUIRED}
-_REFUSED: Final = ("ssl.cipher.suites", "ssl.engine.factory.class", "ssl.provider")
-"""Keys that choose parts of Java."""
-
-
 TlsStream: TypeAlias = "trio.SSLStream[trio.SocketStream]"
-
-
-def client_context(settings: SecuritySettings) -> ssl.SSLContext:
-    """The context of connections to others. Raises SecurityError."""
-    context = _context(ssl.PROTOCOL_TLS_CLIENT, settings)
-    context.check_hostname = settings.get("ssl.endpoint.identification.algorithm", "https").lower() == "https"
-    load_trusted_certificates(context, settings)
-    if settings.get("ssl.keystore.location") or settings.get("ssl.keystore.key"):
-        load_own_certificate(context, settings)
-    return context
-
-
-def server_context(settings: SecuritySettings, protocol: SecurityProtocol) -> ssl.SSLContext:
-    """The context of a listener with this protocol. Raises SecurityError."""
-    context = _context(ssl.PROTOCOL_TLS_SERVER, settings)
-    load_own_certificate(context, settings)
-    # With SASL the login says who the client is, so only a listener's own setting asks for a certificate too (KIP-684).
-    client_auth = (settings.own if protocol.has_sasl else settings.get)("ssl.client.auth").lower() or "none"
-    if client_auth not in _CLIENT_AUTH:
-        raise SecurityError(f"ssl.client.auth={client_auth}: use one of {', '.join(_CLIENT_AUTH)}")
-    context.verify_mode = _CLIENT_AUTH[client_auth]
-    if context.verify_mode is not ssl.CERT_NONE:
-        require_extra("cryptography", "tls", f"ssl.client.auth={client_auth}")
-        load_trusted_certificates(context, settings)
-    return context
-
-
-def _context(protocol: int, settings: SecuritySettings) -> ssl.SSLContext:
-    for key in _REFUSED:
-        if settings.get(key):
-            raise SecurityError(f"{key}={settings.get(key)} is for Java's TLS, pykraft uses OpenSSL: remove the key")
-    context = ssl.SSLContext(protocol)
-    names = settings.names("ssl.enabled.protocols") or tuple(_VERSIONS)
-    if unknown := [name for name in names if name not in _VERSIONS]:
-        raise SecurityError(
-            f"ssl.enabled.protocols={','.join(names)}: {unknown[0]} is not one of {', '.join(_VERSIONS)}"
-        )
-    versions = [_VERSIONS[name] for name in names]
-    context.minimum_version, context.maximum_version = min(versions), max(versions)
-    return context
 
 
 async def accept_tls(stream: trio.SocketStream, context: ssl.SSLContext) -> TlsStream:
@@ -141,7 +89,10 @@ def _cause(error: BaseException | None) -> str:
     if reason == "PEER_DID_NOT_RETURN_A_CERTIFICATE":
         return "the client has no certificate, and ssl.client.auth is required: give the client a keystore"
     if reason in ("UNSUPPORTED_PROTOCOL", "NO_SHARED_CIPHER", "TLSV1_ALERT_PROTOCOL_VERSION"):
-        return f"the two sides have no TLS version in common ({reason}): see ssl.enabled.protocols"
+        return (
+            f"the two sides have no TLS version or cipher suite in common ({reason}): see ssl.enabled.protocols and"
+            " ssl.cipher.suites"
+        )
     if "ALERT" in reason:
         return (
             f"the peer rejected pykraft's certificate ({reason}): check that its truststore has the CA, that the"

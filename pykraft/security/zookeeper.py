@@ -8,19 +8,20 @@ from __future__ import annotations
 
 import ssl
 from collections.abc import Mapping
-from pathlib import Path, PurePath
+from pathlib import PurePath
 from typing import Final, NamedTuple
 
+from msgspec.structs import replace
+
+from pykraft.config.kafka_config import KafkaConfig
 from pykraft.errors import require_extra
-from pykraft.security.jaas import parse_section
+from pykraft.security.login_contexts import file_context
 from pykraft.security.settings import LOGIN_FILE, SecurityError, SecuritySettings
-from pykraft.security.tls import client_context
+from pykraft.security.tls_contexts import client_context
 
 PREFIX: Final = "zookeeper."
-DIGEST_MODULE: Final = "org.apache.zookeeper.server.auth.DigestLoginModule"
 _TYPES: Final = {".pem": "PEM", ".p12": "PKCS12"}
 """What ZooKeeper takes a store for whose type is not given."""
-_REFUSED: Final = ("ssl.crl.enable", "ssl.ocsp.enable")
 
 
 class ZooKeeperLogin(NamedTuple):
@@ -48,15 +49,14 @@ class ZooKeeperSecurity(NamedTuple):
 
         With `zookeeper.set.acl` ZooKeeper has to know who writes, as only they may change what they have written.
         """
-        own = {key.removeprefix(PREFIX): value.strip() for key, value in properties.items() if key.startswith(PREFIX)}
-        tls, has_certificate = _context(own), bool(own.get("ssl.keystore.location"))
-        login, sets_acl = _login(properties.get(LOGIN_FILE, "").strip(), own), own.get("set.acl", "").lower() == "true"
+        settings = SecuritySettings(KafkaConfig.of(properties), prefix=PREFIX)
+        tls, has_certificate = _context(settings), settings.is_set("ssl.keystore.location")
+        login, sets_acl = _login(settings), settings.boolean("set.acl")
         security = cls(tls, tls is not None and has_certificate, login, sets_acl)
         if sets_acl and not security.has_certificate and security.login is None:
             raise SecurityError(
                 f"{PREFIX}set.acl=true needs authentication to ZooKeeper: set {LOGIN_FILE} to the JAAS file that the"
-                " brokers"
-                f" have in KAFKA_OPTS, or give a certificate with {PREFIX}ssl.keystore.location"
+                f" brokers have in KAFKA_OPTS, or give a certificate with {PREFIX}ssl.keystore.location"
             )
         return security
 
@@ -71,39 +71,38 @@ IN_PLAINTEXT: Final = ZooKeeperSecurity()
 """Neither TLS nor a login."""
 
 
-def _context(own: dict[str, str]) -> ssl.SSLContext | None:
-    if own.get("ssl.client.enable", "").lower() != "true":
+def _context(settings: SecuritySettings) -> ssl.SSLContext | None:
+    if not settings.boolean("ssl.client.enable"):
         return None
-    for key in _REFUSED:
-        if own.get(key, "").lower() == "true":
+    for name in ("ssl.crl.enable", "ssl.ocsp.enable"):
+        if settings.boolean(name):
             raise SecurityError(
-                f"{PREFIX}{key}=true: pykraft does not check certificate revocation; remove the setting"
+                f"{settings.shown(name)}: pykraft does not check certificate revocation; remove the setting"
             )
-    stores = dict(own)
+    # Where ZooKeeper's client reads its settings differently from Kafka's clients.
+    changes = {}
     for store in ("ssl.keystore", "ssl.truststore"):
-        suffix = PurePath(own.get(f"{store}.location", "")).suffix
-        stores.setdefault(f"{store}.type", _TYPES.get(suffix, "JKS"))
-    if stores["ssl.keystore.type"] == "PEM":
-        stores["ssl.key.password"] = stores.pop("ssl.keystore.password", "")
-    return client_context(SecuritySettings(stores, ""))
+        suffix = PurePath(settings.get(f"{store}.location")).suffix.lower()
+        type_ = changes[f"{store}.type"] = settings.get(f"{store}.type").upper() or _TYPES.get(suffix, "JKS")
+        if type_ == "PEM" or not settings.is_set(f"{store}.location"):
+            changes[f"{store}.password"] = ""
+    if changes["ssl.keystore.type"] == "PEM":
+        changes["ssl.key.password"] = settings.get("ssl.keystore.password")
+    if settings.get("ssl.endpoint.identification.algorithm", "https").lower() != "https":
+        changes["ssl.endpoint.identification.algorithm"] = ""
+    if not settings.is_set("ssl.enabled.protocols"):
+        changes["ssl.enabled.protocols"] = ""  # Leaves the choice to zookeeper.ssl.protocol.
+    config = settings.config | {PREFIX + name: value for name, value in changes.items()}
+    return client_context(replace(settings, config=config))
 
 
-def _login(location: str, own: Mapping[str, str]) -> ZooKeeperLogin | None:
-    """The user in the section `Client` of a JAAS file; None without the file or the section, as in Java."""
-    if not location or own.get("sasl.client", "").lower() == "false":
+def _login(settings: SecuritySettings) -> ZooKeeperLogin | None:
+    """Return the user in the section `Client` of the JAAS file; None without the file or the section, as in Java."""
+    if settings.get("sasl.client").lower() == "false":
         return None
-    source = f"{LOGIN_FILE}={location}"
-    try:
-        text = Path(location).read_text("utf-8")
-    except OSError as error:
-        raise SecurityError(f"{source} cannot be read: {error.strerror}") from None
-    section = own.get("sasl.clientconfig") or "Client"
-    module = parse_section(text, section, source)
-    if module is None:
+    context = file_context(settings.config, settings.get("sasl.clientconfig") or "Client")
+    if context is None:
         return None
-    if module.name != DIGEST_MODULE:
-        raise SecurityError(f"{source} has {module.name} in {section}: pykraft supports only {DIGEST_MODULE}")
-    if "username" not in module.options or "password" not in module.options:
-        raise SecurityError(f"{source} needs both username and password in {section}")
-    require_extra("puresasl", "tls", f"authentication with {source}")
-    return ZooKeeperLogin(module.options["username"], module.options["password"])
+    options = context.password_options()
+    require_extra("puresasl", "tls", f"authentication with {context.source}")
+    return ZooKeeperLogin(options["username"], options["password"])

@@ -9,11 +9,13 @@ from typing import Any, cast
 import pytest
 import trio
 
-from pykraft.security import oauth
-from pykraft.security.oauth import URL_KEY, BearerServer, ProviderKeys
+from pykraft.config.kafka_config import KafkaConfig
+from pykraft.security import provider_keys
+from pykraft.security.oauth import BearerServer
+from pykraft.security.provider_keys import URL_KEY, ProviderKeys
 from pykraft.security.sasl import LoginError
 from pykraft.security.settings import SecuritySettings
-from tests.security.identity_provider import KEY_ID, IdentityProvider
+from tests.security.identity_provider import ALGORITHM, KEY_ID, IdentityProvider
 from tests.security.test_tls_listener import reported
 
 
@@ -29,7 +31,7 @@ from tests.security.test_tls_listener import reported
     ids=["empty", "without pairs", "cut off", "of another kind", "with many tokens"],
 )
 def test_a_message_without_a_token_is_refused_at_once(message: bytes) -> None:
-    server = BearerServer(cast("Any", None), SecuritySettings({}, "CONTROLLER"))
+    server = BearerServer(cast("Any", None))
     begun_s = process_time()
     with pytest.raises(LoginError, match="not valid OAUTHBEARER"):
         server.answer(message)
@@ -45,13 +47,13 @@ async def test_keys_that_cannot_be_read_change_nothing(
     content: str,
 ) -> None:
     """Whatever the provider sends while it has a problem."""
-    monkeypatch.setattr(oauth, "RETRY_S", 0)
+    monkeypatch.setattr(provider_keys, "RETRY_S", 0)
     provider = IdentityProvider(tmp_path)
-    keys = ProviderKeys(SecuritySettings({URL_KEY: provider.url}, "CONTROLLER"))
-    known = keys.find(KEY_ID)
+    keys = ProviderKeys(SecuritySettings(KafkaConfig.of({URL_KEY: provider.url}), "CONTROLLER"), {})
+    known = keys.find({"alg": ALGORITHM, "kid": KEY_ID})
     (tmp_path / "keys.json").write_text(content)
     nursery.start_soon(keys.run)
     with pytest.raises(LoginError):
-        keys.find("another")
+        keys.find({"alg": ALGORITHM, "kid": "another"})
     await reported(caplog, "Keeping the current OAUTHBEARER keys")
-    assert keys.find(KEY_ID) is known
+    assert keys.find({"alg": ALGORITHM, "kid": KEY_ID}) is known

@@ -219,7 +219,7 @@ async def test_bearer_tokens(nursery: trio.Nursery, tmp_path: Path, caplog: pyte
     assert 0 < lifetime_ms <= 600_000
     refused = {
         "expired": provider.token("admin", exp=int(time.time()) - 60),
-        "Audience": provider.token("admin", aud="others"),
+        "its audience 'others' is not": provider.token("admin", aud="others"),
         "signed with key second": provider.token("admin", key_id="second"),
     }
     for reason, wrong in refused.items():

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from pykraft.config.kafka_config import KafkaConfig
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.security.settings import SecurityError, SecuritySettings
 from pykraft.server.network.listener_security import ListenerSecurity, _versions
@@ -37,9 +38,9 @@ async def test_key_stores(tmp_path: Path) -> None:
     cases: dict[str, dict[str, object]] = {
         "TLS needs ssl.keystore.location": {},
         "ssl.keystore.password is wrong": {"ssl.keystore.location": store, "ssl.keystore.password": SECRET},
-        "keytool -importkeystore": {"ssl.keystore.location": old, "ssl.keystore.password": SECRET},
+        "the file is cut off": {"ssl.keystore.location": old, "ssl.keystore.password": SECRET},
         "cannot be read: No such file": {"ssl.keystore.location": tmp_path / "absent"},
-        "pykraft reads PEM and PKCS12": {"ssl.keystore.location": pem, "ssl.keystore.type": "BKS"},
+        "pykraft reads JKS, PKCS12 and PEM": {"ssl.keystore.location": pem, "ssl.keystore.type": "BKS"},
         "set ssl.keystore.type=PEM": {"ssl.keystore.key": SECRET, "ssl.keystore.certificate.chain": "c"},
         "it needs one private key": {"ssl.keystore.location": broken, "ssl.keystore.type": "PEM"},
     }
@@ -51,7 +52,8 @@ async def test_all_else_of_tls(tmp_path: Path) -> None:
     keys = {"ssl.keystore.type": "PEM", "ssl.keystore.location": key_file(tmp_path)}
     cases: dict[str, dict[str, object]] = {
         "pykraft uses OpenSSL": {"ssl.cipher.suites": "TLS_AES_128_GCM_SHA256"},
-        "TLSv1 is not one of TLSv1.2, TLSv1.3": {"ssl.enabled.protocols": "TLSv1,TLSv1.2"},
+        "TLSv2 is not one of TLSv1.2, TLSv1.3": {"ssl.enabled.protocols": "TLSv2,TLSv1.2"},
+        "TLSv1,TLSv1.1 is too old": {"ssl.enabled.protocols": "TLSv1,TLSv1.1"},
         "use one of none, requested, required": {"ssl.client.auth": "want"},
         "has no readable certificates": {
             "ssl.client.auth": "required", "ssl.truststore.type": "PEM", "ssl.truststore.certificates": "nothing",
@@ -71,8 +73,8 @@ async def test_mechanisms() -> None:
     cases: dict[str, dict[str, object]] = {
         "GSSAPI is not supported": {},
         "write one line, as": {"sasl.enabled.mechanisms": "PLAIN", JAAS: f'{PLAIN} required user_a="{SECRET}"'},
-        "for PLAIN it is": {"sasl.enabled.mechanisms": "PLAIN", JAAS: f'org.example.Other required user_a="{SECRET}";'},
-        "lets in whoever writes a token": {"sasl.enabled.mechanisms": "OAUTHBEARER"},
+        f"give {PLAIN}": {"sasl.enabled.mechanisms": "PLAIN", JAAS: f'org.example.Other required user_a="{SECRET}";'},
+        "accepts unsigned tokens": {"sasl.enabled.mechanisms": "OAUTHBEARER"},
         "pykraft cannot run it": {
             "sasl.enabled.mechanisms": "PLAIN",
             "listener.name.controller.plain.sasl.server.callback.handler.class": "org.example.Handler",
@@ -84,4 +86,4 @@ async def test_mechanisms() -> None:
 
 def test_keys_in_the_settings_belong_to_no_file() -> None:
     """Otherwise the certificate would seem to change with the directory that the controller was started in."""
-    assert _versions(SecuritySettings({"ssl.keystore.key": "key"}, "CONTROLLER")) == [0, 0]
+    assert _versions(SecuritySettings(KafkaConfig.of({"ssl.keystore.key": "key"}), "CONTROLLER")) == [0, 0]

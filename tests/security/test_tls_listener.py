@@ -212,12 +212,12 @@ async def test_certificates_change_while_it_runs(
         first = await served_certificate(node)
         key_file(tmp_path)
         mock_clock.jump(CHECK_INTERVAL_S)
-        second = await changed("New connections get the certificate that has changed")
+        second = await changed("Reloaded the TLS certificate")
         path.write_text("broken")
         mock_clock.jump(CHECK_INTERVAL_S)
-        assert await changed("New connections get the certificate from before") == second != first
+        assert await changed("New connections keep the previous certificate") == second != first
         await alter_keystore(client, key_file(tmp_path, HOST))
-        third = await changed("New connections get the certificate that has changed")
+        third = await changed("Reloaded the TLS certificate")
         assert third not in (first, second)
 
 
@@ -230,7 +230,7 @@ async def test_settings_that_no_check_expects_do_not_end_the_controller(
         served = await served_certificate(node)
         for name, value in (("ssl.keystore.location", "a\0b"), ("ssl.key.password", "x" * 2_000)):
             await alter(client, f"listener.name.controller.{name}", value)
-            await reported(caplog, "New connections get the certificate from before")
+            await reported(caplog, "New connections keep the previous certificate")
         assert await served_certificate(node) == served
 
 
@@ -267,7 +267,7 @@ async def test_a_dynamic_config_holds_after_a_restart(tmp_path: Path, caplog: py
             if not certificates:
                 async with secured(node, trusting()) as client:
                     await alter_keystore(client, key_file(tmp_path, HOST))
-            await reported(caplog, "New connections get the certificate that has changed")
+            await reported(caplog, "Reloaded the TLS certificate")
             certificates.append(await served_certificate(node))
             nursery.cancel_scope.cancel()
     assert certificates[0] == certificates[1]

@@ -27,7 +27,6 @@ Client {{
 }};
 Other {{ com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true; }};
 Nameless {{ {DIGEST} required password="{SECRET}"; }};
-Broken {{ {DIGEST} required password={SECRET} }};
 """
 
 
@@ -62,15 +61,17 @@ def test_who_does_not_log_in(login_file: dict[str, str]) -> None:
     assert ZooKeeperSecurity.of({**login_file, "zookeeper.sasl.clientconfig": "Absent"}) == IN_PLAINTEXT
 
 
-def test_what_is_refused(login_file: dict[str, str]) -> None:
+def test_what_is_refused(login_file: dict[str, str], tmp_path: Path) -> None:
+    broken = tmp_path / "broken.jaas"
+    broken.write_text(f"{FILE}Broken {{ {DIGEST} required password={SECRET} }};")
     cases = {
         "needs authentication to ZooKeeper": {"zookeeper.set.acl": "true"},
         "cannot be read: No such file": {LOGIN_FILE: "/absent"},
-        f"Krb5LoginModule in Other: pykraft supports only {DIGEST}": {
+        "Krb5LoginModule, which pykraft cannot use here": {
             **login_file, "zookeeper.sasl.clientconfig": "Other",
         },
-        "needs both username and password in Nameless": {**login_file, "zookeeper.sasl.clientconfig": "Nameless"},
-        "Broken in java.security.auth.login.config": {**login_file, "zookeeper.sasl.clientconfig": "Broken"},
+        "needs both username and password": {**login_file, "zookeeper.sasl.clientconfig": "Nameless"},
+        "expected an option or ';' in line 12": {LOGIN_FILE: str(broken)},
         "remove the setting": {"zookeeper.ssl.client.enable": "true", "zookeeper.ssl.crl.enable": "true"},
     }  # fmt: skip
     for reason, settings in cases.items():

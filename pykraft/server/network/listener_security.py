@@ -3,46 +3,40 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
-from functools import partial
+from collections.abc import Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import trio
 from msgspec.structs import replace
 
+from pykraft.config.kafka_config import KafkaConfig
+from pykraft.config.providers import PROVIDERS
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.controller.configs.effective import broker_configs
-from pykraft.errors import require_extra
 from pykraft.image.delta import MetadataDelta
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ResourceType
-from pykraft.security.jaas import parse_jaas
-from pykraft.security.login import Login, Mechanisms
-from pykraft.security.principals import principal_of, principal_rules
-from pykraft.security.sasl import PlainServer, SaslServer
-from pykraft.security.settings import ANONYMOUS, SecurityError, SecuritySettings
-from pykraft.security.tls import accept_tls, server_context
+from pykraft.security.login import Login
+from pykraft.security.mechanisms import ListenerMechanisms
+from pykraft.security.principals import RULES_KEY, principal_of, principal_rules
+from pykraft.security.settings import ANONYMOUS, SecuritySettings
+from pykraft.security.support import check_listener
+from pykraft.security.tls import accept_tls
+from pykraft.security.tls_contexts import ServerContext, check_rotation, server_context
 from pykraft.server.network.credentials import ClusterCredentials
-
-if TYPE_CHECKING:
-    from pykraft.security.oauth import ProviderKeys
 
 log = logging.getLogger(__name__)
 
-PLAIN_MODULE: Final = "org.apache.kafka.common.security.plain.PlainLoginModule"
 CHECK_INTERVAL_S: Final = 10.0
-VALIDATOR: Final = "OAuthBearerValidatorCallbackHandler"
-"""Kafka's class that checks signatures; without it, it takes any token."""
-_SCRAM: Final = ("SCRAM-SHA-256", "SCRAM-SHA-512")
 
 
 def _versions(settings: SecuritySettings) -> list[int]:
     """When the files with keys and certificates have changed, in ns; 0 for one that cannot be found."""
     found = []
     for key in ("ssl.keystore.location", "ssl.truststore.location"):
-        location = settings.get(key)
         try:
+            location = settings.get(key)
             found.append(Path(location).stat().st_mtime_ns if location else 0)
         except (OSError, ValueError):
             found.append(0)
@@ -56,24 +50,23 @@ class ListenerSecurity:
     """
 
     def __init__(self, config: ControllerConfig, listener: str) -> None:
-        protocol = config.protocol_of(listener)
-        settings = SecuritySettings(config.properties, listener)
-        if settings.get("principal.builder.class"):
-            raise SecurityError(
-                f"principal.builder.class={settings.get('principal.builder.class')} is a Java class, and pykraft cannot"
-                " run it: remove it, and name the owners of certificates with ssl.principal.mapping.rules"
-            )
+        self._protocol = protocol = config.protocol_of(listener)
         self._config = config
-        self._settings = settings
+        self._static = KafkaConfig.of(config.properties)
+        self._settings = settings = SecuritySettings(self._static, listener)
+        check_listener(self._static, listener)
         self._used = settings, _versions(settings)
-        """What the context was made of."""
+        """The settings and file versions from which the context was made."""
         self._changed = trio.Event()
-        self._context = server_context(settings, protocol) if protocol.has_tls else None
-        self._rules = principal_rules(settings.get("ssl.principal.mapping.rules", "DEFAULT"))
+        self._tls = server_context(settings, protocol) if protocol.has_tls else None
+        if self._tls is not None:
+            check_rotation(settings, self._tls, self._tls)  # Its settings have to be usable at the start.
+        # With SASL a certificate does not name the client.
+        self._rules = None if protocol.has_sasl else principal_rules(settings.get(RULES_KEY, "DEFAULT"))
         self._credentials = ClusterCredentials(config)
-        self._provider_keys: ProviderKeys | None = None
-        self._mechanisms = self._enabled(settings) if protocol.has_sasl else None
-        self._session_ms_max = config.connections_max_reauth_ms
+        self._sasl = ListenerMechanisms(settings, self._credentials) if protocol.has_sasl else None
+        self.sasl_bytes_max = settings.integer("sasl.server.max.receive.size", config.sasl_server_max_receive_size)
+        """The size limit of requests before authentication."""
 
     def load(self, image: MetadataImage) -> None:
         """Take the credentials of an image, and what its dynamic configs say of certificates."""
@@ -89,7 +82,9 @@ class ListenerSecurity:
     def _take_settings(self, image: MetadataImage) -> None:
         node, cluster, _ = broker_configs(image, self._config)
         changed = {key: value for key, value in {**cluster, **node}.items() if "ssl." in key}
-        settings = replace(self._settings, properties={**self._config.properties, **changed})
+        providers = {key: value for key, value in self._static.written.items() if key.startswith(PROVIDERS)}
+        dynamic: Mapping[str, str] = KafkaConfig.of(providers | changed) if changed else {}
+        settings = replace(self._settings, config=self._static | dynamic)
         if settings != self._settings:
             self._settings = settings
             self._changed.set()
@@ -97,12 +92,12 @@ class ListenerSecurity:
     async def run(self) -> None:
         """Keep keys and certificates up to date, until cancelled."""
         async with trio.open_nursery() as nursery:
-            if self._context is not None:
-                nursery.start_soon(self._renew_context)
-            if self._provider_keys is not None:
-                nursery.start_soon(self._provider_keys.run)
+            if self._tls is not None:
+                nursery.start_soon(self._renew_context, self._tls)
+            if self._sasl is not None and self._sasl.provider_keys is not None:
+                nursery.start_soon(self._sasl.provider_keys.run)
 
-    async def _renew_context(self) -> None:
+    async def _renew_context(self, current: ServerContext) -> None:
         """Use new certificates for new connections: those of dynamic configs at once, those of files that have changed
         within CHECK_INTERVAL_S."""
         while True:
@@ -115,12 +110,12 @@ class ListenerSecurity:
                 continue
             self._used = wanted
             try:
-                self._context = await trio.to_thread.run_sync(
-                    server_context, settings, self._config.protocol_of(settings.listener), abandon_on_cancel=True
-                )
+                new = await trio.to_thread.run_sync(server_context, settings, self._protocol, abandon_on_cancel=True)
+                check_rotation(settings, current, new)
+                self._tls = current = new
                 log.info("Reloaded the TLS certificate for new connections: the settings or the files have changed")
             except Exception as error:  # Not only SecurityError: who may alter configs can have anything read here.
-                log.warning("New connections get the certificate from before: %s", error)
+                log.warning("New connections keep the previous certificate: %s", error)
 
     async def accept(self, stream: trio.SocketStream) -> tuple[trio.abc.Stream, str, Login | None]:
         """The stream that requests come in on, the principal of the peer's certificate, and its login, if it needs one.
@@ -129,49 +124,8 @@ class ListenerSecurity:
         """
         inside: trio.abc.Stream = stream
         principal = ANONYMOUS
-        if self._context is not None:
-            with_tls = await accept_tls(stream, self._context)
-            inside, principal = with_tls, principal_of(with_tls.getpeercert(binary_form=True), self._rules)
-        login = None if self._mechanisms is None else Login(self._mechanisms, self._session_ms_max)
-        return inside, principal, login
-
-    def _enabled(self, settings: SecuritySettings) -> Mechanisms:
-        names = settings.names("sasl.enabled.mechanisms") or ("GSSAPI",)
-        return {name: self._mechanism(name, settings) for name in names}
-
-    def _mechanism(self, name: str, settings: SecuritySettings) -> Callable[[], SaslServer]:
-        handler = f"{name.lower()}.sasl.server.callback.handler.class"
-        if name == "OAUTHBEARER":
-            return self._bearer_tokens(handler, settings)
-        if settings.get(handler):
-            raise SecurityError(
-                f"{handler}={settings.get(handler)} is a Java class, and pykraft cannot run it: remove it"
-            )
-        if name == "PLAIN":
-            key = "plain.sasl.jaas.config"
-            module = parse_jaas(settings.get(key), f"listener.name.{settings.listener.lower()}.{key}")
-            if module.name != PLAIN_MODULE:
-                raise SecurityError(f"{key} names {module.name}: for PLAIN it is {PLAIN_MODULE}")
-            options = module.options.items()
-            return partial(PlainServer, {key[5:]: value for key, value in options if key.startswith("user_")})
-        if name in _SCRAM:
-            require_extra("scramp", "tls", f"sasl.enabled.mechanisms={name}")
-            from pykraft.security.scram import ScramServer
-
-            return partial(ScramServer, name, self._credentials)
-        raise SecurityError(
-            f"sasl.enabled.mechanisms={','.join(settings.names('sasl.enabled.mechanisms')) or name}: {name} is not"
-            f" supported, PLAIN, {', '.join(_SCRAM)} and OAUTHBEARER are"
-        )
-
-    def _bearer_tokens(self, handler: str, settings: SecuritySettings) -> Callable[[], SaslServer]:
-        if not settings.get(handler).endswith(VALIDATOR):
-            raise SecurityError(
-                f"sasl.enabled.mechanisms=OAUTHBEARER without {handler}=….{VALIDATOR} lets in whoever writes a token:"
-                " set it, and sasl.oauthbearer.jwks.endpoint.url"
-            )
-        require_extra("jwt", "tls", "sasl.enabled.mechanisms=OAUTHBEARER")
-        from pykraft.security.oauth import BearerServer, ProviderKeys
-
-        self._provider_keys = ProviderKeys(settings)
-        return partial(BearerServer, self._provider_keys, settings)
+        if self._tls is not None:
+            inside = with_tls = await accept_tls(stream, self._tls.context)
+            if self._rules is not None:
+                principal = principal_of(with_tls.getpeercert(binary_form=True), self._rules)
+        return inside, principal, None if self._sasl is None else Login(self._sasl.enabled)

@@ -1,0 +1,16 @@
+"""Splits values in ASN.1's Distinguished Encoding Rules (ITU-T X.690), for the few places that need no more."""
+
+from __future__ import annotations
+
+
+def split_der(data: bytes) -> tuple[bytes, bytes]:
+    """Return the content of the first value, and the bytes after that value. Raises ValueError."""
+    if len(data) < 2:
+        raise ValueError("a DER value is cut off")
+    start, size = 2, data[1]
+    if size & 0x80:
+        start += size & 0x7F
+        size = int.from_bytes(data[2:start])
+    if start + size > len(data):
+        raise ValueError("a DER value is cut off")
+    return data[start : start + size], data[start + size :]

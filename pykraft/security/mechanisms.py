@@ -1,0 +1,76 @@
+"""Sets up the SASL mechanisms of a listener from its settings.
+
+Source: clients/.../network/{ChannelBuilders,SaslChannelBuilder}.java.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from pykraft.errors import require_extra
+from pykraft.security.login import Mechanism
+from pykraft.security.login_contexts import OAUTH_MODULE, PLAIN_MODULE, SCRAM_MODULE, find_context, require_context
+from pykraft.security.sasl import Credentials, PlainServer, SaslServer
+from pykraft.security.scram import HASHES, ScramServer
+from pykraft.security.settings import SecurityError, SecuritySettings
+from pykraft.security.support import HANDLER, OAUTH_VALIDATORS, PLAIN_HANDLER, Scope, refuse_unsupported
+
+if TYPE_CHECKING:
+    from pykraft.security.provider_keys import ProviderKeys
+
+log = logging.getLogger(__name__)
+
+_SUPPORTED: Final = ("PLAIN", *HASHES, "OAUTHBEARER")
+_ENABLED: Final = "sasl.enabled.mechanisms"
+
+
+class ListenerMechanisms:
+    """The enabled mechanisms by name, and the identity provider's keys if OAUTHBEARER is one of them.
+
+    Raises SecurityError and ConfigError.
+    """
+
+    def __init__(self, settings: SecuritySettings, credentials: Credentials) -> None:
+        self.provider_keys: ProviderKeys | None = None
+        self.enabled: dict[str, Mechanism] = {}
+        self._credentials = credentials
+        for name in ("sasl.jaas.config", HANDLER):
+            if settings.is_set(name):
+                log.warning("%s has no effect without the prefixes of listener and mechanism", settings.key(name))
+        for name in settings.names(_ENABLED) or ("GSSAPI",):
+            if name not in _SUPPORTED:
+                given = settings.shown(_ENABLED) if settings.is_set(_ENABLED) else f"the default of {_ENABLED}"
+                raise SecurityError(f"{given}: {name} is not supported, {', '.join(_SUPPORTED)} are")
+            own = settings.of_mechanism(name)
+            refuse_unsupported(own, Scope.SASL)
+            self.enabled[name] = Mechanism(self._servers(own), own.integer("connections.max.reauth.ms", 0))
+
+    def _servers(self, settings: SecuritySettings) -> Callable[[], SaslServer]:
+        if settings.mechanism == "OAUTHBEARER":
+            return self._bearer_servers(settings)
+        if settings.get(HANDLER) not in ("", PLAIN_HANDLER if settings.mechanism == "PLAIN" else ""):
+            raise SecurityError(f"{settings.shown(HANDLER)} is a Java class, and pykraft cannot run it: remove it")
+        if settings.mechanism == "PLAIN":
+            options = require_context(settings).options(PLAIN_MODULE).items()
+            return partial(PlainServer, {key[5:]: value for key, value in options if key.startswith("user_")})
+        if (context := find_context(settings)) is not None:
+            context.options(SCRAM_MODULE, PLAIN_MODULE)  # A module of the user's own could add a check.
+        return partial(ScramServer, settings.mechanism, self._credentials)
+
+    def _bearer_servers(self, settings: SecuritySettings) -> Callable[[], SaslServer]:
+        wanted = f"{settings.key(HANDLER)}={OAUTH_VALIDATORS[0]}"
+        if not settings.is_set(HANDLER):
+            raise SecurityError(f"OAUTHBEARER without a validator accepts unsigned tokens: set {wanted}")
+        if settings.get(HANDLER) not in OAUTH_VALIDATORS:
+            raise SecurityError(f"{settings.shown(HANDLER)} is a Java class, and pykraft cannot run it: set {wanted}")
+        refuse_unsupported(settings, Scope.OAUTH)
+        require_extra("jwt", "tls", f"{_ENABLED}=OAUTHBEARER")
+        from pykraft.security.oauth import BearerServer, TokenValidator
+        from pykraft.security.provider_keys import ProviderKeys
+
+        context = find_context(settings)
+        self.provider_keys = ProviderKeys(settings, {} if context is None else context.options(OAUTH_MODULE))
+        return partial(BearerServer, TokenValidator(settings, self.provider_keys))

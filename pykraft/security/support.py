@@ -1,0 +1,151 @@
+"""The table of Kafka's security settings: each is obeyed, has no effect in Kafka either, or stops the start.
+
+A setting counts only where Kafka reads it: `ssl.provider` does not stop a listener without TLS.
+"""
+
+from __future__ import annotations
+
+import logging
+import re
+from collections.abc import Mapping
+from enum import Enum, auto
+from typing import Final, NamedTuple
+
+from pykraft.config.kafka_config import KafkaConfig, listener_prefix
+from pykraft.security.settings import JVM_PROPERTIES, SecurityError, SecuritySettings
+
+log = logging.getLogger(__name__)
+
+PREFIXES: Final = ("ssl.", "sasl.", "principal.builder.", "authorizer.", "security.", "zookeeper.ssl.")
+"""The beginnings of the names of Kafka's security settings."""
+
+_KAFKA: Final = "org.apache.kafka.common.security"
+HANDLER: Final = "sasl.server.callback.handler.class"
+PLAIN_HANDLER: Final = f"{_KAFKA}.plain.internals.PlainServerCallbackHandler"
+OAUTH_VALIDATORS: Final = tuple(
+    f"{_KAFKA}.oauthbearer.{package}OAuthBearerValidatorCallbackHandler" for package in ("", "secured.")
+)
+
+
+class Scope(Enum):
+    """The connections for which Kafka reads a setting."""
+
+    LISTENER = auto()
+    TLS = auto()
+    SASL = auto()
+    SASL_CLIENT = auto()
+    OAUTH = auto()
+
+
+class Builtin(NamedTuple):
+    """The values of a setting that selects Java code which pykraft has an equivalent of. Others are refused."""
+
+    scopes: tuple[Scope, ...]
+    values: tuple[str, ...]
+    advice: str = "remove the setting"
+
+
+_STORES: Final = [
+    f"ssl.{store}.{part}" for store in ("keystore", "truststore") for part in ("location", "password", "type")
+]
+_TLS_OPTIONS: Final = [
+    "ssl.cipher.suites", "ssl.enabled.protocols", "ssl.endpoint.identification.algorithm", "ssl.protocol",
+]  # fmt: skip
+
+
+def _group(prefix: str, names: str) -> list[str]:
+    return [prefix + name for name in names.split()]
+
+
+OBEYED: Final = frozenset({
+    *_STORES,
+    *_TLS_OPTIONS,
+    *_group("ssl.", "allow.dn.changes allow.san.changes client.auth key.password principal.mapping.rules"),
+    *_group("ssl.", "keystore.certificate.chain keystore.key truststore.certificates"),
+    *_group("sasl.", "enabled.mechanisms jaas.config server.max.receive.size"),
+    *_group("sasl.mechanism.", "controller.protocol inter.broker.protocol"),
+    *_group("sasl.oauthbearer.", "allow.unverified.audience allow.unverified.issuer clock.skew.seconds"),
+    *_group("sasl.oauthbearer.", "expected.audience expected.issuer scope.claim.name sub.claim.name"),
+    *_group("sasl.oauthbearer.jwks.endpoint.", "refresh.ms retry.backoff.max.ms retry.backoff.ms url"),
+    *(f"zookeeper.{name}" for name in (*_STORES, *_TLS_OPTIONS, "ssl.client.enable")),
+    *JVM_PROPERTIES,
+    "authorizer.class.name",
+    "security.inter.broker.protocol",
+})  # fmt: skip
+"""The settings that mean what they mean in Kafka. A value that pykraft cannot obey is refused where it is read."""
+
+JAVA_CODE: Final[Mapping[str, Builtin]] = {
+    "principal.builder.class": Builtin(
+        (Scope.LISTENER,),
+        (f"{_KAFKA}.authenticator.DefaultKafkaPrincipalBuilder",),
+        "remove the setting, and name the owners of certificates with ssl.principal.mapping.rules",
+    ),
+    "security.providers": Builtin((Scope.TLS, Scope.SASL), ()),
+    "ssl.engine.factory.class": Builtin((Scope.TLS,), (f"{_KAFKA}.ssl.DefaultSslEngineFactory",)),
+    "ssl.provider": Builtin((Scope.TLS,), ("SunJSSE",)),
+    "ssl.keymanager.algorithm": Builtin((Scope.TLS,), ("SunX509", "PKIX", "NewSunX509")),
+    "ssl.trustmanager.algorithm": Builtin((Scope.TLS,), ("PKIX", "SunPKIX", "SunX509", "X509", "X.509")),
+    "ssl.secure.random.implementation": Builtin(
+        (Scope.TLS,), ("NativePRNG", "NativePRNGBlocking", "NativePRNGNonBlocking", "SHA1PRNG", "DRBG")
+    ),
+    "sasl.login.class": Builtin(
+        (Scope.SASL,),
+        (f"{_KAFKA}.authenticator.DefaultLogin", f"{_KAFKA}.oauthbearer.internals.OAuthBearerRefreshingLogin"),
+    ),
+    "sasl.login.callback.handler.class": Builtin(
+        (Scope.SASL,),
+        tuple(f"{_KAFKA}.oauthbearer.{package}OAuthBearerLoginCallbackHandler" for package in ("", "secured.")),
+    ),
+    "sasl.client.callback.handler.class": Builtin(
+        (Scope.SASL_CLIENT,), (f"{_KAFKA}.authenticator.SaslClientCallbackHandler",)
+    ),
+    "sasl.oauthbearer.jwt.validator.class": Builtin(
+        (Scope.OAUTH,), (f"{_KAFKA}.oauthbearer.DefaultJwtValidator", f"{_KAFKA}.oauthbearer.BrokerJwtValidator")
+    ),
+}
+
+REFUSED: Final[Mapping[str, str]] = {
+    HANDLER: "unless it is Kafka's own handler for PLAIN, or Kafka's validator, which OAUTHBEARER requires",
+    "zookeeper.ssl.crl.enable": "if true, with TLS to ZooKeeper",
+    "zookeeper.ssl.ocsp.enable": "if true, with TLS to ZooKeeper",
+}
+"""The other settings that are refused, and when."""
+
+WITHOUT_EFFECT: Final = frozenset({
+    *_group("sasl.kerberos.", "kinit.cmd min.time.before.relogin principal.to.local.rules service.name"),
+    *_group("sasl.kerberos.ticket.renew.", "jitter window.factor"),
+    *_group("sasl.login.", "connect.timeout.ms read.timeout.ms retry.backoff.max.ms retry.backoff.ms"),
+    *_group("sasl.login.refresh.", "buffer.seconds min.period.seconds window.factor window.jitter"),
+    *_group("sasl.oauthbearer.", "header.urlencode jwt.retriever.class scope token.endpoint.url"),
+    *_group("sasl.oauthbearer.client.credentials.", "client.id client.secret"),
+    *_group("sasl.oauthbearer.assertion.", "algorithm file private.key.file private.key.passphrase template.file"),
+    *_group("sasl.oauthbearer.assertion.claim.", "aud exp.seconds iss jti.include nbf.seconds sub"),
+})  # fmt: skip
+"""The settings of GSSAPI and of clients with OAUTHBEARER. Both are refused as mechanisms, and with any other mechanism
+these settings have no effect on connections in Kafka either."""
+
+ALL: Final = OBEYED | JAVA_CODE.keys() | REFUSED.keys() | WITHOUT_EFFECT
+
+
+def refuse_unsupported(settings: SecuritySettings, *scopes: Scope) -> None:
+    """Raise SecurityError if a setting of these scopes selects Java code that pykraft has no equivalent of."""
+    for name, builtin in JAVA_CODE.items():
+        is_read = any(scope in builtin.scopes for scope in scopes)
+        if is_read and settings.get(name).lower() not in ("", *map(str.lower, builtin.values)):
+            raise SecurityError(
+                f"{settings.shown(name)} selects Java code, and pykraft cannot run it: {builtin.advice}"
+            )
+
+
+def check_listener(properties: Mapping[str, str], listener: str) -> None:
+    """Check the settings that concern a listener with any protocol, and warn of misspelt ones. Raises SecurityError."""
+    config, prefix = KafkaConfig.of(properties), listener_prefix(listener)
+    refuse_unsupported(SecuritySettings(config, listener), Scope.LISTENER)
+    for key in config:
+        name = key
+        if key.lower().startswith(prefix):
+            name = key[len(prefix) :]
+        plain = re.sub(r"^(plain|scram-sha-256|scram-sha-512|oauthbearer|gssapi)\.", "", name, flags=re.IGNORECASE)
+        is_found = plain in ALL and key.islower() and (key != name or name == plain)
+        if plain.lower().startswith(PREFIXES) and not is_found:
+            log.warning("%s has no effect, as in Kafka: check its spelling, its prefixes and its letter case", key)
