@@ -30,7 +30,7 @@ def find(name: str) -> str | None:
 
 
 def require(needed: Mapping[str, int], without_maven: str = "") -> list[str]:
-    """Return the paths of programs. `needed` maps `java`, `javac` or `mvn` to its lowest version, 0 for any.
+    """Return the paths of programs. `needed` maps `mvn` or a program of the JDK to its lowest version, 0 for any.
 
     Raises LabError that names every problem, and adds the advice `without_maven` if Maven is among them.
     """

@@ -8,8 +8,8 @@ from pathlib import Path
 from typing import Final
 
 from pykraft.errors import require_extra
+from pykraft.lab import programs
 from pykraft.lab.errors import LabError
-from pykraft.lab.jars import programs
 from pykraft.security.client import ClientSecurity
 from pykraft.security.settings import LOGIN_FILE, SecurityProtocol
 
@@ -136,7 +136,7 @@ class Security:
 
 def _run(*arguments: str) -> None:
     done = subprocess.run(
-        [*programs("keytool"), *arguments], capture_output=True, text=True, timeout=KEYTOOL_TIMEOUT_S, check=False
+        [*programs.require({"keytool": 0}), *arguments], capture_output=True, text=True, timeout=KEYTOOL_TIMEOUT_S, check=False
     )
     if done.returncode:
         raise LabError(f"keytool {arguments[0]} failed: {done.stdout.strip()}")
