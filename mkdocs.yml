@@ -63,6 +63,7 @@ nav:
       - Conformance results: conformance/README.md
   - Run:
       - Run a controller: command-line.md
+      - Configuration files: configuration.md
       - Quorum and failover: quorum.md
       - TLS and SASL: security.md
       - Metrics: metrics.md

@@ -37,6 +37,7 @@ CONTROLLER_LISTENERS: Final = "controller.listener.names"
 PROTOCOL_MAP: Final = "listener.security.protocol.map"
 VOTERS: Final = "controller.quorum.voters"
 
+_SHOWN_CHARACTERS_MAX: Final = 1_000
 _SWALLOWED_SETTING: Final = re.compile(r"\.[a-z]+\s?=")
 """A backslash at the end of a line makes the next setting, which may be a password, part of the value."""
 
@@ -158,7 +159,7 @@ class KafkaConfig(Mapping[str, str]):
         try:
             return parse(text)
         except ValueError as error:
-            if self._may_be_secret(key):
+            if self._may_be_secret(key) or len(text) > _SHOWN_CHARACTERS_MAX:
                 raise ConfigError(f"{self.shown(key)}: the value is not valid for this setting") from None
             raise ConfigError(f"{self.shown(key)}: {error}") from error
 
@@ -167,7 +168,7 @@ class KafkaConfig(Mapping[str, str]):
         written = trim(self.written.get(key, ""))
         if _SWALLOWED_SETTING.search(written):
             return f"{key} (whose value runs on into the next setting)"
-        return f"{key}={written}"
+        return f"{key}={written[:_SHOWN_CHARACTERS_MAX]}{'…' if len(written) > _SHOWN_CHARACTERS_MAX else ''}"
 
     def _may_be_secret(self, key: str) -> bool:
         written = trim(self.written.get(key, ""))

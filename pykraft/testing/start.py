@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+import logging
 import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
@@ -21,6 +22,13 @@ from pykraft.testing.handle import Controller
 if TYPE_CHECKING:
     from pykraft.fakes.zookeeper.fake import FakeZooKeeper
     from pykraft.server.migration.session import ZooKeeperClient
+
+_SET_BY_ARGUMENT: Final = {
+    **dict.fromkeys(("log.dir", "log.dirs", "metadata.log.dir"), "data_directory"),
+    **dict.fromkeys(("listeners", "advertised.listeners"), "host and port"),
+}
+
+log = logging.getLogger(__name__)
 
 started: Final[WeakSet[Controller]] = WeakSet()
 """The controllers that were started and are still referenced, for the report of a failed test."""
@@ -108,6 +116,8 @@ def _config(
     for name, value in overrides.items():
         text = str(value).lower() if isinstance(value, bool) else str(value)
         properties[name.replace("_", ".")] = text
+        if argument := _SET_BY_ARGUMENT.get(name.replace("_", ".")):
+            log.warning("%s has no effect on a controller in a test: give %s", name, argument)
     return ControllerConfig.from_properties(properties, release)
 
 

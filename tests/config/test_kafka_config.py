@@ -88,6 +88,11 @@ def test_errors_show_no_secret(written):
     assert "rose" not in f"{raised.value} {config!r}"
 
 
+def test_an_error_stays_short():
+    with pytest.raises(ConfigError, match=r"^listeners=x{1000}…: the value is not valid for this setting$"):
+        _ = KafkaConfig.of({"listeners": "x" * 100_000}).listeners
+
+
 def test_only_a_whole_placeholder_is_no_secret():
     texts = ("${a:b} ", "${a:b:c}", "x${a:b}", "${a:b}${a:b}", "${ab}", "")
     assert list(map(is_placeholder, texts)) == [True, True, False, False, False, False]

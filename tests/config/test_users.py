@@ -136,6 +136,7 @@ def test_a_password_from_a_provider_logs_in_and_its_placeholder_does_not():
         "sasl.enabled.mechanisms": "PLAIN",
         "sasl.mechanism.controller.protocol": "PLAIN",
         "listener.name.controller.plain.sasl.jaas.config": f'{login} user_admin="{placeholder}";',
+        "broker.rack": "${vault:a:b}",
     }
     client = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN", "sasl.jaas.config": f"{login};"}
     clients = [client | {"sasl.jaas.config": f"{login};".replace(placeholder, "tulip")}, client | PROVIDERS, client]
@@ -148,6 +149,12 @@ def test_a_password_from_a_provider_logs_in_and_its_placeholder_does_not():
             )
             logs_in.append(code != 2)
     assert logs_in == [True, True, False]
+
+
+@pytest.mark.integration
+def test_a_keyword_that_an_argument_replaces_gets_a_warning(caplog):
+    with testing.controller(log_dir="data"):
+        assert "log_dir has no effect on a controller in a test: give data_directory" in caplog.messages
 
 
 # -- the preflight -------------------------------------------------------------------------------------------------

@@ -20,6 +20,7 @@ from pykraft.config.errors import UnknownValueError
 from pykraft.config.kafka_config import PROTOCOL_MAP, KafkaConfig, parse_boolean, parse_long
 from pykraft.config.listeners import (
     HOST_PATTERN,
+    SecurityProtocol,
     parse_listener_names,
     parse_names,
     parse_protocol_map,
@@ -33,7 +34,6 @@ from pykraft.controller.configs.kafka_checks import invalid_values, tolerated
 from pykraft.controller.configs.topic_definitions import topic_configs
 from pykraft.controller.releases import DEFAULT_RELEASE, Release
 from pykraft.image.metadata_version import MetadataVersion, UnknownMetadataVersionError, metadata_version_from_text
-from pykraft.security.settings import SecurityProtocol
 
 STANDARD_AUTHORIZER: Final = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
 
@@ -117,9 +117,7 @@ _BY_KEY: Final[Mapping[str, Callable[[str], Any]]] = {
     "controller.quorum.bootstrap.servers": lambda text: ",".join(map(str, parse_servers(text))),
     "controller.quorum.voters": parse_voters,
     "inter.broker.protocol.version": metadata_version_from_text,
-    "listener.security.protocol.map": lambda text: tuple(
-        (name, SecurityProtocol(each)) for name, each in parse_protocol_map(text).items()
-    ),
+    "listener.security.protocol.map": lambda text: tuple(parse_protocol_map(text).items()),
     "max.connections.per.ip.overrides": _counts,
     "super.users": _principals,
 }
