@@ -189,13 +189,6 @@ def _broker_id(file: _File) -> Iterator[Finding]:
 
 def _quorum(file: _File) -> Iterator[Finding]:
     name, config, _, _ = file
-    if not config.is_set(CONTROLLER_LISTENERS):
-        yield blocker(
-            "controller-listener-names",
-            name,
-            f"{CONTROLLER_LISTENERS} is not set",
-            "set it to the name of the controllers' listener, such as CONTROLLER",
-        )
     try:
         has_controllers = any([config.voters, config.bootstrap_servers])
     except UnknownValueError:
@@ -210,6 +203,17 @@ def _quorum(file: _File) -> Iterator[Finding]:
             name,
             f"names no controllers: neither {VOTERS} nor {BOOTSTRAP_SERVERS} is set",
             f"set {VOTERS}=ID@HOST:PORT,… of the controllers",
+        )
+
+
+def _listener_names(file: _File) -> Iterator[Finding]:
+    name, config, _, _ = file
+    if not config.is_set(CONTROLLER_LISTENERS):
+        yield blocker(
+            "controller-listener-names",
+            name,
+            f"{CONTROLLER_LISTENERS} is not set",
+            "set it to the name of the controllers' listener, such as CONTROLLER",
         )
 
 
@@ -429,13 +433,14 @@ def _inter_broker_listener_of_controller(file: _File) -> Iterator[Finding]:
         )
 
 
+_QUORUM: Final = (_quorum, _listener_names)
 _BROKER_LISTENERS: Final = (
     _controller_listeners_of_broker, _controller_protocols_of_broker, _inter_broker_listener_of_broker
 )  # fmt: skip
 _CHECKS: Final[Mapping[str | None, tuple[Callable[[_File], Iterable[Finding]], ...]]] = {
-    "": (_chroot, _zk_broker_flag, _zk_broker, _broker_id, _quorum, *_BROKER_LISTENERS, _version, _zk_authorizer),
-    "broker": (_kraft_broker, _node_id, _quorum, *_BROKER_LISTENERS),
-    "controller": (_chroot, _controller_flag, _controller, _node_id, _quorum, _inter_broker_listener_of_controller),
+    "": (_chroot, _zk_broker_flag, _zk_broker, _broker_id, *_QUORUM, *_BROKER_LISTENERS, _version, _zk_authorizer),
+    "broker": (_kraft_broker, _node_id, *_QUORUM, *_BROKER_LISTENERS),
+    "controller": (_chroot, _controller_flag, _controller, _node_id, *_QUORUM, _inter_broker_listener_of_controller),
 }
 """The checks of a file, by its process.roles. An unknown or invalid value ends only the check that reads it."""
 
