@@ -31,6 +31,17 @@ class Frame(NamedTuple, Generic[H]):
     header_version: int
     body: Message
 
+    @property
+    def trailing_bytes(self) -> int:
+        """The number of ignored bytes after the body. It is not a field: a frame unpacks and compares without it."""
+        return 0
+
+
+class _FrameWithTrailingBytes(Frame[H]):
+    """A subclass has a `__dict__`, so it can hold a value that is not part of the tuple."""
+
+    trailing_bytes: int = 0
+
 
 @overload
 def decode_frame(data: Buffer) -> Frame[RequestHeaderData]: ...
@@ -42,24 +53,53 @@ def decode_frame(
     """A whole frame, with or without the four bytes of its length in front: a request, or the response to one.
 
     A response does not say which API and version it has, so the header of its request is needed; of that, only
-    `request_api_key` and `request_api_version` must be set. Raises DecodeError, UnsupportedVersionError.
+    `request_api_key` and `request_api_version` must be set. As in Kafka, bytes after the body are ignored;
+    `trailing_bytes` of the result counts them. Raises DecodeError, UnsupportedVersionError.
     """
     if response_to is None:
         return _with_or_without_length(bytes(data), decode_request)
     key, version = response_to.request_api_key, response_to.request_api_version
-    return _with_or_without_length(bytes(data), lambda frame: decode_response(frame, key, version))
+    return _with_or_without_length(bytes(data), lambda frame: _decode_any_response(frame, key, version))
+
+
+def _decode_any_response(frame: bytes, api_key: int, api_version: int) -> Frame[ResponseHeaderData]:
+    header_version = response_header_version(api_key, api_version)
+    header, p = ResponseHeaderData.decode_prefix(frame, header_version)
+    return _with_body(header, header_version, *_decode_body(response_class(api_key), api_version, frame, p))
+
+
+def _decode_body(cls: type[Message], version: int, frame: bytes, position: int) -> tuple[Message, int]:
+    """Return the message at `position`, and the number of bytes after it. Raises ProtocolError."""
+    try:
+        return cls.decoder(version)(frame, position), 0
+    except DecodeError:  # The compiled decoder takes only whole messages.
+        body, end = cls.decode_prefix(frame, version, position)
+    return body, len(frame) - end
+
+
+def _with_body(header: H, header_version: int, body: Message, trailing_bytes: int) -> Frame[H]:
+    if not trailing_bytes:
+        return Frame(header, header_version, body)
+    frame = _FrameWithTrailingBytes(header, header_version, body)
+    frame.trailing_bytes = trailing_bytes
+    return frame
 
 
 def _with_or_without_length(data: bytes, decode: Callable[[bytes], Frame[H]]) -> Frame[H]:
     length, found = int.from_bytes(data[:_LENGTH_BYTES], "big"), len(data) - _LENGTH_BYTES
     # An API key and version, or a correlation id, can equal the length by chance: then only the whole can be decoded.
     candidates = [data[_LENGTH_BYTES:], data] if length == found else [data]
-    errors = []
+    decoded, errors = [], []
     for frame in candidates:
         try:
-            return decode(frame)
+            decoded.append(decode(frame))
         except ProtocolError as error:
             errors.append(error)
+        else:
+            if not decoded[-1].trailing_bytes:
+                return decoded[-1]
+    if decoded:
+        return decoded[0]
     if length != found and 0 < length < _LENGTH_LIKELY_MAX:
         errors[0].add_note(f"If the first four bytes are a length: {length} bytes must follow them, not {found}.")
     raise errors[0]
@@ -94,10 +134,13 @@ def _with_readable_client_id(frame: bytes) -> bytes:
 
 
 def decode_request(frame: bytes) -> Frame[RequestHeaderData]:
-    """A request. DecodeError (offsets count from the frame's start) or UnsupportedVersionError."""
+    """Decode a request, and ignore bytes after its body as Kafka does: librdkafka sends some.
+
+    Raises DecodeError (offsets count from the frame's start), UnsupportedVersionError.
+    """
     header, header_version, p = decode_request_header(frame)
-    body = request_class(header.request_api_key).decoder(header.request_api_version)(frame, p)
-    return Frame(header, header_version, body)
+    cls = request_class(header.request_api_key)
+    return _with_body(header, header_version, *_decode_body(cls, header.request_api_version, frame, p))
 
 
 def encode_request(header: RequestHeaderData, body: Message) -> bytes:
@@ -107,8 +150,8 @@ def encode_request(header: RequestHeaderData, body: Message) -> bytes:
 
 
 def decode_response(frame: bytes, api_key: int, api_version: int) -> Frame[ResponseHeaderData]:
-    """A response to a request of that API and version. DecodeError (offsets count from the frame's start) or
-    UnsupportedVersionError."""
+    """A response to a request of that API and version. DecodeError (offsets count from the frame's start), also for
+    bytes after the body, which the conformance suite must notice; UnsupportedVersionError."""
     header_version = response_header_version(api_key, api_version)
     header, p = ResponseHeaderData.decode_prefix(frame, header_version)
     return Frame(header, header_version, response_class(api_key).decoder(api_version)(frame, p))

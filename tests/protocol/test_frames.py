@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import json
 import sys
 from pathlib import Path
@@ -12,12 +13,14 @@ import pytest
 from pykraft.protocol import frame, jsonconv
 from pykraft.protocol.errors import DecodeError, ProtocolError, UnsupportedVersionError
 from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData
+from pykraft.protocol.messages.api_versions_response import ApiVersion, ApiVersionsResponseData
 from pykraft.protocol.messages.request_header import RequestHeaderData
 
 pytestmark = pytest.mark.usefixtures("codec")
 
 WIRE: Final = Path(__file__).parent.parent / "data" / "wire"
 FILES: Final = sorted(WIRE.glob("*.jsonl"))
+RESPONSE = bytes.fromhex("00000007000000000000")
 FRAMES_TOTAL: Final = 845
 
 
@@ -117,8 +120,29 @@ def test_errors_count_from_the_start_of_the_frame() -> None:
         frame.decode_request(raw[:-2])
     assert (caught.value.path, caught.value.offset) == ("clientSoftwareVersion", len(raw) - 3)
     with pytest.raises(DecodeError) as caught:
-        frame.decode_request(raw + b"!")
-    assert (caught.value.offset, caught.value.reason) == (len(raw), "1 bytes are left over")
+        frame.decode_response(RESPONSE + b"!", 18, 0)
+    assert (caught.value.offset, caught.value.reason) == (len(RESPONSE), "1 bytes are left over")
+
+
+def test_trailing_bytes_are_ignored_and_counted() -> None:
+    from_librdkafka = bytes.fromhex("0003000c00000003000772646b61666b610000000000010000")
+    whole = frame.decode_frame(from_librdkafka[:-3])
+    for data in (from_librdkafka, with_length(from_librdkafka)):
+        header, header_version, body = found = frame.decode_frame(data)
+        assert (header.client_id, header_version, body.topics) == ("rdkafka", 2, None)
+        assert (found, found.trailing_bytes, whole.trailing_bytes) == (whole, 3, 0)
+        assert isinstance(found, frame.Frame)
+        assert copy.deepcopy(found).trailing_bytes == 3
+    response = frame.decode_frame(RESPONSE + b"!!", response_to=RequestHeaderData(18, 0))
+    assert (response.header.correlation_id, response.trailing_bytes) == (7, 2)
+
+
+def test_a_reading_without_trailing_bytes_is_preferred() -> None:
+    """The correlation id of this response equals the number of bytes after it."""
+    body = ApiVersionsResponseData(api_keys=[ApiVersion(0, 0, 0)] * 2)
+    raw = frame.encode_response(18, 0, 18, body)
+    assert frame.decode_frame(raw[4:], response_to=RequestHeaderData(18, 0)).trailing_bytes
+    assert frame.decode_frame(raw, response_to=RequestHeaderData(18, 0)).body == body
 
 
 @pytest.mark.parametrize("raw", [b"", b"\x00", b"\x00\x12\x00", b"\x00\x12\x00\x03\x00\x00\x00"])
