@@ -84,10 +84,11 @@ class ConnectTimeoutError(ZooKeeperError):
 class RequestTooLargeError(ZooKeeperError):
     """A request would exceed the server's `jute.maxbuffer`, at which the server closes the connection."""
 
-    def __init__(self, request_bytes: int, request_bytes_max: int, first_path: str) -> None:
+    def __init__(self, request_bytes: int, request_bytes_max: int, largest_path: str) -> None:
         super().__init__(
-            f"request of {request_bytes} bytes starting with {first_path} exceeds the limit of "
-            f"{request_bytes_max} bytes: split it, or raise jute.maxbuffer on the ZooKeeper servers and here"
+            f"a request of {request_bytes} bytes, whose largest part is {largest_path}, exceeds the limit of "
+            f"{request_bytes_max} bytes: raise -Djute.maxbuffer on the ZooKeeper servers, and give pykraft's "
+            "controller the same value in the setting jute.maxbuffer"
         )
         self.request_bytes = request_bytes
         self.request_bytes_max = request_bytes_max

@@ -44,7 +44,9 @@ from pykraft.zookeeper.port import (
     ReadResult,
     Session,
     SessionState,
+    largest_path,
 )
+from pykraft.zookeeper.settings import parse_connect
 
 log = logging.getLogger(__name__)
 
@@ -105,7 +107,7 @@ async def open_zookeeper(
     connect.
 
     Raises ConnectTimeoutError when there is no connection within `connection_timeout_ms`, AuthError when
-    ZooKeeper refuses the credentials.
+    ZooKeeper refuses the credentials, ZooKeeperSettingError for a malformed connect string.
     """
     port = KazooPort(config)
     failure: Exception | None = None
@@ -138,7 +140,8 @@ class KazooPort:
         self.session = Session()
         self.request_bytes_max = config.request_bytes_max
         self._config = config
-        self._hosts, root = _split_connect(config.connect)
+        servers, root = parse_connect(config.connect)
+        self._hosts = ",".join(map(str, servers))
         self._chroot = jute.Chroot("")
         self._wanted_chroot = root
         self._multi_read = True
@@ -263,7 +266,7 @@ class KazooPort:
         acls_of = partial(default_acls, set_acl=self._config.set_acl)
         body = jute.encode_multi(ops, self._chroot, acls_of)
         if len(body) + REQUEST_OVERHEAD_BYTES > self.request_bytes_max:
-            raise RequestTooLargeError(len(body), self.request_bytes_max, ops[0].path)
+            raise RequestTooLargeError(len(body), self.request_bytes_max, largest_path(ops))
         return Request(jute.MULTI, body, partial(jute.decode_multi, chroot=self._chroot))
 
     def _multi_read_bodies(self, requests: Sequence[ReadRequest]) -> Iterator[tuple[int, bytes]]:
@@ -385,15 +388,6 @@ class KazooPort:
         if client is not None:
             with trio.move_on_after(CLOSE_TIMEOUT_S, shield=True):
                 await trio.to_thread.run_sync(_stop, client, self._is_abandoned, abandon_on_cancel=True)
-
-
-def _split_connect(connect: str) -> tuple[str, str]:
-    """Hosts and chroot ("" for none) of a `zookeeper.connect`. Raises ValueError."""
-    hosts, slash, chroot = connect.partition("/")
-    root = (slash + chroot).rstrip("/")
-    if not hosts or "//" in root:
-        raise ValueError(f"zookeeper.connect is {connect!r}, not of the form host:port,host:port/chroot")
-    return hosts, root
 
 
 def _new_client(hosts: str, config: ZooKeeperConfig) -> Any:

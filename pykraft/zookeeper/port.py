@@ -299,3 +299,8 @@ def request_bytes(ops: Sequence[ReadRequest | Op]) -> int:
             acls = op.acls
             total += 64 if acls is None else sum(12 + len(a.scheme) + 4 * len(a.id) for a in acls)
     return total
+
+
+def largest_path(ops: Sequence[Op]) -> str:
+    """Return the path of the operation that takes the most bytes."""
+    return max(ops, key=lambda op: request_bytes([op])).path

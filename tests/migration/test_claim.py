@@ -450,7 +450,9 @@ async def test_l5_a_refusal_that_repeating_does_not_help_is_raised(
 async def test_one_znode_beyond_the_limit_is_an_error_with_its_size(server: FakeZooKeeper) -> None:
     zookeeper = MigrationZooKeeper(server.connect(request_bytes_max=4_000), lambda: 1)
     state = await claimed(zookeeper)
-    with pytest.raises(RequestTooLargeError, match="exceeds the limit of 4000 bytes"):
+    with pytest.raises(
+        RequestTooLargeError, match=r"largest part is /(?!controller_epoch)\S+, exceeds the limit of 4000 bytes"
+    ):
         await zookeeper.write(operation(Create("/x", bytes(5_000))), state, store=True)
 
 

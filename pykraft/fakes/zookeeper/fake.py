@@ -39,6 +39,7 @@ from pykraft.zookeeper.port import (
     Session,
     SessionState,
     SessionStatus,
+    largest_path,
     request_bytes,
 )
 
@@ -268,7 +269,7 @@ class FakeZooKeeperPort:
         for ops in multis:
             size = request_bytes(ops)
             if ops and size > self.request_bytes_max:
-                raise RequestTooLargeError(size, self.request_bytes_max, ops[0].path)
+                raise RequestTooLargeError(size, self.request_bytes_max, largest_path(ops))
         results: list[list[OpResult] | ZooKeeperError] = []
         for ops in multis:
             apply = partial(self._apply, ops)

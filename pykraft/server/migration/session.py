@@ -30,6 +30,7 @@ from pykraft.zookeeper.errors import ZooKeeperError
 from pykraft.zookeeper.gated_port import BreakablePort, GatedPort
 from pykraft.zookeeper.kazoo_port import KazooPort, ZooKeeperConfig
 from pykraft.zookeeper.ops import get_data
+from pykraft.zookeeper.settings import jute_maxbuffer
 from pykraft.zookeeper.znodes import decode_cluster_id
 
 log = logging.getLogger(__name__)
@@ -201,6 +202,7 @@ def _kazoo_port(config: ControllerConfig) -> KazooPort:
             connection_timeout_ms=config.zookeeper_connection_timeout_ms,
             max_in_flight_requests=config.zookeeper_max_in_flight_requests,
             set_acl=config.zookeeper_set_acl,
+            request_bytes_max=jute_maxbuffer(config.properties),
             security=ZooKeeperSecurity.of(config.properties),
         )
     )
