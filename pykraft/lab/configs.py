@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
+from pykraft.config import properties
 from pykraft.lab.ports import HOST, free_port
 from pykraft.lab.security import INTERNAL, USER, Security
 
@@ -35,8 +36,8 @@ def scram_client(user: str, password: str) -> dict[str, str]:
 
 
 def properties_text(config: Config) -> str:
-    """Return a configuration as KEY=VALUE lines. A key whose value is None is omitted."""
-    return "".join(f"{key}={value}\n" for key, value in config.items() if value is not None)
+    """Return a configuration as escaped KEY=VALUE lines. A key whose value is None is omitted."""
+    return properties.properties_text({key: str(value) for key, value in config.items() if value is not None})
 
 
 @dataclass(frozen=True, slots=True)

@@ -64,7 +64,7 @@ def require_kafka(release: str) -> str:
     """
     version = jars.patch_release(release)
     try:
-        jars.java()
+        jars.require_programs([version])
         jars.ensure(version)
     except LabError as error:
         raise NoKafkaError(f"Kafka {version} cannot run here: {error}") from error

@@ -40,9 +40,8 @@ def state_of(pid: int) -> str:
     """The state letter of a process (T: stopped), or - when it is gone."""
     with suppress(FileNotFoundError):
         return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
-    return (
-        subprocess.run(["ps", "-o", "stat=", "-p", str(pid)], capture_output=True, text=True).stdout.strip()[:1] or "-"
-    )
+    listed = subprocess.run(["ps", "-o", "stat=", "-p", str(pid)], capture_output=True, text=True).stdout
+    return listed.strip()[:1] or "-"
 
 
 def test_what_a_broker_logged_before_its_restart_does_not_count(tmp_path: Path) -> None:
@@ -81,6 +80,7 @@ def test_a_second_start_waits_for_lines_of_the_second_run(sleeper: Process) -> N
     assert sleeper.log.read_text() == "up\nup\n"
 
 
+@pytest.mark.integration
 def test_waiting_in_vain_names_process_log_and_last_lines(sleeper: Process) -> None:
     sleeper.start()
     sleeper.wait_log("up", DEADLINE_S)
