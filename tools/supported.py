@@ -22,7 +22,7 @@ from pykraft.controller.known_keys import KNOWN
 from pykraft.controller.releases import RELEASES, Release
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.api_tables import APIS
-from pykraft.security.settings import JVM_PROPERTIES
+from pykraft.security import support
 from pykraft.server.registry import handler
 from tools import page_parts
 from tools.page_parts import table
@@ -32,34 +32,25 @@ PAGE: Final = ROOT / "docs" / "supported.md"
 
 READERS: Final = (
     "server/**/*.py",
-    "security/*.py",
     "config/*.py",
     "controller/*.py",
     "cli/controller*.py",
     "cli/controller/*.py",
 )
 """The modules that read settings by name, in addition to the fields of ControllerConfig."""
-_STORES: Final = [
-    f"ssl.{store}.{part}" for store in ("keystore", "truststore") for part in ("location", "password", "type")
-]
-COMPOSED: Final = (
-    *_STORES,
-    *(f"zookeeper.{key}" for key in (*_STORES, "ssl.client.enable", "ssl.enabled.protocols")),
-    "zookeeper.ssl.endpoint.identification.algorithm",
-    "sasl.jaas.config",
-    "delegation.token.master.key",
-    *JVM_PROPERTIES,
-)
+COMPOSED: Final = ("delegation.token.master.key", "zookeeper.set.acl")
 """The settings whose names those modules build from parts, or that ControllerConfig reads without a field."""
+
+
+def accepted(values: tuple[str, ...]) -> str:
+    """Say when a setting is refused, given its accepted values. Kafka's classes appear without their packages."""
+    names = dict.fromkeys(name.rpartition(".")[2] if name.startswith("org.") else name for name in values)
+    return f"unless it is {' or '.join(names)}" if names else "with TLS or SASL"
+
+
 REFUSED_FOR_SECURITY: Final[Mapping[str, str]] = {
-    "principal.builder.class": "on any listener",
-    "sasl.server.callback.handler.class": "for PLAIN and SCRAM; OAUTHBEARER requires Kafka's validator",
-    "ssl.cipher.suites": "with TLS",
-    "ssl.engine.factory.class": "with TLS",
-    "ssl.provider": "with TLS",
-    "zookeeper.ssl.cipher.suites": "with TLS to ZooKeeper",
-    "zookeeper.ssl.crl.enable": "if true, with TLS to ZooKeeper",
-    "zookeeper.ssl.ocsp.enable": "if true, with TLS to ZooKeeper",
+    **{key: accepted(builtin.values) for key, builtin in support.JAVA_CODE.items()},
+    **support.REFUSED,
 }
 """When each is refused. tests/docs/test_supported.py starts a controller with each."""
 
@@ -139,7 +130,7 @@ def listed(keys: Iterable[str]) -> str:
 
 def render(page: str) -> str:
     """Return the page with current tables. Every known setting is in exactly one of them."""
-    obeyed = {*SETTINGS, *COMPOSED, *named_in_source()} - REFUSED_FOR_SECURITY.keys()
+    obeyed = {*SETTINGS, *COMPOSED, *support.OBEYED, *named_in_source()} - REFUSED_FOR_SECURITY.keys()
     always, warned = probe(KNOWN - obeyed)
     refused = {**dict.fromkeys(always, "always"), **REFUSED_FOR_SECURITY}
     defaults = topic_and_group_defaults() - obeyed

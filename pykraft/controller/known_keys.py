@@ -9,9 +9,9 @@ from pykraft.config.providers import PROVIDERS
 from pykraft.controller.activation import FINALIZE_FORCE
 from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS, broker_config_synonyms
 from pykraft.controller.configs.controller_config import SETTINGS, ConfigError
-from pykraft.security.settings import JVM_PROPERTIES
+from pykraft.security.support import ALL as SECURITY_SETTINGS
 
-KNOWN: Final = frozenset({*BROKER_CONFIGS, FINALIZE_FORCE, PROVIDERS, *SETTINGS, *JVM_PROPERTIES})
+KNOWN: Final = frozenset({*BROKER_CONFIGS, FINALIZE_FORCE, PROVIDERS, *SETTINGS, *SECURITY_SETTINGS})
 
 
 def check_keys(keys: Iterable[str], *, others: Iterable[str] = (), separator: str = ".") -> None:

@@ -5,8 +5,6 @@ Sources: metadata/.../controller/ScramControlManager.java, clients/.../scram/int
 
 from __future__ import annotations
 
-import hashlib
-import hmac
 from collections.abc import Sequence
 from enum import IntEnum
 from functools import partial
@@ -30,6 +28,7 @@ from pykraft.protocol.messages.alter_user_scram_credentials_response import (
 from pykraft.protocol.record_frame import ApiMessageAndVersion
 from pykraft.protocol.records.remove_user_scram_credential_record import RemoveUserScramCredentialRecord
 from pykraft.protocol.records.user_scram_credential_record import UserScramCredentialRecord
+from pykraft.security.scram import derive_keys
 
 ITERATIONS_MIN: Final = 4_096
 ITERATIONS_MAX: Final = 16_384
@@ -128,7 +127,5 @@ def _record(change: _Change) -> ApiMessageAndVersion:
 
 def scram_keys(mechanism: ScramMechanism, salted_password: bytes) -> tuple[bytes, bytes]:
     """StoredKey and ServerKey of a salted password (RFC 5802 §3)."""
-    client_key = hmac.digest(salted_password, b"Client Key", mechanism.digest)
-    return hashlib.new(mechanism.digest, client_key).digest(), hmac.digest(
-        salted_password, b"Server Key", mechanism.digest
-    )
+    keys = derive_keys(mechanism.digest, salted_password)
+    return keys.stored, keys.server

@@ -123,12 +123,12 @@ def _check_authenticated(login: Login, key: ApiKey, now_ms: int) -> None:
     """Raises BadRequestError for a peer that has not authenticated, or not re-authenticated in time."""
     if login.identity is None:
         raise BadRequestError(
-            f"{key.name} before a login, which this listener needs: give the client security.protocol=SASL_PLAINTEXT,"
-            " or SASL_SSL where the listener has TLS"
+            f"{key.name} before authentication, which this listener requires: give the client"
+            " security.protocol=SASL_PLAINTEXT, or SASL_SSL where the listener has TLS"
         )
     if login.expires_ms is not None and login.expires_ms < now_ms:
         raise BadRequestError(
-            f"{login.identity.principal} has not logged in again in time (connections.max.reauth.ms, or when its token"
+            f"{login.identity.principal} has not re-authenticated in time (connections.max.reauth.ms, or when its token"
             " expires)"
         )
 

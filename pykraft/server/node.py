@@ -31,6 +31,7 @@ from pykraft.raft.events import LeaderChanged
 from pykraft.raft.node import RaftNode
 from pykraft.raft.voter_set import ReplicaKey, VoterNode
 from pykraft.security.settings import SecurityError, SecurityProtocol
+from pykraft.security.support import check_listener
 from pykraft.server.announcer import Announcer
 from pykraft.server.clock import wall_clock
 from pykraft.server.diagnostics import diagnostic, run_diagnostic
@@ -324,6 +325,7 @@ async def _serve(
 
 def _security(config: ControllerConfig, listener: str) -> ListenerSecurity | None:
     """Return the TLS and SASL of a listener; None for PLAINTEXT. Raises SecurityError."""
+    check_listener(config.properties, listener)
     if config.protocol_of(listener) is SecurityProtocol.PLAINTEXT:
         return None
     from pykraft.server.network.listener_security import ListenerSecurity  # most controllers of tests need none

@@ -11,6 +11,9 @@ from pykraft.security.zookeeper import ZooKeeperSecurity
 from tests.security.certificates import key_file
 from tools.supported import PAGE, REFUSED_FOR_SECURITY
 
+OTHER_CONNECTIONS = ("zookeeper.", "sasl.client.", "sasl.oauthbearer.")
+"""tests/security/test_support.py has those of SASL."""
+
 
 def test_every_known_setting_is_in_exactly_one_table():
     parts = re.findall(r"<!-- (?:obeyed|defaults|refused|warned|ignored) -->(.*?)<!-- end", PAGE.read_text(), re.DOTALL)
@@ -18,7 +21,7 @@ def test_every_known_setting_is_in_exactly_one_table():
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize("key", [key for key in REFUSED_FOR_SECURITY if not key.startswith("zookeeper.")])
+@pytest.mark.parametrize("key", [key for key in REFUSED_FOR_SECURITY if not key.startswith(OTHER_CONNECTIONS)])
 def test_a_listener_setting_is_refused(key, tmp_path):
     settings = {
         "listener.security.protocol.map": "CONTROLLER:SASL_SSL",

@@ -167,14 +167,14 @@ async def test_a_client_that_does_not_log_in(
     async with connected(node) as client:
         with pytest.raises(EOFError):
             await client.ask(create("topic"))
-    await logged(caplog, "CREATE_TOPICS before a login")
+    await logged(caplog, "CREATE_TOPICS before authentication")
     caplog.clear()
     async with connected(node) as client:
         await client.ask(SaslHandshakeRequestData("PLAIN"), 1)
         await trio.testing.wait_all_tasks_blocked()
         mock_clock.jump(LOGIN_S_MAX)
         assert await client.stream.receive_some() == b""
-    await logged(caplog, "it has not logged in within 10 s")
+    await logged(caplog, "has not authenticated within 10 s")
 
 
 async def test_a_delegation_token(nursery: trio.Nursery) -> None:

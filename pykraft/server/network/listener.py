@@ -240,7 +240,7 @@ class Listener:
                 waiting.pop(idle, None)
         if trio.current_time() >= idle.deadline:
             if connection.must_authenticate:
-                raise HandshakeError(f"it has not logged in within {LOGIN_S_MAX:.0f} s")
+                raise HandshakeError(f"the client has not authenticated within {LOGIN_S_MAX:.0f} s")
             log.info("%s: connection closed: idle for %d ms (connections.max.idle.ms)", connection.peer, idle_ms_max)
 
     async def _open(
@@ -253,10 +253,9 @@ class Listener:
         if security is None:
             return FrameStream(stream, self._config.socket_request_max_bytes)
         inside, connection.certified, connection.login = await security.accept(stream)
-        config = self._config
         return FrameStream(
             inside,
-            config.sasl_server_max_receive_size if connection.must_authenticate else config.socket_request_max_bytes,
+            security.sasl_bytes_max if connection.must_authenticate else self._config.socket_request_max_bytes,
         )
 
     def _check(self, login: Login, frames: FrameStream) -> None:

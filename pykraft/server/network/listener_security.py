@@ -21,7 +21,6 @@ from pykraft.security.login import Login
 from pykraft.security.mechanisms import ListenerMechanisms
 from pykraft.security.principals import RULES_KEY, principal_of, principal_rules
 from pykraft.security.settings import ANONYMOUS, SecuritySettings
-from pykraft.security.support import check_listener
 from pykraft.security.tls import accept_tls
 from pykraft.security.tls_contexts import ServerContext, check_rotation, server_context
 from pykraft.server.network.credentials import ClusterCredentials
@@ -54,7 +53,6 @@ class ListenerSecurity:
         self._config = config
         self._static = KafkaConfig.of(config.properties)
         self._settings = settings = SecuritySettings(self._static, listener)
-        check_listener(self._static, listener)
         self._used = settings, _versions(settings)
         """The settings and file versions from which the context was made."""
         self._changed = trio.Event()
