@@ -89,7 +89,11 @@ def quota_value(path: str, key: str, text: str) -> float:
     """Read a quota of the entity whose znode is at `path`. Raises ZnodeError."""
     value = float(text.strip().rstrip("dDfF")) if _NUMBER.fullmatch(text.strip()) else math.nan
     if not math.isfinite(value):
-        raise ZnodeError(path, f"has a quota {key} of {text!r}, not a number", "set it again or delete it")
+        raise ZnodeError(
+            path,
+            f"has a quota {key} of {text!r}, not a number",
+            "set it to a number, or remove that key from the znode",
+        )
     return value
 
 

@@ -31,7 +31,7 @@ class ReadBrokerIds:
 
 @dataclass(frozen=True, slots=True)
 class ReadAssignedBrokers:
-    """Read all topic assignments, and what cannot be copied: AssignedBrokersRead."""
+    """Read all topic assignments, and check that all of ZooKeeper can be copied: AssignedBrokersRead."""
 
     job: int
 

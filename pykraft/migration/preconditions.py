@@ -17,9 +17,14 @@ from pykraft.security.settings import SecurityProtocol
 NAMED_MAX: Final = 10
 """How many brokers or topics one message names."""
 
+RESTORE_TOPIC_ID: Final = (
+    "read the id from the file partition.metadata in a replica's directory, and write it into the topic's znode as"
+    ' "topic_id", with "version":3. Do so before any broker restarts: a new controller may assign another id, and'
+    " brokers then discard the topic's messages"
+)
 ASSIGN_TOPIC_IDS: Final = (
-    "set inter.broker.protocol.version to 2.8 or later on all brokers, then delete /controller; the newly elected"
-    " controller gives every topic an id"
+    f"{RESTORE_TOPIC_ID}. Only if no replica has that file, set inter.broker.protocol.version to 2.8 or later on all"
+    " brokers, then delete /controller; the newly elected controller gives every topic an id"
 )
 _RESTART: Final = (
     "restart each with zookeeper.metadata.migration.enable=true, controller.listener.names and"

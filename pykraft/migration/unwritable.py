@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+from typing import Final
 
 from pykraft.image.model import ResourceType as ConfigType
 from pykraft.migration import client_entities
@@ -23,6 +24,8 @@ from pykraft.zookeeper.acl_znodes import AclResource, ResourceType
 from pykraft.zookeeper.paths import PatternType
 from pykraft.zookeeper.znodes import ZnodeError
 
+_KEY_CHARS_MAX: Final = 100
+
 
 def unwritable(batch: Iterable[ApiMessageAndVersion], error: EncodeError) -> ZnodeError | EncodeError:
     """The error to raise for a batch of whole entities that failed with `error`: it names the first znode at fault."""
@@ -35,8 +38,26 @@ def unwritable(batch: Iterable[ApiMessageAndVersion], error: EncodeError) -> Zno
         except EncodeError as found:
             path = znode_of(message, topics)
             if path is not None:
-                return ZnodeError(path, f"has a value that does not fit a metadata record ({found})", "correct it")
+                return _too_large(path, message, found)
     return error
+
+
+def require_encodable(records: Sequence[ApiMessageAndVersion]) -> None:
+    """Encode the records of whole entities and discard the bytes. Raises ZnodeError for a record that does not fit."""
+    try:
+        for message, version in records:
+            message.encode(version)
+    except EncodeError as error:
+        raise unwritable(records, error) from None
+
+
+def _too_large(path: str, message: Message, error: EncodeError) -> ZnodeError:
+    value, remedy = "a value", "correct it"
+    if isinstance(message, ConfigRecord):
+        value, remedy = f"a value of {message.name[:_KEY_CHARS_MAX]}", "shorten or delete it with kafka-configs"
+        if message.name.endswith(".throttled.replicas"):
+            remedy = "remove the throttle (kafka-reassign-partitions --verify, or kafka-configs), or set it to *"
+    return ZnodeError(path, f"has {value} that does not fit a metadata record ({error})", remedy)
 
 
 def znode_of(message: Message, topics: dict[Uuid, str]) -> str | None:

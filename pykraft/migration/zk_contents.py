@@ -65,7 +65,8 @@ def decode_passwords(path: str, configs: dict[str, str], passwords: PasswordEnco
                 raise ZnodeError(
                     path,
                     f"has a secret {name} that cannot be decoded ({error})",
-                    "give this controller the brokers' password.encoder.secret and algorithm keys",
+                    "give the controllers the password.encoder.secret that encrypted it; if the znode belongs to a"
+                    " broker that no longer exists, delete the znode",
                 ) from None
     return decoded
 

@@ -17,7 +17,7 @@ from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ResourceType
 from pykraft.migration import client_entities
 from pykraft.migration.client_entities import SCRAM_CODES, USER
-from pykraft.migration.preconditions import ASSIGN_TOPIC_IDS
+from pykraft.migration.preconditions import ASSIGN_TOPIC_IDS, RESTORE_TOPIC_ID
 from pykraft.migration.zk_contents import ZkContents, ZkTopic
 from pykraft.protocol.record_frame import ApiMessageAndVersion
 from pykraft.protocol.records.access_control_entry_record import AccessControlEntryRecord
@@ -89,9 +89,9 @@ def _topic_id(name: str, text: str) -> Uuid:
     try:
         topic_id = uuid_from_text(text)
     except ValueError as error:
-        raise ZnodeError(paths.topic(name), f"has an invalid topic_id ({error})", "restore it") from None
+        raise ZnodeError(paths.topic(name), f"has an invalid topic_id ({error})", RESTORE_TOPIC_ID) from None
     if topic_id == ZERO_UUID:
-        raise ZnodeError(paths.topic(name), f"has the topic_id {text}, which means no id", "restore it")
+        raise ZnodeError(paths.topic(name), f"has the topic_id {text}, which means no id", RESTORE_TOPIC_ID)
     return topic_id
 
 

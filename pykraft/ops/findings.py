@@ -81,10 +81,11 @@ class Acceptances:
         self._has_matched = dict.fromkeys(ids, False)
 
     def accepts(self, id_: str) -> bool:
-        """Whether the operator has accepted this id."""
-        if id_ in self._has_matched:
-            self._has_matched[id_] = True
-        return id_ in self._has_matched
+        """Whether the operator has accepted this id, or its beginning up to a colon: `a:b` accepts `a:b:c`."""
+        parts = id_.split(":")
+        matches = self._has_matched.keys() & {":".join(parts[:end]) for end in range(1, len(parts) + 1)}
+        self._has_matched.update(dict.fromkeys(matches, True))
+        return bool(matches)
 
     def apply(self, findings: Iterable[Finding]) -> list[Finding]:
         """Return the findings, the accepted ones with the severity ACCEPTED."""

@@ -13,19 +13,24 @@ from typing import Final
 
 import msgspec
 
+from pykraft.config.errors import UnknownValueError
+from pykraft.errors import MissingExtraError
 from pykraft.migration.client_entities import SCRAM_CODES
-from pykraft.migration.preconditions import ASSIGN_TOPIC_IDS, some
-from pykraft.migration.zk_contents import is_password_config
+from pykraft.migration.passwords import password_encoder
+from pykraft.migration.preconditions import ASSIGN_TOPIC_IDS, RESTORE_TOPIC_ID, some
+from pykraft.migration.zk_contents import PasswordEncoder, PlainPasswords, is_password_config
 from pykraft.ops.findings import Finding as Finding
 from pykraft.ops.findings import Severity as Severity
 from pykraft.ops.findings import blocker as blocker
 from pykraft.ops.findings import warning as warning
+from pykraft.ops.preflight_copy import Fate, copy_failures, fate, left_behind
 from pykraft.protocol.uuids import ZERO_UUID, uuid_from_text
 from pykraft.security.zookeeper import IN_PLAINTEXT, ZooKeeperSecurity
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.acls import PERM_CREATE, PERM_DELETE, PERM_WRITE, ZkAcls
-from pykraft.zookeeper.dump import TreeDump
+from pykraft.zookeeper.dump import TreeDump, subtrees
 from pykraft.zookeeper.errors import ZkCode
+from pykraft.zookeeper.port import JUTE_MAXBUFFER_BYTES
 from pykraft.zookeeper.typed import typed
 from pykraft.zookeeper.znodes import (
     BrokerRegistration,
@@ -43,23 +48,28 @@ WRITTEN_PATHS: Final = (
 """Znodes that a controller writes; their ACLs show whether a controller is allowed to."""
 
 MIN_ISR: Final = "min.insync.replicas"
+SECRET: Final = "password.encoder.secret"
+LARGE_ZNODE_BYTES: Final = JUTE_MAXBUFFER_BYTES * 9 // 10
+"""A larger znode is close to the default limit of a request, or above it."""
 _BROKEN_MAX: Final = 50
 """Broken znodes that are reported one by one; the others are counted."""
 
 
 class Survey(msgspec.Struct, frozen=True, kw_only=True):
     """The contents of ZooKeeper. `refused` has the znodes that could not be read, `acls` the ACLs of the existing
-    WRITTEN_PATHS, and `security` the credentials of the reader."""
+    WRITTEN_PATHS, `security` the credentials of the reader, and `consumer_groups` the children of /consumers."""
 
     tree: TreeDump
     refused: Mapping[str, ZkCode] = {}
     acls: Mapping[str, ZkAcls] = {}
     security: ZooKeeperSecurity = IN_PLAINTEXT
+    consumer_groups: list[str] = []
 
 
 class SurveyedCluster(msgspec.Struct, kw_only=True):
     """Facts from ZooKeeper that the nodes' properties are checked against. `replicas` has the smallest replica
-    count of each topic, `min_isr` the min.insync.replicas of each topic, with the brokers' default under the key ""."""
+    count of each topic, `min_isr` the min.insync.replicas of each topic, with the brokers' default under the key "".
+    `broker_configs` has the dynamic configs of each broker id as they are stored, and the default under ""."""
 
     brokers: dict[int, BrokerRegistration] = {}
     has_acls: bool = False
@@ -68,31 +78,97 @@ class SurveyedCluster(msgspec.Struct, kw_only=True):
     secrets: list[str] = []
     replicas: dict[str, int] = {}
     min_isr: dict[str, int] = {}
+    broker_configs: dict[str, dict[str, str]] = {}
+    cluster_id: str = ""
     is_migrated: bool = False
 
 
-def check_zookeeper(survey: Survey) -> tuple[list[Finding], SurveyedCluster]:
-    """The findings about ZooKeeper, and the facts that properties are checked against."""
+def check_zookeeper(
+    survey: Survey, controller: Mapping[str, str] | None = None
+) -> tuple[list[Finding], SurveyedCluster]:
+    """Return the findings about ZooKeeper, and the facts that properties are checked against.
+
+    `controller` has the settings of a controller, whose password.encoder.secret must decode the secrets in ZooKeeper.
+    """
+    tree = subtrees(survey.tree, paths.METADATA_ROOTS)
     values: dict[str, object] = {}
+    unread: dict[str, object] = {}
     broken: list[ZnodeError] = []
-    for path, node in survey.tree.items():
+    for path, node in tree.items():
+        if (its_fate := fate(path, tree)) is Fate.DELETED:
+            continue
         try:
-            values[path] = typed(path, node.data).value
+            (values if its_fate is Fate.READ else unread)[path] = typed(path, node.data).value
         except ZnodeError as error:
-            broken.append(error)
-    facts = _facts(survey.tree, values)
+            if its_fate is Fate.READ:
+                broken.append(error)
+            else:
+                unread[path] = node.data
+    facts = _facts(values)
+    passwords, unchecked = _passwords(controller, facts.secrets)
+    # A wrong topic id has a finding of its own.
+    failures = [error for error in copy_failures(tree, values, passwords) if error.remedy != RESTORE_TOPIC_ID]
     findings = [
         *_access(survey),
-        *_broken(broken),
-        *_cluster(survey.tree, values),
-        *_controller(survey.tree, values),
+        *_znode_errors("broken-znode", broken),
+        *_znode_errors("copy-fails", failures),
+        *unchecked,
+        *_cluster(tree, values),
+        *_controller(tree, values),
         *_topics(values, facts.brokers),
-        *_deletions(survey.tree),
+        *_deletions(tree),
+        *_large_znodes(tree),
+        *left_behind(unread, survey.consumer_groups),
     ]
     return findings, facts
 
 
-def _facts(tree: TreeDump, values: Mapping[str, object]) -> SurveyedCluster:
+def _passwords(controller: Mapping[str, str] | None, secrets: list[str]) -> tuple[PasswordEncoder, list[Finding]]:
+    """Return the controller's password encoder. If it is not known, a warning names the secrets that stay unchecked."""
+    if not secrets:
+        return PlainPasswords(), []
+    try:
+        if controller is not None:
+            return password_encoder(controller.get(SECRET, "")) or PlainPasswords(), []
+        reason = "no controller's properties were given"
+    except (UnknownValueError, MissingExtraError) as error:
+        reason = str(error)
+    return PlainPasswords(), [
+        warning(
+            "secrets-not-checked",
+            sorted({secret.partition(": ")[0] for secret in secrets}),
+            f"has encrypted secrets, and the preflight cannot tell whether the controllers can decode them ({reason})",
+            f"run `pykraft migration preflight --zookeeper … --properties FILE` with a file that has the {SECRET} of"
+            " the controllers: a secret that cannot be decoded stops the copy",
+        )
+    ]
+
+
+def stalled_topics(facts: SurveyedCluster, static_min_isr: int) -> Iterator[Finding]:
+    """Warn of the topics that stand still while a broker restarts, as every broker does twice in a migration.
+    `static_min_isr` is the highest min.insync.replicas in the brokers' files."""
+    dynamic = (config.get(MIN_ISR, "").strip() for config in facts.broker_configs.values())
+    default = max([facts.min_isr.get("", static_min_isr), *(int(text) for text in dynamic if text.isdecimal())])
+    replicas = sorted(facts.replicas.items())
+    if single := [topic for topic, count in replicas if count == 1]:
+        yield warning(
+            "no-spare-replica",
+            single,
+            "has a partition with one replica: its producers and consumers stand still whenever that broker restarts",
+            "add a replica (kafka-reassign-partitions), or migrate at a time when its clients can wait",
+        )
+    if few := [topic for topic, count in replicas if 1 < count <= facts.min_isr.get(topic, default)]:
+        yield warning(
+            "no-spare-replica",
+            few,
+            f"has no more replicas than {MIN_ISR}: producers with acks=all have to wait whenever one of its brokers"
+            " restarts",
+            f"add a replica (kafka-reassign-partitions). Lowering the topic's {MIN_ISR} also helps, but messages that"
+            " are acknowledged during a restart then have fewer copies",
+        )
+
+
+def _facts(values: Mapping[str, object]) -> SurveyedCluster:
     facts = SurveyedCluster()
     for path, value in values.items():
         if isinstance(value, BrokerRegistration):
@@ -109,17 +185,19 @@ def _facts(tree: TreeDump, values: Mapping[str, object]) -> SurveyedCluster:
             facts.secrets += [f"{path}: {name}" for name in value if is_password_config(name)]
             if path == paths.broker_config(None):
                 _note_min_isr(facts, "", value)
+            facts.broker_configs[paths.entity_name(path.rpartition("/")[2]) or ""] = value
         elif path.startswith(paths.CONFIG_TOPICS + "/") and isinstance(value, dict):
             _note_min_isr(facts, path.rpartition("/")[2], value)
         elif isinstance(value, TopicAssignment) and value.partitions:
             facts.replicas[path.rpartition("/")[2]] = min(map(len, value.partitions.values()))
+    facts.cluster_id = str(values.get(paths.CLUSTER_ID, ""))
     migration = values.get(paths.MIGRATION)
     facts.is_migrated = isinstance(migration, Migration) and migration.kraft_metadata_offset > 0
     return facts
 
 
 def _note_min_isr(facts: SurveyedCluster, topic: str, config: Mapping[str, str]) -> None:
-    if (text := config.get(MIN_ISR, "")).isdecimal():
+    if (text := config.get(MIN_ISR, "").strip()).isdecimal():
         facts.min_isr[topic] = int(text)
 
 
@@ -148,17 +226,13 @@ def _access(survey: Survey) -> Iterator[Finding]:
         )
 
 
-def _broken(broken: list[ZnodeError]) -> Iterator[Finding]:
-    for error in broken[:_BROKEN_MAX]:
-        code = "null-migration" if error.path == paths.MIGRATION else "broken-znode"
-        yield blocker(code, error.path, error.reason, error.remedy)
-    if len(broken) > _BROKEN_MAX:
+def _znode_errors(code: str, errors: list[ZnodeError]) -> Iterator[Finding]:
+    for error in errors[:_BROKEN_MAX]:
         yield blocker(
-            "broken-znode",
-            "ZooKeeper",
-            f"{len(broken) - _BROKEN_MAX} more znodes cannot be read",
-            "fix the listed znodes and run the preflight again",
+            "null-migration" if error.path == paths.MIGRATION else code, error.path, error.reason, error.remedy
         )
+    if more := [error.path for error in errors[_BROKEN_MAX:]]:
+        yield blocker(code, more, "cannot be copied either", "fix the znodes above and run the preflight again")
 
 
 def _cluster(tree: TreeDump, values: Mapping[str, object]) -> Iterator[Finding]:
@@ -231,11 +305,7 @@ def _controller(tree: TreeDump, values: Mapping[str, object]) -> Iterator[Findin
 
 
 def _topics(values: Mapping[str, object], brokers: Mapping[int, BrokerRegistration]) -> Iterator[Finding]:
-    deleted = {path.rpartition("/")[2] for path in values if path.startswith(paths.DELETE_TOPICS + "/")}
-    topics = {
-        path.rpartition("/")[2]: value for path, value in values.items()
-        if isinstance(value, TopicAssignment) and path.rpartition("/")[2] not in deleted
-    }  # fmt: skip
+    topics = {path.rpartition("/")[2]: value for path, value in values.items() if isinstance(value, TopicAssignment)}
     yield from _topic_ids(topics)
     stateless, leaderless, moving = [], [], []
     missing: dict[int, list[str]] = {}
@@ -266,7 +336,8 @@ def _topics(values: Mapping[str, object], brokers: Mapping[int, BrokerRegistrati
             "partition-without-state",
             stateless,
             "has no partition state znode: the partition never had a leader",
-            "check that the ZooKeeper-mode controller is running and creates the state, or delete the topic",
+            "start the brokers with its replicas, and check the log of the ZooKeeper-mode controller, which creates the"
+            " state; if the partition has messages, restore the znode from a backup instead",
         )
     if leaderless:
         yield warning(
@@ -293,7 +364,7 @@ def _topic_ids(topics: Mapping[str, TopicAssignment]) -> Iterator[Finding]:
             "topic-id-broken",
             wrong,
             "has a topic_id that is not a UUID",
-            "restore the topic's znode from a backup",
+            RESTORE_TOPIC_ID,
         )
     for topic_id, count in Counter(ids.values()).items():
         if count > 1:
@@ -302,7 +373,7 @@ def _topic_ids(topics: Mapping[str, TopicAssignment]) -> Iterator[Finding]:
                 "topic-id-twice",
                 names,
                 f"have the same topic_id {topic_id}",
-                "delete all but one of these topics",
+                f"for each of them, {RESTORE_TOPIC_ID}",
             )
 
 
@@ -325,4 +396,17 @@ def _deletions(tree: TreeDump) -> Iterator[Finding]:
             "is marked for deletion and still exists; the migration skips the topic and"
             " removes it from ZooKeeper, but its replicas on brokers that are down stay on their disks",
             "start the brokers that have its replicas and wait until the topic is deleted",
+        )
+
+
+def _large_znodes(tree: TreeDump) -> Iterator[Finding]:
+    sizes = {path: len(node.data) for path, node in tree.items() if node.data and len(node.data) > LARGE_ZNODE_BYTES}
+    if sizes:
+        yield warning(
+            "large-znode",
+            sorted(sizes, key=sizes.__getitem__, reverse=True),
+            f"holds up to {max(sizes.values())} bytes, and by default a controller cannot write a znode of more than"
+            f" {JUTE_MAXBUFFER_BYTES} bytes back to ZooKeeper",
+            "give the ZooKeeper servers and the controllers the same larger jute.maxbuffer: as a setting for pykraft,"
+            " as -Djute.maxbuffer in KAFKA_OPTS for Apache Kafka",
         )

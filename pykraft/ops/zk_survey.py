@@ -23,7 +23,7 @@ from pykraft.security.zookeeper import IN_PLAINTEXT, ZooKeeperSecurity
 from pykraft.zookeeper import kazoo_port, paths, znodes
 from pykraft.zookeeper.dump import dump_tree
 from pykraft.zookeeper.errors import ZkCode
-from pykraft.zookeeper.ops import get_data, get_data_many
+from pykraft.zookeeper.ops import get_children_many, get_data, get_data_many
 from pykraft.zookeeper.port import DataResult, ReadError, ZooKeeperPort
 from pykraft.zookeeper.znodes import BrokerRegistration
 
@@ -47,15 +47,16 @@ def zookeeper(
 
 
 async def survey(port: ZooKeeperPort, security: ZooKeeperSecurity = IN_PLAINTEXT) -> Survey:
-    """Read the whole tree, and the ACLs of the znodes that a controller writes. `security` is that of `port`."""
+    """Read Kafka's znodes, and the ACLs of the znodes that a controller writes. `security` is that of `port`."""
     refused: dict[str, ZkCode] = {}
-    tree = await dump_tree(port, refused=refused)
-    wanted = [path for path in WRITTEN_PATHS if path in tree]
-    acls = dict(zip(wanted, await port.read_acls(wanted), strict=True))
+    tree = await dump_tree(port, paths.METADATA_ROOTS, refused=refused)
+    acls = dict(zip(WRITTEN_PATHS, await port.read_acls(WRITTEN_PATHS), strict=True))
+    (groups,) = await get_children_many(port, [paths.CONSUMERS])
     return Survey(
         tree=tree,
         refused=refused,
         security=security,
+        consumer_groups=[] if isinstance(groups, ReadError) else sorted(groups.children),
         acls={path: acl for path, acl in acls.items() if not isinstance(acl, ReadError)},
     )
 
@@ -89,7 +90,7 @@ async def zookeeper_facts(port: ZooKeeperPort, *, before_copy: bool, ask_timeout
     stored = await get_data(port, paths.MIGRATION)
     migration = None if stored is None else state_from(stored)
     holder = None if controller is None else znodes.decode_controller(controller.data)
-    brokers = await _brokers(port)
+    brokers = await registered_brokers(port)
     texts = {id_: ", ".join(broker.endpoints) for id_, broker in brokers.items()}
     if not before_copy:
         return ZooKeeperFacts(brokers=texts, controller=holder, migration=migration)
@@ -117,14 +118,15 @@ async def read_cluster_id(port: ZooKeeperPort) -> str:
 
 async def broker_hosts(port: ZooKeeperPort) -> dict[int, str]:
     """The host of each registered broker by its id. Raises ZnodeError."""
-    brokers = (await _brokers(port)).items()
+    brokers = (await registered_brokers(port)).items()
     return {
         id_: broker.endpoints[0].partition("://")[2].rpartition(":")[0] if broker.endpoints else broker.host or ""
         for id_, broker in brokers
     }
 
 
-async def _brokers(port: ZooKeeperPort) -> dict[int, BrokerRegistration]:
+async def registered_brokers(port: ZooKeeperPort) -> dict[int, BrokerRegistration]:
+    """The registration of each broker by its id. Raises ZnodeError."""
     names = [name for name in await children(port, paths.BROKER_IDS) if name.isdecimal()]
     results = await get_data_many(port, [paths.broker_id(int(name)) for name in names]) if names else []
     return {

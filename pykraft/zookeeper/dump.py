@@ -8,7 +8,7 @@ and continues the counters of sequential znodes.
 
 import enum
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
 import msgspec
@@ -79,35 +79,47 @@ class Ephemerals(enum.Enum):
 
 
 async def dump_tree(
-    port: ZooKeeperPort, *, with_acls: bool = False, refused: dict[str, ZkCode] | None = None
+    port: ZooKeeperPort,
+    roots: Sequence[str] = ("/",),
+    *,
+    with_acls: bool = False,
+    refused: dict[str, ZkCode] | None = None,
 ) -> TreeDump:
-    """Read every znode. A znode that is deleted meanwhile is left out, with those below it.
+    """Read the znodes at and below `roots`. A znode that is deleted meanwhile is left out, with those below it.
 
     Raises RequestFailedError with the path of a znode that may not be read; with `refused`, the path and its code are
     put there instead and the znode is left out.
     """
     tree: TreeDump = {}
-    level = ["/"]
-    while level:
-        names = await get_children_many(port, level)
-        found: list[str] = []
-        for path, children in zip(level, names, strict=True):
-            if isinstance(children, ReadError):
-                _require_gone(path, children, refused)
-            else:
-                base = "" if path == "/" else path
-                found.extend(f"{base}/{name}" for name in sorted(children.children))
-        found = [path for path in found if path != SYSTEM_ROOT]
-        acls = await port.read_acls(found) if with_acls else [None] * len(found)
-        level = []
-        for path, result, acl in zip(found, await get_data_many(port, found), acls, strict=True):
+    level = await _children(port, ["/"], refused) if "/" in roots else list(roots)
+    while level := [path for path in level if not f"{path}/".startswith(f"{SYSTEM_ROOT}/")]:
+        acls = await port.read_acls(level) if with_acls else [None] * len(level)
+        parents = []
+        for path, result, acl in zip(level, await get_data_many(port, level), acls, strict=True):
             if isinstance(result, ReadError):
                 _require_gone(path, result, refused)
                 continue
             tree[path] = _znode(result, acl)
             if result.stat.num_children:
-                level.append(path)
+                parents.append(path)
+        level = await _children(port, parents, refused) if parents else []
     return tree
+
+
+async def _children(port: ZooKeeperPort, parents: Sequence[str], refused: dict[str, ZkCode] | None) -> list[str]:
+    found: list[str] = []
+    for path, children in zip(parents, await get_children_many(port, parents), strict=True):
+        if isinstance(children, ReadError):
+            _require_gone(path, children, refused)
+        else:
+            found.extend(f"{path.rstrip('/')}/{name}" for name in sorted(children.children))
+    return found
+
+
+def subtrees(tree: Mapping[str, ZnodeDump], roots: Iterable[str]) -> TreeDump:
+    """Return the znodes at and below `roots`."""
+    prefixes = tuple(f"{root}/" for root in roots)
+    return {path: node for path, node in tree.items() if f"{path}/".startswith(prefixes)}
 
 
 def _require_gone(path: str, error: ReadError, refused: dict[str, ZkCode] | None) -> None:

@@ -64,6 +64,14 @@ PERSISTENT_PATHS: Final = (
 )
 """Znodes that brokers and a migrating controller create at start, without data, with their parents."""
 
+METADATA_ROOTS: Final = (
+    CONTROLLER, CONTROLLER_EPOCH, MIGRATION, CLUSTER_ID, FEATURE, PRODUCER_ID_BLOCK, BROKER_IDS, BROKER_TOPICS,
+    CONFIG_TOPICS, CONFIG_BROKERS, CONFIG_USERS, CONFIG_CLIENTS, CONFIG_IPS, ACLS_LITERAL, ACLS_PREFIXED,
+    DELEGATION_TOKENS, DELETE_TOPICS, REASSIGN_PARTITIONS,
+)  # fmt: skip
+"""The subtrees with the state of a Kafka cluster, without its change notifications. Other services may share the
+ZooKeeper, and even parents such as /admin and /config."""
+
 DEFAULT_ENTITY: Final = "<default>"
 """Name of the default entity as a path element; it is never escaped."""
 

@@ -164,6 +164,11 @@ def test_preflight_names_what_is_in_the_way(run: Run, zookeeper: FakeZooKeeper, 
     assert (code, found["ready"]) == (1, False)
     codes = [finding["code"] for finding in found["findings"] if finding["severity"] == "blocker"]
     assert codes == ["migration-flag", "quorum-voters", "controller-listener-names"]
+    ids = [finding["id"] for finding in found["findings"]]
+    code, printed = run(
+        "migration", "preflight", "--zookeeper", "zk", "--properties", str(broker), "--accept", *ids, "x"
+    )
+    assert (code, printed.count("ACCEPTED "), "WARNING unmatched-accept: x " in printed) == (0, len(ids), True)
     assert run("migration", "preflight")[0] == 2
     code, printed = run("migration", "preflight", "--properties", str(tmp_path / "no"))
     assert (code, "cannot be read" in printed) == (2, True)

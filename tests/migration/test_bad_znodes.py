@@ -174,6 +174,8 @@ async def test_it_is_named_and_waited_for(
         assert ": " in h.waiting(), "what to do"
         assert h.image.zk_migration_state is ZkMigrationState.PRE_MIGRATION
         assert not h.image.topics_by_id
+        if path != paths.CONTROLLER:
+            assert server.get(paths.CONTROLLER) == str(ELSEWHERE[paths.CONTROLLER]).encode(), "ZooKeeper is not claimed"
         change(server, path, good)
         await h.until_written()
         assert copied(h) == ALL_COPIED
@@ -212,6 +214,16 @@ async def test_what_kafka_reads_all_the_same(
         same = copied(h) == ALL_COPIED
         assert same == (lacks is None)
         assert copied(h)["topics"] == ALL_COPIED["topics"]
+
+
+async def test_two_topics_with_one_id_prevent_the_claim(autojump_clock: trio.testing.MockClock) -> None:
+    server = sound()
+    make(server, {paths.topic("twin"): json.dumps(DATA[TOPIC])})
+    async with migrating_controller(server.connect()) as h:
+        await registered(h)
+        await h.until(lambda: "/brokers/topics/twin has the same topic_id as topic t" in h.waiting())
+        assert "partition.metadata" in h.waiting()
+        assert h.state is S.WAIT_FOR_BROKERS
 
 
 async def test_no_producer_id_is_given_out_twice_when_its_znode_was_emptied(

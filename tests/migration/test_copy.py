@@ -230,6 +230,9 @@ async def test_l13_nothing_is_copied_without_a_beginning() -> None:
 
 # -- in a migrating controller -----------------------------------------------------------------------------------
 
+CHECKS = 1
+"""Reads of a znode before the claim: the check that the copy can finish."""
+
 
 def server_with(nodes: dict[str, bytes | str | None]) -> FakeZooKeeper:
     server = FakeZooKeeper(now_ms=lambda: 1)
@@ -288,7 +291,7 @@ async def test_a_broken_znode_is_named_nothing_is_kept_and_the_copy_waits_for_it
     async with migrating_controller(server.connect()) as h:
         await h.register_brokers(0, 1)
         await h.until(lambda: path in h.waiting())
-        assert h.state in (S.WAIT_FOR_BROKERS, S.ZK_MIGRATION)
+        assert h.state is S.WAIT_FOR_BROKERS
         assert h.image.zk_migration_state is ZkMigrationState.PRE_MIGRATION
         assert not h.image.topics_by_id
         server.tree.multi([Delete(path, -1) if good is None else SetData(path, good, ANY_VERSION)], 0, ())
@@ -302,7 +305,7 @@ async def test_c35_a_copy_that_loses_zookeeper_half_way_is_aborted_and_done_agai
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     server = server_with({**topic_nodes("a", 1_500), **topic_nodes("b", 1_500)})
-    server.inject(Fault(FaultKind.LOSE_BEFORE_APPLY, On.READ, paths.topic_partitions("b")))
+    server.inject(Fault(FaultKind.LOSE_BEFORE_APPLY, On.READ, paths.topic_partitions("b"), skip=CHECKS))
     async with migrating_controller(server.connect()) as h:
         await until_copied(h)
         aborts = [m for m, _ in h.log.decoded() if isinstance(m, AbortTransactionRecord)]
@@ -316,7 +319,7 @@ async def test_c35_a_copy_called_off_leaves_no_transaction_in_the_way_of_the_nex
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     server = server_with({**topic_nodes("a", 1_500), **topic_nodes("b", 1_500)})
-    server.inject(Fault(FaultKind.SLOW, On.READ, paths.topic_partitions("b"), delay_s=5))
+    server.inject(Fault(FaultKind.SLOW, On.READ, paths.topic_partitions("b"), skip=CHECKS, delay_s=5))
     async with migrating_controller(server.connect()) as h:
         await h.register_brokers(0, 1)
         await h.until(lambda: h.image.in_transaction)
@@ -425,7 +428,7 @@ async def test_without_transactions_a_second_attempt_removes_what_the_first_left
             "/config/brokers/0": '{"config":{"k":"v"}}',
         }
     )
-    fault = server.inject(Fault(FaultKind.LOSE_BEFORE_APPLY, On.READ, paths.topic_partitions("b")))
+    fault = server.inject(Fault(FaultKind.LOSE_BEFORE_APPLY, On.READ, paths.topic_partitions("b"), skip=CHECKS))
     log = Log()
     async with migrating_controller(server.connect(), log=log, lead=False) as h:
         await bootstrap(h, version)

@@ -33,3 +33,8 @@ def test_only_the_accepted_blocker_passes_and_an_unmatched_id_is_reported():
     assert [finding.severity for finding in judged] == [Severity.ACCEPTED, Severity.BLOCKER]
     assert blockers(judged) == found[1:]
     assert [finding.subject for finding in accepted.unmatched()] == ["code:typo"]
+
+
+def test_beginning_of_an_id_accepts_only_up_to_a_colon():
+    accepted = Acceptances(["code:orders"])
+    assert [accepted.accepts(id_) for id_ in ("code:orders:3", "code:orders-eu", "code")] == [True, False, False]

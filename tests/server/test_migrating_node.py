@@ -185,7 +185,8 @@ async def test_c37_heartbeats_are_answered_while_the_copy_is_under_way(
         "/controller_epoch": "3", "/brokers/ids/1": "{}", "/admin/delete_topics": None,
         "/brokers/topics/t": '{"version":3,"topic_id":"AAAAAAAAAAAAAAAAAAAABw","partitions":{"0":[1]}}',
     })  # fmt: skip
-    zookeeper.inject(Fault(FaultKind.SLOW, On.READ, "/brokers/topics/t/partitions", delay_s=600))
+    # The first read is the check before the claim.
+    zookeeper.inject(Fault(FaultKind.SLOW, On.READ, "/brokers/topics/t/partitions", skip=1, delay_s=600))
     node = await migrating(nursery, zookeeper)
     async with connected(node) as client:
         registered = await client.ask(registration(node, 1, is_migrating_zk_broker=True, features=levels(21, 21)))

@@ -4,22 +4,27 @@ from __future__ import annotations
 
 import argparse
 import json
+from collections import Counter
+from collections.abc import Iterable
 from pathlib import Path
 
 import msgspec
 
 from pykraft.cli.cluster_common import zookeeper, zookeeper_option, zookeeper_security
 from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, in_trio, json_option
+from pykraft.config.kafka_config import KafkaConfig
 from pykraft.config.properties import Properties
-from pykraft.ops.preflight import Finding, Severity, check_zookeeper
+from pykraft.ops.findings import Acceptances, Finding, Severity
+from pykraft.ops.preflight import check_zookeeper
 from pykraft.ops.preflight_properties import check_properties
 from pykraft.ops.zk_survey import survey
 
 
 def add_preflight(parser: argparse.ArgumentParser) -> None:
     parser.description = (
-        "Check whether a migration can begin. Reads ZooKeeper and the server.properties of brokers and controllers, and"
-        " prints every unmet requirement with its fix. Changes nothing."
+        "Check whether a migration can begin. Reads Kafka's znodes and the server.properties of brokers and"
+        " controllers, builds the records of the metadata copy, and prints"
+        " every unmet requirement with its fix. Changes nothing."
     )
     parser.epilog = (
         "example: pykraft migration preflight --zookeeper localhost:2181/kafka --properties broker-*.properties"
@@ -31,6 +36,10 @@ def add_preflight(parser: argparse.ArgumentParser) -> None:
         "--properties", type=Path, nargs="+", default=[], action="extend", metavar="FILE",
         help="server.properties of the brokers and the controllers",
     )  # fmt: skip
+    parser.add_argument(
+        "--accept", nargs="+", default=[], action="extend", metavar="ID",
+        help="ids of findings that you have judged harmless, as in the `accept` list of a plan",
+    )  # fmt: skip
     json_option(parser)
     parser.set_defaults(func=in_trio(_preflight))
 
@@ -39,19 +48,30 @@ async def _preflight(options: argparse.Namespace) -> int:
     if options.zookeeper is None and not options.properties:
         raise UsageError("nothing to check: give --zookeeper, --properties, or both")
     files = {str(path): Properties.read(path) for path in options.properties}
+    files = {str(path): Properties.read(path) for path in options.properties}
     findings: list[Finding] = []
     facts = None
     if options.zookeeper is not None:
         async with zookeeper(options) as port:
-            findings, facts = check_zookeeper(await survey(port, zookeeper_security(options)))
-    findings += check_properties(files, facts, options.zookeeper)
-    blockers = sum(finding.severity is Severity.BLOCKER for finding in findings)
+            found = await survey(port, zookeeper_security(options))
+        findings, facts = check_zookeeper(found, _controller(files.values()))
+    accepted = Acceptances(options.accept)
+    findings = accepted.apply(findings + check_properties(files, facts, options.zookeeper)) + accepted.unmatched()
+    counts = Counter(finding.severity for finding in findings)
+    blockers, warnings = counts[Severity.BLOCKER], counts[Severity.WARNING]
     if options.json:
         print(json.dumps({"ready": not blockers, "findings": msgspec.to_builtins(findings)}, indent=1))
     else:
         for finding in findings:
-            print(f"{finding.severity.upper()} {finding.code}: {finding.subject} {finding.problem}")
-            print(f"    {finding.remedy}")
+            print(finding)
+        if not files:
+            print("Without --properties, the brokers' settings are not checked, and min.insync.replicas counts as 1.")
         checked = f"{options.zookeeper or 'no ZooKeeper'} and {len(files)} properties files"
-        print(f"{blockers} blockers, {len(findings) - blockers} warnings in {checked}")
+        print(f"{blockers} blockers, {warnings} warnings in {checked}")
     return CHECK_FAILED if blockers else DONE
+
+
+def _controller(files: Iterable[Properties]) -> KafkaConfig | None:
+    """Return the settings of a controller; without one, those of a broker, whose secret the controllers will get."""
+    configs = [KafkaConfig.of_other_machine(file) for file in files]
+    return max(configs, key=lambda config: "controller" in config.known.get("process.roles", ""), default=None)

@@ -24,8 +24,9 @@ from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ZkMigrationState
 from pykraft.migration.effects import Reconcile
 from pykraft.migration.operations import ZkOperation, count_by_type
+from pykraft.migration.preconditions import RESTORE_TOPIC_ID
 from pykraft.migration.states import ZkMigrationLeadershipState
-from pykraft.migration.unwritable import unwritable
+from pykraft.migration.unwritable import require_encodable, unwritable
 from pykraft.migration.zk_contents import PasswordEncoder, ZkTopic
 from pykraft.migration.zk_planner import ZkPlanner
 from pykraft.migration.zk_records import (
@@ -42,12 +43,14 @@ from pykraft.protocol.record_frame import ApiMessageAndVersion
 from pykraft.protocol.records.begin_transaction_record import BeginTransactionRecord
 from pykraft.protocol.records.end_transaction_record import EndTransactionRecord
 from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
+from pykraft.protocol.records.topic_record import TopicRecord
 from pykraft.protocol.records.zk_migration_state_record import ZkMigrationStateRecord
-from pykraft.protocol.uuids import uuid_to_text
+from pykraft.protocol.uuids import Uuid, uuid_to_text
 from pykraft.server.migration.fenced_writes import MigrationZooKeeper
 from pykraft.server.services import MetadataWriter, Operation
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.port import ZooKeeperPort
+from pykraft.zookeeper.znodes import ZnodeError
 
 log = logging.getLogger(__name__)
 
@@ -85,7 +88,7 @@ async def copy_metadata(
                 await append(full)
 
     try:
-        manifest.read_ms = await read_ahead(_entities(port, passwords, rng), add)
+        manifest.read_ms = await read_ahead(_entities(port, passwords, rng, is_copy=True), add)
         if rest := buffer.flush():
             await append(rest)
         end = await _write(writer, _complete if in_transaction else _complete_without_transaction)
@@ -99,13 +102,33 @@ async def copy_metadata(
     return end, manifest
 
 
-async def _entities(port: ZooKeeperPort, passwords: PasswordEncoder, rng: Random) -> AsyncIterator[Iterable[Records]]:
+async def check_copy(port: ZooKeeperPort, passwords: PasswordEncoder) -> None:
+    """Build and encode the records of the copy, and write none. Raises ZooKeeperError, ZnodeError.
+
+    A claim ends ZooKeeper's controller, so a copy that fails after the claim leaves the cluster without a controller.
+    """
+    topics: dict[Uuid, str] = {}
+
+    async def check(entities: Iterable[Records]) -> None:
+        for records in entities:
+            require_encodable(records)
+            topic = records[0].message
+            if isinstance(topic, TopicRecord) and topics.setdefault(topic.topic_id, topic.name) != topic.name:
+                problem = f"has the same topic_id as topic {topics[topic.topic_id]}"
+                raise ZnodeError(paths.topic(topic.name), problem, f"for each of them, {RESTORE_TOPIC_ID}")
+
+    await read_ahead(_entities(port, passwords, Random(0), is_copy=False), check)
+
+
+async def _entities(
+    port: ZooKeeperPort, passwords: PasswordEncoder, rng: Random, *, is_copy: bool
+) -> AsyncIterator[Iterable[Records]]:
     """For each part that is read, the records of each entity in it.
 
     Those of topics are made only when they are taken, so that ZooKeeper works on the next part meanwhile.
     """
     names, deleting = await topic_names(port)
-    for name in deleting:
+    for name in deleting if is_copy else ():
         log.info("Not migrating pending deleted topic: %s", name)
     gone = set(deleting)
     wanted = [name for name in names if name not in gone]

@@ -31,7 +31,7 @@ from pykraft.protocol.errors import ErrorCode
 from pykraft.server.events import Emit
 from pykraft.server.migration.broker_channels import BrokerChannels
 from pykraft.server.migration.fenced_writes import FencedError, MigrationZooKeeper
-from pykraft.server.migration.jobs import copy_metadata, reconcile
+from pykraft.server.migration.jobs import check_copy, copy_metadata, reconcile
 from pykraft.server.scheduler import Scheduling
 from pykraft.server.services import MetadataWriter
 from pykraft.zookeeper import paths
@@ -316,6 +316,8 @@ class MigrationRunner:
         version = await self._writer.read(lambda image: image.metadata_version)
         users = [] if version.is_scram_supported else await scram_users(self._port)
         tokens = [] if version.is_delegation_token_supported else await children(self._port, paths.DELEGATION_TOKENS)
+        if not (found.topics_without_id or users or tokens):  # The driver reports these, all in one message.
+            await check_copy(self._port, self._passwords)
         return events.AssignedBrokersRead(job.job, found.replicas, found.topics_without_id, users, tokens)
 
     async def _copy(self, job: effects.CopyMetadata) -> events.Copied:
