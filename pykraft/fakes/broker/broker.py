@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, Final
 import trio
 
 from pykraft.controller.releases import Release
+from pykraft.descriptors import require_descriptors
 from pykraft.errors import root_causes
 from pykraft.fakes.background import BackgroundLoop
 from pykraft.fakes.broker.channel import REQUEST_TIMEOUT_S, ControllerChannel
@@ -35,6 +36,8 @@ if TYPE_CHECKING:
     from pykraft.fakes.broker.clients import ClientService
 
 WAIT_TIMEOUT_S: Final = 10.0
+DESCRIPTORS_PER_CONNECTION: Final = 2
+"""Both ends, since the controller is usually in the same process. A broker has a listener and two connections."""
 SWITCH_INTERVAL_S: Final = 0.0001
 """Python's thread switch interval while brokers run in a thread. They exchange requests with a controller in the same
 process all the time; with the default of 5 ms both would mostly wait for the GIL."""
@@ -205,8 +208,13 @@ class SimulatedBroker(BrokerState):
 
 @contextmanager
 def running(brokers: Iterable[SimulatedBroker]) -> Iterator[None]:
-    """Run brokers in a thread until the end of the block, where a broker's failure raises SimulatedBrokerError."""
+    """Run brokers in a thread until the end of the block, where a broker's failure raises SimulatedBrokerError.
+
+    Raises the process's limit of open files if necessary; DescriptorLimitError says that the hard limit is too low.
+    """
     brokers = tuple(brokers)
+    needed = sum(DESCRIPTORS_PER_CONNECTION * (1 + broker.fetches) + 1 for broker in brokers)
+    require_descriptors(needed, f"{len(brokers)} simulated brokers")
     lifecycles = [broker._lifecycle for broker in brokers]
     switch_interval_s = sys.getswitchinterval()
     sys.setswitchinterval(SWITCH_INTERVAL_S)

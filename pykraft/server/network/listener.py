@@ -13,7 +13,6 @@ from __future__ import annotations
 
 import errno
 import logging
-import resource
 from collections import Counter, OrderedDict
 from collections.abc import Callable, Sequence
 from contextlib import closing
@@ -28,6 +27,7 @@ from pykraft.protocol.api import ApiKey
 from pykraft.security.settings import HandshakeError
 from pykraft.server.diagnostics import diagnostic
 from pykraft.server.dispatch import BadRequestError, Connection, handle_request
+from pykraft.server.network.accept import serve_connections
 from pykraft.server.network.arrivals import ARRIVALS_AT_ONCE, HANDSHAKES_AT_ONCE, Arrivals
 from pykraft.server.network.connection_limits import ConnectionLimits, ListenError
 from pykraft.server.services import Services
@@ -40,8 +40,6 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 LISTEN_BACKLOG: Final = 128
-DESCRIPTORS_RESERVED: Final = 64
-"""What connections leave of the descriptors that the process may have (RLIMIT_NOFILE): the log needs some, too."""
 IDLE_S_MIN: Final = 10.0
 """A connection without a request for so long can be closed for another one. Brokers send heartbeats more often."""
 LOGIN_S_MAX: Final = 10.0
@@ -99,7 +97,8 @@ class Listener:
                 for listener in self._bound:
                     if listener.security is not None:
                         nursery.start_soon(listener.security.run)
-                    nursery.start_soon(trio.serve_listeners, partial(self._connect, listener), listener.sockets)
+                    connect = partial(self._connect, listener)
+                    nursery.start_soon(serve_connections, connect, listener.sockets, self._make_room)
 
     async def _connect(self, listener: BoundListener, stream: trio.SocketStream) -> None:
         async with stream:
@@ -117,8 +116,7 @@ class Listener:
                     host_max,
                 )
                 return
-            limit = self._reached_limit(stream)
-            if limit is not None and not self._make_room(connection.peer, limit):
+            if self._connections >= self._limits.total and not self._make_room(connection.peer, "max.connections"):
                 return
             self._connections += 1
             self._by_host[host] += 1
@@ -135,15 +133,6 @@ class Listener:
                 self._by_host[host] -= 1
                 if not self._by_host[host]:
                     del self._by_host[host]
-
-    def _reached_limit(self, stream: trio.SocketStream) -> str | None:
-        """The limit that a new connection exceeds. A descriptor is always the lowest number that is free."""
-        if self._connections >= self._limits.total:
-            return "max.connections"
-        allowed = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
-        if 0 <= max(allowed - DESCRIPTORS_RESERVED, allowed // 2) <= stream.socket.fileno():
-            return "RLIMIT_NOFILE, see ulimit -n"
-        return None
 
     def _make_room(self, peer: str, limit: str) -> bool:
         """Close the connection that is needed the least; False if all are in use."""

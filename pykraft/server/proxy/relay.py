@@ -24,6 +24,7 @@ from pykraft.protocol.messages.envelope_request import EnvelopeRequestData
 from pykraft.protocol.messages.envelope_response import EnvelopeResponseData
 from pykraft.security.client import ClientSecurity
 from pykraft.server.dispatch import BadRequestError, error_response
+from pykraft.server.network.accept import serve_connections
 from pykraft.server.network.listener import bind
 from pykraft.server.proxy.controller_addresses import Address, ControllerAddresses
 from pykraft.server.settings import WILDCARD_HOSTS
@@ -68,7 +69,7 @@ async def run_proxy(
         controllers = [route.controller for route in routes]
         proxy = _Proxy(gate, dict(zip(controllers, reached, strict=True)), security)
         for controller, sockets in zip(controllers, bound, strict=True):
-            nursery.start_soon(trio.serve_listeners, partial(proxy.connect, controller), sockets)
+            nursery.start_soon(serve_connections, partial(proxy.connect, controller), sockets)
         task_status.started(reached)
 
 

@@ -1,0 +1,57 @@
+"""The limit of open file descriptors (`ulimit -n`): a reserve that connections leave free, and raising the limit."""
+
+from __future__ import annotations
+
+import os
+import resource
+import sys
+from contextlib import suppress
+from typing import Final
+
+from pykraft.errors import PykraftError
+
+DESCRIPTORS_RESERVED: Final = 64
+"""Descriptors that connections leave free for the log, snapshots and imports; at most half of the limit."""
+
+
+class DescriptorLimitError(PykraftError):
+    """The hard limit of open files is too low."""
+
+
+def is_reserved(descriptor: int, reserved: int = DESCRIPTORS_RESERVED) -> bool:
+    """Return whether a descriptor is among the `reserved` highest. A new descriptor has the lowest free number."""
+    limit = _limits()[0]
+    return descriptor >= limit - min(reserved, limit * reserved // (2 * DESCRIPTORS_RESERVED))
+
+
+def require_descriptors(count: int, needed_by: str) -> None:
+    """Raise the soft limit, if necessary, so that `count` more descriptors fit below the reserve.
+
+    Raises DescriptorLimitError if the hard limit is too low. `needed_by` is the plural subject of its message.
+    """
+    in_use = _open_descriptors() + count
+    needed = in_use + min(in_use, DESCRIPTORS_RESERVED)
+    soft, hard = _limits()
+    for wanted in (min(2 * needed, hard), needed):  # Twice as many leave room for clients.
+        if soft < wanted <= hard:
+            with suppress(ValueError, OSError):  # macOS has a maximum below its unlimited hard limit.
+                resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, resource.getrlimit(resource.RLIMIT_NOFILE)[1]))
+                soft = wanted
+    if soft < needed:
+        raise DescriptorLimitError(
+            f"{needed_by} need a limit of {needed} open files, and this process cannot raise its limit above {soft}:"
+            f" start it with `ulimit -n {2 * needed}`, or use fewer"
+        )
+
+
+def _limits() -> list[int]:
+    limits = resource.getrlimit(resource.RLIMIT_NOFILE)
+    return [sys.maxsize if each == resource.RLIM_INFINITY else each for each in limits]
+
+
+def _open_descriptors() -> int:
+    try:
+        return len(os.listdir("/dev/fd"))
+    except OSError:  # Without /dev/fd, the lowest free number is a lower bound.
+        with open(os.devnull, "rb") as probe:
+            return probe.fileno()
