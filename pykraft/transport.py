@@ -69,6 +69,15 @@ class KafkaRequest(msgspec.Struct, frozen=True):
     faults: list[str] = msgspec.field(default_factory=list)
 
 
+class Traffic(msgspec.Struct):
+    """Counts the requests and responses of connections, and their bytes with the length prefix."""
+
+    requests: int = 0
+    responses: int = 0
+    outgoing_bytes: int = 0
+    incoming_bytes: int = 0
+
+
 def broker_of(client_id: str | None) -> int | None:
     """The broker that has this client id: those of its channel to the controller and of its raft client.
 
@@ -147,9 +156,17 @@ class Connection:
     """A client's connection to a Kafka listener; one request at a time, which passes `gate`."""
 
     def __init__(
-        self, stream: trio.abc.Stream, peer: str, client_id: str, gate: Gate | None = None, broker_id: int | None = None
+        self,
+        stream: trio.abc.Stream,
+        peer: str,
+        client_id: str,
+        gate: Gate | None = None,
+        broker_id: int | None = None,
+        *,
+        traffic: Traffic | None = None,
     ) -> None:
         self.peer = peer
+        self._traffic = traffic or Traffic()
         self._broker_id = broker_id
         self._frames = FrameStream(stream)
         self._client_id = client_id
@@ -177,9 +194,13 @@ class Connection:
         if request.error:
             return _refusal(request)
         await self._frames.write(request.frame)
+        self._traffic.requests += 1
+        self._traffic.outgoing_bytes += _LENGTH.size + len(request.frame)
         frame = await self._frames.read()
         if frame is None:
             raise trio.BrokenResourceError(f"{self.peer} closed the connection")
+        self._traffic.responses += 1
+        self._traffic.incoming_bytes += _LENGTH.size + len(frame)
         return frame
 
 

@@ -143,6 +143,13 @@ class RaftNode:
         return self._state.leader_id
 
     @property
+    def voted_id(self) -> int | None:
+        """The candidate that this node has voted for in `epoch`, as far as it remembers; a leader has its own vote."""
+        if self.role in (Role.LEADER, Role.RESIGNED):
+            return self._me.id
+        return None if self._state.voted_key is None else self._state.voted_key.id
+
+    @property
     def leader_address(self) -> Endpoint | None:
         """The leader's endpoint for other controllers; None if it is unknown."""
         known = {} if self.leader_id is None else self._endpoints_of(self.leader_id) or self._state.leader_endpoints

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 import trio
 from msgspec.structs import replace
 
+from pykraft.address import HostPort
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.controller.authorizer import Authorizer
 from pykraft.controller.configs.controller_config import ControllerConfig
@@ -43,6 +44,7 @@ from pykraft.server.network.listener import BoundListener, Listener, bind
 from pykraft.server.quorum.driver import QuorumDriver
 from pykraft.server.quorum.leadership import FollowsImage, LeadershipTask
 from pykraft.server.quorum.recorded_quorum import recorded_voters
+from pykraft.server.quorum.statistics import QuorumStatistics
 from pykraft.server.refusals import Refusals
 from pykraft.server.registry import handler
 from pykraft.server.services import Services
@@ -95,6 +97,8 @@ class Node:
         unsent: UnsentResponses,
     ) -> None:
         self.log = log
+        self.bound_settings: NodeSettings | None = None
+        """The settings of `run_node`, with the port that each address got in place of 0."""
         self._quorum = quorum
         self._endpoints = endpoints
         self._emit = emit = diagnostic("reporting an event", emit)
@@ -257,7 +261,8 @@ async def run_node(
             metrics_sockets = []
             if settings.metrics is not None:
                 metrics_sockets = await _bind(*settings.metrics, sockets)
-                emit = with_ready(emit, metrics=f"{settings.metrics[0]}:{metrics_sockets[0].socket.getsockname()[1]}")
+                settings = replace(settings, metrics=HostPort(settings.metrics[0], _port(metrics_sockets)))
+                emit = with_ready(emit, metrics=str(settings.metrics))
             endpoints = [each.endpoint for each in bound]
             config = replace(config, properties=_own_properties(config, settings, endpoints))
             now_ms, unsent = wall_clock(), UnsentResponses()
@@ -276,6 +281,9 @@ async def run_node(
                 gate=gate,
                 unsent=unsent,
             )
+            ports = [_port(each.sockets) for each in bound]
+            further = tuple(replace(each, port=port) for each, port in zip(settings.further, ports[1:], strict=True))
+            node.bound_settings = replace(settings, port=ports[0], further=further)
             await _serve(node, quorum, leader_changes, bound, metrics_sockets, task_status)
 
 
@@ -351,7 +359,7 @@ def _metrics(node: Node, quorum: QuorumDriver) -> Metrics:
     require_extra("prometheus_client", "metrics", "--metrics")
     from pykraft.server.metrics import Metrics  # most controllers of tests need none
 
-    metrics = Metrics(quorum, node.migration)
+    metrics = Metrics(quorum, node.migration, node.services.now_ms)
     node.add_followers(metrics)
     return metrics
 
@@ -382,12 +390,16 @@ async def _bind(host: str, port: int, stack: ExitStack) -> list[trio.SocketListe
     return listeners
 
 
+def _port(sockets: Sequence[trio.SocketListener]) -> int:
+    return int(sockets[0].socket.getsockname()[1])
+
+
 async def _listen(
     config: ControllerConfig, wanted: FurtherListener, security: ListenerSecurity | None, stack: ExitStack
 ) -> BoundListener:
     """Raises ListenError."""
     sockets = await _bind(wanted.host, wanted.port, stack)
-    host, port = wanted.advertised or (wanted.host, sockets[0].socket.getsockname()[1])
+    host, port = wanted.advertised or (wanted.host, _port(sockets))
     if host in WILDCARD_HOSTS:
         host = socket.getfqdn()
     return BoundListener(sockets, Endpoint(wanted.name, host, port, config.protocol_of(wanted.name)), security)
@@ -421,11 +433,15 @@ def _quorum(
     name = endpoint.name
     own = VoterNode(ReplicaKey(config.node_id, storage.directory_id), {name: (endpoint.host, endpoint.port)})
 
+    statistics = QuorumStatistics()
+
     def connect() -> VoterConnections:
         from pykraft.server.quorum.voter_connections import VoterConnections  # only where there are several
 
         own = _own_security(config, endpoint.name)
-        return VoterConnections(config.node_id, config.controller_quorum_request_timeout_ms, gate, own)
+        return VoterConnections(
+            config.node_id, config.controller_quorum_request_timeout_ms, gate, own, statistics.traffic
+        )
 
     quorum_config = QuorumConfig(
         node_id=config.node_id,
@@ -455,5 +471,6 @@ def _quorum(
         cluster_id=storage.cluster_id,
         joins=config.controller_quorum_auto_join_enable,
         upgrades_live=config.release.upgrades_running_quorums,
+        statistics=statistics,
         gate=gate,
     )

@@ -7,7 +7,6 @@ from contextlib import suppress
 from typing import Any, Final
 
 import trio
-from msgspec.structs import replace
 
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.faults.interceptors import FaultGate
@@ -51,7 +50,7 @@ class Changes:
 
 
 class NodeRunner:
-    """Runs a node, and restarts it on the same port and data. Rules, journal, events and holds outlast a restart.
+    """Runs a node, and restarts it on the same ports and data. Rules, journal, events and holds outlast a restart.
 
     `node` and `gate` belong to the latest run. `changes` is notified of each start, event and commit in that run.
     """
@@ -85,8 +84,7 @@ class NodeRunner:
                     self.gate = FaultGate(self._rules, self._journal, self.hold)
                     node: Node = await nursery.start(run_node, self._config, self._settings, report, self.gate)
                     node.writer.subscribe(lambda *_: self.changes.notify())
-                    if not self._settings.port and self._settings.advertised is None:
-                        self._settings = replace(self._settings, port=node.services.endpoint.port)
+                    self._settings = node.bound_settings or self._settings
                     self.node, self._is_ready = node, not self._run.cancel_called
                     diagnostic("the start callback", on_start)(node)
                     self.changes.notify()

@@ -32,6 +32,7 @@ from pykraft.raft.node import RaftNode
 from pykraft.raft.roles import Role
 from pykraft.raft.voter_set import Endpoint, VoterNode
 from pykraft.server.quorum.recorded_quorum import voters_in, voters_in_snapshot
+from pykraft.server.quorum.statistics import QuorumStatistics
 from pykraft.server.quorum.voter_changes import VoterChanges, VoterClient, VoterRequest
 from pykraft.server.services import MetadataWriter
 from pykraft.server.unsent import UnsentResponses
@@ -82,7 +83,9 @@ class QuorumDriver:
         joins: bool = False,
         upgrades_live: bool = False,
         gate: Gate | None = None,
+        statistics: QuorumStatistics | None = None,
     ) -> None:
+        self.statistics = statistics or QuorumStatistics()
         self.node_id = own.key.id
         self._connect = connect
         self.has_grown = trio.Event()
@@ -125,6 +128,11 @@ class QuorumDriver:
     def epoch(self) -> int:
         """The latest leader epoch."""
         return self._quorum.epoch
+
+    @property
+    def voted_id(self) -> int | None:
+        """The candidate that this node has voted for in `epoch`, if any."""
+        return self._quorum.voted_id
 
     @property
     def high_watermark(self) -> int | None:
@@ -259,10 +267,12 @@ class QuorumDriver:
 
     async def append(self, batches: Sequence[bytes]) -> None:
         """Make data batches durable and committed. Raises LeadershipLostError, LogError, OSError."""
-        epoch = read_header(batches[0]).leader_epoch
+        first, begun_ms = read_header(batches[0]), self._now_ms()
+        epoch = first.leader_epoch
         async with self._appending:
             self._check_leads(epoch)
             end_offset = await trio.to_thread.run_sync(self._log.append, batches)
+        self.statistics.appended_records.record(end_offset - first.base_offset, begun_ms)
         voters = voters_in(batches)
         await self._gate.pass_on(LogFlushed(end_offset, voters), partial(self._step, appended_in=epoch))
         if voters:
@@ -273,6 +283,8 @@ class QuorumDriver:
             self._check_leads(epoch)
             await self._progress.wait()
         self._check_leads(epoch)
+        now_ms = self._now_ms()
+        self.statistics.commit_latency_ms.record(now_ms - begun_ms, now_ms)
 
     def _check_leads(self, epoch: int) -> None:
         if self._quorum.epoch != epoch or self._quorum.role is not Role.LEADER:
@@ -431,6 +443,8 @@ class QuorumDriver:
                 log.warning("The leader sent corrupt records (%s); fetching them again.", damage)
                 batches = []
             if batches and read_header(batches[0]).base_offset == self._log.end_offset:
+                count = read_header(batches[-1]).next_offset - self._log.end_offset
+                self.statistics.fetched_records.record(count, self._now_ms())
                 return LogFlushed(await trio.to_thread.run_sync(self._log.append, batches), voters_in(batches))
             return LogFlushed(self._log.end_offset)
 

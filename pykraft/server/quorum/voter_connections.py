@@ -19,7 +19,7 @@ from pykraft.protocol.messages.fetch_request import FetchRequestData
 from pykraft.raft.requests import is_pre_vote
 from pykraft.raft.voter_set import Endpoint
 from pykraft.security.client import ClientSecurity
-from pykraft.transport import Connection, FrameError, secured
+from pykraft.transport import Connection, FrameError, Traffic, secured
 
 PRE_VOTE_FROM: Final = 2
 """The version of Vote that can be a pre-vote. Source: VoteRequest.json."""
@@ -45,8 +45,14 @@ class VoterConnections:
     """
 
     def __init__(
-        self, node_id: int, request_timeout_ms: int, gate: Gate, security: ClientSecurity | None = None
+        self,
+        node_id: int,
+        request_timeout_ms: int,
+        gate: Gate,
+        security: ClientSecurity | None = None,
+        traffic: Traffic | None = None,
     ) -> None:
+        self._traffic = traffic
         self._request_timeout_s = request_timeout_ms / 1000
         self._client_id = f"raft-client-{node_id}"
         self._gate = gate
@@ -95,7 +101,8 @@ class VoterConnections:
         stream = await trio.open_tcp_stream(host, port)
         try:
             inside = await secured(stream, host, self._security)
-            node = NodeClient(Connection(inside, f"{host}:{port}", self._client_id, self._gate), f"{host}:{port}")
+            connection = Connection(inside, f"{host}:{port}", self._client_id, self._gate, traffic=self._traffic)
+            node = NodeClient(connection, connection.peer)
             await node.read_versions()
         except BaseException:
             stream.socket.close()
