@@ -1,26 +1,26 @@
-"""What Prometheus reads from a controller, under the names that the JMX exporter gives Kafka's own metrics.
+"""The Prometheus metrics of a controller: Kafka's own, under the names that Strimzi's two exporters give them.
 
 Source: metadata/.../controller/metrics/{QuorumControllerMetrics,ControllerMetadataMetrics}.java,
-raft/.../internals/KafkaRaftMetrics.java, core/.../network/RequestChannel.scala; the names follow the exporter's example
-for KRaft, kafka-kraft-3_0_0.yml.
+raft/.../internals/KafkaRaftMetrics.java, core/.../network/RequestChannel.scala; Strimzi's strimzi-kraft.json.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Final
 
 import trio
 from prometheus_client import CollectorRegistry, Counter, Histogram, ProcessCollector, generate_latest
 from prometheus_client.exposition import CONTENT_TYPE_PLAIN_0_0_4
-from prometheus_client.metrics_core import GaugeMetricFamily, Metric
+from prometheus_client.metrics_core import CounterMetricFamily, GaugeMetricFamily, Metric, UnknownMetricFamily
 from prometheus_client.registry import Collector
 
 from pykraft.image.delta import MetadataDelta
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.protocol.api import api_name, request_class
 from pykraft.protocol.frame import decode_request_header
+from pykraft.raft.roles import Role
 from pykraft.server.http import Content, HttpError, HttpRequest, HttpServer
 from pykraft.server.quorum.driver import QuorumDriver
 
@@ -34,7 +34,8 @@ TIMES_MS: Final = (1, 2, 5, 10, 20, 50, 100, 200, 500, 1_000, 2_000, 5_000, 10_0
 class Metrics(Collector):
     """The metrics of one node. It follows the image, and costs nothing until somebody reads, but for the requests."""
 
-    def __init__(self, quorum: QuorumDriver, migration: Migration | None) -> None:
+    def __init__(self, quorum: QuorumDriver, migration: Migration | None, now_ms: Callable[[], int]) -> None:
+        self._now_ms = now_ms
         self._quorum = quorum
         self._migration = migration
         self._image: MetadataImage | None = None
@@ -93,23 +94,48 @@ class Metrics(Collector):
         """The gauges as they are now."""
         for name, value in self._of_controller().items():
             yield GaugeMetricFamily(f"kafka_controller_kafkacontroller_{name.lower()}", f"Kafka's {name}.", value)
-        for name, value in self._of_quorum().items():
-            title = name.replace("_", "-")
-            yield GaugeMetricFamily(f"kafka_server_raft_metrics_{name}", f"{title} of the quorum.", value)
-        role = GaugeMetricFamily(
-            "kafka_server_raft_metrics_current_state_info", "The role of this node, in its label.", labels=["state"]
-        )
-        role.add_metric([self._quorum.role.value.lower()], 1)
-        yield role
+        yield from self._of_quorum()
+        yield from self._of_channels()
 
-    def _of_quorum(self) -> Mapping[str, int]:
-        quorum = self._quorum
-        return {
+    def _of_quorum(self) -> Iterator[Metric]:
+        """Yield each metric of `raft-metrics` under the JMX exporter's name and under the metrics reporter's."""
+        quorum, statistics, now_ms = self._quorum, self._quorum.statistics, self._now_ms()
+        values = {
             "current_leader": -1 if quorum.leader_id is None else quorum.leader_id,
+            "current_vote": -1 if quorum.voted_id is None else quorum.voted_id,
             "current_epoch": quorum.epoch,
             "high_watermark": -1 if quorum.high_watermark is None else quorum.high_watermark,
             "log_end_offset": quorum.end_offset,
+            "append_records_rate": statistics.appended_records.rate(now_ms),
+            "fetch_records_rate": statistics.fetched_records.rate(now_ms),
+            "commit_latency_avg": statistics.commit_latency_ms.average(now_ms),
         }
+        for group in ("raftmetrics", "raft_metrics"):
+            for name, value in values.items():
+                yield GaugeMetricFamily(f"kafka_server_{group}_{name}", f"Kafka's {name.replace('_', '-')}.", value)
+        role = quorum.role.value.lower()
+        state = "observer" if quorum.role is Role.FOLLOWER and not quorum.is_voter else role
+        for name, labels in (
+            ("raftmetrics_current_state", {"current_state": state}),
+            ("raft_metrics_current_state_info", {"current_state": state, "state": role}),
+        ):
+            family = GaugeMetricFamily(f"kafka_server_{name}", "The role of this node, in a label.", labels=[*labels])
+            family.add_metric([*labels.values()], 1)
+            yield family
+
+    def _of_channels(self) -> Iterator[Metric]:
+        """Yield the totals of `raft-channel-metrics`. The metrics reporter's names lack the `_total` of a counter."""
+        traffic = self._quorum.statistics.traffic
+        totals = {
+            "request": traffic.requests,
+            "response": traffic.responses,
+            "outgoing_byte": traffic.outgoing_bytes,
+            "incoming_byte": traffic.incoming_bytes,
+        }
+        for name, total in totals.items():
+            text = f"Kafka's {name.replace('_', '-')}-total of this node's connections to other controllers."
+            yield CounterMetricFamily(f"kafka_server_raftchannelmetrics_{name}", text, total)
+            yield UnknownMetricFamily(f"kafka_server_raft_channel_metrics_{name}", text, total)
 
     def _of_controller(self) -> Mapping[str, int]:
         found = {"ActiveControllerCount": int(self._quorum.leads)}

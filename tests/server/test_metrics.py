@@ -4,19 +4,23 @@ from __future__ import annotations
 
 import http.client
 import json
+import math
 import re
 import struct
 from pathlib import Path
 from typing import Any, Final
 
+import pytest
 import trio
 from prometheus_client.parser import text_string_to_metric_families
 
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.fakes.zookeeper.fake import FakeZooKeeper
+from pykraft.lab.ports import free_port
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData
 from pykraft.server.node import Node, run_node
+from pykraft.server.quorum.statistics import Window
 from pykraft.server.settings import NodeSettings
 from tests.server.client import connected, register
 
@@ -54,11 +58,11 @@ async def get(address: str, path: str) -> tuple[int, str]:
 
 
 async def read(address: str) -> dict[tuple[str, str], float]:
-    """Values by their name and, where there is one, the label `request` or `state`."""
+    """Values by their name and, where there is one, the label `request` or `current_state`."""
     status, text = await get(address, "/metrics")
     assert status == 200
     return {
-        (sample.name, sample.labels.get("request") or sample.labels.get("state") or ""): sample.value
+        (sample.name, sample.labels.get("request") or sample.labels.get("current_state") or ""): sample.value
         for family in text_string_to_metric_families(text)
         for sample in family.samples
     }
@@ -82,6 +86,7 @@ async def test_gauges_and_requests(nursery: trio.Nursery, tmp_path: Path) -> Non
         ("kafka_network_requestmetrics_totaltimems_count", "BrokerHeartbeat"): 1,
     }
     assert {key: found.get(key) for key in expected} == expected
+    assert 'current_state_info{current_state="leader",state="leader"} 1' in (await get(address, "/metrics"))[1]
 
 
 async def test_versions_that_nobody_has_add_no_metrics(nursery: trio.Nursery, tmp_path: Path) -> None:
@@ -93,6 +98,50 @@ async def test_versions_that_nobody_has_add_no_metrics(nursery: trio.Nursery, tm
             await client.receive()
     _, text = await get(address, "/metrics")
     assert re.findall(r'requests_total\{request="ApiVersions",version="(.+)"\} (.+)', text) == [("0", "10.0")]
+
+
+@pytest.mark.integration
+async def test_the_quorum_has_its_metrics_under_the_names_of_both_exporters(nursery, tmp_path):
+    ports = dict(enumerate((free_port(), free_port()), 1))
+    voters = ",".join(f"{node_id}@127.0.0.1:{port}" for node_id, port in ports.items())
+    nodes = {}
+
+    async def start(node_id):
+        properties = {"node.id": str(node_id), "controller.quorum.voters": voters}
+        config = ControllerConfig.from_properties(properties | {"controller.quorum.election.timeout.ms": "200"})
+        own = NodeSettings(
+            tmp_path / str(node_id), port=ports[node_id], cluster_id=CLUSTER_ID, metrics=("127.0.0.1", 0)
+        )
+        nodes[node_id] = await nursery.start(run_node, config, own, lambda *_, **__: None)
+
+    async with trio.open_nursery() as starting:
+        for node_id in ports:
+            starting.start_soon(start, node_id)
+    leader = nodes.pop(nodes[1].leader_id)
+    (follower,) = nodes.values()
+    async with connected(leader) as client:
+        await register(client, leader)
+    leading, following = [await read(str(each.bound_settings.metrics)) for each in (leader, follower)]
+    for raft, channel, state, total in (
+        ("kafka_server_raftmetrics", "kafka_server_raftchannelmetrics", "current_state", "_total"),
+        ("kafka_server_raft_metrics", "kafka_server_raft_channel_metrics", "current_state_info", ""),
+    ):
+        assert leading[f"{raft}_{state}", "leader"] == following[f"{raft}_{state}", "follower"] == 1
+        assert leading[f"{raft}_current_vote", ""] == following[f"{raft}_current_leader", ""] == leader.leader_id
+        assert leading[f"{raft}_append_records_rate", ""] > following[f"{raft}_append_records_rate", ""] == 0
+        assert following[f"{raft}_fetch_records_rate", ""] > leading[f"{raft}_fetch_records_rate", ""] == 0
+        assert leading[f"{raft}_commit_latency_avg", ""] >= 0
+        assert math.isnan(following[f"{raft}_commit_latency_avg", ""])
+        assert following[f"{channel}_outgoing_byte{total}", ""] > following[f"{channel}_request{total}", ""] > 1
+        assert following[f"{channel}_incoming_byte{total}", ""] > following[f"{channel}_response{total}", ""] > 1
+
+
+def test_rates_and_averages_cover_the_last_30_seconds():
+    window = Window()
+    for value, now_ms in ((600, 0), (10, 20_000), (20, 20_500), (30, 31_000)):
+        window.record(value, now_ms)
+    assert (window.rate(31_000), window.average(31_000)) == (2, 20)
+    assert window.rate(61_000) == 0
 
 
 async def test_health(nursery: trio.Nursery, tmp_path: Path) -> None:
