@@ -45,8 +45,9 @@ SUBCOMMANDS: Final = {
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """Add the subcommands of `lab`."""
     parser.description = (
-        "Run real ZooKeeper, broker and controller processes on this machine. Requires Linux, JDK 17, and"
-        " Maven to download Kafka's jars once."
+        "Run real ZooKeeper, broker and controller processes on this machine. Requires JDK 17, and Maven to"
+        " download Kafka's jars once. Maven is not needed for a release whose unpacked download $PYKRAFT_KAFKA_HOME"
+        " names."
     )
     parser.epilog = "example: pykraft lab up --release 4.4.0 --brokers 1"
     add_subcommands(parser, SUBCOMMANDS)
