@@ -15,6 +15,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
+from tests import environments
 from tests.suite import class_paths
 
 HOME: Final = Path(__file__).parents[1]
@@ -27,7 +28,9 @@ REPEATED: Final = [f"{kind}/kafka-{version}" for kind in ("controllers", "broker
 def jobs(results: Path) -> Iterator[tuple[str, tuple[str, ...]]]:
     """Each job's name and what Python runs for it, with PYKRAFT_PROFILE=nightly: more releases, seeds and values."""
     for tier in ("fast", "integration"):
-        yield tier, (*PYTEST, tier, "--numprocesses", "auto", "--maxprocesses", "4", "--dist", "worksteal")
+        yield tier, (*PYTEST, tier, *environments.PARALLEL)
+    for kind in environments.KINDS:
+        yield f"{kind} dependencies", ("-m", "tests.environments", kind)
     for tier in ("oracle", "kafka"):
         for file in _files(tier):
             yield f"{tier} {file}", (*PYTEST, tier, file)

@@ -1,0 +1,63 @@
+"""`python -m tests.environments lowest|newest`: runs the tests without a JVM in a new virtual environment.
+
+`lowest` has the lowest version of each dependency that pyproject.toml declares. `newest` has the newest Python on the
+PATH and the newest version of each dependency. Further arguments go to pytest, instead of the two tiers.
+"""
+
+from __future__ import annotations
+
+import argparse
+import shutil
+import subprocess
+import sys
+import tempfile
+import tomllib
+from pathlib import Path
+from typing import Final
+
+HOME: Final = Path(__file__).parents[1]
+KINDS: Final = ("lowest", "newest")
+PARALLEL: Final = ("--numprocesses", "auto", "--maxprocesses", "4", "--dist", "worksteal")
+LINTERS: Final = ("import-linter", "ruff")
+"""No test runs them, and import-linter needs a later rich than pykraft does."""
+
+
+def requirements(kind: str) -> list[str]:
+    """Return what to install. Of the development tools only pytest counts as a dependency: users run the plugin."""
+    content = tomllib.loads((HOME / "pyproject.toml").read_text())
+    project = content["project"]
+    used = [*project["dependencies"], *(each for extra in project["optional-dependencies"].values() for each in extra)]
+    tools = [each for each in content["dependency-groups"]["dev"] if not each.startswith(LINTERS)]
+    if kind == "lowest":
+        used = [each.replace(">=", "==") for each in (*used, *(each for each in tools if each.startswith("pytest>=")))]
+    return list(dict.fromkeys([*used, *tools]))
+
+
+def newest_python() -> str:
+    """Return the newest python3.N on the PATH, or this interpreter if none is newer."""
+    later = (
+        shutil.which(f"python3.{minor}") for minor in range(sys.version_info.minor + 20, sys.version_info.minor, -1)
+    )
+    return next(filter(None, later), sys.executable)
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser("python -m tests.environments", description=__doc__)
+    parser.add_argument("kind", choices=KINDS)
+    options, given = parser.parse_known_args()
+    with tempfile.TemporaryDirectory(prefix=f"pykraft-{options.kind}-") as directory:
+        python = f"{directory}/bin/python"
+        for command in (
+            [newest_python() if options.kind == "newest" else sys.executable, "-m", "venv", directory],
+            [python, "-m", "pip", "install", "--quiet", "--no-compile", "--editable", ".", *requirements(options.kind)],
+            [python, "--version"],
+            [python, "-m", "pip", "freeze", "--exclude-editable"],
+        ):
+            subprocess.run(command, cwd=HOME, check=True)
+        runs = [given] if given else [["--tier", tier, *PARALLEL] for tier in ("fast", "integration")]
+        codes = [subprocess.call([python, "-m", "pytest", "--quiet", *run], cwd=HOME) for run in runs]
+    return 1 if any(codes) else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
