@@ -17,7 +17,7 @@ ANONYMOUS: Final = "User:ANONYMOUS"
 """The principal of a peer that proves no name."""
 
 LOGIN_FILE: Final = "java.security.auth.login.config"
-JVM_PROPERTIES: Final = (LOGIN_FILE, "zookeeper.sasl.client", "zookeeper.sasl.clientconfig")
+JVM_PROPERTIES: Final = (LOGIN_FILE, "zookeeper.sasl.client", "zookeeper.sasl.clientconfig", "jute.maxbuffer")
 """Kafka takes these as properties of its JVM, in KAFKA_OPTS; here they are settings. The first names a JAAS file."""
 
 FILE_BYTES_MAX: Final = 4 * MIB

@@ -13,6 +13,9 @@ from cryptography.x509 import load_pem_x509_certificate
 
 HOST = "127.0.0.1"
 LONG_AGO = datetime(2001, 1, 1, tzinfo=UTC)
+STORES = Path(__file__).parent / "stores"
+"""What make.sh there has made with keytool, with another CA than `authority`."""
+STORE_PASSWORD, KEY_PASSWORD = "store-secret", "key-secret"
 
 
 @cache

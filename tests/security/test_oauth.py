@@ -2,6 +2,11 @@
 
 from __future__ import annotations
 
+import json
+import ssl
+import threading
+from contextlib import contextmanager
+from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from time import process_time
 from typing import Any, cast
@@ -11,16 +16,20 @@ import trio
 
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.security import provider_keys
+from pykraft.security.login_contexts import OAUTH_MODULE
 from pykraft.security.oauth import BearerServer
 from pykraft.security.provider_keys import URL_KEY, ProviderKeys
 from pykraft.security.sasl import LoginError
-from pykraft.security.settings import SecuritySettings
+from pykraft.security.settings import SecurityError, SecuritySettings
+from tests.security import bearer_cases
+from tests.security.bearer_cases import AUDIENCE, ISSUER, OWN, URL, message, principal_of, public_key, token
+from tests.security.certificates import HOST, authority, trust_file
 from tests.security.identity_provider import ALGORITHM, KEY_ID, IdentityProvider
 from tests.security.test_tls_listener import reported
 
 
 @pytest.mark.parametrize(
-    "message",
+    "sent",
     [
         b"",
         b"n,,",
@@ -30,11 +39,11 @@ from tests.security.test_tls_listener import reported
     ],
     ids=["empty", "without pairs", "cut off", "of another kind", "with many tokens"],
 )
-def test_a_message_without_a_token_is_refused_at_once(message: bytes) -> None:
+def test_a_message_without_a_token_is_refused_at_once(sent: bytes) -> None:
     server = BearerServer(cast("Any", None))
     begun_s = process_time()
     with pytest.raises(LoginError, match="not valid OAUTHBEARER"):
-        server.answer(message)
+        server.answer(sent)
     assert process_time() - begun_s < 0.5
 
 
@@ -57,3 +66,76 @@ async def test_keys_that_cannot_be_read_change_nothing(
         keys.find({"alg": ALGORITHM, "kid": "another"})
     await reported(caplog, "Keeping the current OAUTHBEARER keys")
     assert keys.find({"alg": ALGORITHM, "kid": KEY_ID}) is known
+
+
+@pytest.mark.integration
+def test_tokens_are_validated_as_in_kafka(tmp_path):
+    """tests/oracle/test_security.py holds Kafka to the same cases."""
+    for name, settings, keys, text, principal in bearer_cases.cases():
+        assert principal_of(bearer_cases.listener_settings(tmp_path, settings, keys), text) == principal, name
+
+
+def test_unverified_claims(tmp_path):
+    def principal(settings):
+        given = bearer_cases.listener_settings(tmp_path, settings, [public_key("ec")])
+        return principal_of(given, message(token(aud="wiki", iss="me")))
+
+    allow = f"{OWN}sasl.oauthbearer.allow.unverified."
+    assert principal({f"{allow}audience": "true"}) == "ann"
+    assert principal({f"{allow}audience": "true", AUDIENCE: "kafka"}) is None
+    assert principal({f"{allow}issuer": "false", ISSUER: "me", AUDIENCE: "wiki"}) == "ann"
+    with pytest.raises(SecurityError, match=f"issuer=false needs {ISSUER}"):
+        principal({f"{allow}issuer": "false"})
+
+
+@contextmanager
+def https_provider(name):
+    """Serve one key with a certificate for `name`. /busy fails once, and /moved redirects to HTTP. Yield the URL."""
+    busy = [503]
+
+    class Handler(BaseHTTPRequestHandler):
+        def do_GET(self):
+            self.send_response(302 if self.path == "/moved" else busy.pop() if self.path == "/busy" and busy else 200)
+            self.send_header("Location", f"http://{HOST}:{server.server_port}/")
+            self.end_headers()
+            self.wfile.write(json.dumps({"keys": [public_key("ec")]}).encode())
+
+        def log_message(self, *_):
+            pass
+
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    authority().issue_cert(name).configure_cert(context)
+    with HTTPServer((HOST, 0), Handler) as server:
+        server.socket = context.wrap_socket(server.socket, server_side=True)
+        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
+        try:
+            yield f"https://{HOST}:{server.server_port}"
+        finally:
+            server.shutdown()
+
+
+@pytest.mark.integration
+def test_keys_over_https_use_the_truststore_of_the_jaas_line(tmp_path, monkeypatch):
+    monkeypatch.setenv("no_proxy", HOST)
+    trusting = f'ssl.truststore.type=PEM ssl.truststore.location="{trust_file(tmp_path)}"'
+
+    def principal(url, options, retry_ms=0):
+        settings = {
+            OWN + URL: url,
+            f"{OWN}sasl.jaas.config": f"{OAUTH_MODULE} required {options};",
+            "sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms": str(retry_ms),
+        }
+        return principal_of(bearer_cases.listener_settings(tmp_path, settings, []), message(token()))
+
+    with https_provider(HOST) as url:
+        assert principal(url, trusting) == "ann"
+        assert principal(f"{url}/busy", trusting, 60_000) == "ann"
+        with pytest.raises(SecurityError, match="CERTIFICATE_VERIFY_FAILED"):
+            principal(url, "")
+        with pytest.raises(SecurityError, match="302"):
+            principal(f"{url}/moved", trusting)
+    with https_provider("elsewhere.example") as url, pytest.raises(SecurityError, match="CERTIFICATE_VERIFY_FAILED"):
+        principal(url, f'{trusting} ssl.endpoint.identification.algorithm=""')
+    for wrong in ("", "keys.json", f"https://ann:tulip@{HOST}/"):
+        with pytest.raises(SecurityError, match=f"needs {OWN}{URL}: an https, http or file URL without a user name$"):
+            principal(wrong, "")

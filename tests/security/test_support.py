@@ -1,0 +1,134 @@
+"""The table of security settings is complete, and says what the code does."""
+
+import pytest
+
+import pykraft.testing
+from pykraft.config.errors import UnknownValueError
+from pykraft.config.kafka_config import KafkaConfig
+from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS
+from pykraft.controller.configs.controller_config import ControllerConfig
+from pykraft.errors import PykraftError
+from pykraft.security import support
+from pykraft.security.client import ClientSecurity
+from pykraft.security.login_contexts import PLAIN_MODULE
+from pykraft.security.mechanisms import ListenerMechanisms
+from pykraft.security.settings import SecurityError, SecurityProtocol, SecuritySettings
+from pykraft.security.zookeeper import ZooKeeperSecurity
+from pykraft.server.network.listener_security import ListenerSecurity
+from tests.security.bearer_cases import LISTENER, OWN, listener_settings, public_key
+from tests.security.certificates import STORES, key_file, trust_file
+
+PROVIDER = {"config.providers": "vault", "config.providers.vault.class": "org.example.Vault"}
+OF_NODE = ("authorizer.class.name", "security.inter.broker.protocol", "jute.maxbuffer")
+"""Read with the node's other settings."""
+
+
+@pytest.fixture
+def start(tmp_path):
+    """A function that sets up every kind of secured connection, as a migrating node does, with changed settings."""
+    stores = {"ssl.keystore.location": str(key_file(tmp_path)), "ssl.truststore.location": str(trust_file(tmp_path))}
+    (tmp_path / "jaas.conf").write_text(f'KafkaServer {{ {PLAIN_MODULE} required username="a" password="b"; }};')
+    base = {
+        **stores,
+        **{f"zookeeper.{key}": value for key, value in stores.items()},
+        **listener_settings(tmp_path, {"sasl.enabled.mechanisms": "PLAIN,OAUTHBEARER"}, [public_key("ec")]),
+        **PROVIDER,
+        "java.security.auth.login.config": str(tmp_path / "jaas.conf"),
+        f"{OWN}sasl.jaas.config": "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required;",
+        "listener.security.protocol.map": "CONTROLLER:SASL_SSL,OTHER:SSL",
+        "sasl.mechanism.controller.protocol": "PLAIN",
+        "sasl.mechanism.inter.broker.protocol": "PLAIN",
+        "ssl.keystore.type": "PEM",
+        "ssl.truststore.type": "PEM",
+        "zookeeper.ssl.client.enable": "true",
+    }
+    base["sasl.oauthbearer.jwks.endpoint.url"] = base.pop(f"{OWN}sasl.oauthbearer.jwks.endpoint.url")
+
+    def run(changes):
+        config = ControllerConfig.from_properties(base | changes)
+        for listener in ("CONTROLLER", "OTHER"):
+            support.check_listener(config.properties, listener)
+            ListenerSecurity(config, listener)
+        for key in ("sasl.mechanism.controller.protocol", "sasl.mechanism.inter.broker.protocol"):
+            ClientSecurity.of_node(config.properties, "CONTROLLER", SecurityProtocol.SASL_SSL, key)
+        ZooKeeperSecurity.of(config.properties)
+
+    run({})
+    return run
+
+
+def key_of(name):
+    """Return the most specific key with which Kafka reads a setting."""
+    per_mechanism = ("sasl.jaas.config", "sasl.login.class", "sasl.login.callback.handler.class", support.HANDLER)
+    return f"{LISTENER}plain.{name}" if name in per_mechanism else name
+
+
+def test_each_setting_is_in_one_part_of_the_table():
+    parts = (support.OBEYED, support.JAVA_CODE, support.REFUSED, support.WITHOUT_EFFECT)
+    assert sum(map(len, parts)) == len(support.ALL)
+    assert {name for name in BROKER_CONFIGS if name.startswith(support.PREFIXES)} <= support.ALL
+
+
+@pytest.mark.integration
+def test_every_setting_is_read_unless_it_has_no_effect(start):
+    """A value that no provider can supply stops whoever reads it."""
+
+    def is_read(name):
+        changes = {key_of(name): "${vault:a:b}"}
+        if name == "zookeeper.ssl.truststore.password":  # PEM has none.
+            changes["zookeeper.ssl.truststore.type"] = "JKS"
+            changes["zookeeper.ssl.truststore.location"] = str(STORES / "trust.jks")
+        try:
+            start(changes)
+        except PykraftError as error:
+            assert name in str(error)  # noqa: PT017
+            return True
+        return False
+
+    assert {name for name in support.ALL - set(OF_NODE) if not is_read(name)} == support.WITHOUT_EFFECT
+
+
+@pytest.mark.parametrize("name", support.JAVA_CODE)
+def test_java_code_is_refused_unless_pykraft_has_its_equivalent(start, name):
+    start({key_of(name): next(iter(support.JAVA_CODE[name].values), "")})
+    for key in {key_of(name), key_of(name) if key_of(name) != name else LISTENER + name}:
+        with pytest.raises(SecurityError, match=f"{key}=org.example.Mine selects Java code"):
+            start({key: "org.example.Mine"})
+    start({f"listener.name.unused.{name}": "org.example.Mine"})
+
+
+def test_a_handler_is_known_by_its_whole_name(start):
+    start({key_of(support.HANDLER): support.PLAIN_HANDLER})
+    with pytest.raises(SecurityError, match="pykraft cannot run it"):
+        start({OWN + support.HANDLER: "org.example.OAuthBearerValidatorCallbackHandler"})
+
+
+def test_an_unknown_password_is_refused_by_its_key(start):
+    with pytest.raises(UnknownValueError, match=key_of("sasl.jaas.config")):
+        start({key_of("sasl.jaas.config"): f'{PLAIN_MODULE} required user_ann="${{vault:a:b}}";'})
+
+
+def test_a_principal_builder_stops_a_plaintext_listener_too():
+    with pytest.raises(pykraft.testing.ControllerError, match=r"principal\.builder\.class=org\.example\.Mine"):
+        pykraft.testing.controller(principal_builder_class="org.example.Mine").__enter__()
+
+
+def test_settings_that_kafka_would_not_find_get_a_warning(caplog):
+    lost = [
+        "ssl.client.authentication", "listener.name.CONTROLLER.ssl.client.auth", "plain.sasl.jaas.config",
+        f"{LISTENER}PLAIN.sasl.jaas.config", "security.protocol",
+    ]  # fmt: skip
+    found = ["ssl.client.auth", f"{LISTENER}plain.sasl.jaas.config", "listener.name.other.ssl.x", "num.partitions"]
+    support.check_listener(dict.fromkeys(lost + found, "x"), "CONTROLLER")
+    assert [line.split()[0] for line in caplog.messages] == lost
+
+
+def test_the_time_to_re_authenticate_is_per_mechanism():
+    settings = {
+        "sasl.enabled.mechanisms": "SCRAM-SHA-256,SCRAM-SHA-512",
+        "connections.max.reauth.ms": "1",
+        f"{LISTENER}connections.max.reauth.ms": "2",
+        f"{LISTENER}scram-sha-512.connections.max.reauth.ms": "3",
+    }
+    enabled = ListenerMechanisms(SecuritySettings(KafkaConfig.of(settings), "CONTROLLER"), None).enabled
+    assert [each.session_ms_max for each in enabled.values()] == [2, 3]
