@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import codecs
+import io
+from collections.abc import Callable, Iterator
+from itertools import chain
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import BinaryIO, Final, NamedTuple
 
 from pykraft.errors import PykraftError
 
@@ -13,6 +16,7 @@ TEXT_BYTES_MAX: Final = 16 * MIB
 """The default limit on the size of a file."""
 
 _CHUNK_BYTES: Final = MIB
+_GZIP_MAGIC: Final = b"\x1f\x8b"
 _MARKS: Final = (
     (codecs.BOM_UTF32_LE, "utf-32-le"),  # Begins with the mark of UTF-16, so it comes first.
     (codecs.BOM_UTF32_BE, "utf-32-be"),
@@ -36,19 +40,60 @@ class Encoding(NamedTuple):
         return self.mark + text.encode(self.codec)
 
 
-def read_bytes(path: Path, bytes_max: int = TEXT_BYTES_MAX) -> bytes:
-    """Read a whole file, pipe or device, and stop at the limit. Raises UserFileError."""
-    data = bytearray()
+def size_text(size_bytes: int) -> str:
+    """Return a limit for a message: in MiB or KiB if it is a whole number of them."""
+    for unit, name in ((MIB, "MiB"), (1024, "KiB")):
+        if size_bytes % unit == 0:
+            return f"{size_bytes // unit} {name}"
+    return f"{size_bytes:,} bytes"
+
+
+def read_bytes(path: Path, bytes_max: int = TEXT_BYTES_MAX, *, gunzip: bool = False) -> bytes:
+    """Read a whole file, pipe or device, and stop at the limit. Raises UserFileError.
+
+    With `gunzip`, content in gzip format is decompressed whatever the file's name, and the limit applies to the result.
+    """
     try:
         with path.open("rb") as file:
-            while len(data) <= bytes_max and (chunk := file.read(min(_CHUNK_BYTES, bytes_max + 1 - len(data)))):
-                data += chunk
+            is_compressed = gunzip and file.peek(len(_GZIP_MAGIC)).startswith(_GZIP_MAGIC)
+            data = _gunzipped(file, bytes_max) if is_compressed else _limited(file, bytes_max, file.seekable())
     except (OSError, ValueError) as error:  # ValueError: a path that no file can have
         raise UserFileError(f"{path} cannot be read: {getattr(error, 'strerror', None) or error}") from error
-    if len(data) > bytes_max:
-        limit = f"{bytes_max} bytes" if bytes_max % MIB else f"{bytes_max // MIB} MiB"
-        raise UserFileError(f"{path} is larger than {limit}, the limit for this kind of file: check the path")
-    return bytes(data)
+    except MemoryError:
+        raise UserFileError(f"{path} does not fit into the memory of this process") from None
+    if data is None:
+        size = size_text(bytes_max) + " after decompression" * is_compressed
+        raise UserFileError(f"{path} is larger than {size}, the limit for this kind of file: check the path")
+    return data
+
+
+def _limited(file: io.BufferedIOBase, bytes_max: int, can_seek: bool) -> bytes | None:
+    """Return the content, or None if it is above the limit. A high limit is checked before anything is kept."""
+    if can_seek and bytes_max > TEXT_BYTES_MAX:
+        start = file.tell()  # Where /dev/stdin shares the position of an open file, the start is not 0.
+        file.seek(start + bytes_max)
+        if file.read(1):
+            return None
+        file.seek(start)
+    data = io.BytesIO()
+    while data.tell() <= bytes_max and (chunk := file.read(min(_CHUNK_BYTES, bytes_max + 1 - data.tell()))):
+        data.write(chunk)
+    return data.getvalue() if data.tell() <= bytes_max else None
+
+
+def _gunzipped(file: io.BufferedIOBase, bytes_max: int) -> bytes | None:
+    import gzip  # Most commands never need these two.
+    import zlib
+
+    # A pipe cannot be read twice, so its compressed bytes are kept.
+    if not file.seekable():
+        compressed = _limited(file, bytes_max, can_seek=False)
+        return None if compressed is None else _gunzipped(io.BytesIO(compressed), bytes_max)
+    try:
+        with gzip.GzipFile(fileobj=file, mode="rb") as content:
+            return _limited(content, bytes_max, can_seek=True)
+    except (gzip.BadGzipFile, zlib.error, EOFError) as error:
+        raise OSError(f"the gzip data is damaged or incomplete ({error})") from error
 
 
 def decode(data: bytes, name: object, codec: str = "utf-8") -> tuple[str, Encoding]:
@@ -69,6 +114,12 @@ def decode(data: bytes, name: object, codec: str = "utf-8") -> tuple[str, Encodi
     return text, encoding
 
 
+def as_utf8(data: bytes, name: object) -> bytes:
+    """Return the content of a file as UTF-8 without a mark. UTF-8 is not validated. Raises UserFileError."""
+    encoding = _encoding(data, "utf-8")
+    return data.removeprefix(encoding.mark) if encoding.codec == "utf-8" else decode(data, name)[0].encode()
+
+
 def _encoding(data: bytes, codec: str) -> Encoding:
     for mark, marked in (*_MARKS, (codecs.BOM_UTF8, codec)):
         if data.startswith(mark):
@@ -86,3 +137,51 @@ def read_text(path: Path, bytes_max: int = TEXT_BYTES_MAX) -> str:
     """Read a text file in UTF-8, UTF-16 or UTF-32. Lines of the result end with LF. Raises UserFileError."""
     text, _ = decode(read_bytes(path, bytes_max), path)
     return text.replace("\r\n", "\n").replace("\r", "\n")
+
+
+def read_lines(
+    stream: BinaryIO, bytes_max: int, *, first_bytes_max: int | None = None, wait: Callable[[], None] | None = None
+) -> Iterator[bytes | None]:
+    """Yield the lines of a stream of any length as UTF-8, with their line ends. Raises OSError.
+
+    A line above the limit is skipped, and None is yielded as soon as the limit is passed. With `wait`, the stream has
+    no end: `wait` is called whenever there is nothing to read.
+    """
+    parts: list[bytes] = []
+    room = first_bytes_max or bytes_max  # Negative while a line is skipped.
+    for piece in _utf8_pieces(_pieces(stream, wait)):
+        if room >= 0:
+            room -= len(piece)
+            parts.append(piece)
+            if room < 0:
+                parts = []
+                yield None
+        if piece.endswith(b"\n"):
+            if parts:
+                line, parts = b"".join(parts), []
+                yield line
+            room = bytes_max
+    if parts:
+        yield b"".join(parts)
+
+
+def _pieces(stream: BinaryIO, wait: Callable[[], None] | None) -> Iterator[bytes]:
+    while True:
+        if piece := stream.readline(_CHUNK_BYTES):
+            yield piece
+        elif wait is None:
+            return
+        else:
+            wait()
+
+
+def _utf8_pieces(pieces: Iterator[bytes]) -> Iterator[bytes]:
+    """Convert pieces of lines to UTF-8. A piece of the result has a line end only as its last byte."""
+    first = next(pieces, b"")
+    encoding = _encoding(first, "utf-8")
+    content = chain([first.removeprefix(encoding.mark)], pieces)
+    if encoding.codec == "utf-8":
+        yield from filter(None, content)
+    else:
+        for text in codecs.iterdecode(content, encoding.codec, "replace"):
+            yield from io.BytesIO(text.encode())

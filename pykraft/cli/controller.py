@@ -16,6 +16,7 @@ from pykraft.cli.common import CANNOT_RUN, DONE, UsageError, alias, host_port, s
 from pykraft.errors import is_expected, root_causes
 from pykraft.gate import KilledError
 from pykraft.server.event_loop import favour_event_loop, importing
+from pykraft.user_files import read_text
 
 if TYPE_CHECKING:
     from pykraft.controller.configs.controller_config import ControllerConfig
@@ -23,6 +24,9 @@ if TYPE_CHECKING:
     from pykraft.server.settings import NodeSettings
 
 log = logging.getLogger("pykraft")
+
+TOKEN_BYTES_MAX = 16 * 1024
+"""A longer token does not fit into the head of an HTTP request."""
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -183,12 +187,14 @@ async def _serve(options: argparse.Namespace, config: ControllerConfig, settings
 
 
 def read_token(path: Path | None) -> str | None:
-    """Return the token in a file, or None without a file. Raises UsageError, OSError."""
+    """Return the token in a file, or None without a file. Raises UsageError, UserFileError."""
     if path is None:
         return None
-    token = path.read_text("utf-8").strip()
+    token = read_text(path, TOKEN_BYTES_MAX).strip()
     if not token:
         raise UsageError(f"{path} is empty: write a token into the file")
+    if not token.isprintable():
+        raise UsageError(f"{path} has several lines or control characters: write only the token into the file")
     return token
 
 

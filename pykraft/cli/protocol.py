@@ -5,18 +5,20 @@ from __future__ import annotations
 import argparse
 import json
 import sys
-from collections.abc import Callable, Iterator
-from typing import Any, BinaryIO, Final, NoReturn, TypeVar
+from collections.abc import Callable
+from typing import Any, Final, NoReturn, TypeVar
 
 from pykraft.cli.common import DONE, add_commands
+from pykraft.documents import DocumentError, decode_json
 from pykraft.errors import PykraftError
 from pykraft.protocol import api, jsonconv
 from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.frame import decode_frame
 from pykraft.protocol.messages.request_header import RequestHeaderData
+from pykraft.user_files import MIB, read_lines, size_text
 
 # Room for the hex of a frame of Kafka's own limit, socket.request.max.bytes = 100 MiB.
-LINE_BYTES_MAX: Final = 2 * 100 * 1024 * 1024 + 4096
+LINE_BYTES_MAX: Final = 201 * MIB
 
 Object = dict[str, Any]
 T = TypeVar("T")
@@ -68,42 +70,29 @@ def run(args: argparse.Namespace) -> int:
     """Print a result or an error for every line of stdin."""
     answer = _ANSWERS[args.action]
     records = getattr(args, "records", False)
-    for line in lines(sys.stdin.buffer):
+    for line in read_lines(sys.stdin.buffer, LINE_BYTES_MAX):
+        if line is not None and line.isspace():
+            continue
         found = answered(answer, line, records)
         sys.stdout.write(json.dumps(found, separators=(",", ":"), allow_nan=False) + "\n")
         sys.stdout.flush()
     return DONE
 
 
-def lines(stream: BinaryIO) -> Iterator[bytes | None]:
-    """Yield the non-blank lines, and None for a line above LINE_BYTES_MAX, which is skipped without buffering."""
-    while line := stream.readline(LINE_BYTES_MAX + 1):
-        if len(line) > LINE_BYTES_MAX:
-            while not line.endswith(b"\n") and (line := stream.readline(LINE_BYTES_MAX)):
-                pass
-            yield None
-        elif line.strip():
-            yield line
-
-
 def answered(answer: Callable[[Object, bool], Object], line: bytes | None, records: bool) -> Object:
-    """Return the result for one line, or its error."""
+    """Return the result for one line, or its error. None stands for a line that is too long."""
     try:
         if line is None:
-            raise LineError(f"the line has more than {LINE_BYTES_MAX} bytes")
+            raise LineError(f"the line has more than {size_text(LINE_BYTES_MAX)}")
         return answer(_object(line), records)
     except (LineError, ProtocolError) as error:
         return {"error": str(error)}
-    except RecursionError:
-        return {"error": "a value is nested too deep"}
 
 
 def _object(line: bytes) -> Object:
     try:
-        found = json.loads(line.decode("utf-8"), parse_constant=_no_constant)
-    except UnicodeDecodeError as error:
-        raise LineError(f"not UTF-8: {error.reason} at byte {error.start}") from None
-    except ValueError as error:
+        found = decode_json(line, lambda data: json.loads(data.decode(), parse_constant=_no_constant))
+    except DocumentError as error:
         raise LineError(f"not JSON: {error}") from None
     if not isinstance(found, dict):
         raise LineError("not a JSON object")

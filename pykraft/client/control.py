@@ -7,6 +7,7 @@ import json
 from typing import Any, Final
 
 from pykraft.address import HostPort
+from pykraft.documents import decode_json
 from pykraft.errors import PykraftError
 
 CONNECT_TIMEOUT_S: Final = 10.0
@@ -26,7 +27,7 @@ def send(address: tuple[str, int], method: str, path: str, body: object = None, 
         connection.sock.settimeout(None)  # A request with wait_s is a long poll.
         connection.request(method, path, json.dumps(body) if body else None, headers)
         response = connection.getresponse()
-        content = json.loads(response.read())
+        content = decode_json(response.read(), json.loads)
     except (OSError, http.client.HTTPException, ValueError) as error:
         raise ControlRequestError(
             f"no control interface at {HostPort(host, port)}: {error}; start the controller with --control"

@@ -12,17 +12,13 @@ from pathlib import Path
 from typing import Final, Self
 
 from pykraft.conformance.report import Result, Target, Verdict, text
-from pykraft.errors import PykraftError
 from pykraft.formats import check_format_version
+from pykraft.user_files import read_text
 
 KNOWN: Final = Path(__file__).with_name("known")
 FORMAT: Final = 1
 HEADER: Final = "# pykraft known failures, format"
 """Begins the line with the format version. It is a comment, so that releases that know no version skip it."""
-
-
-class KnownFailuresError(PykraftError, ValueError):
-    """A known-failures file cannot be read. The message names the file."""
 
 
 @dataclass
@@ -44,7 +40,7 @@ class KnownFailures:
 
     @classmethod
     def of_file(cls, path: Path, *, rewrite: bool = False) -> Self:
-        """Read a file, which need not exist for a `rewrite`. Raises OSError, KnownFailuresError, FormatVersionError."""
+        """Read a file, which need not exist for a `rewrite`. Raises UserFileError, FormatVersionError."""
         listed = {} if rewrite and not path.exists() else _read(path)
         return cls(listed, is_strict=not rewrite, accepts_new_failures=rewrite)
 
@@ -71,10 +67,7 @@ class KnownFailures:
 
 def _read(path: Path) -> dict[str, str]:
     """Return the note of each case id in a file."""
-    try:
-        content = path.read_text("utf-8-sig")
-    except UnicodeDecodeError as error:
-        raise KnownFailuresError(f"{path} is not UTF-8 text with one case id per line: {error}") from error
+    content = read_text(path)
     if header := re.search(rf"^{HEADER} (?:(\d{{1,9}})\s*$|(.*))", content, re.MULTILINE):
         check_format_version(int(header[1]) if header[1] else header[2], FORMAT, str(path))
     lines = (line.partition("#") for line in content.splitlines())

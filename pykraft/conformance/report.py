@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import gzip
 import math
 import re
-import zlib
 from collections import Counter
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
@@ -17,16 +15,19 @@ import msgspec
 
 from pykraft.conformance.case import Case
 from pykraft.conformance.wire import Sent, frames
+from pykraft.documents import read_json
 from pykraft.errors import PykraftError
 from pykraft.formats import check_format_version
 from pykraft.journal.request import Request
 from pykraft.protocol.errors import ProtocolError, error_name
 from pykraft.transport import KafkaRequest
+from pykraft.user_files import MIB
 
 SUITE: Final = "1"
 """The version of the cases. It changes when a case checks something else than before."""
 FORMAT: Final = 1
 """The version of the JSON. It changes only when older readers would misread a report."""
+REPORT_BYTES_MAX: Final = 128 * MIB
 
 
 class Verdict(StrEnum):
@@ -44,7 +45,7 @@ class Verdict(StrEnum):
 
 
 class ReportError(PykraftError, ValueError):
-    """A file is not a report, or a report lacks what a command needs."""
+    """A report lacks what a command needs."""
 
 
 class Exchange(msgspec.Struct, omit_defaults=True):
@@ -64,7 +65,8 @@ class Exchange(msgspec.Struct, omit_defaults=True):
 class Result(msgspec.Struct):
     """A case and its verdict. `expected` and `got` are texts, or fields by Kafka's names."""
 
-    id: Annotated[str, msgspec.Meta(pattern=r"^[\w-]+$")]  # It becomes the file name of a page.
+    id: Annotated[str, msgspec.Meta(pattern=r"^(?!(?i:index)\Z)[\w-]{1,100}\Z")]
+    """Also the file name of the case's page, beside index.html."""
     group: str
     level: str
     title: str
@@ -113,14 +115,13 @@ class _Header(msgspec.Struct):
 
 
 def load(path: Path) -> Report:
-    """Read a report, which may be compressed (`.gz`). Raises OSError, ReportError, FormatVersionError."""
-    data = path.read_bytes()
-    try:
-        data = gzip.decompress(data) if path.suffix == ".gz" else data
+    """Read a report, which may be compressed with gzip. Raises UserFileError, FormatVersionError."""
+
+    def decode(data: bytes) -> Report:
         check_format_version(msgspec.json.decode(data, type=_Header).format, FORMAT, str(path))
         return msgspec.json.decode(data, type=Report)
-    except (msgspec.MsgspecError, gzip.BadGzipFile, zlib.error, EOFError) as error:
-        raise ReportError(f"{path} is not a report of `pykraft conformance … --report`: {error}") from error
+
+    return read_json(path, "a report of `pykraft conformance … --report`", decode, REPORT_BYTES_MAX)
 
 
 def applicable(since: object, until: object) -> str:

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import inspect
 import math
-import tomllib
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from enum import Enum
@@ -16,6 +15,7 @@ from functools import partial
 from types import MappingProxyType
 from typing import Any, Final, NamedTuple, TypeAlias, TypeVar
 
+from pykraft.documents import DocumentError, DocumentLimitError, decode_toml
 from pykraft.faults.crash import POINTS, crash_rule
 from pykraft.faults.disk import STEPS, disk_rule
 from pykraft.faults.errors import FaultError, unknown
@@ -127,10 +127,12 @@ def options_from_text(words: RuleOptions, texts: Mapping[str, str]) -> dict[str,
 
 
 def value_from_text(text: str) -> object:
-    """A value written as in TOML, or the text itself."""
+    """Return a value written as in TOML, or else the text itself. Raises FaultError for a value beyond a limit."""
     try:
-        value: object = tomllib.loads(f"value = {text}")["value"]
-    except tomllib.TOMLDecodeError:
+        value: object = decode_toml(f"value = {text}")["value"]
+    except DocumentLimitError as error:
+        raise FaultError(f"{text[:20]}…: {error}") from None
+    except DocumentError:
         return text
     return value
 

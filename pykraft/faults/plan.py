@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 import logging
-import tomllib
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
+from pykraft.documents import read_toml
 from pykraft.faults.errors import FaultError, UnmetRuleError
 from pykraft.faults.kinds import kind_named
 from pykraft.faults.rule import Rules
 from pykraft.formats import check_format_version
+from pykraft.user_files import UserFileError
 
 log = logging.getLogger(__name__)
 
@@ -38,12 +39,11 @@ def planned_rules(path: Path | None) -> Iterator[Rules]:
 
 
 def load_plan(path: Path, rules: Rules) -> None:
-    """Add the rules of a file. Raises FaultError with the file and the number of the rule, FormatVersionError,
-    OSError."""
+    """Add the rules of a file. Raises FaultError with the file and the number of the rule, and FormatVersionError."""
     try:
-        plan = tomllib.loads(path.read_text("utf-8"))
-    except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
-        raise FaultError(f"{path}: {error}") from None
+        plan = read_toml(path, "a fault plan")
+    except UserFileError as error:
+        raise FaultError(str(error)) from error
     check_format_version(plan.pop("format", None), FORMAT, str(path))
     for name, tables in plan.items():
         try:

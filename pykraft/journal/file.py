@@ -13,17 +13,20 @@ import queue
 import threading
 import time
 from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
 from typing import Annotated, BinaryIO, Final, TypeAlias
 
 import msgspec
 
+from pykraft.documents import DocumentError, decode_json
 from pykraft.errors import PykraftError
 from pykraft.journal.request import Request
 from pykraft.log.files import open_private
 from pykraft.protocol.api import api_name
 from pykraft.protocol.errors import UnsupportedVersionError
 from pykraft.transport import FRAME_BYTES_MAX, KafkaRequest
+from pykraft.user_files import MIB, read_lines, size_text
 
 log = logging.getLogger(__name__)
 
@@ -32,8 +35,9 @@ QUEUED_BYTES_MAX: Final = 64 * 1024 * 1024
 """The size of the frames that wait to be written. Beyond this limit, requests are dropped and counted."""
 QUEUED_REQUESTS_MAX: Final = 100_000
 CLOSE_WAIT_S: Final = 10.0
-LINE_BYTES_MAX: Final = FRAME_BYTES_MAX * 4 // 3 + 65_536
+LINE_BYTES_MAX: Final = (FRAME_BYTES_MAX // MIB * 4 // 3 + 2) * MIB
 """A frame in base64, and the rest of its line."""
+FIRST_LINE_BYTES_MAX: Final = 64 * 1024
 WAITING_BYTES_MAX: Final = 16 * 1024 * 1024
 """The size of the requests that the reader holds back while an earlier request has no response."""
 REQUEST_BYTES: Final = 1_000
@@ -199,7 +203,7 @@ def _open(path: Path) -> BinaryIO:
         size = stream.seek(0, os.SEEK_END)
         if size:
             stream.seek(0)
-            _check_first(stream.readline(LINE_BYTES_MAX), str(path))
+            _check_first(stream.readline(FIRST_LINE_BYTES_MAX), str(path))
             stream.seek(size - 1)
             if stream.read(1) != b"\n":
                 stream.write(b"\n")
@@ -212,16 +216,27 @@ def _open(path: Path) -> BinaryIO:
     return stream
 
 
-def _check_first(line: bytes, name: str) -> None:
+def _entry(line: bytes | None) -> Line:
+    """Decode a line; None stands for one that is too long. Raises DocumentError."""
+    if line is None:
+        raise DocumentError(f"the line is longer than {size_text(LINE_BYTES_MAX)}, the limit")
+    return decode_json(line, _decoder.decode)
+
+
+def _check_first(line: bytes | None, name: str) -> None:
     try:
-        first = _decoder.decode(line)
-    except msgspec.DecodeError:
+        first = _entry(line)
+    except DocumentError:
         first = None
     if not isinstance(first, Begin):
         raise JournalError(f"{name} is not a journal: name an existing journal, or a new file to write to")
-    if first.format > FORMAT:
+    _check_format(first, name)
+
+
+def _check_format(begin: Begin, name: str) -> None:
+    if begin.format > FORMAT:
         raise JournalError(
-            f"{name} has format {first.format}, and this pykraft reads up to format {FORMAT}: upgrade pykraft"
+            f"{name} has format {begin.format}, and this pykraft reads up to format {FORMAT}: upgrade pykraft"
         )
 
 
@@ -240,18 +255,23 @@ def read_journal(
     """
     unfinished = _Unfinished(in_order=not follow)
     is_first = True
-    for line in _lines(stream, name, follow=follow):
+    wait = partial(time.sleep, FOLLOW_INTERVAL_S) if follow else None
+    lines = read_lines(stream, LINE_BYTES_MAX, first_bytes_max=FIRST_LINE_BYTES_MAX, wait=wait)
+    for number, line in enumerate(lines, 1):
+        if line is not None and line.isspace():
+            continue
         if is_first:
             _check_first(line, name)
             is_first = False
         try:
-            entry = _decoder.decode(line)
-        except msgspec.DecodeError:
-            on_gap("an entry that was cut off or damaged is left out")
+            entry = _entry(line)
+        except DocumentError as error:
+            on_gap(f"an entry that was cut off or damaged is left out (line {number}: {error})")
             continue
         match entry:
             case Begin():
                 yield from unfinished.close()
+                _check_format(entry, name)
             case LeftOut():
                 on_gap(f"{entry.requests} requests are missing: the disk was too slow")
             case Asked():
@@ -310,20 +330,3 @@ class _Unfinished:
 
 def _size(request: Request) -> int:
     return len(request.sent.frame) + len(request.answer or b"") + REQUEST_BYTES
-
-
-def _lines(stream: BinaryIO, name: str, *, follow: bool) -> Iterator[bytes]:
-    """The lines of a file; the last one may be cut off. With `follow` those to come, too."""
-    line = b""
-    while True:
-        piece = stream.readline(LINE_BYTES_MAX)
-        line = line + piece if line else piece
-        if len(line) >= LINE_BYTES_MAX and not line.endswith(b"\n"):
-            raise JournalError(f"{name} has a line of more than {LINE_BYTES_MAX} bytes: it is not a journal")
-        if line.endswith(b"\n") or (not follow and line):
-            yield line
-            line = b""
-        elif not follow:
-            return
-        else:
-            time.sleep(FOLLOW_INTERVAL_S)

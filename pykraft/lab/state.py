@@ -11,11 +11,13 @@ from typing import Annotated, Final
 
 import msgspec
 
+from pykraft.documents import read_json
 from pykraft.formats import check_format_version
 from pykraft.lab.cluster import Lab
 from pykraft.lab.errors import LabError
 from pykraft.lab.guard import start_time
 from pykraft.polling import poll
+from pykraft.user_files import TEXT_BYTES_MAX, UserFileError
 
 STATE_FILE: Final = "lab.json"
 FORMAT: Final = 1
@@ -62,12 +64,16 @@ def end(directory: Path) -> list[str]:
 def _read(path: Path) -> list[_Entry]:
     if not path.exists():
         raise LabError(f"no lab is running in {path.parent}: {path} does not exist")
-    try:
-        content = msgspec.json.decode(path.read_bytes(), type=dict[str, object])
+
+    def decode(data: bytes) -> list[_Entry]:
+        content = msgspec.json.decode(data, type=dict[str, object])
         check_format_version(content.get("format"), FORMAT, str(path))
         return msgspec.convert(content.get("processes"), list[_Entry])
-    except (msgspec.DecodeError, UnicodeDecodeError) as error:
-        raise LabError(f"{path} is corrupt ({error}): stop the lab's processes by hand") from None
+
+    try:
+        return read_json(path, "the state of a lab", decode, TEXT_BYTES_MAX)
+    except UserFileError as error:
+        raise LabError(f"{error}; if the file is corrupt, stop the lab's processes by hand") from None
 
 
 def _stop(entry: _Entry) -> None:

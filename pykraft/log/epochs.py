@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from pykraft.log.errors import LogStateError
-from pykraft.log.files import replace_file
+from pykraft.log.files import read_state_file, replace_file
 
 FILE_NAME = "leader-epoch-checkpoint"
 LEADER_EPOCH_MAX = 2**31 - 1
@@ -33,10 +33,10 @@ def latest_epoch_on_file(directory: Path) -> int | None:
     `LogStateError` for a file that cannot be parsed, OSError.
     """
     path = directory / FILE_NAME
-    try:
-        lines = path.read_text(errors="replace").split("\n")
-    except FileNotFoundError:
+    text = read_state_file(path)
+    if text is None:
         return None
+    lines = text.split("\n")
     try:
         version, count = int(lines[0]), int(lines[1])
         epochs = [int(line.split()[0]) for line in lines[2 : 2 + count]]
@@ -107,8 +107,8 @@ class EpochCache:
         """Replaces the file in `directory` unless it has this content already; OSError."""
         path, text = directory / FILE_NAME, self.text(pending)
         try:
-            if path.read_text() == text:
+            if read_state_file(path) == text:
                 return
-        except (OSError, UnicodeDecodeError):
+        except LogStateError:
             pass
         replace_file(path, text)

@@ -11,7 +11,8 @@ import threading
 from pathlib import Path
 from typing import ClassVar
 
-from pykraft.log.errors import LogLockedError
+from pykraft.log.errors import LogLockedError, LogStateError
+from pykraft.user_files import UserFileError, read_bytes
 
 LOCK_NAME = ".lock"
 
@@ -22,6 +23,16 @@ sync_data = getattr(os, "fdatasync", os.fsync)
 def open_private(path: str | Path, flags: int) -> int:
     """Opens a file; a new one only its owner can read, until they change that: the log holds secrets. OSError."""
     return os.open(path, flags | os.O_CLOEXEC, 0o600)
+
+
+def read_state_file(path: Path) -> str | None:
+    """Return the text of a file beside the log, decoded as Kafka does; None without the file. Raises LogStateError."""
+    try:
+        return read_bytes(path).decode(errors="replace").replace("\r\n", "\n")
+    except UserFileError as error:
+        if isinstance(error.__cause__, FileNotFoundError):
+            return None
+        raise LogStateError(path, str(error).removeprefix(f"{path} ")) from error
 
 
 def sync_directory(directory: Path) -> None:

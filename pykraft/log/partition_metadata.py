@@ -8,7 +8,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from pykraft.log.errors import LogStateError
-from pykraft.log.files import replace_file
+from pykraft.log.files import read_state_file, replace_file
 
 FILE_NAME = "partition.metadata"
 _TEXT = "version: 0\ntopic_id: AAAAAAAAAAAAAAAAAAAAAQ"
@@ -17,10 +17,9 @@ _TEXT = "version: 0\ntopic_id: AAAAAAAAAAAAAAAAAAAAAQ"
 def check_topic(directory: Path) -> None:
     """Writes the file if it is missing. Raises `LogStateError` when it names another topic, OSError."""
     path = directory / FILE_NAME
-    try:
-        text = path.read_text(errors="replace")
-    except FileNotFoundError:
+    text = read_state_file(path)
+    if text is None:
         replace_file(path, _TEXT)
         return
     if text.split() != _TEXT.split():
-        raise LogStateError(path, f"holds {text!r}, not the topic id of the metadata log")
+        raise LogStateError(path, f"holds {text[:100]!r}, not the topic id of the metadata log")

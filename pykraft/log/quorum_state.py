@@ -8,9 +8,10 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
+from pykraft.documents import decode_json
 from pykraft.log.epochs import LEADER_EPOCH_MAX
 from pykraft.log.errors import LogStateError
-from pykraft.log.files import replace_file
+from pykraft.log.files import read_state_file, replace_file
 from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.jsonconv import from_json, to_json
 from pykraft.protocol.messages.quorum_state_data import QuorumStateData
@@ -31,18 +32,17 @@ def read_quorum_state(directory: Path) -> QuorumStateData | None:
     Raises `LogStateError` for a file that cannot be parsed or whose epoch is the last possible one, OSError.
     """
     path = directory / FILE_NAME
-    try:
-        text = path.read_text(errors="replace")
-    except FileNotFoundError:
+    text = read_state_file(path)
+    if text is None:
         return None
     try:
-        state = json.loads(text.partition("\n")[0])
+        state = decode_json(text.partition("\n")[0].encode(), json.loads)
         if not isinstance(state, dict) or not isinstance(state.get(_DATA_VERSION), int):
             raise ValueError(f"it has no {_DATA_VERSION}")
         if isinstance(state.get(_EPOCH), int) and state[_EPOCH] >= LEADER_EPOCH_MAX:
             raise LogStateError(path, _NO_SUCCESSOR.format(state[_EPOCH]))
         return from_json(QuorumStateData, state, state.pop(_DATA_VERSION))
-    except (ProtocolError, ValueError, RecursionError) as error:
+    except (ProtocolError, ValueError) as error:
         reason = f"is not a quorum state: {error}; restore it, or this node may vote twice in one epoch"
         raise LogStateError(path, reason) from error
 

@@ -23,6 +23,7 @@ from pykraft.log.batch import (
 from pykraft.log.epochs import FILE_NAME as EPOCHS_FILE_NAME
 from pykraft.log.epochs import EpochCache
 from pykraft.log.errors import CorruptBatchError, LogStateError
+from pykraft.log.files import read_state_file
 from pykraft.log.quorum_state import FILE_NAME as QUORUM_STATE_NAME
 from pykraft.log.quorum_state import read_quorum_state
 from pykraft.protocol.errors import ProtocolError
@@ -195,7 +196,7 @@ class Verifier:
         """The epochs and the quorum's state, which must agree with the batches."""
         path = self._log.root / EPOCHS_FILE_NAME
         if path.exists() and self._log.segments and self._log.start_offset == 0:
-            said = path.read_text(errors="replace")
+            said = read_state_file(path)
             if said != self._epochs.text():
                 rows = " ".join(f"{epoch}@{start}" for epoch, start in self._epochs.entries())
                 yield Finding(path, None, 0, f"the file disagrees with the batches, which have the epochs {rows}")

@@ -19,6 +19,7 @@ import h11
 import msgspec
 import trio
 
+from pykraft.documents import DocumentError, decode_json
 from pykraft.errors import PykraftError
 
 log = logging.getLogger(__name__)
@@ -135,11 +136,11 @@ class HttpServer:
                 parts = parts[1:]
             else:
                 self._check_sender({name: value.decode("latin-1") for name, value in head.headers})
-            content = msgspec.json.decode(body) if body else None
+            content = decode_json(body) if body else None
             response = await self._handle(HttpRequest(method, parts, dict(parse_qsl(query, True)), content))
         except HttpError:
             raise
-        except (msgspec.DecodeError, RecursionError) as error:
+        except DocumentError as error:
             raise HttpError(HTTPStatus.BAD_REQUEST, f"the body is not JSON: {error}") from None
         except Exception:
             log.exception("HTTP: %s /%s failed", method, "/".join(parts))  # without the token

@@ -207,6 +207,8 @@ def _read_string(body: bytes, offset: int) -> tuple[str, int]:
     (size,) = _int.unpack_from(body, offset)
     offset += _int.size
     end = offset + max(size, 0)
+    if end > len(body):
+        raise ValueError(f"a string of {size} bytes does not fit into the response")
     return body[offset:end].decode(), end
 
 
@@ -216,5 +218,7 @@ def _read_strings(body: bytes, offset: int, count: int) -> tuple[list[str], int]
     for _ in range(count):
         begin = offset + 4
         offset = begin + unpack(body, offset)[0]
+        if not begin <= offset <= len(body):
+            raise ValueError(f"a name in a list of children has the length {offset - begin}")
         append(body[begin:offset].decode())
     return strings, offset

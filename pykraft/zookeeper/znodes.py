@@ -11,6 +11,7 @@ from typing import Final, TypeVar
 
 import msgspec
 
+from pykraft import documents
 from pykraft.errors import PykraftError
 from pykraft.zookeeper import paths
 
@@ -47,9 +48,10 @@ def decode_json(decoder: msgspec.json.Decoder[_T], path: str, data: bytes | None
     if not data:
         raise ZnodeError(path, "is empty where JSON was expected", remedy)
     try:
-        return decoder.decode(data)
-    except (msgspec.DecodeError, UnicodeDecodeError) as error:
-        reason = f"does not hold the JSON of its kind ({error}; data {data[:_SHOWN_BYTES]!r})"
+        return documents.decode_json(data, decoder.decode)
+    except documents.DocumentError as error:
+        shown = "" if path.startswith(paths.CONFIG) else f"; data {data[:_SHOWN_BYTES]!r}"  # Configs have secrets.
+        reason = f"does not hold the JSON of its kind ({error}{shown})"
         raise ZnodeError(path, reason, remedy) from None
 
 
@@ -259,8 +261,8 @@ _partition_state = msgspec.json.Decoder(PartitionState)
 def decode_partition_state(topic: str, partition: int, data: bytes | None) -> PartitionState:
     if data:
         try:
-            return _partition_state.decode(data)
-        except (msgspec.DecodeError, UnicodeDecodeError):
+            return documents.decode_json(data, _partition_state.decode)
+        except documents.DocumentError:
             pass  # The slower decoder below reports the error, with the path.
     return decode_json(_partition_state, paths.topic_partition_state(topic, partition), data)
 

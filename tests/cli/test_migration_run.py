@@ -244,7 +244,7 @@ def test_a_file_keeps_its_bytes(operator: Operator, comment: bytes) -> None:
 
 @pytest.mark.parametrize(("name", "text", "message"), [
     ("broker-1.properties", b"broker.id=1\na=\\u12", "broker-1.properties cannot be read"),
-    ("PLAN.toml", b"\xff", "PLAN.toml is not in UTF-8"),
+    ("PLAN.toml", b"\xff", "PLAN.toml, line 1, is not UTF-8"),
 ])  # fmt: skip
 def test_a_file_that_cannot_be_read_is_named(operator: Operator, name: str, text: bytes, message: str) -> None:
     (operator.directory / name).write_bytes(text)

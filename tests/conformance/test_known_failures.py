@@ -8,11 +8,12 @@ from pathlib import Path
 import pytest
 
 from pykraft.conformance import controller, known
-from pykraft.conformance.known import KnownFailures, KnownFailuresError
+from pykraft.conformance.known import KnownFailures
 from pykraft.conformance.report import Verdict, load, result
 from pykraft.conformance.runner import Selection, SelectionError
 from pykraft.conformance.suite import Output, run_suite
 from pykraft.formats import FormatVersionError
+from pykraft.user_files import UserFileError
 from tests.conformance.made_up import GROUP, Nothing
 
 
@@ -98,13 +99,13 @@ def test_a_file_without_a_version_has_version_1(tmp_path, header):
     [
         (f"{known.HEADER} 2\n[C-MUP-02]\n".encode(), FormatVersionError, "has format version 2.*upgrade pykraft"),
         (f"{known.HEADER} two\n".encode(), FormatVersionError, "has the format version 'two'"),
-        ("C-MUP-02".encode("utf-16"), KnownFailuresError, "is not UTF-8"),
+        (b"C-MUP-02  # caf\xe9", UserFileError, "line 1, is not UTF-8"),
     ],
 )
 async def test_an_unreadable_file_is_refused_and_not_rewritten(tmp_path, content, error, message):
     path = tmp_path / "known.txt"
     path.write_bytes(content)
-    with pytest.raises(error, match=f"known.txt {message}"):
+    with pytest.raises(error, match=f"known.txt,? {message}"):
         await run_cases(tmp_path, known_failures=path, rewrite_known=True)
     assert path.read_bytes() == content
 

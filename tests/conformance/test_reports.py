@@ -13,10 +13,11 @@ import pytest
 
 from pykraft.conformance.matrix import Matrix
 from pykraft.conformance.pages import write_pages
-from pykraft.conformance.report import ReportError, load
+from pykraft.conformance.report import load
 from pykraft.conformance.runner import Selection
 from pykraft.conformance.suite import Output, run_suite
 from pykraft.formats import FormatVersionError
+from pykraft.user_files import UserFileError
 from tests.conformance.made_up import GROUP, MARKUP, Nothing
 
 SUMMARY = (
@@ -133,7 +134,7 @@ async def test_a_report_can_be_compressed_and_has_to_be_one(tmp_path: Path) -> N
     compressed.write_bytes(gzip.compress(path.read_bytes()))
     assert load(compressed) == load(path)
     path.write_text("{}")
-    with pytest.raises(ReportError, match="is not a report of"):
+    with pytest.raises(UserFileError, match="is not a report of"):
         load(path)
 
 
@@ -142,7 +143,7 @@ async def test_a_damaged_report_is_named(tmp_path: Path) -> None:
     data[20:40] = bytes(20)
     path = tmp_path / "damaged.json.gz"
     path.write_bytes(data)
-    with pytest.raises(ReportError, match=r"damaged\.json\.gz is not a report of"):
+    with pytest.raises(UserFileError, match=r"damaged\.json\.gz cannot be read: the gzip data is damaged"):
         load(path)
 
 
@@ -158,10 +159,11 @@ async def test_a_report_has_a_format_version(tmp_path, name, pack):
         load(path)
 
 
-async def test_a_case_id_that_is_no_file_name_is_refused(tmp_path):
+@pytest.mark.parametrize("case_id", ["pages/C-MUP-01", "../../x", "..", "C-MUP-01\\n", "Index", "x" * 300])
+async def test_a_case_id_that_is_no_file_name_is_refused(tmp_path, case_id):
     path = await report_to(tmp_path)
-    path.write_text(path.read_text().replace("C-MUP-01", "pages/C-MUP-01"))
-    with pytest.raises(ReportError, match=r"cases\[0\].id"):
+    path.write_text(path.read_text().replace("C-MUP-01", case_id))
+    with pytest.raises(UserFileError, match=r"cases\[0\].id"):
         load(path)
 
 

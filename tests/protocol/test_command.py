@@ -67,9 +67,9 @@ def test_records_on_demand(monkeypatch: pytest.MonkeyPatch, capsys: pytest.Captu
 
 
 @pytest.mark.parametrize(("action", "line", "error"), [
-    ("decode", b"\xff", "not UTF-8: invalid start byte at byte 0"),
+    ("decode", b"\xff", "not UTF-8: invalid start byte"),
     ("decode", b"{", "not JSON: "),
-    ("decode", b"[" * 100000, "nested too deep"),
+    ("decode", b"[" * 100000, "nested more than 64 levels deep"),
     ("decode", b'{"version": ' + b"9" * 5000 + b"}", "not JSON: "),
     ("decode", b"[]", "not a JSON object"),
     ("decode", b'{"name": NaN}', "NaN is not JSON"),

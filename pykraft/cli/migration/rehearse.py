@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -10,6 +11,7 @@ import trio
 
 from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, alias, say, table
 from pykraft.cli.migration.run import add_run_options, result_json
+from pykraft.documents import read_json
 from pykraft.ops.orchestrator.plan import read_plan
 from pykraft.ops.orchestrator.steps import FINALIZED
 from pykraft.rehearsal.rehearse import read_znodes, real_lab, rehearse, simulated_lab
@@ -55,7 +57,7 @@ def _rehearse(options: argparse.Namespace) -> int:
     if options.dump is None:
         tree = trio.run(read_znodes, plan, options.plan.parent)
     else:
-        tree = tree_from_json(options.dump.read_bytes(), str(options.dump))
+        tree = read_json(options.dump, "a raw ZooKeeper dump", partial(tree_from_json, source=str(options.dump)))
     say(f"{len(tree)} znodes; starting {len(plan.brokers.hosts)} brokers and {len(plan.controllers.hosts)} controllers")
     if options.release is None:
         lab = simulated_lab(tree, plan, options.faults)

@@ -6,10 +6,11 @@ import json
 import shlex
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 
+from pykraft.documents import DocumentError, decode_toml, read_toml
 from pykraft.errors import PykraftError
 from pykraft.formats import check_format_version
 from pykraft.ops.orchestrator.node_properties import Kind
@@ -87,21 +88,24 @@ class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True
 
 
 def read_plan(path: Path) -> Plan:
-    """Read a plan file. Raises FormatVersionError, OSError, PlanError."""
-    try:
-        return parse_plan(path.read_text("utf-8"))
-    except UnicodeDecodeError as error:
-        raise PlanError(f"{path} is not in UTF-8: {error}") from error
+    """Read a plan file. Raises FormatVersionError, PlanError, UserFileError."""
+    return _checked(read_toml(path, "a migration plan"), f"{path}: the plan")
 
 
 def parse_plan(text: str) -> Plan:
     """Parse the TOML text of a plan. Raises FormatVersionError, PlanError."""
     try:
-        fields = msgspec.toml.decode(text)
-        check_format_version(fields.pop("format", None), FORMAT_VERSION, "the plan")
-        plan = msgspec.convert(fields, Plan, str_keys=True)
-    except msgspec.DecodeError as error:
+        return _checked(decode_toml(text), "the plan")
+    except DocumentError as error:
         raise PlanError(f"the plan cannot be read: {error}") from error
+
+
+def _checked(fields: dict[str, Any], source: str) -> Plan:
+    check_format_version(fields.pop("format", None), FORMAT_VERSION, source)
+    try:
+        plan = msgspec.convert(fields, Plan, str_keys=True)
+    except msgspec.ValidationError as error:
+        raise PlanError(f"{source} cannot be read: {error}") from error
     for kind in Kind:
         nodes = plan.of(kind)
         if not nodes.hosts:

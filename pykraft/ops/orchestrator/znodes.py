@@ -11,6 +11,7 @@ from typing import Final, TypeVar
 
 import msgspec
 
+from pykraft.documents import DocumentError, decode_json
 from pykraft.formats import check_format_version
 from pykraft.ops.orchestrator.node_properties import Mode, NodeProperties
 from pykraft.zookeeper.znodes import ZnodeError
@@ -21,6 +22,8 @@ LOCK: Final = f"{ROOT}/conductor"
 REPORTS: Final = f"{ROOT}/nodes"
 
 Content = TypeVar("Content", bound=msgspec.Struct)
+
+_FIELDS: Final = msgspec.json.Decoder(dict[str, object])
 
 
 class SharedState(msgspec.Struct, frozen=True):
@@ -70,10 +73,10 @@ def encode(content: SharedState | LockOwner | AgentReport) -> bytes:
 def decode(path: str, data: bytes | None, kind: type[Content]) -> Content:
     """Decode the data of the znode at `path`. An empty znode has no fields. Raises FormatVersionError, ZnodeError."""
     try:
-        fields = msgspec.json.decode(data or b"{}", type=dict[str, object])
+        fields = decode_json(data or b"{}", _FIELDS.decode)
         check_format_version(fields.get("format"), FORMAT_VERSION, f"the znode {path}")
         return msgspec.convert(fields, kind)
-    except msgspec.DecodeError as error:
+    except (DocumentError, msgspec.ValidationError) as error:
         raise ZnodeError(
             path, f"cannot be read ({error})", "stop all orchestrators and agents, and delete it"
         ) from error
