@@ -6,7 +6,6 @@ Every command pays for the imports of this module, so those that only some comma
 from __future__ import annotations
 
 import argparse
-import io
 import logging
 import os
 import sys
@@ -18,6 +17,7 @@ from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 from pykraft.address import AddressError, HostPort
 from pykraft.errors import PykraftError, is_expected, root_causes
+from pykraft.terminal import GuardedBytes, guarded_output, one_line
 
 if TYPE_CHECKING:
     from pykraft.security.client import ClientSecurity
@@ -37,9 +37,11 @@ class UsageError(PykraftError):
 def run(name: str, command: Callable[[], int]) -> int:
     """Run a command and return its exit code. An expected error is printed as one line; a closed pipe is no error."""
     _open_closed_streams()
-    if isinstance(sys.stdout, io.TextIOWrapper):
-        # Kafka's names are UTF-8 in every locale, and a file name can be any bytes.
-        sys.stdout.reconfigure(encoding="utf-8", errors="backslashreplace")
+    with guarded_output():
+        return _run(name, command)
+
+
+def _run(name: str, command: Callable[[], int]) -> int:
     try:
         code = command()
         sys.stdout.flush()
@@ -79,7 +81,7 @@ def set_up_logging() -> None:
         raise UsageError(f"PYKRAFT_LOG={level}: use one of {', '.join(LEVELS)}")
     if not logging.getLogger().handlers:
         stream = open(sys.stderr.fileno(), "wb", buffering=0, closefd=False)  # noqa: SIM115 - open until the end
-        logging.basicConfig(handlers=[LogHandler(stream)], level=level.upper())
+        logging.basicConfig(handlers=[LogHandler(GuardedBytes(stream))], level=level.upper())
 
 
 class HelpFormatter(argparse.HelpFormatter):
@@ -192,7 +194,7 @@ def say(text: str) -> None:
 
 def table(rows: Iterable[Sequence[object]], *, right: Container[int] = ()) -> str:
     """Return the rows as lines of columns, two spaces apart. `right` has the indexes of the right-aligned columns."""
-    cells = [[str(cell) for cell in row] for row in rows]
+    cells = [[one_line(str(cell)) for cell in row] for row in rows]
     widths = [max(map(len, column)) for column in zip_longest(*cells, fillvalue="")]
     return "\n".join(
         "  ".join(f"{cell:{'>' if at in right else '<'}{widths[at]}}" for at, cell in enumerate(row)).rstrip()

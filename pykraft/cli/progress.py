@@ -6,6 +6,8 @@ import sys
 import time
 from typing import Final, Self
 
+from pykraft.terminal import show_status
+
 BAR_AFTER_S: Final = 2.0
 BAR_INTERVAL_S: Final = 0.2
 BAR_WIDTH: Final = 40
@@ -25,8 +27,7 @@ class Bar:
 
     def __exit__(self, *_: object) -> None:
         if self._visible:
-            sys.stderr.write("\r\x1b[K")
-            sys.stderr.flush()
+            show_status(sys.stderr, "")
 
     def __call__(self, done: int, total: int) -> None:
         if not self._live:
@@ -39,5 +40,4 @@ class Bar:
         filled = int(share * BAR_WIDTH)
         left_s = (now - self._begun) * (1 - share) / share if share else 0.0
         bar = "#" * filled + "." * (BAR_WIDTH - filled)
-        sys.stderr.write(f"\r{self._label} [{bar}] {share:4.0%}, {left_s:.0f} s left\x1b[K")
-        sys.stderr.flush()
+        show_status(sys.stderr, f"{self._label} [{bar}] {share:4.0%}, {left_s:.0f} s left")

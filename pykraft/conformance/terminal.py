@@ -12,6 +12,7 @@ from pykraft.conformance.report import Report, Result, Target, Verdict, reason, 
 from pykraft.conformance.runner import Watcher
 from pykraft.conformance.transcript import text_lines
 from pykraft.image.metadata_version import MetadataVersion
+from pykraft.terminal import show_status
 
 _SHOWN: Final[Mapping[Verdict, str]] = {
     Verdict.PASS: "passed",
@@ -37,12 +38,11 @@ class TerminalReporter(Watcher):
 
     def begins(self, group: Group[Any], case: Case[Any], number: int, count: int) -> None:
         if self._out.isatty():
-            self._out.write(f"\r{group.id} {group.title} {number} of {count}: {case.id}\x1b[K")
-            self._out.flush()
+            show_status(self._out, f"{group.id} {group.title} {number} of {count}: {case.id}")
 
     def ends(self, group: Group[Any], results: Sequence[Result]) -> None:
         if self._out.isatty():
-            self._out.write("\r\x1b[K")
+            show_status(self._out, "")
         seconds = sum(each.seconds for each in results)
         self._print(f"{f'{group.id} {group.title}':<48} {counts(results):<40} {seconds:6.1f} s")
         for result in results:

@@ -25,6 +25,7 @@ from rich.text import Text
 from pykraft.lab.nodes import Mode
 from pykraft.lab.report import Check, Report
 from pykraft.lab.watch import Status
+from pykraft.terminal import escaped, one_line, unguarded
 
 WIDTH_MAX = 98
 MARGIN = 2
@@ -86,7 +87,7 @@ class Dashboard:
         self._status = Status()
         self._counts: Mapping[str, Any] = {}
         self._received: list[tuple[float, int]] = []
-        self._console = Console(file=stream)
+        self._console = Console(file=unguarded(stream))
         self._live: Live | None = None
 
     @property
@@ -116,7 +117,7 @@ class Dashboard:
 
     def note(self, text: str) -> None:
         """Show the text until newer ones have taken its place."""
-        self._notes.append(f"{self._elapsed_s:6.1f} s  {text}")
+        self._notes.append(f"{self._elapsed_s:6.1f} s  {one_line(text)}")
 
     def messages(self, counts: Mapping[str, Any]) -> None:
         """Show the counts, and how many were received in each second."""
@@ -133,7 +134,9 @@ class Dashboard:
         self.close()
         report = self._report
         below = "\n".join(report.figures()) if report.passed else report.to_text()
-        self._console.print(below, markup=False, highlight=False, soft_wrap=True)
+        self._console.print(
+            escaped(below.encode(errors="replace")).decode(), markup=False, highlight=False, soft_wrap=True
+        )
         if self._svg is not None:
             self._svg.write_text(self.to_svg())
 
@@ -264,4 +267,4 @@ def _bar(first: int, last: int, width: int, style: str, detail: str) -> Text:
 
 def _draw_check(check: Check) -> Text:
     mark = Text("✓ ", "green") if check.passed else Text("✗ ", "bold red")
-    return Text.assemble(mark, check.name, (f"  {check.detail}", "dim"))
+    return Text.assemble(mark, check.name, (f"  {one_line(check.detail)}", "dim"))

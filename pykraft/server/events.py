@@ -9,11 +9,13 @@ import logging
 import queue
 import threading
 from collections.abc import Mapping
+from io import BufferedIOBase
 from typing import BinaryIO, Final, NamedTuple, Protocol
 
 import msgspec
 
 from pykraft.server.shortened import shortened
+from pykraft.terminal import one_line
 
 log = logging.getLogger(__name__)
 
@@ -74,7 +76,7 @@ def with_ready(emit: Emit, **more: str) -> Emit:
 class LineWriter:
     """Writes lines to a stream from a thread; at most `queued_max` wait for it."""
 
-    def __init__(self, stream: BinaryIO, name: str, queued_max: int) -> None:
+    def __init__(self, stream: BinaryIO | BufferedIOBase, name: str, queued_max: int) -> None:
         self._stream = stream
         self._name = name
         self._queue: queue.Queue[bytes | None] = queue.Queue(queued_max)
@@ -131,7 +133,7 @@ class EventWriter:
 class LogHandler(logging.Handler):
     """Writes the log to a stream. When LOG_LINES_QUEUED_MAX messages wait, it drops later ones and reports how many."""
 
-    def __init__(self, stream: BinaryIO) -> None:
+    def __init__(self, stream: BinaryIO | BufferedIOBase) -> None:
         super().__init__()
         self.setFormatter(_OneLine("[%(asctime)s] %(levelname)s %(message)s (%(name)s)"))
         self._lines = LineWriter(stream, "log on stderr", LOG_LINES_QUEUED_MAX)
@@ -157,7 +159,4 @@ class _OneLine(logging.Formatter):
     neither look like lines of the log nor fill the disk."""
 
     def formatMessage(self, record: logging.LogRecord) -> str:  # noqa: N802 - the name in logging
-        text = shortened(super().formatMessage(record), MESSAGE_LENGTH_MAX)
-        if text.isprintable():
-            return text
-        return "".join(each if each.isprintable() else each.encode("unicode_escape").decode() for each in text)
+        return one_line(shortened(super().formatMessage(record), MESSAGE_LENGTH_MAX))

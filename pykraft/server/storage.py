@@ -25,6 +25,7 @@ from pykraft.log.epochs import OffsetAndEpoch
 from pykraft.log.meta_properties import MetaProperties, read_meta_properties, write_meta_properties
 from pykraft.log.metadata_log import LogConfig, MetadataLog
 from pykraft.protocol.uuids import Uuid, random_uuid, uuid_from_text, uuid_to_text
+from pykraft.terminal import show_status
 
 log = logging.getLogger(__name__)
 
@@ -217,6 +218,6 @@ class Progress:
             return
         self._next_s = self._clock() + PROGRESS_INTERVAL_S
         self._shown = True
-        end = "\n" if ends else ""
-        sys.stderr.write(f"\r{self._what}: {100 * done // max(total, 1)} % of {total >> 20} MiB{end}")
-        sys.stderr.flush()
+        show_status(sys.stderr, f"{self._what}: {100 * done // max(total, 1)} % of {total >> 20} MiB")
+        if ends:
+            sys.stderr.write("\n")

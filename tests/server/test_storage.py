@@ -101,7 +101,7 @@ def test_progress_shows_on_a_terminal_once_it_takes_long(monkeypatch: pytest.Mon
     assert terminal.getvalue() == ""
     for now[0], done in ((2.1, 2 << 20), (2.15, 3 << 20), (2.2, 4 << 20)):
         progress(done, 4 << 20)
-    assert terminal.getvalue() == "\rLoading: 50 % of 4 MiB\rLoading: 100 % of 4 MiB\n"
+    assert terminal.getvalue() == "\rLoading: 50 % of 4 MiB\x1b[K\rLoading: 100 % of 4 MiB\x1b[K\n"
 
 
 def test_progress_is_silent_elsewhere(capsys: pytest.CaptureFixture[str]) -> None:

@@ -17,6 +17,7 @@ from pykraft.replay.json_dump import JsonDump
 from pykraft.replay.kafka_dump import KafkaDump
 from pykraft.replay.lookup import files_at, is_log_file
 from pykraft.replay.record_text import release_named
+from pykraft.terminal import unguarded
 
 DEFAULT_RELEASE: Final = "3.9"
 CHUNK_CHARACTERS: Final = 1 << 15
@@ -28,7 +29,7 @@ def add_dump(parser: argparse.ArgumentParser) -> None:
     parser.epilog = (
         "example: pykraft log dump --release 4.1 __cluster_metadata-0/00000000000000000000.log\n"
         "The output is identical to that of `kafka-dump-log --cluster-metadata-decoder`. Quotas above 2^53 are printed"
-        " as by Java 19 and later.\n"
+        " as by Java 19 and later. Secrets are not redacted. On a terminal, control characters are escaped.\n"
         "Exit code: 0 success, 1 a file is corrupt (Kafka's tool stops with an exception), 2 error."
     )
     parser.add_argument(
@@ -78,7 +79,7 @@ def run_dump(options: argparse.Namespace) -> int:
 def _write(pieces: Iterable[str]) -> None:
     """Write to stdout in chunks. If `pieces` raises, everything before the error is still written."""
     sys.stdout.flush()
-    out = sys.stdout.buffer
+    out = (sys.stdout if sys.stdout.isatty() else unguarded(sys.stdout)).buffer  # A pipe gets Kafka's exact bytes.
     chunk: list[str] = []
     size = 0
     try:

@@ -1,0 +1,110 @@
+"""Keeps control characters in users' text away from the terminal.
+
+A name in a log, a znode or a report can hold an escape sequence that recolours the screen, hides output or sets the
+clipboard. Pipes are guarded too, since most of them end in a terminal. The replacement is JSON's `\\u001b`, and JSON
+has such characters only inside strings, so JSON output keeps its values.
+"""
+
+from __future__ import annotations
+
+import io
+import re
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from typing import Any, Final, TextIO
+
+# C0 controls except tab and line feed, DEL, C1 controls, and the characters that reverse the direction of text.
+_CONTROL: Final = re.compile(rb"[\x00-\x08\x0b-\x1f\x7f]|\xc2[\x80-\x9f]|\xe2\x80[\xaa-\xae]|\xe2\x81[\xa6-\xa9]")
+_BEGINS_NO_CONTROL: Final = bytes({*b"\t\n", *range(0x20, 0x100)} - {0x7F, 0xC2, 0xE2})
+
+
+def escaped(data: bytes) -> bytes:
+    """Return UTF-8 text with its control characters escaped. Tabs and line feeds stay."""
+    if not data.translate(None, _BEGINS_NO_CONTROL):
+        return data
+    return _CONTROL.sub(lambda found: b"\\u%04x" % ord(found[0].decode()), data)
+
+
+def one_line(text: str) -> str:
+    """Escape all that is not printable, line feeds too, so that a name cannot look like further lines of output."""
+    if text.isprintable():
+        return text
+    return "".join(each if each.isprintable() else each.encode("unicode_escape").decode() for each in text)
+
+
+class GuardedBytes(io.BufferedIOBase):
+    """Escapes the UTF-8 text that is written to a stream. Each write must consist of whole characters."""
+
+    def __init__(self, stream: Any) -> None:
+        self._stream = stream
+
+    def write(self, data: Any) -> int:
+        self._stream.write(escaped(bytes(data)))
+        return len(data)
+
+    def flush(self) -> None:
+        self._stream.flush()
+
+    def writable(self) -> bool:
+        return True
+
+    def isatty(self) -> bool:
+        return self._stream.isatty()
+
+    def fileno(self) -> int:
+        return self._stream.fileno()
+
+    def __del__(self) -> None:
+        """Do not flush: the stream belongs to the caller, who may have closed it."""
+
+
+class _GuardedText(io.TextIOWrapper):
+    def __init__(self, stream: io.TextIOWrapper) -> None:
+        # Kafka's names are UTF-8 in every locale, and a file name can be any bytes.
+        stream.reconfigure(encoding="utf-8", errors="backslashreplace")
+        buffer: Any = GuardedBytes(stream.buffer)
+        super().__init__(
+            buffer, "utf-8", "backslashreplace", line_buffering=stream.line_buffering,
+            write_through=stream.write_through,
+        )  # fmt: skip
+        self.unguarded = stream
+
+    def __del__(self) -> None:
+        """Do not flush: the stream belongs to the caller, who may have closed it."""
+
+
+@contextmanager
+def guarded_output() -> Iterator[None]:
+    """Escape all that is written to `sys.stdout`, `sys.stderr` and their `buffer`.
+
+    The process's own streams stay guarded afterwards, for a traceback. Streams that a caller put there are restored.
+    """
+    guards = {
+        name: _GuardedText(stream)
+        for name in ("stdout", "stderr")
+        if isinstance(stream := getattr(sys, name), io.TextIOWrapper) and not isinstance(stream, _GuardedText)
+    }
+    for name, guard in guards.items():
+        setattr(sys, name, guard)
+    try:
+        yield
+    finally:
+        for name, guard in guards.items():
+            if guard.unguarded not in (sys.__stdout__, sys.__stderr__):
+                setattr(sys, name, guard.unguarded)
+                with suppress(OSError):
+                    guard.flush()
+
+
+def unguarded(stream: TextIO) -> TextIO:
+    """Return the stream behind the guard, for pykraft's own escape sequences and for output that must be exact."""
+    stream.flush()
+    return stream.unguarded if isinstance(stream, _GuardedText) else stream
+
+
+def show_status(stream: TextIO, text: str) -> None:
+    """Replace the current line of a terminal. An empty text clears the line."""
+    terminal = unguarded(stream)
+    terminal.write(f"\r{one_line(text)}\x1b[K")
+    terminal.flush()
