@@ -15,7 +15,9 @@ from pykraft.config.kafka_config import KafkaConfig
 from pykraft.migration.operations import ZkOperation
 from pykraft.migration.passwords import password_encoder
 from pykraft.migration.zk_contents import PlainPasswords
+from pykraft.migration.znode_secrets import znode_text
 from pykraft.ops.zk_survey import Compare, missing_operations
+from pykraft.terminal import one_line
 from pykraft.zookeeper.dump import FORMAT, dump_tree, tree_to_json, typed_line
 from pykraft.zookeeper.errors import ZkCode
 from pykraft.zookeeper.port import Op
@@ -81,7 +83,8 @@ def _add_diff(parser: argparse.ArgumentParser) -> None:
     parser.description = (
         "Print the writes that would make ZooKeeper match the metadata log. Compares the metadata that a controller"
         " writes in dual-write mode: topics, partitions, configs, quotas, SCRAM credentials, ACLs, delegation tokens"
-        " and producer ids. Ignores broker registrations, features, partition epochs and log directories."
+        " and producer ids. Ignores broker registrations, features, partition epochs and log directories. Secrets are"
+        " compared, and printed as [hidden]."
     )
     parser.epilog = (
         "examples:\n"
@@ -119,7 +122,7 @@ async def run_diff(options: argparse.Namespace) -> int:
         if options.json:
             _print_json({"type": operation.type.value, "subject": operation.subject, "writes": writes})
             continue
-        print(f"{operation.type.value} {operation.subject}")
+        print(one_line(f"{operation.type.value} {operation.subject}"))
         for write in writes:
             print(f"    {write['op']} {write['path']}" + (f"  {write['data']}" if write.get("data") else ""))
     return CHECK_FAILED if operations else DONE
@@ -128,7 +131,7 @@ async def run_diff(options: argparse.Namespace) -> int:
 def _write(op: Op) -> dict[str, object]:
     data = getattr(op, "data", None)
     found: dict[str, object] = {"op": type(op).__name__, "path": op.path}
-    return found if data is None else found | {"data": data.decode(errors="backslashreplace")}
+    return found if data is None else found | {"data": znode_text(op.path, data)}
 
 
 def _print_json(value: object) -> None:

@@ -17,11 +17,9 @@ from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.frame import decode_request, encode_request, encode_response
 from pykraft.protocol.layout import layout
 from pykraft.protocol.message import AnyStruct
-from pykraft.replay.anonymise import Names
+from pykraft.replay.anonymise import HARMLESS, Names
 from pykraft.transport import broker_of
 
-_HARMLESS: Final = re.compile(r"[-\d.:,]*|true|false")
-"""Values and ids, not names: a topic or a user can be called 4711."""
 _KAFKAS_WORDS: Final = frozenset({
     "client_software_name", "client_software_version", "cluster_id", "configuration_keys", "entity_type", "feature",
     "group_state", "group_type", "key", "listener", "mechanism", "mechanisms", "principal_type", "protocol_type",
@@ -77,19 +75,24 @@ class _Names:
         except ProtocolError:
             return bytes(len(frame))
 
-    def _struct(self, struct: Any) -> Any:
-        changed: dict[str, Any] = {}
+    def _struct(self, struct: Any, resource_type: int = _TOPIC) -> Any:
+        """`resource_type` is that of the enclosing struct, for configs. Unknown tagged fields can hold any name."""
+        resource_type = getattr(struct, "resource_type", resource_type)
+        changed: dict[str, Any] = {"unknown_tagged_fields": ()} if getattr(struct, "unknown_tagged_fields", ()) else {}
         for field in layout(type(struct)):
             value = getattr(struct, field.attr)
             if value is None or (field.struct is None and field.kind not in ("string", "bytes", "records")):
                 continue
-            found = [self._value(struct, field.attr, each) for each in (value if field.is_array else [value])]
+            values = value if field.is_array else [value]
+            found = [self._value(struct, field.attr, each, resource_type) for each in values]
             changed[field.attr] = found if field.is_array else found[0]
         return msgspec.structs.replace(struct, **changed)
 
-    def _value(self, struct: Any, name: str, value: Any) -> Any:
+    def _value(self, struct: Any, name: str, value: Any, resource_type: int) -> Any:
         if isinstance(value, AnyStruct):
-            return self._struct(value)
+            return self._struct(value, resource_type)
+        if value and name == "value" and isinstance(value, str) and hasattr(struct, "name"):
+            return self.given.config_value(resource_type, struct.name, value)
         if isinstance(value, str):
             return self._text(struct, name, value)
         return self.request(value) if name == "request_data" else bytes(len(value))
@@ -108,4 +111,4 @@ class _Names:
             return self.given.of("user", text)
         if name in _TOPICS and getattr(struct, "resource_type", _TOPIC) == _TOPIC:
             return self.given.topic(text)
-        return text if _HARMLESS.fullmatch(text) else self.given.of(name.partition("_")[0], text)
+        return text if HARMLESS.fullmatch(text) else self.given.of(name.partition("_")[0], text)

@@ -11,8 +11,8 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
+from pykraft.controller.secrets import SECRET_FIELDS
 from pykraft.journal.request import Request
-from pykraft.journal.secrets import SECRET_FIELDS
 from pykraft.journal.text import sender
 from pykraft.protocol.errors import ProtocolError, error_name
 from pykraft.protocol.layout import layout

@@ -1,7 +1,7 @@
 """Blanks secrets in frames before they are kept: they become zeros or asterisks of the same length.
 
-Secret are the fields in SECRET_FIELDS, wherever they stand, and the values of configs of type PASSWORD, as Kafka's
-RecordRedactor.java has it. What cannot be decoded and could hold a secret is blanked as a whole.
+Secret are the fields in SECRET_FIELDS, wherever they stand, and the values of the configs for which
+`is_secret_config` holds. What cannot be decoded and could hold a secret is blanked as a whole.
 """
 
 from __future__ import annotations
@@ -10,8 +10,7 @@ from collections.abc import Iterator
 from functools import cache
 from typing import Any, Final
 
-from pykraft.config.values import ConfigType
-from pykraft.controller.configs.broker_definitions import broker_config_type
+from pykraft.controller.secrets import SECRET_FIELDS, is_secret_config
 from pykraft.image.model import ResourceType
 from pykraft.log.batch import CRC_START, HEADER_SIZE, LENGTH_OVERHEAD, decode_batch, encode_batch, read_header
 from pykraft.log.errors import LogError
@@ -22,8 +21,6 @@ from pykraft.protocol.layout import layout
 from pykraft.protocol.message import AnyStruct
 from pykraft.protocol.record_frame import decode_record, encode_record
 
-SECRET_FIELDS: Final = frozenset({"auth_bytes", "hmac", "salt", "salted_password", "server_key", "stored_key"})
-"""Fields that are secret in every message and record that has them."""
 _FRAMES: Final = frozenset({"request_data", "response_data"})
 """Fields of Envelopes: frames, blanked like others."""
 _HEAD_BYTES: Final = 4
@@ -145,12 +142,6 @@ def _blank(struct: Any, resource_type: int = ResourceType.TOPIC, is_sensitive: b
             setattr(struct, field.attr, blank)
             changed = True
     return changed
-
-
-def is_secret_config(resource_type: int, name: str) -> bool:
-    """Brokers can have configs that Kafka does not know, those of their plugins: these count as secret."""
-    value_type = broker_config_type(name)
-    return value_type.is_sensitive if resource_type == ResourceType.BROKER else value_type is ConfigType.PASSWORD
 
 
 def blank_records(data: bytes) -> bytes:

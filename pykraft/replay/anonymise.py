@@ -2,6 +2,7 @@
 
 Each name gets a pseudonym that is the same all through a log, numbered as they come. Names of Kafka's own topics,
 listener names and settings that are numbers or words of Kafka's own stay, as a log without them explains nothing.
+The value of a secret setting never stays, whatever it looks like.
 """
 
 from __future__ import annotations
@@ -10,10 +11,12 @@ import re
 from collections.abc import Callable
 from typing import Any, Final
 
+from pykraft.controller.secrets import SECRET_FIELDS, is_secret_config
 from pykraft.protocol.message import Message
 
 INTERNAL_TOPICS: Final = frozenset({"__consumer_offsets", "__transaction_state", "__share_group_state"})
-_HARMLESS: Final = re.compile(r"-?\d+(\.\d+)?|true|false")
+HARMLESS: Final = re.compile(r"-?\d+(\.\d+)?|true|false")
+_ADDRESS: Final = re.compile(r"\.\w+\.|:\w*:")
 # Settings whose values are words of Kafka's own.
 _OPEN_CONFIGS: Final = frozenset({
     "cleanup.policy", "compression.type", "message.timestamp.type", "message.format.version",
@@ -21,6 +24,12 @@ _OPEN_CONFIGS: Final = frozenset({
 })  # fmt: skip
 _TOPIC, _BROKER, _BROKER_LOGGER = 2, 4, 8
 _ACL_TOPIC, _ACL_CLUSTER = 2, 4
+
+
+def drop_unknown_fields(struct: Any) -> None:
+    """Remove the tagged fields of other releases and vendors, which can hold any name."""
+    if getattr(struct, "unknown_tagged_fields", None):
+        struct.unknown_tagged_fields = ()
 
 
 class Names:
@@ -49,7 +58,14 @@ class Names:
 
     def principal(self, text: str) -> str:
         kind, colon, name = text.partition(":")
-        return f"{kind}:{self.of('user', name)}" if colon and name not in ("*", "ANONYMOUS") else text
+        if not (colon and kind.isalpha()):
+            return text and self.of("user", text)
+        return text if name in ("*", "ANONYMOUS") else f"{kind}:{self.of('user', name)}"
+
+    def config_value(self, resource_type: int, name: str, value: str) -> str:
+        """Return the value of a config if it is neither a secret nor a name, and otherwise its pseudonym."""
+        is_harmless = HARMLESS.fullmatch(value) or (name in _OPEN_CONFIGS and not _ADDRESS.search(value))
+        return value if is_harmless and not is_secret_config(resource_type, name) else self.of("value", value)
 
     def _topic(self, record: Any) -> None:
         record.name = self.topic(record.name)
@@ -74,8 +90,8 @@ class Names:
             record.resource_name = self.topic(record.resource_name)
         elif record.resource_type not in (_BROKER, _BROKER_LOGGER):
             record.resource_name = self.of("resource", record.resource_name)
-        if record.value is not None and record.name not in _OPEN_CONFIGS and not _HARMLESS.fullmatch(record.value):
-            record.value = self.of("value", record.value)
+        if record.value is not None:
+            record.value = self.config_value(record.resource_type, record.name, record.value)
 
     def _quota(self, record: Any) -> None:
         for entity in record.entity:
@@ -93,9 +109,8 @@ class Names:
 
     def _scram(self, record: Any) -> None:
         record.name = self.of("user", record.name)
-        for secret in ("salt", "stored_key", "server_key"):
-            if hasattr(record, secret):
-                setattr(record, secret, bytes(len(getattr(record, secret))))
+        for secret in SECRET_FIELDS.intersection(record.__struct_fields__):
+            setattr(record, secret, bytes(len(getattr(record, secret))))
 
     def _token(self, record: Any) -> None:
         record.token_id = self.of("token", record.token_id)

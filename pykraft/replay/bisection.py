@@ -10,6 +10,7 @@ from pykraft.protocol.records.abort_transaction_record import AbortTransactionRe
 from pykraft.protocol.records.begin_transaction_record import BeginTransactionRecord
 from pykraft.protocol.records.end_transaction_record import EndTransactionRecord
 from pykraft.replay.recorded import LoggedBatch, NotALogError, Progress, RecordedLog, decoded
+from pykraft.replay.secrets import record_without_secrets
 
 RECORDS_SHOWN_MAX = 20
 
@@ -84,7 +85,7 @@ def _records(log: RecordedLog, first: int, last: int) -> list[str]:
         header = batch.header
         if header.next_offset > first and not header.is_control:
             shown += [
-                f"{offset}: {decoded(value, path, offset, position)}"
+                f"{offset}: {record_without_secrets(decoded(value, path, offset, position))}"
                 for offset, value in enumerate(batch.values, header.base_offset)
                 if first <= offset <= last
             ]

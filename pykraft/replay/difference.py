@@ -33,4 +33,4 @@ def differences(left: Any, right: Any, path: tuple[str, ...] = ()) -> Iterator[D
 
 
 def _natural(key: str) -> tuple[int, str]:
-    return (int(key), key) if key.isdecimal() else (-1, key)
+    return len(key) if key.isdecimal() else -1, key

@@ -26,6 +26,7 @@ from pykraft.log.checkpoint import (
     last_contained_timestamp_ms,
 )
 from pykraft.log.epochs import EpochCache, OffsetAndEpoch
+from pykraft.log.files import open_private
 from pykraft.log.quorum_state import read_quorum_state, write_quorum_state
 from pykraft.log.segment import segment_name
 from pykraft.protocol.api_tables import RECORDS
@@ -35,9 +36,10 @@ from pykraft.protocol.messages.voters_record import VotersRecord
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from pykraft.protocol.record_frame import ApiMessageAndVersion, decode_record, encode_record
 from pykraft.protocol.records.no_op_record import NoOpRecord
-from pykraft.replay.anonymise import Names
+from pykraft.replay.anonymise import Names, drop_unknown_fields
 from pykraft.replay.record_text import type_name
 from pykraft.replay.recorded import Checkpoint, NotALogError, Progress, RecordedLog, RecordError
+from pykraft.user_files import read_bytes
 
 NODE_ID_FIELDS: Final = frozenset({"broker_id", "controller_id", "leader", "leader_id", "voter_id"})
 NODE_ID_LISTS: Final = frozenset(
@@ -193,6 +195,8 @@ class Editor:
         self._rewrite_fields(message)
 
     def _rewrite_fields(self, struct: AnyStruct) -> None:
+        if self._edits.anonymise:
+            drop_unknown_fields(struct)
         for name in struct.__struct_fields__:
             value = getattr(struct, name)
             if name in NODE_ID_FIELDS:
@@ -255,7 +259,7 @@ def _write_file(log: RecordedLog, target: Path, edits: Edits, progress: Progress
     editor = Editor(edits)
     found = log.checkpoints[0] if log.checkpoints else None
     batches = iter_checkpoint(found.path) if found else (logged.batch for logged in log.batches(progress))
-    with target.open("xb") as file:
+    with open(target, "xb", opener=open_private) as file:
         for batch in batches:
             file.writelines(editor.batch(batch))
     return editor
@@ -291,7 +295,7 @@ class _Copy:
                 source = logged.path
                 path = self._directory / segment_name(editor.end_offset or log.start_offset)
             base = editor.end_offset
-            with path.open("ab") as file:
+            with open(path, "ab", opener=open_private) as file:
                 for made in editor.batch(logged.batch):
                     epochs.assign(logged.batch.header.leader_epoch, base)
                     file.write(made)
@@ -305,7 +309,7 @@ class _Copy:
 
     def _rewrite_file(self, source: Path, target: Path, edits: Edits) -> None:
         editor = Editor(edits, self._editor.names)
-        with target.open("xb") as file:
+        with open(target, "xb", opener=open_private) as file:
             for batch in iter_checkpoint(source):
                 file.writelines(editor.batch(batch))
 
@@ -339,7 +343,7 @@ class _Copy:
         log, edits = self._log, self._edits
         source = log.root / PARTITION_METADATA_NAME
         if source.exists():
-            (self._directory / PARTITION_METADATA_NAME).write_bytes(source.read_bytes())
+            (self._directory / PARTITION_METADATA_NAME).write_bytes(read_bytes(source))
         bootstrap = log.root.parent / BOOTSTRAP_NAME
         if bootstrap.exists():
             self._rewrite_file(bootstrap, self._target / BOOTSTRAP_NAME, replace(edits, drop=(), renumber=False))

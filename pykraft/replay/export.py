@@ -7,11 +7,13 @@ metadata is the format version.
 
 from __future__ import annotations
 
+import os
 from importlib import import_module
 from pathlib import Path
 from typing import Any, Final
 
 from pykraft.errors import require_extra
+from pykraft.log.files import open_private
 from pykraft.protocol.layout import Field, layout
 from pykraft.protocol.message import AnyStruct, Message
 from pykraft.protocol.record_frame import decode_record
@@ -66,6 +68,8 @@ class _Table:
         own = [(f"{field.name}_" if field.name in dict(head) else field.name, _arrow_type(arrow, field))
                for field in self._fields]  # fmt: skip
         self._schema = arrow.schema(head + own, metadata={"format": str(FORMAT)})
+        path.unlink(missing_ok=True)  # An earlier export may be readable by everyone.
+        os.close(open_private(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL))
         self._writer = parquet.ParquetWriter(path, self._schema)
         self._columns: list[list[Any]] = [[] for _ in self._schema]
 

@@ -8,6 +8,7 @@ from typing import Any, Final, NamedTuple
 
 from pykraft.controller.authorizer import AclOperation, AclPermission, AclResourceType
 from pykraft.controller.scram import ScramMechanism
+from pykraft.controller.secrets import is_secret_config
 from pykraft.image.delta import MetadataDelta, TopicDelta
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.metadata_version import FEATURE_NAME, MetadataVersion
@@ -20,7 +21,6 @@ from pykraft.image.model import (
     QuotaEntity,
     ResourceType,
 )
-from pykraft.journal.secrets import is_secret_config
 from pykraft.replay.history import Step
 
 BAD: Final = "bad"

@@ -14,6 +14,7 @@ import trio
 from pykraft.controller.errors import ApiError
 from pykraft.image.model import ZkMigrationState
 from pykraft.migration.operations import ZkOperation
+from pykraft.migration.znode_secrets import znode_text
 from pykraft.ops import zk_survey as survey
 from pykraft.ops.status import ZooKeeperFacts
 from pykraft.protocol.errors import ErrorCode
@@ -37,13 +38,6 @@ ASK_TIMEOUT_S: Final = 2.0
 LAGS_KEPT_MAX: Final = 600
 COMPARED_MAX: Final = 100
 """Znodes that are shown beside what the log has."""
-_WITHOUT_SECRETS: Final = (
-    "/brokers/",
-    "/config/topics/",
-    "/config/clients/",
-    "/kafka-acl",
-    "/latest_producer_id_block",
-)
 
 
 class Znode(NamedTuple):
@@ -192,7 +186,4 @@ def _wanted(operations: Sequence[ZkOperation]) -> dict[str, str | None]:
 
 
 def _text(path: str, data: bytes | None) -> str:
-    """The data of a znode, unless may contain secrets."""
-    if not path.startswith(_WITHOUT_SECRETS):
-        return "(hidden: may contain secrets)"
-    return "(no data)" if data is None else data.decode(errors="backslashreplace")
+    return "(no data)" if data is None else znode_text(path, data)

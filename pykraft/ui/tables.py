@@ -7,9 +7,9 @@ from itertools import islice
 from typing import Final, NamedTuple
 
 from pykraft.controller.authorizer import AclOperation, AclPermission, AclResourceType, PatternType
+from pykraft.controller.secrets import is_secret_config
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import Endpoint
-from pykraft.journal.secrets import is_secret_config
 from pykraft.ui.changes import code_text, entity_text, feature_text, mechanism_text, quota_text, resource_text
 from pykraft.ui.elements import Element, e
 from pykraft.ui.lanes import clock

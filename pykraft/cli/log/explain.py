@@ -20,7 +20,8 @@ def add_explain(parser: argparse.ArgumentParser) -> None:
     """Arguments of `explain`."""
     parser.epilog = (
         "example: pykraft log explain /var/kafka/metadata 42\n"
-        "Prints every field of the batch that contains the offset: position in the file, bytes, name, value.\n"
+        "Prints every field of the batch that contains the offset: position in the file, bytes, name, value."
+        " Secrets are not redacted.\n"
         "Exit code: 0 success, 1 the batch is corrupt, 2 error."
     )
     log_argument(parser)

@@ -19,6 +19,7 @@ def add_export(parser: argparse.ArgumentParser) -> None:
         "example: pykraft log export --parquet tables /var/kafka/metadata\n"
         "Query the tables, for example with\n"
         "  duckdb -c \"select leader, count(*) from 'tables/partition_record.parquet' group by all\"\n"
+        "The tables include secrets, so only their owner may read them.\n"
         "Requires pyarrow: pip install 'pykraft[parquet]'."
     )
     log_argument(parser)

@@ -8,13 +8,16 @@ import sys
 from pathlib import Path
 from typing import Any, Final
 
-from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, json_option
+from pykraft.cli.common import CHECK_FAILED, DONE, json_option
 from pykraft.cli.log.common import log_argument, log_path, until_option
 from pykraft.cli.progress import Bar
+from pykraft.documents import read_json
 from pykraft.replay.difference import ABSENT, Difference, differences
 from pykraft.replay.image_json import image_to_json
 from pykraft.replay.json_text import json_text
 from pykraft.replay.recorded import RecordedLog
+from pykraft.replay.secrets import json_without_secrets
+from pykraft.terminal import one_line
 
 # Every record changes these, so they do not count as a difference.
 _MOVES_ALWAYS: Final = (("offset",), ("epoch",))
@@ -22,7 +25,10 @@ _MOVES_ALWAYS: Final = (("offset",), ("epoch",))
 
 def add_image(parser: argparse.ArgumentParser) -> None:
     """Arguments of `image`."""
-    parser.epilog = "example: pykraft log image --until 2024-05-01T12:00:00Z /var/kafka/metadata | jq .topics.orders"
+    parser.epilog = (
+        "example: pykraft log image --until 2024-05-01T12:00:00Z /var/kafka/metadata | jq .topics.orders\n"
+        "Secrets are not redacted."
+    )
     log_argument(parser)
     until_option(parser)
     parser.add_argument(
@@ -49,6 +55,7 @@ def add_diff(parser: argparse.ArgumentParser) -> None:
         "examples:\n"
         "  pykraft log diff /var/kafka/metadata@1200 /var/kafka/metadata@1300\n"
         "  pykraft log diff before.json after.json\n"
+        "Secrets are compared, and printed as [hidden].\n"
         "Exit code: 0 equal, 1 different, 2 error."
     )
     where = "LOG, LOG@OFFSET, LOG@TIME, or a .json file written by `pykraft log image`"
@@ -61,14 +68,11 @@ def add_diff(parser: argparse.ArgumentParser) -> None:
 def run_diff(options: argparse.Namespace) -> int:
     """Print the differences between two metadata images."""
     code = DONE
-    try:
-        left, right = (_image(str(side)) for side in (options.left, options.right))
-        for difference in differences(left, right):
-            if difference.path not in _MOVES_ALWAYS:
-                code = CHECK_FAILED
-                print(_as_json(difference) if options.json else _as_text(difference))
-    except RecursionError:
-        raise UsageError("LEFT or RIGHT is nested too deep to be an image") from None
+    for path, left, right in differences(_image(str(options.left)), _image(str(options.right))):
+        if path not in _MOVES_ALWAYS:
+            code = CHECK_FAILED
+            shown = Difference(path, json_without_secrets(path, left), json_without_secrets(path, right))
+            print(_as_json(shown) if options.json else _as_text(shown))
     return code
 
 
@@ -76,20 +80,23 @@ def _image(text: str) -> dict[str, Any]:
     path, _, point = text.rpartition("@")
     if not path or Path(text).exists():
         path, point = text, ""
-    if path.endswith(".json"):
-        try:
-            found = json.loads(Path(path).read_text())
-        except ValueError as error:
-            raise UsageError(f"{path} is not JSON: {error}") from None
-        if not isinstance(found, dict):
-            raise UsageError(f"{path} is not an image: it holds {type(found).__name__}, not an object")
-        return found
+    if path.lower().endswith((".json", ".json.gz")):
+        return read_json(Path(path), "an image from `pykraft log image`", _decode_image)
     with Bar("replay") as bar:
         return image_to_json(RecordedLog.at(log_path(path)).image(point or None, progress=bar))
 
 
+def _decode_image(data: bytes) -> dict[str, Any]:
+    found = json.loads(data.decode())  # Unlike msgspec, json reads the Infinity that `log image` writes for a quota.
+    if not isinstance(found, dict):
+        raise ValueError(f"it holds {type(found).__name__}, not an object")
+    if b"\\ud" in data.lower():
+        json.dumps(found, ensure_ascii=False).encode()  # Raises UnicodeError for half of a surrogate pair.
+    return found
+
+
 def _as_text(difference: Difference) -> str:
-    sides, path = (("-", difference.left), ("+", difference.right)), ".".join(difference.path)
+    sides, path = (("-", difference.left), ("+", difference.right)), one_line(".".join(difference.path))
     return "\n".join(f"{sign} {path}: {json_text(value)}" for sign, value in sides if value is not ABSENT)
 
 

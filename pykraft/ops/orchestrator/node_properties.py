@@ -17,9 +17,11 @@ from pykraft.config.errors import ConfigError
 from pykraft.config.kafka_config import BOOTSTRAP_SERVERS, CONTROLLER_LISTENERS, PROTOCOL_MAP, VOTERS, KafkaConfig
 from pykraft.config.listeners import DEFAULT_PROTOCOL_MAP, SecurityProtocol
 from pykraft.config.properties import Properties
-from pykraft.config.providers import is_placeholder
+from pykraft.config.providers import PROVIDERS, is_placeholder
 from pykraft.config.values import trim
+from pykraft.controller.secrets import HIDDEN, is_secret_config
 from pykraft.errors import PykraftError
+from pykraft.image.model import ResourceType
 from pykraft.ops.preflight_properties import ACL_AUTHORIZER, IBP, MIGRATION_FLAG, STANDARD_AUTHORIZER
 
 ZOOKEEPER_CONNECT: Final = "zookeeper.connect"
@@ -28,7 +30,6 @@ CHANGED: Final = frozenset({
     BOOTSTRAP_SERVERS, CONTROLLER_LISTENERS, IBP, VOTERS,
 })  # fmt: skip
 """The settings that differ between the modes, beside `zookeeper.*`."""
-HIDDEN: Final = "[hidden]"
 BEFORE_MIGRATION: Final = ".before-migration"
 """The suffix of the backup of a node's server.properties from before the migration."""
 
@@ -173,7 +174,7 @@ def for_brokers(controller: Mapping[str, str]) -> dict[str, str]:
 
 
 def _shown(key: str, value: str) -> str:
-    is_secret = any(word in key for word in ("password", "secret", "jaas", "keystore.key"))
+    is_secret = key != PROVIDERS and is_secret_config(ResourceType.BROKER, key)
     return HIDDEN if is_secret and not is_placeholder(value) else value
 
 

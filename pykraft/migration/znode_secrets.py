@@ -1,0 +1,32 @@
+"""Formats the data of a znode for people, without its secrets."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from pykraft.controller.secrets import HIDDEN, is_secret_config
+from pykraft.image.model import ResourceType
+from pykraft.migration.client_entities import INTEGER_QUOTAS
+from pykraft.zookeeper import paths
+from pykraft.zookeeper.znodes import ZnodeError, decode_config, encode_config
+
+_RESOURCE_TYPES: Final = {paths.CONFIG_TOPICS: ResourceType.TOPIC, paths.CONFIG_BROKERS: ResourceType.BROKER}
+_QUOTAS: Final = INTEGER_QUOTAS | {"request_percentage", "controller_mutation_rate"}
+
+
+def znode_text(path: str, data: bytes) -> str:
+    """Return the data of one of Kafka's znodes with HIDDEN for each secret. Only config znodes have secrets."""
+    if path.startswith(f"{paths.CONFIG}/") and not path.startswith(paths.CONFIG_CHANGES):
+        try:
+            config = decode_config(path, data)
+        except ZnodeError:
+            return HIDDEN
+        if hidden := {name: HIDDEN for name in config if _is_secret(path, name)}:
+            data = encode_config(config | hidden)
+    return data.decode(errors="backslashreplace")
+
+
+def _is_secret(path: str, name: str) -> bool:
+    resource_type = _RESOURCE_TYPES.get(paths.parent(path))
+    # The znode of a user has SCRAM credentials beside the quotas.
+    return name not in _QUOTAS if resource_type is None else is_secret_config(resource_type, name)
