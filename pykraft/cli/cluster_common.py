@@ -51,6 +51,12 @@ def zookeeper_security(options: argparse.Namespace) -> ZooKeeperSecurity:
     return ZooKeeperSecurity.of({} if path is None else KafkaConfig.read(path))
 
 
+def check_security_files(options: argparse.Namespace) -> None:
+    """Read --command-config and --zk-tls-config-file, so that a bad file ends a command before it waits or acts."""
+    client_security(options)
+    zookeeper_security(options)
+
+
 def zookeeper(options: argparse.Namespace) -> AbstractAsyncContextManager[ZooKeeperPort]:
     """Connect to --zookeeper, without creating its chroot. Raises ZooKeeperError, UsageError."""
     seconds = survey.ZOOKEEPER_TIMEOUT_MS // 1000

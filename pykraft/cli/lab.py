@@ -220,6 +220,10 @@ def run_up(options: argparse.Namespace) -> int:
     arguments = tuple(f"{flag}={value}" for flag, value in given.items() if value is not None)
     if arguments and (has_zookeeper or controllers != (PYKRAFT,)):
         raise UsageError("--faults and --control need a single pykraft controller: remove --controllers and --mode")
+    if options.faults is not None:
+        from pykraft.faults.plan import check_plan  # imports the controller
+
+        check_plan(options.faults)
     if has_zookeeper and jars.has_no_zookeeper(options.release):
         raise UsageError(f"Kafka {options.release} has no ZooKeeper mode: use --release 3.9 or earlier")
     if has_zookeeper and controllers != (PYKRAFT,):

@@ -9,7 +9,7 @@ from typing import Final
 
 import msgspec
 
-from pykraft.cli.cluster_common import image_options, read_image, zookeeper, zookeeper_option
+from pykraft.cli.cluster_common import check_security_files, image_options, read_image, zookeeper, zookeeper_option
 from pykraft.cli.common import CHECK_FAILED, DONE, add_commands, alias, in_trio, json_option, say
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.migration.operations import ZkOperation
@@ -109,6 +109,7 @@ def _add_diff(parser: argparse.ArgumentParser) -> None:
 
 async def run_diff(options: argparse.Namespace) -> int:
     """Print the differences and return the exit code."""
+    check_security_files(options)
     properties = KafkaConfig.of({}) if options.properties is None else KafkaConfig.read(options.properties)
     passwords = password_encoder(properties.get("password.encoder.secret", "")) or PlainPasswords()
 

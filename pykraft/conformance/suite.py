@@ -43,7 +43,7 @@ async def run_suite(
 ) -> int:
     """Run the selected cases, print the results, and return the exit code.
 
-    `target_arguments` name the target on the command line. Raises SelectionError, KnownFailuresError,
+    `target_arguments` name the target on the command line. Raises SelectionError, UserFileError,
     FormatVersionError, and OSError for a file that cannot be written.
     """
     for path in (output.junit_xml, output.report, output.known_failures if output.rewrite_known else None):

@@ -38,6 +38,12 @@ def planned_rules(path: Path | None) -> Iterator[Rules]:
             log.warning("a rule failed: %s", error)
 
 
+def check_plan(path: Path | None) -> None:
+    """Raise as `load_plan` does, for a command that starts other things before it needs the plan."""
+    if path is not None:
+        load_plan(path, Rules())
+
+
 def load_plan(path: Path, rules: Rules) -> None:
     """Add the rules of a file. Raises FaultError with the file and the number of the rule, and FormatVersionError."""
     try:

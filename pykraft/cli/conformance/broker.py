@@ -59,7 +59,7 @@ async def _test_broker(options: argparse.Namespace) -> int:
 
 
 async def _run(options: argparse.Namespace, kind: type[B], groups: Sequence[Group[B]], mode: list[str]) -> int:
-    selected = selection(options, groups)
+    selected, results = selection(options, groups), output(options)
     start = ["--attach"] if options.attach else ["--", *options.command]
     with nullcontext(options.data) if options.data else TemporaryDirectory(prefix="pykraft-broker-") as name:
         directory = Path(name)
@@ -70,7 +70,7 @@ async def _run(options: argparse.Namespace, kind: type[B], groups: Sequence[Grou
         )  # fmt: skip
         async with kind.started(settings) as target:
             arguments = [*mode, *given(options, "--stop-command"), *start]
-            return await run_suite(groups, target, selected, output(options), arguments)
+            return await run_suite(groups, target, selected, results, arguments)
 
 
 def _process(options: argparse.Namespace, directory: Path) -> BrokerProcess:

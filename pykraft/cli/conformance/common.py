@@ -10,6 +10,7 @@ from typing import Final
 
 from pykraft.cli.common import UsageError, alias, json_option
 from pykraft.conformance.case import Group, Option
+from pykraft.conformance.known import KnownFailures
 from pykraft.conformance.runner import Selection, T
 from pykraft.conformance.suite import Output
 from pykraft.controller.releases import Release
@@ -68,7 +69,9 @@ def selection(options: argparse.Namespace, groups: Sequence[Group[T]]) -> Select
 
 
 def output(options: argparse.Namespace) -> Output:
-    """Return where the results go."""
+    """Return where the results go. Raises for a bad file of known failures, before the target is contacted."""
+    if options.known_failures is not None:
+        KnownFailures.of_file(options.known_failures, rewrite=options.rewrite_known)
     return Output(
         verbose=options.verbose, json=options.json, junit_xml=options.junit_xml, report=options.report,
         known_failures=options.known_failures, rewrite_known=options.rewrite_known,

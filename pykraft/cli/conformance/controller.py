@@ -45,7 +45,7 @@ def add_controller(parser: argparse.ArgumentParser) -> None:
 
 
 async def _test_controller(options: argparse.Namespace) -> int:
-    selected = selection(options, groups())
+    selected, results = selection(options, groups()), output(options)
     settings = Settings(
         options.bootstrap_controller.split(","),
         cluster_id=options.cluster_id,
@@ -59,4 +59,4 @@ async def _test_controller(options: argparse.Namespace) -> int:
         zookeeper=options.zookeeper and partial(open_zookeeper, ZooKeeperConfig(connect=options.zookeeper)),
     )
     flags = "--bootstrap-controller", "--command-config", "--cluster-id", "--restart-command", "--zookeeper"
-    return await run_suite(groups(), await Controller.find(settings), selected, output(options), given(options, *flags))
+    return await run_suite(groups(), await Controller.find(settings), selected, results, given(options, *flags))

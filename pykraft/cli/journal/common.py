@@ -8,6 +8,7 @@ from collections.abc import Collection, Iterator, Sequence
 from contextlib import nullcontext
 from datetime import UTC, datetime
 from functools import partial
+from itertools import chain, islice
 from pathlib import Path
 from typing import Final
 
@@ -53,6 +54,11 @@ def requests(path: Path, options: argparse.Namespace, *, follow: bool = False) -
     with nullcontext(sys.stdin.buffer) if name == "-" else path.open("rb") as stream:
         found = read_journal(stream, name, on_gap=lambda gap: say(f"{name}: {gap}"), follow=follow)
         yield from filter(selection.matches, found)
+
+
+def opened(found: Iterator[Request]) -> Iterator[Request]:
+    """Read the first request now, so that a file that is no journal ends a command before it does anything else."""
+    return chain([*islice(found, 1)], found)
 
 
 def _time(text: str) -> int:

@@ -15,7 +15,7 @@ from pykraft.cli.common import (
     in_trio,
     json_option,
 )
-from pykraft.cli.journal.common import filter_options, ignore_option, journal_argument, print_fields, requests
+from pykraft.cli.journal.common import filter_options, ignore_option, journal_argument, opened, print_fields, requests
 from pykraft.journal.replay import Replay
 from pykraft.journal.text import one_line, sender, utc
 
@@ -49,8 +49,9 @@ async def run_replay(options: argparse.Namespace) -> int:
     sent = different = 0
     seen: set[tuple[str, ...]] = set()
     host, port = options.to
+    journal = opened(requests(options.file, options))
     async with Replay(host, port, ignored=options.ignore, security=client_security(options)) as replay:
-        for request in requests(options.file, options):
+        for request in journal:
             replayed = await replay.send(request)
             if replayed is None:
                 continue

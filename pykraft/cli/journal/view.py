@@ -5,7 +5,7 @@ from __future__ import annotations
 import argparse
 
 from pykraft.cli.common import in_trio
-from pykraft.cli.journal.common import filter_options, journal_argument, requests
+from pykraft.cli.journal.common import filter_options, journal_argument, opened, requests
 from pykraft.cli.view import export_page, show_page, view_options
 from pykraft.journal.anonymise import anonymised
 from pykraft.ui.conversation_page import ConversationPage
@@ -33,5 +33,5 @@ async def run_view(options: argparse.Namespace) -> int:
     page = ConversationPage(Reading(name))
     if options.export is None:
         return await show_page(options, page, lambda on_more: page.read(found, on_more))
-    page.read(found, lambda: None)
+    page.read(opened(found), lambda: None)
     return export_page(options.export, page, len(page), "requests")

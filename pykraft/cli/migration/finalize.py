@@ -5,7 +5,7 @@ from __future__ import annotations
 import argparse
 import json
 
-from pykraft.cli.cluster_common import image_options, read_image, zookeeper, zookeeper_option
+from pykraft.cli.cluster_common import check_security_files, image_options, read_image, zookeeper, zookeeper_option
 from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, in_trio, json_option
 from pykraft.ops.finalize import delete_controller_znode, finalize
 
@@ -36,6 +36,7 @@ def add_finalize(parser: argparse.ArgumentParser) -> None:
 async def _finalize(options: argparse.Namespace) -> int:
     if options.delete_controller and options.zookeeper is None:
         raise UsageError("--delete-controller needs --zookeeper")
+    check_security_files(options)
     result, deleted = await finalize(await read_image(options), options.data, force=options.force), None
     if result.is_finalized and options.delete_controller:
         async with zookeeper(options) as port:

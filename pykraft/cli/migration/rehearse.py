@@ -12,6 +12,7 @@ import trio
 from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, alias, say, table
 from pykraft.cli.migration.run import add_run_options, result_json
 from pykraft.documents import read_json
+from pykraft.faults.plan import check_plan
 from pykraft.ops.orchestrator.plan import read_plan
 from pykraft.ops.orchestrator.steps import FINALIZED
 from pykraft.rehearsal.rehearse import read_znodes, real_lab, rehearse, simulated_lab
@@ -53,6 +54,7 @@ def add_rehearse(parser: argparse.ArgumentParser) -> None:
 def _rehearse(options: argparse.Namespace) -> int:
     if options.faults is not None and options.release is not None:
         raise UsageError("--faults works only with simulated nodes: leave out --release or --faults")
+    check_plan(options.faults)
     plan = read_plan(options.plan)
     if options.dump is None:
         tree = trio.run(read_znodes, plan, options.plan.parent)

@@ -10,7 +10,7 @@ from typing import Final
 
 import msgspec
 
-from pykraft.cli.cluster_common import image_options, node_ids, zookeeper, zookeeper_option
+from pykraft.cli.cluster_common import check_security_files, image_options, node_ids, zookeeper, zookeeper_option
 from pykraft.cli.common import CANNOT_RUN, CHECK_FAILED, DONE, alias, client_security, in_trio, json_option, say
 from pykraft.ops.status import DUAL_WRITE_LAG_MAX, StageName, StatusFacts, broker_ids, metrics, stages, verdict
 from pykraft.ops.status_facts import LeadersLog, status_facts
@@ -80,6 +80,7 @@ async def _status(options: argparse.Namespace) -> int:
 
 
 async def _wait(options: argparse.Namespace) -> int:
+    check_security_files(options)
     facts, detail = await wait_for_stage(partial(_read, options), options.until, options.timeout, say, IF_UNKNOWN)
     if facts is None:
         say(f"{options.until} was not done within {options.timeout:g} s: {detail}")
