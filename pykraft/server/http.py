@@ -9,7 +9,8 @@ from __future__ import annotations
 import hmac
 import ipaddress
 import logging
-from collections.abc import Awaitable, Callable, Mapping
+import re
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from http import HTTPStatus
 from typing import Any, Final, TypeAlias
@@ -19,8 +20,10 @@ import h11
 import msgspec
 import trio
 
+from pykraft.descriptors import DESCRIPTORS_RESERVED
 from pykraft.documents import DocumentError, decode_json
 from pykraft.errors import PykraftError
+from pykraft.server.network.accept import serve_connections
 
 log = logging.getLogger(__name__)
 
@@ -30,6 +33,7 @@ BODY_BYTES_MAX: Final = 256 * 1024
 WAITING_S_MAX: Final = 60.0
 """How long a client may take to send a request or to read a response, and keep a connection that it does not use."""
 RECEIVE_BYTES_MAX: Final = 64 * 1024
+_ABSOLUTE_TARGET: Final = re.compile(r"https?://([^/?]*)", re.IGNORECASE)
 
 
 class HttpError(PykraftError):
@@ -39,6 +43,15 @@ class HttpError(PykraftError):
         super().__init__(message)
         self.status = status
         self.details = details
+        self.headers = {"WWW-Authenticate": 'Bearer realm="pykraft"'} if status is HTTPStatus.UNAUTHORIZED else {}
+
+
+class MethodNotAllowedError(HttpError):
+    """A request with a method that its path does not have. The server supports HEAD wherever it supports GET."""
+
+    def __init__(self, message: str, methods: Sequence[str]) -> None:
+        super().__init__(HTTPStatus.METHOD_NOT_ALLOWED, message)
+        self.headers = {"Allow": ", ".join("GET, HEAD" if method == "GET" else method for method in methods)}
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,18 +94,24 @@ class HttpServer:
 
     async def serve(self, listeners: list[trio.SocketListener]) -> None:
         """Accept connections until cancelled."""
-        await trio.serve_listeners(self.talk, listeners)
+        # Half of the reserve, so that health checks still work when Kafka's listener has all other descriptors.
+        await serve_connections(self.talk, listeners, self._make_room, DESCRIPTORS_RESERVED // 2)
+
+    def _make_room(self, peer: str, limit: str) -> bool:
+        """Close the connection that has waited the longest for its client; False if all are in use."""
+        oldest = next(iter(self._waiting), None)
+        if oldest is None:
+            log.warning("%s: connection rejected: %d connections are in use (%s)", peer, self._connections, limit)
+            return False
+        del self._waiting[oldest]
+        oldest.cancel()
+        return True
 
     async def talk(self, stream: trio.abc.Stream) -> None:
         """Handle the requests of a connection until it ends."""
         async with stream:
-            if self._connections >= CONNECTIONS_MAX:
-                oldest = next(iter(self._waiting), None)
-                if oldest is None:
-                    log.warning("HTTP: connection rejected: %d connections are in use", self._connections)
-                    return
-                del self._waiting[oldest]
-                oldest.cancel()
+            if self._connections >= CONNECTIONS_MAX and not self._make_room("HTTP", "the server's maximum"):
+                return
             self._connections += 1
             try:
                 await self._serve(_Connection(stream))
@@ -117,7 +136,7 @@ class HttpServer:
                         waiting.deadline = float("inf")
                         status, body = await self._respond(*request)
                     except HttpError as error:
-                        status, body = error.status, {"error": str(error), **error.details}
+                        status, body = error.status, _json({"error": str(error), **error.details}, error.headers)
                     self._wait(waiting)
                     is_open = await connection.write(status, body)
             finally:
@@ -129,13 +148,17 @@ class HttpServer:
 
     async def _respond(self, head: h11.Request, body: bytes) -> tuple[HTTPStatus, object]:
         method = "GET" if head.method == b"HEAD" else head.method.decode("latin-1")
-        path, _, query = head.target.decode("latin-1").partition("?")
+        target = head.target.decode("latin-1")
+        headers = {name: value.decode("latin-1") for name, value in head.headers}
+        if absolute := _ABSOLUTE_TARGET.match(target):  # Its authority replaces the Host header: RFC 9112, 3.2.2.
+            headers[b"host"], target = absolute[1], target[absolute.end() :]
+        path, _, query = target.partition("?")
         parts = tuple(unquote(part) for part in path.split("/") if part)
         try:
             if self._token is not None and parts and hmac.compare_digest(parts[0].encode(), self._token.encode()):
                 parts = parts[1:]
             else:
-                self._check_sender({name: value.decode("latin-1") for name, value in head.headers})
+                self._check_sender(headers)
             content = decode_json(body) if body else None
             response = await self._handle(HttpRequest(method, parts, dict(parse_qsl(query, True)), content))
         except HttpError:
@@ -162,6 +185,10 @@ class HttpServer:
                 HTTPStatus.FORBIDDEN,
                 "without a token, the URL must name localhost or 127.0.0.1, and no other web page may send the request",
             )
+
+
+def _json(value: object, headers: Mapping[str, str]) -> Content:
+    return Content("application/json", msgspec.json.encode(value) + b"\n", headers)
 
 
 def is_loopback(host: str) -> bool:
@@ -220,7 +247,7 @@ class _Connection:
         """Send a response, and return whether the connection can be used for another request."""
         http = self._http
         if not isinstance(body, Content):
-            body = Content("application/json", msgspec.json.encode(body) + b"\n")
+            body = _json(body, {})
         headers = {"Content-Type": body.type, "Content-Length": str(len(body.body)), **body.headers}
         response = h11.Response(status_code=status, headers=[*headers.items()], reason=status.phrase)
         parts = (response, h11.Data(data=body.body if self._wants_body else b""), h11.EndOfMessage())

@@ -15,7 +15,7 @@ import trio
 
 from pykraft.log.errors import LogError
 from pykraft.server.control.runs import Changes
-from pykraft.server.http import Content, HttpError, HttpRequest
+from pykraft.server.http import Content, HttpError, HttpRequest, MethodNotAllowedError
 from pykraft.ui.address import ConversationAddress, LinkError
 from pykraft.ui.elements import Element, e, to_html
 from pykraft.ui.page import Page, View
@@ -56,7 +56,7 @@ class Site:
             await self._ask_again(self._send_again, request.query)
             return None
         if request.method != "GET":
-            raise HttpError(HTTPStatus.METHOD_NOT_ALLOWED, "this page is read-only: use GET")
+            raise MethodNotAllowedError("this page is read-only: use GET", ["GET"])
         match request.path:
             case ():
                 return await self._first(request.query)

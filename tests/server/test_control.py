@@ -195,3 +195,23 @@ async def test_what_is_wrong_is_said(c: Controlled, request_: tuple[Any, ...], m
     with pytest.raises(ControlRequestError) as refused:
         await c.ask(*request_)
     assert message in str(refused.value)
+
+
+@pytest.mark.integration
+async def test_the_metrics_port_stays_after_a_restart(nursery, tmp_path):
+    c = Controlled(tmp_path)
+    c.settings = NodeSettings(tmp_path, port=0, metrics=(HOST, 0))
+    await nursery.start(c.run, ControlSettings(HOST, 0))
+    await c.ask("POST", "/restart")
+    first, second = (each["metrics"] for each in c.events if each["event"] == "ready")
+    assert first == second
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize(("path", "allowed"), [("/rules", b"GET, HEAD, DELETE"), ("/restart", b"POST")])
+async def test_a_wrong_method_gets_the_allowed_ones(c, path, allowed):
+    async with await trio.open_tcp_stream(*c.address) as stream:
+        await stream.send_all(f"PUT {path} HTTP/1.1\r\nHost: localhost\r\n\r\n".encode())
+        response = await stream.receive_some()
+    assert response.startswith(b"HTTP/1.1 405")
+    assert b"\r\nAllow: " + allowed + b"\r\n" in response

@@ -177,3 +177,19 @@ async def test_an_idle_connection_ends_but_not_one_that_waits(connect: Connect, 
         assert trio.current_time() >= 2 * WAITING_S_MAX
         assert await is_closed(stream)
         assert trio.current_time() >= 3 * WAITING_S_MAX
+
+
+@pytest.mark.parametrize("connect", ["secret"], indirect=True)
+async def test_a_401_names_the_authentication_scheme(connect):
+    async with connect() as stream:
+        await stream.send_all(f"GET / HTTP/1.1\r\n{LOCAL}\r\n".encode())
+        response = await stream.receive_some()
+    assert response.startswith(b"HTTP/1.1 401")
+    assert b"\r\nWWW-Authenticate: Bearer " in response
+
+
+async def test_a_target_in_absolute_form_gives_the_path_and_the_host(connect):
+    async with connect() as stream:
+        status, found = await ask(stream, "GET HTTP://localhost:1/brokers?id=2 HTTP/1.1\r\nHost: other.test\r\n\r\n")
+        assert (status, found["path"], found["query"]) == (200, ["brokers"], {"id": "2"})
+        assert (await ask(stream, f"GET http://other.test/brokers HTTP/1.1\r\n{LOCAL}\r\n"))[0] == 403

@@ -25,7 +25,7 @@ from pykraft.migration.states import MigrationDriverState
 from pykraft.protocol.errors import ProtocolError
 from pykraft.replay.image_json import broker_to_json, topic_to_json
 from pykraft.server.control.runs import NodeRunner
-from pykraft.server.http import HttpError, HttpRequest
+from pykraft.server.http import HttpError, HttpRequest, MethodNotAllowedError
 
 Json: TypeAlias = dict[str, Any]
 Options: TypeAlias = Mapping[str, Any]
@@ -67,7 +67,7 @@ class Control:
         if not methods:
             raise HttpError(HTTPStatus.NOT_FOUND, str(unknown("path", path, dict.fromkeys(path for _, path in ROUTES))))
         if request.method not in methods:
-            raise HttpError(HTTPStatus.METHOD_NOT_ALLOWED, f"{path} takes {' and '.join(methods)}")
+            raise MethodNotAllowedError(f"{path} takes {' and '.join(methods)}", methods)
         options = request.query if request.method == "GET" else request.body or {}
         if not isinstance(options, Mapping):
             raise HttpError(HTTPStatus.BAD_REQUEST, "the body must be an object")

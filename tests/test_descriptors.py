@@ -1,0 +1,76 @@
+"""The controller and simulated brokers under `ulimit -n 256`, the default of a terminal on macOS."""
+
+import json
+import socket
+import subprocess
+import sys
+from contextlib import ExitStack
+from urllib.request import ProxyHandler, build_opener
+
+import pytest
+
+from pykraft.address import HostPort
+from pykraft.descriptors import require_descriptors
+from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData
+from pykraft.protocol.messages.api_versions_response import ApiVersionsResponseData
+from pykraft.protocol.messages.create_topics_request import CreatableTopic, CreateTopicsRequestData
+from pykraft.protocol.messages.create_topics_response import CreateTopicsResponseData
+from pykraft.transport import BlockingConnection
+
+pytestmark = pytest.mark.integration
+
+TIMEOUT_S = 60.0
+SILENT_CONNECTIONS = 350
+BROKERS = """
+from pykraft.testing import controller, simulated_brokers
+with controller() as c, simulated_brokers(c, {count}) as brokers:
+    brokers[0].create_topic("orders")
+"""
+
+
+def limited(option, *arguments):
+    return ["sh", "-c", f'ulimit {option} 256 && exec "$@"', "sh", sys.executable, *arguments]
+
+
+@pytest.mark.parametrize(("option", "count"), [("-S -n", 50), ("-n", 30)])
+def test_simulated_brokers_raise_the_soft_limit_or_fit(option, count):
+    subprocess.run(limited(option, "-c", BROKERS.format(count=count)), check=True, timeout=TIMEOUT_S)
+
+
+def test_simulated_brokers_say_at_once_that_the_hard_limit_is_too_low():
+    done = subprocess.run(limited("-n", "-c", BROKERS.format(count=50)), capture_output=True, text=True)
+    assert "50 simulated brokers need a limit of" in done.stderr
+    assert "cannot raise its limit above 256: start it with `ulimit -n " in done.stderr
+
+
+def test_silent_connections_take_nothing_from_established_clients(tmp_path):
+    """The handler of CreateTopics is imported with its first request, which needs a descriptor."""
+    require_descriptors(2 * SILENT_CONNECTIONS, "the test's connections")
+    any_port = "127.0.0.1:0"
+    arguments = ("controller", "--data", tmp_path / "data", "--listen", any_port, "--metrics", any_port)
+    with ExitStack() as stack:
+        log = stack.enter_context((tmp_path / "log").open("w"))
+        process = stack.enter_context(
+            subprocess.Popen(limited("-n", "-m", "pykraft", *arguments), stdout=subprocess.PIPE, stderr=log)
+        )
+        stack.callback(process.kill)
+        ready = json.loads(process.stdout.readline())
+
+        def client():
+            connection = stack.enter_context(BlockingConnection(*HostPort.parse(ready["listener"]), "test", TIMEOUT_S))
+            connection.ask(ApiVersionsRequestData(), 0, ApiVersionsResponseData)
+            return connection
+
+        established = client()
+        for address in (ready["listener"], ready["metrics"]):
+            for _ in range(SILENT_CONNECTIONS):
+                stack.enter_context(socket.create_connection(HostPort.parse(address), TIMEOUT_S))
+        with build_opener(ProxyHandler({})).open(f"http://{ready['metrics']}/healthz", timeout=TIMEOUT_S) as health:
+            assert health.status == 200
+        request = CreateTopicsRequestData(topics=[CreatableTopic("t", 1, 1)], timeout_ms=10_000)
+        for connection in (client(), established):
+            assert connection.ask(request, 7, CreateTopicsResponseData).topics[0].name == "t"
+    text = (tmp_path / "log").read_text()
+    assert "RLIMIT_NOFILE" in text
+    assert "Traceback" not in text
+    assert "Too many open files" not in text
