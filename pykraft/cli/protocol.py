@@ -32,7 +32,7 @@ _FORMATS: Final = {
     "decode": '{"name", "version", "hex"}. Output: {"json", "rest"}; `rest` is the number of bytes left over',
     "encode": '{"name", "version", "json"}. Output: {"hex"}',
     "frame": '{"direction": "request", "hex"} or {"direction": "response", "api_key", "api_version", "hex"}; the bytes'
-    ' may start with the size prefix. Output: {"api", "header", "body"}',
+    ' may start with the size prefix. Output: {"api", "header", "body"}, and `rest` if bytes follow the body',
 }
 _EXAMPLES: Final = {
     "decode": '{"name": "FeatureLevelRecord", "version": 0, "hex": "116d657461646174612e76657273696f6e001300"}',
@@ -137,16 +137,17 @@ def _encode(given: Object, _: bool) -> Object:
 def _frame(given: Object, records: bool) -> Object:
     direction = _field(given, "direction", str)
     if direction == "request":
-        request, header_version, body = decode_frame(_bytes(given))
-        header = jsonconv.to_json(request, header_version)
+        request, header_version, body = decoded = decode_frame(_bytes(given))
+        header, rest = jsonconv.to_json(request, header_version), decoded.trailing_bytes
     elif direction == "response":
         request = RequestHeaderData(_field(given, "api_key", int), _field(given, "api_version", int))
-        response, header_version, body = decode_frame(_bytes(given), response_to=request)
-        header = jsonconv.to_json(response, header_version)
+        response, header_version, body = reply = decode_frame(_bytes(given), response_to=request)
+        header, rest = jsonconv.to_json(response, header_version), reply.trailing_bytes
     else:
         raise LineError("'direction' is neither request nor response")
     key, version = request.request_api_key, request.request_api_version
-    return {"api": api.api_name(key), "header": header, "body": jsonconv.to_json(body, version, records=records)}
+    found = {"api": api.api_name(key), "header": header, "body": jsonconv.to_json(body, version, records=records)}
+    return found | {"rest": rest} if rest else found
 
 
 _ANSWERS: Final[dict[str, Callable[[Object, bool], Object]]] = {"decode": _decode, "encode": _encode, "frame": _frame}

@@ -40,7 +40,9 @@ def blank_request(frame: bytes) -> bytes:
     try:
         if not _api_may_hold_secrets(_api_key(frame), is_request=True):
             return frame
-        header, _, body = decode_request(frame)
+        header, _, body = decoded = decode_request(frame)
+        if rest := decoded.trailing_bytes:  # Nothing says what these bytes are.
+            return blank_request(frame[:-rest]) + bytes(rest)
         if header.request_api_key == ApiKey.ENVELOPE:
             message: Any = body
             # Nobody answers an Envelope in an Envelope, of which there could be thousands.
