@@ -33,11 +33,11 @@ class ClientSecurity:
         self.log_in: Callable[[], Messages] | None = None
         """Starts an authentication, if the listener has SASL."""
         if protocol.has_sasl:
-            self.mechanism = settings.config.get(mechanism_key) or "GSSAPI"
+            config = settings.config
+            self.mechanism = config.get(mechanism_key) or "GSSAPI"
             if self.mechanism not in MECHANISMS:
-                raise SecurityError(
-                    f"{mechanism_key}={self.mechanism} is not supported: use one of {', '.join(MECHANISMS)}"
-                )
+                given = config.shown(mechanism_key) if config.is_set(mechanism_key) else f"{mechanism_key}=GSSAPI"
+                raise SecurityError(f"{given} is not supported: use one of {', '.join(MECHANISMS)}")
             settings = settings.of_mechanism(self.mechanism)
             refuse_unsupported(settings, Scope.SASL, Scope.SASL_CLIENT)
             self.log_in = MECHANISMS[self.mechanism](settings)

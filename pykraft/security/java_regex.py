@@ -200,6 +200,8 @@ class _Translator:
         members: list[str] = []
         nested = 0
         while self.peek(r"(?!&&)." if is_first and not members else r"(?!&&)[^\]]"):
+            if not is_first and self.peek("&"):
+                raise JavaRegexError(r"write \& for an ampersand after &&")
             if self.take(r"\["):
                 members.append(self._class())
                 nested += 1

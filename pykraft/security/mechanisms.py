@@ -40,7 +40,7 @@ class ListenerMechanisms:
         for name in ("sasl.jaas.config", HANDLER):
             if settings.is_set(name):
                 log.warning("%s has no effect without the prefixes of listener and mechanism", settings.key(name))
-        for name in settings.names(_ENABLED) or ("GSSAPI",):
+        for name in settings.choices(_ENABLED) or ("GSSAPI",):
             if name not in _SUPPORTED:
                 given = settings.shown(_ENABLED) if settings.is_set(_ENABLED) else f"the default of {_ENABLED}"
                 raise SecurityError(f"{given}: {name} is not supported, {', '.join(_SUPPORTED)} are")

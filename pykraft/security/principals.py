@@ -41,29 +41,29 @@ def principal_rules(text: str) -> list[Rule]:
         found = _RULE.match(text, position)
         if found is None:
             raise SecurityError(
-                f"{RULES_KEY}={text}: {text[position:]!r} is not a rule; write DEFAULT or RULE:pattern/replacement/,"
-                " with L or U at the end for lower or upper case"
+                f"{RULES_KEY}: the text from character {position + 1} is not a rule; write DEFAULT or"
+                " RULE:pattern/replacement/, with L or U at the end for lower or upper case"
             )
         position = found.end()
         default, pattern, replacement, letters = found.groups()
         if default:
             rules.append(str)
         elif pattern is not None:
-            rules.append(_rule(text, pattern, replacement, letters))
+            rules.append(_rule(pattern, replacement, letters))
     return rules
 
 
-def _rule(text: str, pattern: str, replacement: str, letters: str) -> Rule:
+def _rule(pattern: str, replacement: str, letters: str) -> Rule:
     try:
         compiled = compile_java(pattern)
     except JavaRegexError as error:
         raise SecurityError(
-            f"{RULES_KEY}={text}: {pattern!r} is not a regular expression that pykraft can apply as Java does: {error}"
+            f"{RULES_KEY}: {pattern!r} is not a regular expression that pykraft can apply as Java does: {error}"
         ) from None
     try:
         pieces = _pieces(_escape_missing_groups(replacement, compiled.groups), compiled)
     except JavaRegexError as error:
-        raise SecurityError(f"{RULES_KEY}={text}: the replacement {replacement!r} {error}") from None
+        raise SecurityError(f"{RULES_KEY}: the replacement {replacement!r} {error}") from None
 
     def apply(name: str) -> str | None:
         if compiled.fullmatch(name) is None:

@@ -70,6 +70,13 @@ class SecuritySettings(msgspec.Struct, frozen=True):
     def names(self, name: str, default: str = "") -> tuple[str, ...]:
         return self.config.names(self.key(name), default)
 
+    def choices(self, name: str, default: str = "") -> tuple[str, ...]:
+        """Return a list of protocols, mechanisms or the like, whose entries messages may quote."""
+        found = self.names(name, default)
+        if any("=" in each for each in found):  # The next line may have a password.
+            raise SecurityError(f"{self.key(name)} runs on into the next setting: remove the backslash at its end")
+        return found
+
     def boolean(self, name: str, *, default: bool = False) -> bool:
         return self.config.boolean(self.key(name), default=default)
 

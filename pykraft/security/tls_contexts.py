@@ -97,7 +97,7 @@ def _context(side: int, settings: SecuritySettings) -> ssl.SSLContext:
     refuse_unsupported(settings, Scope.TLS)
     context = ssl.SSLContext(side)
     names = _enabled_versions(settings, is_client=side == ssl.PROTOCOL_TLS_CLIENT)
-    if settings.names("ssl.cipher.suites"):
+    if settings.choices("ssl.cipher.suites"):
         names = _restrict_suites(context, settings, names)
     versions = [_VERSIONS[name] for name in names]
     context.minimum_version, context.maximum_version = min(versions), max(versions)
@@ -109,7 +109,7 @@ def _enabled_versions(settings: SecuritySettings, *, is_client: bool) -> list[st
     if defaults is None:
         raise SecurityError(f"{settings.shown('ssl.protocol')}: use TLSv1.3, TLSv1.2 or TLS")
     key = "ssl.enabled.protocols"
-    names = settings.names(key, ",".join(_VERSIONS))
+    names = settings.choices(key, ",".join(_VERSIONS))
     if unknown := [name for name in names if name not in (*_VERSIONS, *_OLD_VERSIONS)]:
         raise SecurityError(f"{settings.shown(key)}: {unknown[0]} is not one of {', '.join(_VERSIONS)}")
     enabled = [name for name in names or (defaults if is_client else _VERSIONS) if name in _VERSIONS]
@@ -122,7 +122,7 @@ def _enabled_versions(settings: SecuritySettings, *, is_client: bool) -> list[st
 
 def _restrict_suites(context: ssl.SSLContext, settings: SecuritySettings, versions: list[str]) -> list[str]:
     """Apply `ssl.cipher.suites`, and return those of the versions that still have a suite."""
-    shown, suites = settings.shown("ssl.cipher.suites"), settings.names("ssl.cipher.suites")
+    shown, suites = settings.shown("ssl.cipher.suites"), settings.choices("ssl.cipher.suites")
     usable = set()
     if "TLSv1.3" in versions and any(name in _TLS13_SUITES for name in suites):
         if missing := [name for name in _TLS13_SUITES if name not in suites]:

@@ -93,7 +93,10 @@ def _context(settings: SecuritySettings) -> ssl.SSLContext | None:
     if not settings.is_set("ssl.enabled.protocols"):
         changes["ssl.enabled.protocols"] = ""  # Leaves the choice to zookeeper.ssl.protocol.
     config = settings.config | {PREFIX + name: value for name, value in changes.items()}
-    return client_context(replace(settings, config=config))
+    try:
+        return client_context(replace(settings, config=config))
+    except SecurityError as error:  # ZooKeeper has one password for the store and its key.
+        raise SecurityError(str(error).replace("ssl.key.password", "ssl.keystore.password")) from None
 
 
 def _login(settings: SecuritySettings) -> ZooKeeperLogin | None:

@@ -29,6 +29,7 @@ def test_rules(rule, name, principal):
         (r"(?U)CN=(\w+)/$1/", "the flag U is not supported"),
         (r"CN=(\p{IsGreek}+)/$1/", "only POSIX classes and general categories"),
         ("(?P<who>.*)/$1/", "nothing to repeat"),
+        ("[[^b]&&&]/x/", "ampersand"),
         ("(.*)*/$1/", "can be empty"),
         ("(?:OU=(..),)*.*/$1/", "use (?:…)"),
         ("(" * 5000 + "/x/", "nested more than 50 deep"),

@@ -107,6 +107,7 @@ def test_a_key_is_loaded_without_dev_fd(monkeypatch):
         ({"ssl.truststore.location": STORES / "ca.pem"}, "set ssl.truststore.type=PEM"),
         ({"ssl.keystore.type": "PEM"}, "ssl.keystore.password cannot be given with PEM"),
         ({"ssl.keystore.location": "/dev/zero"}, "ssl.keystore.location=/dev/zero is larger than 4 MiB"),
+        ({"ssl.enabled.protocols": "TLSv1.2,ssl.key.password=tulip"}, "runs on into the next setting"),
         ({"ssl.protocol": "DTLS"}, "ssl.protocol=DTLS: use"),
         ({"ssl.cipher.suites": "ALL:!aNULL"}, "is not the name of a cipher suite"),
         ({"ssl.cipher.suites": "TLS_RSA_WITH_NOTHING_SHA"}, "OpenSSL has none of these suites"),
