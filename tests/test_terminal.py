@@ -1,0 +1,35 @@
+"""No control character passes the guard, JSON keeps its values, and pykraft's own sequences still work."""
+
+import json
+import sys
+
+from pykraft.cli.common import UsageError, run, say, table
+from pykraft.terminal import escaped, show_status
+
+CONTROLS = "".join(map(chr, [*range(9), *range(11, 32), *range(0x7F, 0xA0), 0x202E, 0x2066]))
+
+
+def test_json_keeps_its_values():
+    value = {f"\\{CONTROLS}": "café → \u00a0 日本"}
+    text = escaped(json.dumps(value, ensure_ascii=False).encode()).decode()
+    assert set(text).isdisjoint(CONTROLS)
+    assert json.loads(text) == value
+    assert "café → \u00a0 日本" in text
+
+
+def test_every_way_to_print_is_guarded(capsys):
+    def command():
+        sys.stdout.write("a\x1b[31m\tb\n")
+        sys.stdout.buffer.write("c\x9b\n".encode())
+        sys.stdout.write(table([["d\ne"]]) + "\n")
+        say("f\x07\r")
+        show_status(sys.stderr, "g\x1b")
+        raise UsageError("h\x1b]52")
+
+    streams = sys.stdout, sys.stderr
+    assert run("test", command) == 2
+    assert (sys.stdout, sys.stderr) == streams
+    assert capsys.readouterr() == (
+        "a\\u001b[31m\tb\nc\\u009b\nd\\ne\n",
+        "f\\u0007\\u000d\n\rg\\x1b\x1b[Kpykraft test: h\\u001b]52\n",
+    )
