@@ -25,6 +25,7 @@ from pykraft.protocol.messages.end_quorum_epoch_response import EndQuorumEpochRe
 from pykraft.raft.requests import describe_quorum, end_quorum_epoch
 from pykraft.raft.voter_set import ReplicaKey
 from pykraft.security.client import ClientSecurity
+from pykraft.security.settings import HandshakeError
 from pykraft.transport import Connection, FrameError, connect
 
 CLIENT_ID: Final = "pykraft"
@@ -39,6 +40,10 @@ T = TypeVar("T", bound=Message)
 
 class NodeRequestError(PykraftError):
     """A node cannot be reached or its response cannot be used; the text says which node, why, and what to do."""
+
+
+class RejectedError(NodeRequestError):
+    """A node runs, and rejects pykraft's login or does not authorize its request."""
 
 
 class QuorumFacts(NamedTuple):
@@ -106,6 +111,8 @@ async def connected(
         raise NodeRequestError(str(error)) from None
     except trio.TooSlowError:
         raise NodeRequestError(f"{address} did not respond within {timeout_s:g} s") from None
+    except HandshakeError as error:
+        raise RejectedError(f"{address} cannot be reached: {error}") from error
     except (OSError, trio.BrokenResourceError) as error:
         # A TLS error has its reason only in the cause.
         raise NodeRequestError(f"{address} cannot be reached: {str(error) or error.__cause__}") from error
@@ -121,6 +128,7 @@ async def connected_to_leader(
 ) -> AsyncIterator[tuple[NodeClient, QuorumFacts]]:
     """Connect to the quorum leader, found among these controllers or named by one of them. Raises NodeRequestError."""
     open_addresses, tried, reasons = list(addresses), set[str](), []
+    is_rejected = False
     while open_addresses:
         address = open_addresses.pop(0)
         if address in tried:
@@ -139,6 +147,12 @@ async def connected_to_leader(
             if facts is not None:
                 raise
             reasons.append(str(error))
+            is_rejected |= isinstance(error, RejectedError)
+    if is_rejected:
+        raise RejectedError(
+            f"the controllers reject pykraft ({'; '.join(reasons)}): check the login in --command-config or the plan's"
+            " `command_config`, and name its principal in the controllers' super.users (User:ANONYMOUS without a login)"
+        )
     raise NodeRequestError(
         f"no leader of the quorum was found ({'; '.join(reasons)}): check that the controllers run, and name them all"
     )
@@ -147,9 +161,11 @@ async def connected_to_leader(
 async def _describe_quorum(node: NodeClient) -> tuple[QuorumFacts | None, list[str]]:
     """Send DescribeQuorum; return the leader's facts, or else None and the addresses of the other controllers."""
     response = await node.ask(describe_quorum(), describe_quorum_response.DescribeQuorumResponseData)
+    found = [partition for topic in response.topics for partition in topic.partitions]
+    if ErrorCode.CLUSTER_AUTHORIZATION_FAILED in (response.error_code, *(each.error_code for each in found)):
+        raise RejectedError(f"{node.address} rejects DescribeQuorum with CLUSTER_AUTHORIZATION_FAILED")
     if response.error_code not in (ErrorCode.NONE, ErrorCode.NOT_LEADER_OR_FOLLOWER):
         raise NodeRequestError(f"{node.address} rejects DescribeQuorum with {error_name(response.error_code)}")
-    found = [partition for topic in response.topics for partition in topic.partitions]
     if response.error_code or not found or found[0].error_code:
         return None, await _other_controllers(node)
     partition = found[0]

@@ -24,17 +24,18 @@ from pykraft.fakes.zookeeper.fake import FakeZooKeeper, FakeZooKeeperPort
 from pykraft.fakes.zookeeper.small_cluster import small_zookeeper
 from pykraft.ops import zk_survey as survey
 from pykraft.ops.orchestrator import node_files
-from pykraft.ops.orchestrator.cluster import PlannedCluster, release
+from pykraft.ops.orchestrator.cluster import PlannedCluster
 from pykraft.ops.orchestrator.lock import MigrationLock
 from pykraft.ops.orchestrator.node_properties import Mode
-from pykraft.ops.orchestrator.plan import PlanError, first_plan, parse_plan
+from pykraft.ops.orchestrator.plan import PlanError, parse_plan
+from pykraft.ops.orchestrator.release import release
 from pykraft.ops.orchestrator.runner import ApprovalRequest
 from pykraft.ops.orchestrator.znodes import LOCK, REPORTS, ROOT, SharedState
 from pykraft.testing import simulated_brokers
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.errors import ZooKeeperError
 from pykraft.zookeeper.ops import get_data
-from pykraft.zookeeper.port import ANY_VERSION, SetData
+from pykraft.zookeeper.port import ANY_VERSION, Create, Delete, SetData
 from pykraft.zookeeper.znodes import BrokerRegistration, encode_broker_registration
 from tests import operating
 from tests.migration.migrating_controller import make
@@ -95,6 +96,14 @@ def zookeeper(monkeypatch: pytest.MonkeyPatch) -> FakeZooKeeper:
     return server
 
 
+def register_anew(zookeeper: FakeZooKeeper, broker: int) -> None:
+    """Do in ZooKeeper what a broker does when it restarts."""
+    path = paths.broker_id(broker)
+    with zookeeper.lock:
+        node = zookeeper.tree.nodes[path]
+        zookeeper.tree.multi([Delete(path, ANY_VERSION), Create(path, node.data, acls=node.acls)], 0, ())
+
+
 class Operator:
     """The directory of a plan, whose commands write into `log` what they were to do."""
 
@@ -131,7 +140,8 @@ def operator(tmp_path: Path, zookeeper: FakeZooKeeper, capfd: pytest.CaptureFixt
 def test_a_dry_run_shows_every_change_and_makes_none(operator: Operator) -> None:
     code, printed = operator("run", "--until", "finalized", "--dry-run")
     assert code == 0, printed
-    shown = [line for line in printed.splitlines() if not line.startswith(" ")]
+    *shown, warning = [line for line in printed.splitlines() if not line.startswith(" ")]
+    assert warning.startswith("WARNING: a quorum of 1 has no majority while a controller restarts")
     assert shown == [
         "quorum: restart controller 3000 in migration mode",
         "dual-write: restart broker 1 in migration mode",
@@ -147,7 +157,7 @@ def test_a_dry_run_shows_every_change_and_makes_none(operator: Operator) -> None
 def test_forward_until_the_cluster_is_not_ready_and_back(operator: Operator) -> None:
     code, printed = operator("run", "--approve", "never")
     assert code == 1
-    assert "quorum: waiting\n    no leader of the quorum was found" in printed
+    assert "step 1 of 5, quorum: waiting (0:00): no leader of the quorum was found" in printed
     assert operator.log == ["restart 3000"]
     assert operator.now()["controller-3000.properties.before-migration"] == CONTROLLER
     assert "zookeeper.metadata.migration.enable=true" in operator.now()["controller-3000.properties"]
@@ -216,7 +226,7 @@ def test_what_the_preflight_finds_stops_it_before_the_first_change(operator: Ope
     assert "inter.broker.protocol.version=3.3: a migration needs 3.4-IV0 or later" in printed
 
 
-def test_a_rollback_that_cannot_be_ended_is_not_begun(operator: Operator) -> None:
+def test_a_rollback_that_cannot_be_ended_is_not_begun(operator: Operator, zookeeper: FakeZooKeeper) -> None:
     """Somebody has migrated by hand: what the brokers had before is not known here."""
     (operator.directory / "up-3000").touch()
     for path in operator.directory.glob("*.properties"):
@@ -226,7 +236,12 @@ def test_a_rollback_that_cannot_be_ended_is_not_begun(operator: Operator) -> Non
     assert "there is no backup of the broker's ZooKeeper-mode settings: save them under the same file name" in printed
     for broker in (0, 1):
         (operator.directory / f"broker-{broker}.properties.before-migration").write_text(BROKER.format(broker, broker))
-    assert operator("back", "--approve", "never")[1].count("restart broker") == 2
+    for broker in (1, 0):
+        code, printed = operator("back", "--approve", "never")
+        assert code == 1, "the brokers do not respond, and their znodes are the old ones"
+        assert f"broker {broker} still runs in migration mode: its `restart` command has not given it" in printed
+        register_anew(zookeeper, broker)
+    assert operator("back", "--approve", "never")[0] == 0
     assert operator.log == ["stop 3000", "restart 1", "restart 0"]
 
 
@@ -381,7 +396,7 @@ def test_json_has_the_changes_of_a_dry_run_and_the_outcome_of_a_run(operator: Op
     code, printed = operator("run", "--until", "quorum", "--dry-run", "--json")
     settings = ["+ zookeeper.connect=zk:2181", "+ zookeeper.metadata.migration.enable=true"]
     change = {"stage": "quorum", "node_id": 3000, "kind": "controller", "mode": "migration", "settings": settings}
-    assert (code, json.loads(printed)) == (0, {"changes": [change], "waiting_for": []})
+    assert (code, json.loads(printed)) == (0, {"changes": [change], "waiting_for": [], "warnings": []})
     (operator.directory / "PLAN.toml").write_text(PLAN.replace("touch up", "echo output of a command; touch up"))
     code, printed = operator("run", "--approve", "never", "--json")
     assert "output of a command" in printed
@@ -413,13 +428,6 @@ async def test_finalizing_is_confirmed_with_its_own_word(
 ) -> None:
     monkeypatch.setattr("sys.stdin", io.StringIO(answer))
     assert await prompt(ApprovalRequest("a change", is_irreversible)) is approved
-
-
-def test_braces_of_the_shell_stay() -> None:
-    nodes = parse_plan(first_plan("zk:2181", "id", {3000: "c"}, {1: "b 1"})).brokers
-    assert nodes.command("docker inspect -f '{{.State}}' k{id} ${HOME} {host}", 1) == (
-        "docker inspect -f '{{.State}}' k1 ${HOME} 'b 1'"
-    )
 
 
 @pytest.mark.parametrize(("counted", "kraft", "expected"), [(5, 40, 40), (50, 40, 50)])
@@ -460,6 +468,8 @@ def test_to_dual_writes_and_back_with_simulated_brokers(operator: Operator, zook
                 c.stop()
             elif done.count(f"restart {node_id}") == 1:
                 stack.enter_context(simulated_brokers(c, [node_id], kind="zookeeper", wait=False))
+            else:
+                register_anew(zookeeper, node_id)
             return True
 
         address = stack.enter_context(operating.operated(act))
@@ -509,5 +519,5 @@ def test_a_message_goes_to_a_command_of_the_plan(operator: Operator) -> None:
     path.write_text(PLAN.replace("settle_s = 0", """settle_s = 0\nnotify = "echo {message} > notice; false\""""))
     code, printed = operator("run", "--approve", "never")
     assert code == 1
-    assert (operator.directory / "notice").read_text().startswith("quorum: waiting\n    no leader of the quorum")
+    assert (operator.directory / "notice").read_text().startswith("quorum: waiting\n    controller 3000 is starting")
     assert "the notification failed: `echo" in printed

@@ -30,9 +30,7 @@ def test_the_parts_of_a_plan_are_right() -> None:
     for text in brokers:
         nodes = parse_plan(written.replace(own, text)).brokers
         assert "{id}" not in nodes.command(nodes.restart + nodes.check, 1)
-    assert parse_plan(notify + written).notice("it's late") == (
-        """curl -fsS -d 'it'"'"'s late' https://hooks.example.com/migration"""
-    )
+    assert parse_plan(notify + written).notify
     assert parse_plan(agents + written).agents
 
 

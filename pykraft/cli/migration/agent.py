@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import argparse
 import json
+import signal
 from pathlib import Path
 
-from pykraft.cli.common import DONE, UsageError, alias, in_trio, json_option, say
+from pykraft.cli.common import CANNOT_RUN, DONE, UsageError, alias, in_trio, json_option
+from pykraft.cli.migration.terminal import interruptible, say_with_time
 from pykraft.ops.orchestrator.agents import AgentsCluster, run_agent
 from pykraft.ops.orchestrator.plan import read_plan
 
@@ -18,7 +20,8 @@ def add_agent(parser: argparse.ArgumentParser) -> None:
         " `rollback`, on any host. A restarted agent resumes its work."
     )
     parser.epilog = (
-        "example: pykraft migration agent PLAN.toml --node-id 3\nExit code: 2 error; otherwise it runs until stopped."
+        "example: pykraft migration agent PLAN.toml --node-id 3\n"
+        "The agent runs until it is stopped. Exit code: 0 after SIGTERM, 2 error or Ctrl-C."
     )
     parser.add_argument("plan", type=Path, metavar="PLAN.toml", help="the plan, which is the same on all hosts")
     parser.add_argument(
@@ -33,8 +36,12 @@ async def _agent(options: argparse.Namespace) -> int:
     cluster = AgentsCluster(read_plan(options.plan), options.plan.parent)
     if options.node_id not in cluster.nodes:
         raise UsageError(f"{options.plan} has no node {options.node_id}: use an id from its hosts tables")
-    await run_agent(cluster, cluster.nodes[options.node_id], _print_json if options.json else say)
-    return DONE
+    own, reporter = cluster.nodes[options.node_id], _print_json if options.json else say_with_time
+    async with interruptible([own]) as received:
+        await run_agent(cluster, own, reporter)
+    if own.settings().is_due:
+        reporter(f"{own} may be down: start this agent again to continue")
+    return CANNOT_RUN if signal.SIGINT in received else DONE
 
 
 def _print_json(message: str) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import json
+import shlex
 import sys
 from dataclasses import asdict
 from pathlib import Path
@@ -11,9 +12,22 @@ from typing import Final
 
 import trio
 
-from pykraft.cli.common import CHECK_FAILED, DONE, in_trio, json_option, say
-from pykraft.ops.orchestrator.migrate import load_cluster, migrate
-from pykraft.ops.orchestrator.runner import TIMEOUT_S, ApprovalRequest, ApprovalScope, DryRun, RunResult, dry_run
+from pykraft.cli.common import CANNOT_RUN, CHECK_FAILED, DONE, in_trio, json_option, say
+from pykraft.cli.migration.terminal import interruptible, say_with_time
+from pykraft.errors import is_expected, root_causes
+from pykraft.ops.orchestrator.afterwards import left_to_do
+from pykraft.ops.orchestrator.cluster import PlannedCluster
+from pykraft.ops.orchestrator.migrate import load_cluster, load_files, migrate
+from pykraft.ops.orchestrator.plan import Plan
+from pykraft.ops.orchestrator.runner import (
+    TIMEOUT_S,
+    ApprovalRequest,
+    ApprovalScope,
+    DryRun,
+    Outcome,
+    RunResult,
+    dry_run,
+)
 from pykraft.ops.orchestrator.steps import GOALS, LAST_REVERSIBLE, ROLLBACK_GOAL, STAGES
 
 FINALIZE_CONFIRMATION: Final = "finalize"
@@ -49,13 +63,13 @@ def add_run(parser: argparse.ArgumentParser) -> None:
     parser.description = (
         "Migrate the cluster of a plan with rolling restarts. For each node, the command shows the changed settings,"
         " backs up the server.properties, and restarts the node once all nodes are up and no partition is"
-        " under-replicated. After an interruption, run the command again to resume.\n"
+        " under-replicated. Ctrl-C lets a restart that has begun end. Run the command again to resume.\n"
         f"The stages are {', '.join(STAGES)}. By default the command stops before finalizing, so that a rollback is"
         " still possible. Finalizing always asks for approval."
     )
     parser.epilog = (
         "example: pykraft migration run PLAN.toml --until dual-write --approve stage\n"
-        "Exit code: 0 the stage is reached, 1 timed out or not approved, 2 error."
+        "Exit code: 0 the stage is reached, 1 timed out or not approved, 2 error or interrupted."
     )
     _add_shared(parser, LAST_REVERSIBLE)
 
@@ -68,7 +82,7 @@ def add_rollback(parser: argparse.ArgumentParser) -> None:
     )
     parser.epilog = (
         f"example: {parser.prog} PLAN.toml --approve never\n"
-        "Exit code: 0 rolled back, 1 timed out, not approved or already finalized, 2 error."
+        "Exit code: 0 rolled back, 1 timed out, not approved or already finalized, 2 error or interrupted."
     )
     _add_shared(parser, None)
     parser.set_defaults(until=ROLLBACK_GOAL)
@@ -78,21 +92,55 @@ add_back = add_rollback
 
 
 async def _run(options: argparse.Namespace) -> int:
-    async with load_cluster(options.plan).opened() as cluster:
-        if options.dry_run:
+    cluster, code = load_cluster(options.plan), CANNOT_RUN
+    await load_files(cluster)
+    if options.dry_run:
+        async with cluster.opened():
             found = await dry_run(cluster, GOALS[options.until])
-            if text := _dry_run_json(found) if options.json else str(found):
-                print(text)
-            return CHECK_FAILED if found.waiting_for else DONE
-        scope = ApprovalScope(options.approve)
-        result = await migrate(
-            cluster, options.until, reporter=say, approver=prompt, scope=scope, timeout_s=options.timeout
-        )
+        if text := _dry_run_json(found) if options.json else str(found):
+            print(text)
+        return CHECK_FAILED if found.waiting_for else DONE
+    try:
+        async with interruptible(cluster.nodes.values()), cluster.opened():
+            result = await migrate(
+                cluster, options.until, reporter=say_with_time, approver=prompt, scope=ApprovalScope(options.approve),
+                timeout_s=options.timeout,
+            )  # fmt: skip
+            _print_result(options, cluster.plan, result)
+            code = DONE if result.reached else CHECK_FAILED
+            if result.outcome in (Outcome.REACHED, Outcome.REFUSED):
+                return code
+    except Exception as error:
+        if not all(map(is_expected, root_causes(error))):
+            error.add_note(_last_line(options, cluster))
+            raise
+        for cause in root_causes(error):
+            say(f"pykraft migration: {' '.join(str(cause).splitlines())}")
+    say_with_time(_last_line(options, cluster))
+    return code
+
+
+def _print_result(options: argparse.Namespace, plan: Plan, result: RunResult) -> None:
+    left = left_to_do(plan, options.plan, options.until) if result.reached else []
     if options.json:
-        print(result_json(result))
+        print(result_json(result, left_to_do=left), flush=True)
     elif result.reached:
         print(ROLLED_BACK if options.until == ROLLBACK_GOAL else f"{options.until} is reached")
-    return DONE if result.reached else CHECK_FAILED
+        print("\n  - ".join(["Left to do:", *left]))
+
+
+def _last_line(options: argparse.Namespace, cluster: PlannedCluster) -> str:
+    """Return the line that ends an unfinished run: the nodes that may be down, and the command that continues."""
+    is_rollback, plan = options.until == ROLLBACK_GOAL, str(options.plan)
+    words = ["rollback", plan] if is_rollback else ["run", plan, "--until", options.until]
+    words += [] if options.approve == ApprovalScope.EACH else ["--approve", options.approve]
+    down, state = cluster.may_be_down(), cluster.state
+    found = f"{', '.join(down)} may be down" if down else "this run has left no node down"
+    if state is not None and state.has_no_controller:
+        found += ", and the cluster may have no controller"
+    if cluster.plan.agents:
+        found += "; the agents keep their goal"
+    return f"stopped: {found}. Continue with: {shlex.join(['pykraft', 'migration', *words])}"
 
 
 async def prompt(request: ApprovalRequest) -> bool:
@@ -102,10 +150,10 @@ async def prompt(request: ApprovalRequest) -> bool:
     return (await trio.to_thread.run_sync(sys.stdin.readline, abandon_on_cancel=True)).strip().lower() == word
 
 
-def result_json(result: RunResult) -> str:
+def result_json(result: RunResult, **more: object) -> str:
     """Return the --json output of a run or a rehearsal."""
     stages = [asdict(totals) | {"stage": name} for name, totals in result.phases.items()]
-    return json.dumps({"reached": result.reached, "stages": stages, "outcome": result.outcome})
+    return json.dumps({"reached": result.reached, "stages": stages, "outcome": result.outcome, **more})
 
 
 def _dry_run_json(found: DryRun) -> str:
@@ -113,4 +161,4 @@ def _dry_run_json(found: DryRun) -> str:
         {"stage": phase, "node_id": node.node_id, "kind": node.kind, "mode": mode.name.lower(), "settings": settings}
         for phase, node, mode, settings in found.changes
     ]
-    return json.dumps({"changes": changes, "waiting_for": found.waiting_for})
+    return json.dumps({"changes": changes, "waiting_for": found.waiting_for, "warnings": found.warnings})

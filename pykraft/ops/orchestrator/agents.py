@@ -16,14 +16,16 @@ from pykraft.client.quorum import NodeRequestError
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.config.properties import Properties
 from pykraft.config.providers import PROVIDERS
+from pykraft.errors import PykraftError
 from pykraft.ops.orchestrator import znodes
 from pykraft.ops.orchestrator.cluster import PlannedCluster
 from pykraft.ops.orchestrator.lock import read_state, update_state
-from pykraft.ops.orchestrator.managed_node import CommandError, ManagedNode
-from pykraft.ops.orchestrator.node_properties import NodeProperties, SettingsError
+from pykraft.ops.orchestrator.managed_node import ChangeError, CommandError, ManagedNode
+from pykraft.ops.orchestrator.node_properties import Kind, Mode, NodeProperties, SettingsError
 from pykraft.ops.orchestrator.runner import Reporter, Runner, approve_all
-from pykraft.ops.orchestrator.steps import GOALS, NodeState, Step
-from pykraft.ops.orchestrator.znodes import REPORTS, AgentReport, SharedState, report_path
+from pykraft.ops.orchestrator.state import NodeState
+from pykraft.ops.orchestrator.steps import GOALS, Step
+from pykraft.ops.orchestrator.znodes import REPORTS, REVISION, AgentReport, SharedState, report_path
 from pykraft.ops.preflight_properties import SECRET
 from pykraft.ops.tasks import background_tasks
 from pykraft.zookeeper.errors import ZooKeeperError
@@ -33,17 +35,19 @@ from pykraft.zookeeper.port import ANY_VERSION, Create, DataResult, Delete, Op, 
 POLL_INTERVAL_S: Final = 1.0
 RETRY_S: Final = 60.0
 """The pause after a failed command, in which an operator may fix the cause."""
+STALE_REQUEST: Final = "the agent was away when the change was requested, so the health checks have to be repeated"
 
 
 class Agent:
     """Reports the state of one node and applies its changes."""
 
-    def __init__(self, node: ManagedNode, zookeeper: str) -> None:
+    def __init__(self, node: ManagedNode, zookeeper: str, reporter: Reporter = lambda _: None) -> None:
         """`zookeeper` is the zookeeper.connect for the node's settings."""
-        self._node, self._zookeeper = node, zookeeper
+        self._node, self._zookeeper, self._reporter = node, zookeeper, reporter
         self._failure: str | None = None
         self._tried_s = 0.0
         self._has_reported = False
+        self._connections = -1
 
     async def serve(self, port: ZooKeeperPort) -> None:
         """Run until cancelled, through ZooKeeper outages. Raises FormatVersionError."""
@@ -59,11 +63,16 @@ class Agent:
         if found is not None:
             znodes.decode(path, found.data, AgentReport)  # Rejects a newer format before anything is changed.
         is_requested = state.node_id == self._node.node_id and state.changed_s != self._tried_s
-        if is_requested and (settings.is_due or settings.mode(runs=runs) is not state.mode):
+        was_away, self._connections = (
+            self._connections != port.session.status.connections,
+            port.session.status.connections,
+        )
+        if is_requested and (settings.is_due or state.is_repeat or settings.mode(runs=runs) is not state.mode):
             self._tried_s = state.changed_s
-            self._failure = await self._change(settings, state)
+            self._failure = STALE_REQUEST if was_away and runs else await self._change(settings, state)
             settings, runs, found = self._node.settings(), await self._node.runs(), await get_data(port, path)
-        content = znodes.encode(AgentReport(settings.without_secrets(), runs, self._failure, self._tried_s))
+        report = AgentReport(settings.without_secrets(), runs, self._failure, self._tried_s, REVISION)
+        content = znodes.encode(report)
         if self._has_reported and found is not None and found.data == content:
             return
         # Recreated, not updated: the existing znode may belong to the session of a killed agent and expire with it.
@@ -77,7 +86,10 @@ class Agent:
         try:
             text = settings.text_for(state.mode, state.controller, self._zookeeper)
             await self._node.change(text, state.mode, is_new=state.is_new and not settings.is_due)
-        except (CommandError, SettingsError, OSError) as error:  # If the agent exited, the orchestrator would wait.
+        except CommandError as error:
+            self._reporter(str(error))
+            return error.summary
+        except (PykraftError, OSError) as error:  # If the agent exited, the orchestrator would wait.
             return str(error)
         return None
 
@@ -111,15 +123,30 @@ class AgentsCluster(PlannedCluster):
         needed = {key: own[key] for key in own if key == SECRET or key.startswith(PROVIDERS)}
         return super()._controller | KafkaConfig.of({SECRET: "", **needed})
 
+    @property
+    def _copying_controller(self) -> None:
+        """Reports have no secrets."""
+
     async def _change(self, step: Step, node: NodeState) -> None:
-        """Wait until the node's agent has applied the change. Raises CommandError if the agent reports a failure."""
+        """Wait until the node's agent has applied the change. Raises ChangeError if the agent reports a failure."""
+        is_repeat = step.no_effect is not None
         while True:
-            with suppress(NodeRequestError):  # A restarted agent resumes the change.
+            try:
                 report = (await self._reports())[node.node_id]
-                if report.failure is not None and report.tried_s == self.lock.state.changed_s:
-                    raise CommandError(f"{node}: {report.failure}")
-                if not report.settings.is_due and report.settings.mode(runs=report.runs) is step.mode:
-                    return
+            except NodeRequestError:  # A restarted agent resumes the change.
+                await trio.sleep(POLL_INTERVAL_S)
+                continue
+            has_tried = report.tried_s == self.lock.state.changed_s
+            if is_repeat and not report.revision:
+                raise ChangeError(f"{step.no_effect}. Its agent is too old to repeat this: restart the node by hand")
+            if has_tried and report.failure is not None:
+                raise (NodeRequestError if report.failure == STALE_REQUEST else ChangeError)(
+                    f"{node}: {report.failure}"
+                )
+            is_stopped = has_tried and node.kind is Kind.CONTROLLER and step.mode is Mode.ZOOKEEPER
+            is_changed = not report.settings.is_due and report.settings.mode(runs=report.runs) is step.mode
+            if is_stopped or (is_changed and (has_tried or not is_repeat)):
+                return
             await trio.sleep(POLL_INTERVAL_S)
 
     async def clean_up(self) -> None:
@@ -135,7 +162,7 @@ async def run_agent(cluster: AgentsCluster, own: ManagedNode, reporter: Reporter
     cluster.own = own
     async with cluster.opened(), background_tasks() as nursery:
         port = await cluster.connected()
-        nursery.start_soon(Agent(own, cluster.plan.zookeeper).serve, port)
+        nursery.start_soon(Agent(own, cluster.plan.zookeeper, reporter).serve, port)
         while True:
             try:
                 await _follow_goal(cluster, port, reporter)
@@ -151,22 +178,23 @@ async def _follow_goal(cluster: AgentsCluster, port: ZooKeeperPort, reporter: Re
         return
     result = None
     async with background_tasks() as nursery:
-        nursery.start_soon(_cancel_when_changed, port, state.goal, nursery.cancel_scope)
+        nursery.start_soon(_cancel_when_changed, port, state, nursery.cancel_scope)
         # The operator approved the changes when setting the goal.
         runner = Runner(cluster, GOALS[state.goal], reporter=reporter, approver=approve_all, timeout_s=math.inf)
         try:
             result = await runner.run()
-        except (CommandError, SettingsError) as error:
+        except (ChangeError, SettingsError) as error:
             reporter(f"{error}; retrying in {RETRY_S:g} s")
             await trio.sleep(RETRY_S)
     if result is not None:  # A refused rollback ends the goal too.
         await update_state(port, reached=state.goal)
 
 
-async def _cancel_when_changed(port: ZooKeeperPort, goal: str, scope: trio.CancelScope) -> None:
+async def _cancel_when_changed(port: ZooKeeperPort, followed: SharedState, scope: trio.CancelScope) -> None:
+    """Cancel when the goal is reached or replaced, or when an operator has run the command again."""
     while not scope.cancel_called:
         await trio.sleep(POLL_INTERVAL_S)
         with suppress(ZooKeeperError):
             state = await read_state(port)
-            if state.goal != goal or state.reached == goal:
+            if (state.goal, state.request) != (followed.goal, followed.request) or state.reached == state.goal:
                 scope.cancel()

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 import time
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
@@ -13,18 +12,15 @@ from typing import Final, NamedTuple, Self, TypeAlias
 import msgspec
 import trio
 
-from pykraft.client.quorum import NodeRequestError, call_election
-from pykraft.client.zk_reader import read_topics, topic_names
+from pykraft.client.quorum import NodeRequestError, RejectedError, call_election
 from pykraft.config.kafka_config import KafkaConfig
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import NO_LEADER, ZkMigrationState
-from pykraft.migration.operations import ZkOperation, ZkOperationType
-from pykraft.migration.passwords import password_encoder
-from pykraft.migration.preconditions import has_metadata
-from pykraft.migration.zk_contents import PlainPasswords
+from pykraft.image.model import ZkMigrationState
 from pykraft.ops import zk_survey as survey
-from pykraft.ops.orchestrator.lock import MigrationLock, fail_when_disconnected, read_state
-from pykraft.ops.orchestrator.managed_node import CommandError, Execute, ManagedNode, in_shell
+from pykraft.ops.findings import Acceptances, Severity
+from pykraft.ops.orchestrator import checks, leaderships, partitions, placeholders
+from pykraft.ops.orchestrator.last_change import begun_change, with_last_change
+from pykraft.ops.orchestrator.lock import MigrationLock, read_state
+from pykraft.ops.orchestrator.managed_node import CommandError, Execute, ManagedNode
 from pykraft.ops.orchestrator.node_properties import (
     Kind,
     Mode,
@@ -33,27 +29,27 @@ from pykraft.ops.orchestrator.node_properties import (
     controller_addresses,
     differences,
     for_brokers,
+    mode_of,
     parse,
 )
 from pykraft.ops.orchestrator.plan import Plan
-from pykraft.ops.orchestrator.steps import Action, ClusterState, NodeState, Phase, Step, changes_ahead
-from pykraft.ops.preflight import Severity, check_zookeeper
-from pykraft.ops.preflight_properties import IBP, SECRET, check_properties, other_version
+from pykraft.ops.orchestrator.release import Release
+from pykraft.ops.orchestrator.shell import in_shell
+from pykraft.ops.orchestrator.state import ClusterState, NodeState, is_seen
+from pykraft.ops.orchestrator.steps import Action, Phase, Step, changes_left
+from pykraft.ops.preflight import check_zookeeper
+from pykraft.ops.preflight_properties import check_properties
+from pykraft.ops.status import StatusFacts
 from pykraft.ops.status_facts import BROKER_TIMEOUT_S, CONTROLLER_TIMEOUT_S, LeadersLog, status_facts
 from pykraft.ops.tasks import background_tasks
 from pykraft.security.client import ClientSecurity
 from pykraft.security.zookeeper import ZooKeeperSecurity
-from pykraft.zookeeper import paths, znodes
 from pykraft.zookeeper.errors import ZooKeeperError
-from pykraft.zookeeper.ops import get_data, require_applied
-from pykraft.zookeeper.port import Delete, Op, SetData, ZooKeeperPort
+from pykraft.zookeeper.port import ZooKeeperPort
 
 CONCURRENT_CHECKS_MAX: Final = 10
 DAY_S: Final = 86_400
-MISSING_SETTLE_S: Final = 10.0
-"""How long ZooKeeper and the log are compared again while they differ: a write may be in flight."""
-
-_log = logging.getLogger(__name__)
+NOTIFY_TIMEOUT_S: Final = 60.0
 
 Connect: TypeAlias = Callable[[], AbstractAsyncContextManager[ZooKeeperPort]]
 """Opens a connection to ZooKeeper."""
@@ -68,9 +64,13 @@ class NodeChange(NamedTuple):
     settings: Sequence[str]
 
     def __str__(self) -> str:
+        return f"{self.phase}: {self.description}"
+
+    @property
+    def description(self) -> str:
         is_stop = self.node.kind is Kind.CONTROLLER and self.mode is Mode.ZOOKEEPER
         action = f"stop {self.node}" if is_stop else f"restart {self.node} in {self.mode.label} mode"
-        return "\n    ".join([f"{self.phase}: {action}", *self.settings])
+        return "\n    ".join([action, *self.settings])
 
 
 class PlannedCluster:
@@ -99,13 +99,50 @@ class PlannedCluster:
         self._connect = connect or partial(survey.zookeeper, plan.zookeeper, self._zookeeper_security)
         self._log: LeadersLog | None = None
         self._port: ZooKeeperPort | None = None
-        self.lock = MigrationLock()
+        self.lock, self.acceptances = MigrationLock(), Acceptances(plan.accept)
+        self._release = Release()
+        self._partitions: list[partitions.Partition] = []
+        self._warnings: list[str] = []
+        self.state: ClusterState | None = None
+        """The result of the last complete poll."""
+        self.changed: int | None = None
+        """The node whose change has begun since that poll."""
 
     def check_files(self) -> None:
         """Raise PlanError or SettingsError unless every server.properties is readable and the quorum is configured."""
         self._settings = {node_id: node.settings() for node_id, node in self.nodes.items()}
         controller_addresses(self._controller)
         for_brokers(self._controller)
+
+    async def fetch_files(self) -> None:
+        """Create or update the copies of the nodes' files, if the plan has `fetch`. Raises CommandError, PlanError."""
+        for node in self.nodes.values():
+            if node.can_fetch and not node.file.path.exists():
+                node.file.adopt(await node.fetch())
+            else:
+                try:
+                    await self._fetch(node)
+                except CommandError as error:  # The node may be down, and waiting for this run to start it.
+                    self._warnings.append(f"the copy of the file of {node} may be out of date: {error.summary}")
+
+    async def _fetch(self, node: ManagedNode) -> bool:
+        """Fetch a node's file as the basis of its next change, and return whether the copy was replaced."""
+        if not node.can_fetch:
+            return False
+        settings = node.settings()
+        if node.kind is Kind.CONTROLLER and settings.before is None:  # Its host may have a package's sample file.
+            return False
+        if (text := await node.fetch()) == settings.text:
+            return False
+        if settings.is_due or mode_of(parse(text)) is not mode_of(parse(settings.text)):
+            # The last file has not arrived or was put back. The copy keeps its mode, and the next file has the edits.
+            before = settings.text if settings.before is None else settings.before
+            self._settings[node.node_id] = msgspec.structs.replace(settings, text=text, before=before)
+            return False
+        node.file.adopt(text)
+        head = f"{node} has another file than its copy had, and the node's file is used"
+        self._warnings.append("\n    ".join([head, *differences(settings.text, text)]))
+        return True
 
     @asynccontextmanager
     async def opened(self) -> AsyncIterator[Self]:
@@ -131,17 +168,30 @@ class PlannedCluster:
             NodeState(node_id, settings.kind, settings.mode(runs=runs[node_id]), settings.is_due, runs[node_id])
             for node_id, settings in self._settings.items()
         ]
-        if all(node.mode is Mode.KRAFT and not node.is_due for node in nodes):  # ZooKeeper may be gone already.
-            return await self._poll_cluster(nodes, None, forward=forward)
-        port = await self.connected()
-        if acquire_lock:
-            other = await self.lock.acquire(port)
-            if other is not None:
-                return ClusterState(nodes=nodes, lock_owner=other)
+        if any(node.mode is not Mode.KRAFT or node.is_due for node in nodes):
+            state = await self._poll_with_zookeeper(nodes, forward=forward, acquire_lock=acquire_lock)
         else:
+            state = await self._poll_cluster(nodes, None, forward=forward)
+            if not all(is_seen(state, node) for node in state.controllers):
+                with suppress(ZooKeeperError):  # ZooKeeper knows the last change, but may be gone already.
+                    state = await self._poll_with_zookeeper(nodes, forward=forward, acquire_lock=acquire_lock)
+        if state.lock_owner is None:
+            self.state, self.changed = state, None
+        return state
+
+    async def _poll_with_zookeeper(
+        self, nodes: Sequence[NodeState], *, forward: bool, acquire_lock: bool
+    ) -> ClusterState:
+        port = await self.connected()
+        if not acquire_lock:
             self.lock.state = await read_state(port)
-        nodes = [self._with_change(node) for node in nodes]
-        return await self._poll_cluster(nodes, port, forward=forward)
+        elif (other := await self.lock.acquire(port)) is not None:
+            return ClusterState(nodes=nodes, lock_owner=other)
+        state = await self._poll_cluster([self._with_change(node) for node in nodes], port, forward=forward)
+        state, last = await with_last_change(port, state, self.lock.state.last, self._partitions)
+        if acquire_lock and last is not None and last != self.lock.state.last:
+            await self.lock.record_seen(port, last)
+        return state
 
     async def connected(self) -> ZooKeeperPort:
         """Return the connection to ZooKeeper. Raises ZooKeeperError if the first connection fails."""
@@ -152,49 +202,57 @@ class PlannedCluster:
     def _with_change(self, node: NodeState) -> NodeState:
         """Mark the node as due if ZooKeeper records an unfinished change that the node's file does not show."""
         change = self.lock.state
-        if change.node_id != node.node_id or node.is_due or node.mode is change.mode:
-            return node
-        return msgspec.structs.replace(node, mode=change.mode, is_due=True)
+        if change.node_id == node.node_id and not node.is_due and node.mode is not change.mode:
+            return msgspec.structs.replace(node, mode=change.mode, is_due=True)
+        last = change.last
+        if last is not None and not last.is_seen and last.node_id == node.node_id and last.is_stop(node.kind):
+            return msgspec.structs.replace(node, mode=Mode.ZOOKEEPER)  # A controller's file cannot show this mode.
+        return node
 
     async def _poll_cluster(
         self, nodes: Sequence[NodeState], port: ZooKeeperPort | None, *, forward: bool
     ) -> ClusterState:
-        status, no_leader, zookeeper = None, "", None
+        status, problem, zookeeper = None, None, None
         self._log = self._log or LeadersLog(controller_addresses(self._controller), self._security)
         try:
-            expected = frozenset(self.plan.brokers.hosts)
-            status = await status_facts(self._log, port, expected=expected)
+            status = await status_facts(self._log, port, expected=frozenset(self.plan.brokers.hosts))
             zookeeper = status.zookeeper
         except NodeRequestError as error:
-            no_leader = str(error)
+            problem = error
             if port is not None:
                 zookeeper = await survey.zookeeper_facts(port, before_copy=True, ask_timeout_s=BROKER_TIMEOUT_S)
-        state = None if status is None else status.image.zk_migration_state
-        if status is not None and state is not ZkMigrationState.PRE_MIGRATION:
-            under_replicated = _under_replicated(status.image)
-        else:
-            under_replicated = {} if port is None else await _under_replicated_in_zookeeper(port)
-        missing, blockers = 0, list[str]()
+        self._partitions = await self._read_partitions(port, status)
+        missing, blockers, warnings = 0, list[str](), list[str]()
         # Both read all of ZooKeeper: skip them during a rolling restart of the brokers.
         modes = {node.mode for node in nodes if node.kind is Kind.BROKER}
+        is_dual_write = status is not None and status.image.zk_migration_state is ZkMigrationState.MIGRATION
         if forward and port is not None and modes == {Mode.ZOOKEEPER}:
-            blockers = await self._blockers(port, None if status is None else status.image)
-        elif forward and port is not None and len(modes) == 1 and state is ZkMigrationState.MIGRATION:
-            missing = await self._missing(port, self._log)
+            blockers, warnings = await self._preflight(port, status)
+        elif forward and port is not None and len(modes) == 1 and is_dual_write:
+            missing, warnings = await checks.missing_writes(port, self._log, self._controller)
+        end_s = self.lock.state.changed_s + self.plan.reversible_days * DAY_S
+        left_s = max(0.0, end_s - time.time())
         return ClusterState(
             nodes=nodes,
             status=status,
-            no_leader=no_leader,
+            no_leader="" if problem is None else str(problem),
+            is_rejected=isinstance(problem, RejectedError),
             zookeeper=zookeeper,
-            under_replicated=under_replicated,
+            under_replicated=partitions.under_replicated(self._partitions),
+            without_spare=partitions.without_spare_replica(self._partitions, self.acceptances),
             missing=missing,
             blockers=blockers,
-            reversible_until=self._reversible_until(),
+            warnings=[*self._warnings, *warnings],
+            reversible_until=time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(end_s)) if left_s else None,
+            reversible_s=left_s,
         )
 
-    def _reversible_until(self) -> str | None:
-        end_s = self.lock.state.changed_s + self.plan.reversible_days * DAY_S
-        return time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(end_s)) if end_s > time.time() else None
+    async def _read_partitions(
+        self, port: ZooKeeperPort | None, status: StatusFacts | None
+    ) -> list[partitions.Partition]:
+        if status is not None and status.image.zk_migration_state is not ZkMigrationState.PRE_MIGRATION:
+            return partitions.partitions_in_log(status.image, self._brokers)
+        return [] if port is None else await partitions.partitions_in_zookeeper(port, self._brokers)
 
     async def _poll_nodes(self) -> dict[int, bool]:
         """Refresh the settings of all nodes, and return whether each node runs."""
@@ -216,40 +274,24 @@ class PlannedCluster:
         """The settings of a controller: how to reach the quorum, and the secret that it shares with the brokers."""
         return parse(self._settings[min(self.plan.controllers.hosts)].text)
 
-    async def _missing(self, port: ZooKeeperPort, log: LeadersLog) -> int:
-        async def read(compare: survey.Compare) -> list[ZkOperation]:
-            return compare((await log.read())[1])
+    @property
+    def _brokers(self) -> dict[int, KafkaConfig]:
+        return {node_id: parse(self._settings[node_id].text) for node_id in self.plan.brokers.hosts}
 
-        controller = self._controller
-        passwords = password_encoder(controller.known.get(SECRET, "")) or PlainPasswords()
-        missing = await survey.missing_operations(port, read, passwords, MISSING_SETTLE_S)
-        if SECRET in controller.unknown:
-            others = [each for each in missing if each.type is not ZkOperationType.UPDATE_BROKER_CONFIG]
-            if others != missing:
-                _log.warning("%s comes from a config provider: broker configs are not compared with ZooKeeper", SECRET)
-            missing = others
-        return len(missing)
-
-    async def _blockers(self, port: ZooKeeperPort, image: MetadataImage | None) -> list[str]:
-        """Return the preflight blockers for the settings that the nodes will have in migration mode, and any mismatch
-        between the brokers and the metadata.version of the controllers. `image` is None until there is a leader."""
-        findings, facts = check_zookeeper(await survey.survey(port, self._zookeeper_security))
+    async def _preflight(self, port: ZooKeeperPort, status: StatusFacts | None) -> tuple[list[str], list[str]]:
+        """Return the blockers and the warnings for the settings that the nodes will have."""
+        findings, facts = check_zookeeper(await survey.survey(port, self._zookeeper_security), self._copying_controller)
         texts = {str(node.file.path): self._text_for(node_id, Mode.MIGRATION) for node_id, node in self.nodes.items()}
         findings += check_properties({path: parse(text) for path, text in texts.items()}, facts, self.plan.zookeeper)
-        reasons = [
-            f"{found.subject} {found.problem}: {found.remedy}" for found in findings
-            if found.severity is Severity.BLOCKER
-        ]  # fmt: skip
-        if image is not None and has_metadata(image):
-            brokers = (parse(self._settings[node_id].text) for node_id in self.plan.brokers.hosts)
-            version = image.metadata_version
-            if other := other_version(brokers, version):
-                reasons.append(
-                    f"the controllers have metadata.version {version.text}, and brokers with {IBP}={other} cannot"
-                    " register with them: run `pykraft migration rollback`, then format the controllers with the"
-                    " brokers' version"
-                )
-        return reasons
+        findings = self.acceptances.apply(findings)
+        blockers = [str(each) for each in findings if each.severity is Severity.BLOCKER]
+        blockers += checks.version_mismatch(None if status is None else status.image, self._brokers.values())
+        return blockers, [str(each) for each in findings if each.severity is not Severity.BLOCKER]
+
+    @property
+    def _copying_controller(self) -> KafkaConfig | None:
+        """The settings with which a controller will copy ZooKeeper, if this process knows their secrets."""
+        return parse(self._text_for(min(self.plan.controllers.hosts), Mode.MIGRATION))
 
     # -- executing steps -------------------------------------------------------------------------------------------
 
@@ -257,7 +299,7 @@ class PlannedCluster:
         """Return every node change up to the end of `phases`. Raises SettingsError."""
         texts = {node_id: settings.text for node_id, settings in self._settings.items()}
         changes = []
-        for phase, node in changes_ahead(state.nodes, phases, state.leaders):
+        for phase, node in changes_left(state, phases):
             text = self._text_for(node.node_id, phase.mode)
             changes.append(NodeChange(phase.name, node, phase.mode, differences(texts[node.node_id], text)))
             texts[node.node_id] = text
@@ -273,36 +315,98 @@ class PlannedCluster:
         except SettingsError as error:
             raise SettingsError(f"{self.nodes[node_id].file.path}: {error}") from error
 
-    async def execute(self, step: Step) -> None:
-        """Execute a CHANGE, RELEASE or ELECT step.
+    async def prepare(self, step: Step) -> bool:
+        """Fetch the file of a node that is about to be restarted. Return False if the step has to be decided again,
+        because the file has changed. Raises CommandError, PlanError."""
+        if step.action is not Action.CHANGE or step.node is None:
+            return True
+        if step.node.kind is Kind.CONTROLLER and step.mode is Mode.ZOOKEEPER:
+            return True
+        try:
+            return not await self._fetch(self.nodes[step.node.node_id])
+        except CommandError as error:
+            if step.node.runs:
+                raise
+            self._warnings.append(f"{step.node} is down and is started with the copy of its file: {error.summary}")
+            return True
 
-        Raises NodeRequestError, CommandError, SettingsError, ZooKeeperError.
+    async def execute(self, step: Step) -> None:
+        """Execute a step that was decided from the last poll.
+
+        Raises ChangeError, CommandError, NodeRequestError, SettingsError, ZooKeeperError.
         """
         port = await self.connected()
         if step.action is Action.ELECT:
             addresses, cluster_id = controller_addresses(self._controller), await survey.read_cluster_id(port)
             await call_election(addresses, cluster_id, CONTROLLER_TIMEOUT_S, self._security)
-            return
-        if step.action is Action.RELEASE:
-            await release(port)
-            return
-        assert step.node is not None
-        controller = for_brokers(self._controller)
-        await self.lock.begin_change(port, step.node.node_id, step.mode, controller, is_new=step.is_new)
+        elif step.action is Action.RELEASE:
+            last = self.lock.state.last
+            self._warnings += await self._release.release(port, is_prepared=last is not None and last.raised_versions)
+        elif step.action is Action.RESTORE_LEADERS:
+            await self._restore_leaders(port)
+        else:
+            await self._execute_change(port, step)
+
+    async def _execute_change(self, port: ZooKeeperPort, step: Step) -> None:
+        node, state, log = step.node, self.state, self._log
+        assert node is not None and state is not None and log is not None  # noqa: PT018
+        last = await begun_change(port, step, self.lock.state.last, self._partitions)
+        follows_log = last.is_stop(node.kind) and state.is_claimed and state.status is not None
+        if follows_log and await self._release.prepare(port, log):
+            last = msgspec.structs.replace(last, raised_versions=True)
+        await self.lock.begin_change(
+            port, node.node_id, step.mode, for_brokers(self._controller), is_new=step.is_new,
+            is_repeat=step.no_effect is not None, last=last,
+        )  # fmt: skip
+        self.changed = node.node_id
         async with background_tasks() as nursery:
-            nursery.start_soon(fail_when_disconnected, port)
-            await self._change(step, step.node)
+            if follows_log:
+                nursery.start_soon(self._release.follow, log)
+            await self._change(step, node)
         await self.lock.end_change(port)
 
     async def _change(self, step: Step, node: NodeState) -> None:
         is_new = step.is_new and not self._settings[node.node_id].is_due
         await self.nodes[node.node_id].change(self._text_for(node.node_id, step.mode), step.mode, is_new=is_new)
 
+    async def _restore_leaders(self, port: ZooKeeperPort) -> None:
+        last, state, log = self.lock.state.last, self.state, self._log
+        assert last is not None and state is not None and log is not None  # noqa: PT018
+        holder = None if state.zookeeper is None else state.zookeeper.controller
+        if holder is not None and not holder.is_kraft:
+            read = partial(partitions.partitions_in_zookeeper, port, self._brokers)
+            problem = await leaderships.restore_in_zookeeper(port, read, last)
+        else:
+            addresses = controller_addresses(self._controller)
+            problem = await leaderships.restore_in_kraft(addresses, self._security, log, last)
+        if problem is not None:
+            self._warnings.append(
+                f"broker {last.node_id} has not got back all its preferred leaderships ({problem}): elect them with"
+                " `kafka-leader-election --election-type preferred --all-topic-partitions`"
+            )
+        await self.lock.record_seen(port, last.completed())
+
     async def notify(self, message: str) -> None:
         """Run the plan's `notify` command, if it has one. Raises CommandError."""
-        command = self.plan.notice(message)
-        if command is not None and (code := await in_shell(self._directory, command)):
-            raise CommandError(f"`{command}` exited with code {code}")
+        if self.plan.notify is None:
+            return
+        command = placeholders.with_message_variables(self.plan.notify)
+        variables = placeholders.message_variables(message) if command != self.plan.notify else {}
+        outcome = f"timed out after {NOTIFY_TIMEOUT_S:g} s"
+        with trio.move_on_after(NOTIFY_TIMEOUT_S):
+            if (code := await in_shell(self._directory, command, stdin=f"{message}\n", variables=variables)) == 0:
+                return
+            outcome = f"exited with code {code}"
+        raise CommandError("notify", self.plan.notify, outcome)
+
+    def may_be_down(self) -> list[str]:
+        """Return the nodes that should run and were not seen running at the end."""
+        nodes = () if self.state is None else self.state.nodes
+        ids = {node.node_id for node in nodes if node.is_due or node.is_starting or not node.runs}
+        ids -= {node.node_id for node in nodes if node.kind is Kind.CONTROLLER and node.mode is Mode.ZOOKEEPER}
+        ids |= {node_id for node_id, settings in self._settings.items() if settings.is_due and not nodes}
+        ids |= {node_id for node_id, node in self.nodes.items() if node.changing is not None}
+        return [str(node) for node_id, node in self.nodes.items() if node_id in ids or node_id == self.changed]
 
     async def clean_up(self) -> None:
         """Delete the orchestrator's znodes after a rollback."""
@@ -315,52 +419,3 @@ def zookeeper_security(plan: Plan, directory: Path) -> ZooKeeperSecurity:
     """Return the TLS and SASL settings for the plan's ZooKeeper. Raises PykraftError."""
     path = plan.zk_tls_config_file
     return ZooKeeperSecurity.of({} if path is None else KafkaConfig.read(directory / path))
-
-
-async def release(port: ZooKeeperPort) -> None:
-    """Delete the claim of stopped KRaft controllers, so that a ZooKeeper-mode broker becomes the controller.
-
-    A ZooKeeper-mode controller elects no leader for a partition whose state has a later controller epoch than its own,
-    and KRaft controllers write their own epochs there (KAFKA-20488), so /controller_epoch gets the higher of the two.
-    /migration is deleted too, or the next migration would skip the copy (KAFKA-17146). Raises ZooKeeperError,
-    ZnodeError.
-    """
-    ops: list[Op] = []
-    if (found := await get_data(port, paths.MIGRATION)) is not None:
-        ops.append(Delete(paths.MIGRATION, found.stat.version))
-    held = await get_data(port, paths.CONTROLLER)
-    if held is not None and (holder := znodes.decode_controller(held.data)).is_kraft:
-        counted = await get_data(port, paths.CONTROLLER_EPOCH)
-        assert counted is not None  # a claim writes both
-        epoch = max(znodes.decode_controller_epoch(counted.data), holder.kraft_controller_epoch or 0)
-        ops.append(SetData(paths.CONTROLLER_EPOCH, znodes.encode_controller_epoch(epoch), counted.stat.version))
-        ops.append(Delete(paths.CONTROLLER, held.stat.version))
-    require_applied("releasing", ops, await port.multi(ops))
-
-
-def _under_replicated(image: MetadataImage) -> dict[str, set[int]]:
-    return {
-        f"{topic.name}-{number}": missing
-        for topic in image.topics_by_name.values()
-        for number, partition in topic.partitions.items()
-        if (missing := _missing_replicas(partition.leader, partition.replicas, partition.isr))
-    }
-
-
-async def _under_replicated_in_zookeeper(port: ZooKeeperPort) -> dict[str, set[int]]:
-    names, deleted = await topic_names(port)
-    found = {}
-    async for topics in read_topics(port, sorted(set(names) - set(deleted)), PlainPasswords(), strict=False):
-        for name, topic in topics.items():
-            for number, replicas in ({} if topic.assignment is None else topic.assignment.partitions).items():
-                state = topic.partitions.get(number)
-                leader, isr = (NO_LEADER, []) if state is None else (state.leader, state.isr)
-                if missing := _missing_replicas(leader, replicas, isr):
-                    found[f"{name}-{number}"] = missing
-    return found
-
-
-def _missing_replicas(leader: int, replicas: Sequence[int], isr: Sequence[int]) -> set[int]:
-    """Return the replicas outside the ISR, plus NO_LEADER if the partition is offline."""
-    missing = set(replicas).difference(isr)
-    return {*missing, NO_LEADER} if leader < 0 else missing

@@ -14,10 +14,9 @@ from collections.abc import Mapping
 from typing import Final
 
 import msgspec
-import trio
 
 from pykraft.ops.orchestrator.node_properties import Mode
-from pykraft.ops.orchestrator.znodes import LOCK, REPORTS, ROOT, LockOwner, SharedState, decode, encode
+from pykraft.ops.orchestrator.znodes import LOCK, REPORTS, ROOT, LastChange, LockOwner, SharedState, decode, encode
 from pykraft.zookeeper.errors import RequestFailedError, ZkCode, ZooKeeperError
 from pykraft.zookeeper.ops import ensure_paths, get_data, require_applied, set_data
 from pykraft.zookeeper.port import (
@@ -33,8 +32,6 @@ from pykraft.zookeeper.port import (
 )
 
 UPDATE_ATTEMPTS_MAX: Final = 10
-DISCONNECTED_S_MAX: Final = 4.0
-"""How long a change continues without a connection. A silent connection is noticed with a third of the session left."""
 
 
 async def _read_root(port: ZooKeeperPort) -> tuple[SharedState, int]:
@@ -51,7 +48,7 @@ async def read_state(port: ZooKeeperPort) -> SharedState:
 
 
 async def update_state(port: ZooKeeperPort, **changes: str) -> None:
-    """Give the agents a new `goal`, or record the goal as `reached`. Raises as `read_state` does."""
+    """Give the agents a new `goal` and `request`, or record the goal as `reached`. Raises as `read_state` does."""
     await read_state(port)  # Rejects a newer format before anything is created.
     await ensure_paths(port, [REPORTS])
     for _attempt in range(UPDATE_ATTEMPTS_MAX):
@@ -94,14 +91,32 @@ class MigrationLock:
         return None
 
     async def begin_change(
-        self, port: ZooKeeperPort, node_id: int, mode: Mode, controller: Mapping[str, str], *, is_new: bool
+        self,
+        port: ZooKeeperPort,
+        node_id: int,
+        mode: Mode,
+        controller: Mapping[str, str],
+        *,
+        is_new: bool,
+        is_repeat: bool = False,
+        last: LastChange | None = None,
     ) -> None:
         """Record which node is being changed, and how. Fails if another process has acquired the lock since."""
-        await self._write(port, SharedState(node_id, mode, is_new, controller, time.time(), self.state.goal))
+        goal, request = self.state.goal, self.state.request
+        await self._write(
+            port, SharedState(node_id, mode, is_new, controller, time.time(), goal, "", request, is_repeat, last)
+        )
 
     async def end_change(self, port: ZooKeeperPort) -> None:
-        """Record that the change is complete."""
-        await self._write(port, SharedState(changed_s=time.time(), goal=self.state.goal))
+        """Record that the commands of the change have ended."""
+        state = self.state
+        await self._write(
+            port, SharedState(changed_s=time.time(), goal=state.goal, request=state.request, last=state.last)
+        )
+
+    async def record_seen(self, port: ZooKeeperPort, last: LastChange) -> None:
+        """Record what has become of the last change since its node was seen in the new mode."""
+        await self._write(port, msgspec.structs.replace(self.state, node_id=None, is_repeat=False, last=last))
 
     async def _write(self, port: ZooKeeperPort, state: SharedState) -> None:
         try:
@@ -116,15 +131,3 @@ class MigrationLock:
         """Delete the lock and the shared state, after a rollback."""
         ops: list[Op] = [Check(ROOT, self._version), Delete(LOCK, ANY_VERSION), Delete(ROOT, ANY_VERSION)]
         require_applied("deleting", ops, await port.multi(ops))
-
-
-async def fail_when_disconnected(port: ZooKeeperPort) -> None:
-    """Raise ZooKeeperError once ZooKeeper has been unreachable for DISCONNECTED_S_MAX."""
-    while True:
-        if port.session.connected:
-            await port.session.wait_change(port.session.status)
-            continue
-        with trio.move_on_after(DISCONNECTED_S_MAX) as scope:
-            await port.session.wait_connected()
-        if scope.cancelled_caught:
-            raise ZooKeeperError("the change was interrupted: ZooKeeper is unreachable, so the lock may have been lost")

@@ -2,15 +2,23 @@
 
 from __future__ import annotations
 
+import math
+import secrets
+from collections.abc import Sequence
 from pathlib import Path
+from typing import Final
 
 import trio
 
+from pykraft.client.quorum import NodeRequestError
 from pykraft.ops.orchestrator.agents import POLL_INTERVAL_S, AgentsCluster
 from pykraft.ops.orchestrator.cluster import PlannedCluster
 from pykraft.ops.orchestrator.lock import read_state, update_state
+from pykraft.ops.orchestrator.node_properties import SettingsError
 from pykraft.ops.orchestrator.plan import read_plan
+from pykraft.ops.orchestrator.progress import Progress
 from pykraft.ops.orchestrator.runner import (
+    NORMAL_RESTART_S,
     TIMEOUT_S,
     ApprovalRequest,
     ApprovalScope,
@@ -21,17 +29,37 @@ from pykraft.ops.orchestrator.runner import (
     RunResult,
     dry_run,
 )
-from pykraft.ops.orchestrator.steps import FINALIZED, GOALS, ROLLBACK_GOAL, Action, next_step
+from pykraft.ops.orchestrator.steps import (
+    FINALIZED,
+    GOALS,
+    ROLLBACK,
+    ROLLBACK_GOAL,
+    Action,
+    Phase,
+    Step,
+    awaited,
+    changes_left,
+    next_step,
+    warnings,
+)
+from pykraft.ops.tasks import background_tasks
+from pykraft.zookeeper.errors import ZooKeeperError
+
+LOOK_INTERVAL_S: Final = 15.0
+"""How often the command that waits for the agents reads the cluster itself, to say what they wait for."""
 
 
 def load_cluster(path: Path) -> PlannedCluster:
-    """Load the cluster of a plan file. Raises FormatVersionError, OSError, PlanError, SecurityError, SettingsError."""
+    """Load the cluster of a plan file. Raises FormatVersionError, PlanError, SecurityError, UserFileError."""
     plan = read_plan(path)
-    if plan.agents:
-        return AgentsCluster(plan, path.parent)
-    cluster = PlannedCluster(plan, path.parent)
-    cluster.check_files()
-    return cluster
+    return (AgentsCluster if plan.agents else PlannedCluster)(plan, path.parent)
+
+
+async def load_files(cluster: PlannedCluster) -> None:
+    """Fetch and check the nodes' files, unless agents have them. Raises CommandError, PlanError, SettingsError."""
+    if not cluster.plan.agents:
+        await cluster.fetch_files()
+        cluster.check_files()
 
 
 async def migrate(
@@ -55,26 +83,57 @@ async def migrate(
         reporter(text := str(await dry_run(cluster, phases)))
         if not await approver(ApprovalRequest(text, goal == FINALIZED)):
             return RunResult(Outcome.NOT_APPROVED)
-    return RunResult(await _delegate(cluster, goal, reporter, timeout_s))
+    async with background_tasks() as nursery:
+        nursery.start_soon((progress := Progress(reporter)).tick)
+        outcome = await _delegate(cluster, goal, progress, timeout_s)
+    return RunResult(outcome)
 
 
-async def _delegate(cluster: AgentsCluster, goal: str, reporter: Reporter, timeout_s: float) -> Outcome:
+async def _delegate(cluster: AgentsCluster, goal: str, progress: Progress, timeout_s: float) -> Outcome:
     """Give the agents a goal and wait until they have reached it."""
-    port = await cluster.connected()
-    await update_state(port, goal=goal, reached="")
-    seen, since_s = None, trio.current_time()
+    port, phases = await cluster.connected(), GOALS[goal]
+    await update_state(port, goal=goal, reached="", request=secrets.token_hex(8))
+    progress.phase, changed_s, since_s, looked_s = phases[0].name, None, trio.current_time(), -math.inf
     while trio.current_time() - since_s < timeout_s:
         state = await read_state(port)
         if state.reached == goal:
-            step = next_step(await cluster.poll(forward=goal != ROLLBACK_GOAL, acquire_lock=False), GOALS[goal])
+            step = next_step(await cluster.poll(forward=goal != ROLLBACK_GOAL, acquire_lock=False), phases)
             if step.action is Action.REFUSE:  # The agents record a refused rollback as reached.
-                reporter("\n".join(step.reasons))
+                progress.report("; ".join(step.reasons))
                 return Outcome.REFUSED
             return Outcome.REACHED
-        if state != seen:
-            seen, since_s = state, trio.current_time()
+        is_news = state.changed_s != changed_s
+        if is_news:
+            changed_s, since_s = state.changed_s, trio.current_time()
+            progress.begin()
+        if is_news or trio.current_time() - looked_s >= LOOK_INTERVAL_S:
+            step, looked_s = await _look(cluster, phases, progress), trio.current_time()
+            if step.wait_s > timeout_s:
+                progress.report(f"{step.reasons[0]}: the agents finalize after that, unless you set another goal")
+                return Outcome.TIMED_OUT
             if state.node_id is not None:
-                reporter(f"node {state.node_id} is changing to {state.mode.label} mode")
+                progress.wait([f"the agent of node {state.node_id} is changing it to {state.mode.label} mode"])
+            else:
+                progress.wait(_reasons(step, is_late=looked_s - since_s >= NORMAL_RESTART_S))
         await trio.sleep(POLL_INTERVAL_S)
-    reporter(f"the agents made no progress for {timeout_s:g} s: check their output. They keep trying")
+    progress.report(f"the agents made no progress for {timeout_s:g} s: check their output. They keep trying")
     return Outcome.TIMED_OUT
+
+
+async def _look(cluster: AgentsCluster, phases: Sequence[Phase], progress: Progress) -> Step:
+    """Return the next step as the orchestrating agent sees it, and update the count of steps."""
+    try:
+        state = await cluster.poll(forward=phases is not ROLLBACK, acquire_lock=False)
+    except (NodeRequestError, SettingsError, ZooKeeperError) as error:
+        return Step(Action.WAIT, progress.phase, reasons=(str(error),))
+    step, left = next_step(state, phases), len(changes_left(state, phases))
+    progress.warn(warnings(state, phases))
+    progress.total = max(progress.total, left)
+    progress.phase, progress.number = step.phase, progress.total - left + (step.node is not None)
+    return step
+
+
+def _reasons(step: Step, *, is_late: bool) -> Sequence[str]:
+    if step.no_effect is not None and step.node is not None:
+        return [step.no_effect if is_late else awaited(step.node)]
+    return (*step.reasons, *(step.advice if is_late else ())) or ["the agents are about to take the next step"]

@@ -7,6 +7,9 @@ server.properties, so they carry no format version. Any other content needs a ne
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -18,6 +21,8 @@ from pykraft.ops.orchestrator.plan import PlanError
 from pykraft.user_files import UserFileError
 
 DUE: Final = ".restart-due"
+FETCHED: Final = ".fetched"
+"""The suffix of the temporary file that the plan's `fetch` command writes."""
 
 
 class NodeFile:
@@ -37,6 +42,23 @@ class NodeFile:
         if before is None and due is not None:
             before = _read(self.path)
         return NodeProperties(self.kind, text, before, due is not None)
+
+    @contextmanager
+    def fetching(self) -> Iterator[Callable[[], str]]:
+        """Provide an empty private file with the suffix FETCHED, and yield a function that reads it."""
+        path = self.path.with_name(self.path.name + FETCHED)
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.unlink(missing_ok=True)
+        path.touch(0o600)
+        try:
+            yield partial(_read, path)
+        finally:
+            path.unlink(missing_ok=True)
+
+    def adopt(self, text: str) -> None:
+        """Replace the server.properties with the text that was fetched from the node."""
+        self.path.touch(0o600)
+        self.path.write_bytes(text.encode(LATIN_1))
 
     def begin(self, text: str) -> None:
         """Write the new server.properties, after backing up the original."""

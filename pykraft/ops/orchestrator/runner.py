@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import math
+from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Final, NamedTuple, TypeAlias
 
+import msgspec
 import trio
 
 from pykraft.client.quorum import NodeRequestError
@@ -15,7 +17,22 @@ from pykraft.errors import is_expected
 from pykraft.formats import FormatVersionError
 from pykraft.ops.orchestrator.cluster import NodeChange, PlannedCluster
 from pykraft.ops.orchestrator.managed_node import CommandError
-from pykraft.ops.orchestrator.steps import FINALIZED, ROLLBACK, STALLED_S, Action, Phase, Step, next_step
+from pykraft.ops.orchestrator.node_properties import Mode
+from pykraft.ops.orchestrator.progress import Progress, as_warning
+from pykraft.ops.orchestrator.progress import Reporter as Reporter
+from pykraft.ops.orchestrator.steps import (
+    FINALIZED,
+    ROLLBACK,
+    STALLED_S,
+    Action,
+    Phase,
+    Step,
+    awaited,
+    changes_left,
+    next_step,
+    warnings,
+)
+from pykraft.ops.tasks import background_tasks
 from pykraft.zookeeper.errors import ZooKeeperError
 
 POLL_INTERVAL_S: Final = 1.0
@@ -24,6 +41,15 @@ NOTIFY_AFTER_S: Final = 300.0
 """A longer wait triggers the plan's `notify` command: a broker restarts and rejoins the ISRs in less time."""
 REMEDIES_MAX: Final = 3
 """If this many remedies have not helped, the stall has another cause."""
+NORMAL_RESTART_S: Final = 120.0
+"""How long after its command a restart may show no effect, and a wait needs no advice."""
+TRIES_MAX: Final = 2
+"""How often one run makes a restart that has no effect."""
+_TEXTS: Final = {
+    Action.ELECT: "trigger a controller election, as the active controller does not begin the copy",
+    Action.RELEASE: "delete /controller and /migration, so that a broker becomes the controller",
+    Action.RESTORE_LEADERS: "give the restarted broker its preferred leaderships back",
+}
 
 
 class ApprovalScope(StrEnum):
@@ -41,8 +67,6 @@ class ApprovalRequest(NamedTuple):
     is_irreversible: bool
 
 
-Reporter: TypeAlias = Callable[[str], None]
-"""Receives progress messages."""
 Approver: TypeAlias = Callable[[ApprovalRequest], Awaitable[bool]]
 """Returns whether the change may be made."""
 
@@ -82,19 +106,26 @@ class RunResult:
 
 
 class DryRun(NamedTuple):
-    """The changes that a run would make, and the reasons why its next step would wait."""
+    """The changes that a run would make, the reasons why its next step would wait, and the warnings."""
 
     changes: Sequence[NodeChange]
     waiting_for: Sequence[str]
+    warnings: Sequence[str] = ()
 
     def __str__(self) -> str:
-        return "\n".join([*map(str, self.changes), *(f"waiting: {reason}" for reason in self.waiting_for)])
+        waits = (f"waiting: {reason}" for reason in self.waiting_for)
+        return "\n".join([*map(str, self.changes), *map(as_warning, self.warnings), *waits])
 
 
 async def dry_run(cluster: PlannedCluster, phases: Sequence[Phase]) -> DryRun:
-    """Return what a run through `phases` would do. Changes nothing and takes no lock."""
+    """Return what a run through `phases` would do. Changes nothing in the cluster and takes no lock."""
     state = await cluster.poll(forward=phases is not ROLLBACK, acquire_lock=False)
-    return DryRun(cluster.changes(state, phases), next_step(state, phases).reasons)
+    step, found = next_step(state, phases), warnings(state, phases)
+    if step.no_effect is not None:
+        found.append(step.no_effect)
+    if phases is not ROLLBACK and all(node.mode is Mode.ZOOKEEPER for node in state.nodes):  # The preflight has run.
+        found += map(str, cluster.acceptances.unmatched())
+    return DryRun(cluster.changes(state, phases), (*step.reasons, *step.advice), found)
 
 
 class Runner:
@@ -112,44 +143,50 @@ class Runner:
     ) -> None:
         """The `cluster` must be opened. It has `timeout_s` to become ready for each step."""
         self._cluster, self._phases, self._timeout_s = cluster, phases, timeout_s
-        self._reporter, self._approver, self._scope = reporter, approver, scope
+        self._approver, self._scope = approver, scope
         self._approved: set[tuple[str, int | None]] = set()
-        self._reported = self._notified = ""
+        self._progress = Progress(reporter)
+        self._notified = self._asked = ""
+        self._tries: Counter[tuple[int, Mode]] = Counter()
+        self._executed_s = trio.current_time()
         self._stalled_since_s = math.inf
         self._remedies = 0
-        self._phase = phases[0].name
+        self._progress.phase = phases[0].name
         self._totals = {phase.name: PhaseTotals() for phase in phases}
 
     async def run(self) -> RunResult:
-        """Run to the end of the last phase. Raises CommandError, FormatVersionError, SettingsError."""
-        return RunResult(await self._loop(), self._totals)
+        """Run to the end of the last phase. Raises ChangeError, CommandError, FormatVersionError, PlanError,
+        SettingsError."""
+        async with background_tasks() as nursery:
+            nursery.start_soon(self._progress.tick)
+            self._progress.begin("the state of the cluster is being read")
+            outcome = await self._loop()
+        return RunResult(outcome, self._totals)
 
     async def _loop(self) -> Outcome:
-        totals, counted_s = self._totals[self._phase], trio.current_time()
-        progress_s, ready_s = counted_s, None
+        totals, counted_s = self._totals[self._progress.phase], trio.current_time()
+        progress_s, ready_s, is_fetched = counted_s, None, False
         while True:
             begun_s = trio.current_time()
-            step, now_s = self._or_remedy(await self._next(), begun_s), trio.current_time()
+            step, now_s = self._or_remedy(self._or_patience(await self._next()), begun_s), trio.current_time()
             totals = self._totals.get(step.phase, totals)
             totals.seconds += now_s - counted_s
             counted_s = now_s
             pause_s = max(POLL_INTERVAL_S, now_s - begun_s)  # A large cluster is polled at most half of the time.
             if step.action is Action.REFUSE:
-                self._report("\n".join(step.reasons))
+                self._progress.report("; ".join(step.reasons))
                 return Outcome.REFUSED
             if step.action is Action.WAIT:
-                ready_s = None
-                self._report(text := self._describe(step))
-                if now_s - progress_s >= min(NOTIFY_AFTER_S, self._timeout_s):
-                    await self._notify(text)
-                if now_s - progress_s >= self._timeout_s:
-                    self._reporter(f"timed out after {self._timeout_s:g} s: fix the cause, then run again to resume")
+                ready_s, is_fetched = None, False
+                if not await self._wait(step, now_s - progress_s):
                     return Outcome.TIMED_OUT
                 await trio.sleep(pause_s)
                 continue
             ready_s = now_s if ready_s is None else ready_s
-            if not step.is_urgent and now_s - ready_s < self._cluster.plan.settle_s:
-                await trio.sleep(pause_s)  # Registrations and ISRs may still be those from before the last restart.
+            if not step.is_urgent and now_s - ready_s < (settle_s := self._cluster.plan.settle_s):
+                # Registrations and ISRs may still be those from before the last restart.
+                self._progress.wait([f"the cluster is ready and has to stay so for {settle_s:g} s"])
+                await trio.sleep(pause_s)
             elif step.action is Action.DONE:
                 if self._phases is ROLLBACK:
                     await self._cluster.clean_up()
@@ -158,26 +195,61 @@ class Runner:
                 if not await self._get_approval(step):
                     return Outcome.NOT_APPROVED
                 progress_s = trio.current_time()  # The approval may have taken a long time: poll again.
+            elif not is_fetched and not await self._cluster.prepare(step):
+                is_fetched = True  # The node's file has changed: check it in another poll.
             else:
-                self._report(self._describe(step))
                 totals.restarts += step.action is Action.CHANGE
-                self._notified = ""
                 await self._execute(step)
-                progress_s, ready_s = trio.current_time(), None
+                progress_s, ready_s, is_fetched = trio.current_time(), None, False
 
     async def _next(self) -> Step:
         """Return the next step. An expected error, such as an unreachable node, may pass, so it becomes a WAIT."""
+        progress = self._progress
         try:
             state = await self._cluster.poll(forward=self._phases is not ROLLBACK)
             step = next_step(state, self._phases)
+            if state.lock_owner is None:
+                progress.warn(warnings(state, self._phases))
+                left = {(node.node_id, phase.mode) for phase, node in changes_left(state, self._phases)}
+                progress.total = len(self._tries.keys() | left)
             if step.action is Action.CHANGE and not step.is_urgent:
                 self._cluster.changes(state, self._phases)  # Raises now if a later change is impossible.
-            self._phase = step.phase
+            is_restarting = step.action is Action.RESTORE_LEADERS or any(node.is_starting for node in state.nodes)
+            if not (self._tries and is_restarting):  # These belong to the step before.
+                progress.phase = step.phase
             return step
         except Exception as error:
             if not is_expected(error) or isinstance(error, FormatVersionError):
                 raise
-            return Step(Action.WAIT, self._phase, reasons=(str(error),))
+            return Step(Action.WAIT, progress.phase, reasons=(str(error),))
+
+    def _or_patience(self, step: Step) -> Step:
+        """Return the step, or a WAIT if it repeats a change of this run that may only be slow, or that a repetition
+        will not mend. A node that is not running may be recovering its logs, so only the next run restarts it."""
+        if step.no_effect is None or step.node is None:
+            return step
+        tries = self._tries[step.node.node_id, step.mode]
+        if tries and trio.current_time() - self._executed_s < NORMAL_RESTART_S:
+            return Step(Action.WAIT, step.phase, reasons=(awaited(step.node),), advice=(step.no_effect,))
+        if tries >= (TRIES_MAX if step.node.runs else 1):
+            return Step(Action.WAIT, step.phase, reasons=(f"{step.no_effect}. The next run repeats the change",))
+        if step.action is Action.WAIT:
+            return msgspec.structs.replace(step, reasons=(step.no_effect, *step.reasons))
+        return step
+
+    async def _wait(self, step: Step, waited_s: float) -> bool:
+        """Report a wait, and return whether it may go on."""
+        is_over = waited_s >= self._timeout_s
+        reasons = (*step.reasons, *step.advice) if is_over or waited_s >= NORMAL_RESTART_S else step.reasons
+        if step.wait_s > self._timeout_s:
+            self._progress.report(f"{step.reasons[0]}: run the command again after that")
+            return False
+        self._progress.wait(reasons)
+        if is_over or (waited_s >= NOTIFY_AFTER_S and not step.wait_s):
+            await self._notify("\n    ".join([f"{step.phase}: waiting", *reasons]))
+        if is_over:
+            self._progress.report(f"timed out after {self._timeout_s:g} s: fix the cause, then run again to resume")
+        return not is_over
 
     def _or_remedy(self, step: Step, now_s: float) -> Step:
         """Return the step, or its remedy once the step has waited for STALLED_S."""
@@ -191,15 +263,32 @@ class Runner:
         """Execute a step. If ZooKeeper or the quorum fails meanwhile, the next poll shows how far the step got."""
         if self._stalled_since_s < math.inf:
             self._stalled_since_s, self._remedies = math.inf, self._remedies + 1
+        self._announce(step)
+        self._notified = ""
+        self._progress.begin(
+            "the step is being made" if step.node is None else f"the command for {step.node} is running"
+        )
         try:
             await self._cluster.execute(step)
         except (NodeRequestError, ZooKeeperError) as error:
-            self._report(self._describe(Step(Action.WAIT, step.phase, reasons=(str(error),))))
+            self._progress.wait([str(error)])
+        else:
+            self._progress.begin("the state of the cluster is being read")
+        if step.node is not None:
+            self._tries[step.node.node_id, step.mode] += 1
+            self._executed_s = trio.current_time()
 
-    def _report(self, text: str) -> None:
-        if text != self._reported:
-            self._reported = text
-            self._reporter(text)
+    def _announce(self, step: Step) -> None:
+        """Report a step, unless its request for approval has just done so."""
+        if step.action is not Action.RESTORE_LEADERS:
+            self._progress.phase = step.phase
+        if step.node is not None:
+            self._progress.number = len(self._tries.keys() | {(step.node.node_id, step.mode)})
+        if (text := self._describe(step)) != self._asked:
+            if step.no_effect is not None:
+                self._progress.report(step.no_effect)
+            self._progress.report(text)
+        self._asked = ""
 
     async def _notify(self, text: str) -> None:
         """Send a text once with the plan's `notify` command. A failure does not stop the migration."""
@@ -209,18 +298,13 @@ class Runner:
         try:
             await self._cluster.notify(text)
         except CommandError as error:
-            self._reporter(f"the notification failed: {error}")
+            self._progress.report(f"the notification failed: {error}")
 
     def _describe(self, step: Step) -> str:
-        if step.action is Action.WAIT:
-            return "\n    ".join([f"{step.phase}: waiting", *step.reasons])
-        if step.action is Action.ELECT:
-            return f"{step.phase}: trigger a controller election, as the active controller does not begin the copy"
         if step.node is None:
-            return f"{step.phase}: delete /controller and /migration, so that a broker becomes the controller"
-        return str(
-            NodeChange(step.phase, step.node, step.mode, self._cluster.differences(step.node.node_id, step.mode))
-        )
+            return _TEXTS[step.action]
+        settings = self._cluster.differences(step.node.node_id, step.mode)
+        return NodeChange(step.phase, step.node, step.mode, settings).description
 
     def _approval_key(self, step: Step) -> tuple[str, int | None]:
         """Return what one approval covers: a whole phase, or one node in a phase."""
@@ -234,10 +318,13 @@ class Runner:
         return self._scope is not ApprovalScope.NEVER or step.phase == FINALIZED
 
     async def _get_approval(self, step: Step) -> bool:
-        self._report(text := self._describe(step))
+        self._announce(step)
+        self._asked = self._describe(step)
+        self._progress.begin()
+        text = f"{step.phase}: {self._asked}"
         await self._notify(f"{text}\nWaiting for your approval.")
         if not await self._approver(ApprovalRequest(text, step.phase == FINALIZED)):
-            self._reporter("not approved: this change was not made")
+            self._progress.report("not approved: this change was not made")
             return False
         self._approved.add(self._approval_key(step))
         return True

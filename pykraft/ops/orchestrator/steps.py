@@ -6,68 +6,16 @@ the cluster, so an interrupted run resumes where the cluster is. Source: docs/op
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from enum import StrEnum
 from typing import Final, NamedTuple
 
 import msgspec
 
-from pykraft.image.model import ZkMigrationState
-from pykraft.migration.preconditions import some
+from pykraft.ops.orchestrator.gates import SMALL_QUORUM_MAX, health_problems, spare_replica_problems, stop_problems
 from pykraft.ops.orchestrator.node_properties import Kind, Mode
-from pykraft.ops.status import StageName, StageState, StatusFacts, ZooKeeperFacts, may_miss_a_voter, stages
-
-
-class NodeState(msgspec.Struct, frozen=True):
-    """A node of the plan. `mode` is the mode of its server.properties, `is_due` says that the restart with that file is
-    pending, and `runs` is the result of the plan's `check` command."""
-
-    node_id: int
-    kind: Kind
-    mode: Mode
-    is_due: bool = False
-    runs: bool = True
-
-    def __str__(self) -> str:
-        return f"{self.kind} {self.node_id}"
-
-
-class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
-    """The input of `next_step`. If another process holds the lock, only `nodes` and `lock_owner` are set.
-
-    `status` is None while the quorum has no leader, for the reason in `no_leader`. `zookeeper` is None once the
-    migration is finalized. `under_replicated` maps partitions to their replicas outside the ISR, plus NO_LEADER for an
-    offline partition. `missing` counts the writes that ZooKeeper lacks in dual-write mode. `blockers` are the preflight
-    blockers, until the first broker is in migration mode. `reversible_until` is the time before which the migration is
-    not finalized, as text."""
-
-    nodes: Sequence[NodeState]
-    lock_owner: str | None = None
-    status: StatusFacts | None = None
-    no_leader: str = ""
-    zookeeper: ZooKeeperFacts | None = None
-    under_replicated: Mapping[str, Collection[int]] = {}
-    missing: int = 0
-    blockers: Sequence[str] = ()
-    reversible_until: str | None = None
-
-    @property
-    def is_final(self) -> bool:
-        return self.status is not None and self.status.image.zk_migration_state is ZkMigrationState.POST_MIGRATION
-
-    @property
-    def has_no_controller(self) -> bool:
-        """Whether a KRaft controller holds /controller without a majority, so that no partition leader is elected."""
-        holder = None if self.zookeeper is None else self.zookeeper.controller
-        runs = [node.runs for node in self.nodes if node.kind is Kind.CONTROLLER]
-        return holder is not None and holder.is_kraft and sum(runs) <= len(runs) // 2
-
-    @property
-    def leaders(self) -> frozenset[int]:
-        """The nodes whose restart costs an election."""
-        holder = None if self.zookeeper is None else self.zookeeper.controller
-        found = {None if self.status is None else self.status.leader_id, None if holder is None else holder.broker_id}
-        return frozenset(node_id for node_id in found if node_id is not None)
+from pykraft.ops.orchestrator.state import ClusterState, NodeState, is_down, without_effect
+from pykraft.ops.status import StageName, StageState, may_miss_a_voter, stages
 
 
 class Phase(NamedTuple):
@@ -105,7 +53,7 @@ STALLED_S: Final = 75.0
 """Kafka's active controller checks at least once a minute whether the copy can begin (KRaftMigrationDriver.java)."""
 
 STUCK_ISR_ADVICE: Final = (
-    "if this persists, search the broker logs for 'alter-partition-channel-manager]: Error due to' and restart the"
+    "search the broker logs for 'alter-partition-channel-manager]: Error due to' and restart the"
     " brokers that logged it: they can no longer expand an ISR"
 )
 """Seen with Kafka 3.9.1. By its source, two threads share sensors and can change their controller at the same time."""
@@ -120,15 +68,21 @@ class Action(StrEnum):
     """Delete /controller and /migration, so that a ZooKeeper-mode broker becomes the controller again."""
     ELECT = "elect"
     """Trigger a leader election in the controller quorum."""
+    RESTORE_LEADERS = "restore-leaders"
+    """Elect the last restarted broker as the leader of the partitions that it led as their preferred replica."""
     WAIT = "wait"
     REFUSE = "refuse"
     DONE = "done"
 
 
 class Step(msgspec.Struct, frozen=True):
-    """The next step, in the named phase. `reasons` explain WAIT and REFUSE. `is_urgent` means that a delay harms the
-    cluster, which has no controller or may have a node down. `is_new` marks a controller that has not joined this
-    migration yet. After a WAIT of STALLED_S, the runner executes the `remedy`, if there is one."""
+    """The next step, in the named phase. `reasons` explain WAIT and REFUSE, and `advice` matters once a WAIT lasts
+    longer than a normal restart. A WAIT lasts at least `wait_s`. After STALLED_S, the runner executes its `remedy`, if
+    there is one.
+
+    `is_urgent` means that a delay harms the cluster, which has no controller or a node down. `is_new` marks a
+    controller that has not joined this migration yet. `no_effect` is the evidence that the last change of `node` has
+    had no effect, so that it is due again."""
 
     action: Action
     phase: str
@@ -138,6 +92,9 @@ class Step(msgspec.Struct, frozen=True):
     is_urgent: bool = False
     is_new: bool = False
     remedy: Action | None = None
+    advice: tuple[str, ...] = ()
+    no_effect: str | None = None
+    wait_s: float = 0.0
 
 
 def changes_ahead(
@@ -154,42 +111,142 @@ def changes_ahead(
                 now[node.node_id] = msgspec.structs.replace(node, mode=phase.mode)
 
 
+def changes_left(state: ClusterState, phases: Sequence[Phase]) -> list[tuple[Phase, NodeState]]:
+    """Return the unfinished change, if there is one, and the changes ahead."""
+    if (unfinished := _unfinished_change(state, phases)) is None:
+        return list(changes_ahead(state.nodes, phases, state.leaders))
+    phase, node = unfinished
+    nodes = [msgspec.structs.replace(each, mode=phase.mode) if each is node else each for each in state.nodes]
+    return [unfinished, *changes_ahead(nodes, phases, state.leaders)]
+
+
+def warnings(state: ClusterState, phases: Sequence[Phase]) -> list[str]:
+    """Return what the operator should know before the changes ahead."""
+    found, count = list(state.warnings), len(state.controllers)
+    if count <= SMALL_QUORUM_MAX and any(
+        phase in (FORWARD[-1], ROLLBACK[0]) or (phase is FORWARD[0] and node.runs)
+        for phase, node in changes_left(state, phases)
+    ):
+        found.append(
+            f"a quorum of {count} has no majority while a controller restarts: no partition leader is elected and no"
+            " topic is created during that time. A quorum of 3 avoids this"
+        )
+    return found
+
+
 def next_step(state: ClusterState, phases: Sequence[Phase]) -> Step:
     """Return the next step. `phases` is a prefix of FORWARD, or ROLLBACK."""
     if state.lock_owner is not None:
         return Step(Action.WAIT, phases[0].name, reasons=(f"another orchestrator is running: {state.lock_owner}",))
     if phases is ROLLBACK and state.is_final:
         return Step(Action.REFUSE, phases[0].name, reasons=("the migration is finalized and cannot be rolled back",))
-    for node in state.nodes:
-        if node.is_due:
-            return _resume(state, node, _rollback_mode(state, node) if phases is ROLLBACK else node.mode)
+    if (unfinished := _unfinished_change(state, phases)) is not None:
+        return _resume(state, phases, *unfinished)
+    step = _next_in_order(state, phases)
+    if step.action is Action.WAIT:
+        return _during_restart(state, step)
+    is_between_restarts = step.action in (Action.CHANGE, Action.DONE) and not step.is_urgent
+    if is_between_restarts and state.displaced and not health_problems(state):
+        return Step(Action.RESTORE_LEADERS, step.phase, is_urgent=True)
+    return step
+
+
+def _next_in_order(state: ClusterState, phases: Sequence[Phase]) -> Step:
     ahead = next(changes_ahead(state.nodes, phases, state.leaders), None)
     for phase in phases:
-        if phase is ROLLBACK[-1] and _is_claimed(state.zookeeper):
-            if state.status is None:
+        if phase is ROLLBACK[-1] and state.is_claimed:
+            if state.status is None and not state.is_rejected:
                 return Step(Action.RELEASE, phase.name, is_urgent=True)
-            return Step(Action.WAIT, phase.name, reasons=("the quorum has a leader, but `check` finds no controller",))
+            sign = "a controller responds" if state.is_rejected else "the quorum has a leader"
+            return Step(Action.WAIT, phase.name, reasons=(f"{sign}, but `check` finds no controller",))
         if ahead is not None and ahead[0] is phase:
-            is_urgent = phase.mode is Mode.ZOOKEEPER and state.has_no_controller
-            is_free = is_urgent or (phases is ROLLBACK and _is_unused(state, ahead[1]))
-            reasons = () if is_free else (*_health_problems(state), *state.blockers, *_rollback_window(state, phase))
-            if reasons and phase is ROLLBACK[-1] and state.under_replicated:
-                reasons = (*reasons, STUCK_ISR_ADVICE)
-            if not reasons:
-                return Step(
-                    Action.CHANGE,
-                    phase.name,
-                    ahead[1],
-                    phase.mode,
-                    is_urgent=is_urgent,
-                    is_new=_is_new(state, ahead[1]),
-                )
-        else:
-            reasons = _unfinished_stages(state, phase)
-        if reasons:
+            return _change(state, phases, *ahead)
+        if reasons := _unfinished_stages(state, phase):
             return Step(Action.WAIT, phase.name, reasons=reasons, remedy=_remedy(state, phase))
-    reasons = _health_problems(state)
+    reasons = health_problems(state)
     return Step(Action.WAIT if reasons else Action.DONE, phases[-1].name, reasons=reasons)
+
+
+def _change(state: ClusterState, phases: Sequence[Phase], phase: Phase, node: NodeState) -> Step:
+    """Return the change of a node, or the wait for it. Every CHANGE of a node that may be running comes from here."""
+    change = Step(Action.CHANGE, phase.name, node, phase.mode, is_new=_is_new(state, node))
+    if phase is ROLLBACK[2] and state.has_no_controller and not state.is_rejected:
+        return msgspec.structs.replace(change, is_urgent=True)
+    if phases is ROLLBACK and _is_unused(state, node):
+        return change
+    if reason := _rollback_window(state, phase):
+        return Step(Action.WAIT, phase.name, reasons=(reason,), wait_s=state.reversible_s)
+    reasons = stop_problems(state, node, phase.mode)
+    if phases is not ROLLBACK and not state.under_replicated:  # Nothing begins that these partitions would hold up.
+        brokers = [each.node_id for _, each in changes_ahead(state.nodes, phases) if each.kind is Kind.BROKER]
+        reasons = reasons or spare_replica_problems(state, brokers)
+    if not reasons and not state.blockers:
+        return change
+    advice = (STUCK_ISR_ADVICE,) if phase is ROLLBACK[-1] and state.under_replicated else ()
+    return Step(Action.WAIT, phase.name, reasons=(*reasons, *state.blockers), advice=advice)
+
+
+def _unfinished_change(state: ClusterState, phases: Sequence[Phase]) -> tuple[Phase, NodeState] | None:
+    """Return the node whose change was interrupted or has had no effect, with the phase that completes the change."""
+    for node in state.nodes:
+        if not node.is_due and not (node.is_starting and without_effect(state, node)):
+            continue
+        is_in_zookeeper = state.zookeeper is not None and node.node_id in state.zookeeper.brokers
+        if phases is ROLLBACK and state.has_no_controller and is_in_zookeeper and node.mode is not Mode.KRAFT:
+            continue  # The broker runs and does not need the quorum. A controller for the cluster comes first.
+        mode = _rollback_mode(state, node) if phases is ROLLBACK else node.mode
+        table = (*ROLLBACK, *FORWARD) if phases is ROLLBACK else (*FORWARD, *ROLLBACK)
+        return next(phase for phase in table if (phase.kind, phase.mode) == (node.kind, mode)), node
+    return None
+
+
+def _resume(state: ClusterState, phases: Sequence[Phase], phase: Phase, node: NodeState) -> Step:
+    """Complete a change: at once if the node is down, otherwise behind the gates of the first try."""
+    no_effect = None if node.is_due else without_effect(state, node)
+    if is_down(state, node):
+        step = Step(Action.CHANGE, phase.name, is_urgent=node.is_due, is_new=_is_new(state, node))
+    elif reasons := _earlier_stages(state, phase, node):
+        step = Step(Action.WAIT, phase.name, reasons=reasons)
+    else:
+        step = _change(state, phases, phase, node)
+    return msgspec.structs.replace(step, node=node, mode=phase.mode, no_effect=no_effect)
+
+
+def _earlier_stages(state: ClusterState, phase: Phase, node: NodeState) -> tuple[str, ...]:
+    """Return what the phases before `phase` wait for, apart from the lag of the node itself."""
+    if phase not in FORWARD:
+        return ()
+    if state.status is not None and node.node_id in state.status.voters:
+        status = msgspec.structs.replace(state.status, voters={**state.status.voters, node.node_id: 0})
+        state = msgspec.structs.replace(state, status=status)
+    return next(filter(None, (_unfinished_stages(state, each) for each in FORWARD[: FORWARD.index(phase)])), ())
+
+
+def _during_restart(state: ClusterState, step: Step) -> Step:
+    """Describe a wait as the normal course of a restart if it is one. The plain reasons become the advice."""
+    starting = next((node for node in state.nodes if node.is_starting), None)
+    lagging = {node_id for missing in state.under_replicated.values() for node_id in missing}
+    if state.is_rejected or state.blockers or step.wait_s or not all(_others_run(state, starting)):
+        return step
+    if starting is not None:
+        reason = awaited(starting)
+    elif len(lagging) == 1 and lagging <= state.registered:
+        reason = f"broker {min(lagging)} is catching up: {len(state.under_replicated)} partitions are under-replicated"
+    else:
+        return step
+    return msgspec.structs.replace(step, reasons=(reason,), advice=(*step.reasons, *step.advice))
+
+
+def _others_run(state: ClusterState, starting: NodeState | None) -> Iterator[bool]:
+    for node in state.nodes:
+        yield node is starting or node.runs or (node.kind is Kind.CONTROLLER and node.mode is Mode.ZOOKEEPER)
+
+
+def awaited(node: NodeState) -> str:
+    """Return what a normal change of a node waits for."""
+    if node.kind is Kind.CONTROLLER and node.mode is Mode.ZOOKEEPER:
+        return f"{node} is stopping"
+    return f"{node} is starting in {node.mode.label} mode"
 
 
 def _remedy(state: ClusterState, phase: Phase) -> Action | None:
@@ -199,7 +256,7 @@ def _remedy(state: ClusterState, phase: Phase) -> Action | None:
         return None
     first = next(stage for stage in stages(status) if stage.state is not StageState.DONE)
     holder = None if state.zookeeper is None else state.zookeeper.controller
-    is_ready = (first.stage, first.state) == (StageName.COPY, StageState.WAITING) and not _health_problems(state)
+    is_ready = (first.stage, first.state) == (StageName.COPY, StageState.WAITING) and not health_problems(state)
     return Action.ELECT if is_ready and holder is not None and not holder.is_kraft else None
 
 
@@ -208,41 +265,29 @@ def _is_unused(state: ClusterState, node: NodeState) -> bool:
 
     A node that fails to start with its new settings may be the reason for the rollback, so nothing waits for that node.
     """
-    if node.kind is Kind.CONTROLLER:
-        return not node.runs or _is_before_copy(state)
-    return not node.runs and node.node_id not in _registered(state)  # `check` may fail for another reason
+    return is_down(state, node) or (node.kind is Kind.CONTROLLER and state.is_before_copy)
 
 
 def _rollback_mode(state: ClusterState, node: NodeState) -> Mode:
-    """Return the rollback mode of a node whose change was interrupted.
+    """Return the rollback mode of a node whose change is unfinished.
 
-    The node may never start in migration mode, so before the copy a stopped node goes straight to ZooKeeper mode.
+    The node may never start in migration mode, so before the copy it goes straight to ZooKeeper mode, unless it is
+    part of a copy that can begin at any moment.
     """
-    if not node.runs and _is_before_copy(state):
+    has_joined = state.status is not None and (
+        node.kind is Kind.CONTROLLER or node.node_id in state.status.image.brokers
+    )
+    if state.is_before_copy and not (node.runs and has_joined):
         return Mode.ZOOKEEPER
     return min(node.mode, Mode.MIGRATION)
 
 
-def _is_before_copy(state: ClusterState) -> bool:
-    """Whether no KRaft controller has claimed ZooKeeper, so that the cluster does not need the KRaft controllers."""
-    return state.zookeeper is not None and not _is_claimed(state.zookeeper)
-
-
-def _rollback_window(state: ClusterState, phase: Phase) -> tuple[str, ...]:
+def _rollback_window(state: ClusterState, phase: Phase) -> str | None:
     """Return the reason why it is too early to finalize, if any."""
-    is_begun = any(node.kind is Kind.CONTROLLER and node.mode is Mode.KRAFT for node in state.nodes)
+    is_begun = any(node.mode is Mode.KRAFT for node in state.controllers)
     if phase is not FORWARD[-1] or is_begun or state.reversible_until is None:
-        return ()
-    return (f"the rollback window is open until {state.reversible_until} (`reversible_days` in the plan)",)
-
-
-def _resume(state: ClusterState, node: NodeState, mode: Mode) -> Step:
-    """Resume an interrupted change: at once if the node is down, otherwise when all other replicas are in sync."""
-    name = "interrupted change"
-    others = [partition for partition, missing in state.under_replicated.items() if set(missing) - {node.node_id}]
-    if node.runs and others and not state.has_no_controller:
-        return Step(Action.WAIT, name, reasons=(_under_replicated(others),))
-    return Step(Action.CHANGE, name, node, mode, is_urgent=True, is_new=_is_new(state, node))
+        return None
+    return f"the rollback window is open until {state.reversible_until} (`reversible_days` in the plan)"
 
 
 def _is_new(state: ClusterState, node: NodeState) -> bool:
@@ -253,13 +298,6 @@ def _is_new(state: ClusterState, node: NodeState) -> bool:
         return False
     is_copied = zookeeper.migration is not None and zookeeper.migration.initial_migration_complete
     return not is_copied and not (zookeeper.controller is not None and zookeeper.controller.is_kraft)
-
-
-def _is_claimed(zookeeper: ZooKeeperFacts | None) -> bool:
-    """Whether a KRaft controller's znodes would block a ZooKeeper-mode controller or a new migration."""
-    if zookeeper is None:
-        return False
-    return zookeeper.migration is not None or (zookeeper.controller is not None and zookeeper.controller.is_kraft)
 
 
 def _unfinished_stages(state: ClusterState, phase: Phase) -> tuple[str, ...]:
@@ -276,72 +314,3 @@ def _unfinished_stages(state: ClusterState, phase: Phase) -> tuple[str, ...]:
     if StageName.DUAL_WRITE in phase.done and state.missing:
         reasons.append(f"ZooKeeper lacks {state.missing} changes from the metadata log: `pykraft zk diff` lists them")
     return tuple(reasons)
-
-
-def _health_problems(state: ClusterState) -> tuple[str, ...]:
-    """Return the reasons why restarting a node is not safe now."""
-    reasons = []
-    for node in state.nodes:
-        if node.kind is Kind.CONTROLLER and node.mode is Mode.ZOOKEEPER:
-            continue
-        if not node.runs:
-            reasons.append(f"{node} is not running: its `check` command fails")
-        elif reason := _not_registered(state, node):
-            reasons.append(reason)
-    if unplanned := sorted(_registered(state) - {node.node_id for node in state.nodes}):
-        reasons.append(f"broker {some(list(map(str, unplanned)))} is registered but not in the plan: add or stop it")
-    if state.zookeeper is not None and state.zookeeper.controller is None:
-        reasons.append("/controller does not exist: no broker has been elected controller yet")
-    if state.under_replicated:
-        reasons.append(_under_replicated(list(state.under_replicated)))
-    return tuple(reasons)
-
-
-def _under_replicated(partitions: Sequence[str]) -> str:
-    return f"under-replicated or offline partitions: {some(partitions)}"
-
-
-def _registered(state: ClusterState) -> set[int]:
-    in_log = {} if state.status is None else state.status.image.brokers
-    in_zookeeper = {} if state.zookeeper is None else state.zookeeper.brokers
-    return {*in_zookeeper, *(node_id for node_id, broker in in_log.items() if not broker.fenced)}
-
-
-def _not_registered(state: ClusterState, node: NodeState) -> str | None:
-    """Return the evidence that a node does not yet run in the mode of its server.properties, if any."""
-    if node.kind is Kind.CONTROLLER:
-        return _old_registration(state, node)
-    zookeeper, id_ = state.zookeeper, node.node_id
-    if node.mode is not Mode.KRAFT and (zookeeper is None or id_ not in zookeeper.brokers):
-        return f"{node} is not registered in ZooKeeper: check its log"
-    if node.mode is Mode.ZOOKEEPER:
-        return _still_migrating(state, node)
-    if state.status is None:
-        return state.no_leader if node.mode is Mode.KRAFT else None
-    found = state.status.image.brokers.get(id_)
-    if found is None or found.fenced or found.is_migrating_zk_broker is (node.mode is Mode.KRAFT):
-        mode = "KRaft" if node.mode is Mode.KRAFT else "migration"
-        return f"{node} is not registered with the controllers in {mode} mode: check its log"
-    return None
-
-
-def _old_registration(state: ClusterState, node: NodeState) -> str | None:
-    """Controllers register at each start, from metadata.version 3.7 on."""
-    found = None if state.status is None else state.status.image.controllers.get(node.node_id)
-    if found is None or found.zk_migration_ready is (node.mode is Mode.MIGRATION):
-        return None
-    return f"{node} has not registered since its restart: check its log"
-
-
-def _still_migrating(state: ClusterState, node: NodeState) -> str | None:
-    zookeeper, status = state.zookeeper, state.status
-    if zookeeper is None:
-        return None
-    if status and status.image.zk_migration_state is not ZkMigrationState.PRE_MIGRATION:
-        found = status.image.brokers.get(node.node_id)
-        if found is None or found.fenced:
-            return None
-        return f"{node} has left ZooKeeper mode, but the local copy of its server.properties has not: update the copy"
-    if node.node_id in zookeeper.not_ready or node.node_id in zookeeper.silent:
-        return None
-    return f"{node} still runs in migration mode: restart it"

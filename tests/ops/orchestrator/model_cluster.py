@@ -11,7 +11,8 @@ import msgspec
 from pykraft.image.model import ZkMigrationState
 from pykraft.migration.states import ZkMigrationLeadershipState
 from pykraft.ops.orchestrator.node_properties import Kind, Mode
-from pykraft.ops.orchestrator.steps import Action, ClusterState, NodeState, Phase, Step, next_step
+from pykraft.ops.orchestrator.state import ClusterState, NodeState
+from pykraft.ops.orchestrator.steps import Action, Phase, Step, next_step
 from pykraft.ops.status import StatusFacts, ZooKeeperFacts
 from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
 from pykraft.protocol.records.register_controller_record import ControllerEndpoint, RegisterControllerRecord
@@ -91,8 +92,8 @@ class Cluster:
                 RegisterControllerRecord(controller_id=node_id, zk_migration_ready=is_ready, end_points=[end]), 99, 1
             )
         return StatusFacts(
-            image=image, leader_id=3000, voters=dict.fromkeys(CONTROLLERS, 0), zookeeper=zookeeper,
-            expected=frozenset(BROKERS),
+            image=image, leader_id=3001 if self.down == 3000 else 3000, voters=dict.fromkeys(CONTROLLERS, 0),
+            zookeeper=zookeeper, expected=frozenset(BROKERS),
         )  # fmt: skip
 
     def execute(self, step: Step) -> None:

@@ -11,7 +11,8 @@ import trio
 
 from pykraft.errors import PykraftError
 from pykraft.ops.orchestrator.runner import ApprovalRequest, ApprovalScope, Outcome, Runner
-from pykraft.ops.orchestrator.steps import FORWARD, ROLLBACK, Action, ClusterState, Phase, Step
+from pykraft.ops.orchestrator.state import ClusterState
+from pykraft.ops.orchestrator.steps import FORWARD, ROLLBACK, Action, Phase, Step
 from tests.ops.orchestrator.model_cluster import TO_KRAFT, Cluster, ready_for_the_copy
 
 
@@ -32,6 +33,9 @@ class TimedCluster:
     async def execute(self, step: Step) -> None:
         self.cluster.execute(step)
         self.times.append(trio.current_time())
+
+    async def prepare(self, step: Step) -> bool:
+        return True
 
     def differences(self, node_id: int, mode: Any) -> list[str]:
         return []
@@ -92,7 +96,7 @@ class FailingCluster(TimedCluster):
 async def test_an_expected_error_is_waited_on_and_a_bug_is_raised(autojump_clock: trio.abc.Clock) -> None:
     cluster = FailingCluster(PykraftError("no connection"))
     assert await run(cluster, FORWARD, timeout_s=10) is Outcome.TIMED_OUT
-    assert cluster.reports[0] == "quorum: waiting\n    no connection"
+    assert cluster.reports[0] == "quorum: waiting (0:00): no connection"
     cluster = FailingCluster(KeyError("a bug"))
     with pytest.raises(KeyError):
         await run(cluster, FORWARD, timeout_s=10)
@@ -104,7 +108,7 @@ async def test_it_ends_when_the_cluster_does_not_get_ready(autojump_clock: trio.
     assert await run(cluster, ROLLBACK, timeout_s=60) is Outcome.TIMED_OUT
     assert trio.current_time() - cluster.times[0] == pytest.approx(60, abs=2)
     printed = "\n".join(cluster.reports)
-    assert printed.count("under-replicated or offline partitions: orders-0") == 1
+    assert printed.count("under-replicated or offline partitions: orders-0") == 1, "at the end, not as an alarm"
     assert "timed out after 60 s" in printed
 
 

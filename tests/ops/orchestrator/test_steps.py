@@ -10,7 +10,8 @@ import pytest
 
 from pykraft.image.model import ZkMigrationState
 from pykraft.ops.orchestrator.node_properties import Mode
-from pykraft.ops.orchestrator.steps import FORWARD, ROLLBACK, Action, ClusterState, Phase, next_step
+from pykraft.ops.orchestrator.state import ClusterState
+from pykraft.ops.orchestrator.steps import FORWARD, ROLLBACK, Action, Phase, next_step
 from pykraft.zookeeper.znodes import Controller
 from tests.ops.orchestrator.model_cluster import CONTROLLERS, TO_KRAFT, Cluster, ready_for_the_copy
 
@@ -101,9 +102,13 @@ def test_a_change_that_was_interrupted_comes_first(steps: int, phases: Sequence[
     cluster.modes[cluster.due] = step.mode
     again = next_step(cluster.facts(under_replicated={"orders-0": [cluster.due]}), phases)
     assert again.node is not None
-    assert (again.action, again.node.node_id, again.is_urgent) == (Action.CHANGE, cluster.due, True)
+    assert (again.action, again.node.node_id) == (Action.CHANGE, cluster.due)
+    assert not again.is_urgent, "the node runs, so its restart needs approval like any other"
     # In a rollback a node does not go to KRaft mode any more: a controller could finalize the migration.
-    assert again.mode is (min(step.mode, Mode.MIGRATION) if phases is ROLLBACK else step.mode)
+    back = Mode.MIGRATION if cluster.has_quorum else Mode.ZOOKEEPER
+    assert again.mode is (back if phases is ROLLBACK else step.mode)
+    cluster.down = cluster.due
+    assert next_step(cluster.facts(), phases).is_urgent
 
 
 @pytest.mark.parametrize(("runs", "expected"), [(True, Action.WAIT), (False, Action.CHANGE)])
@@ -112,9 +117,8 @@ def test_an_interrupted_change_waits_for_the_others_unless_its_node_is_down(runs
     cluster = Cluster()
     cluster.go(FORWARD, 7)
     cluster.due = 0
-    facts = cluster.facts(under_replicated={"orders-0": [0, 2]})
-    nodes = [msgspec.structs.replace(node, runs=runs or node.node_id != 0) for node in facts.nodes]
-    assert next_step(msgspec.structs.replace(facts, nodes=nodes), FORWARD).action is expected
+    cluster.down = None if runs else 0
+    assert next_step(cluster.facts(under_replicated={"orders-0": [0, 2]}), FORWARD).action is expected
 
 
 def test_only_one_process_orchestrates() -> None:
@@ -190,7 +194,7 @@ def test_it_waits_until_the_cluster_can_bear_the_next_step(
     assert cluster.go(FORWARD, steps).action is Action.CHANGE
     step = next_step(change(cluster.facts()), FORWARD)
     assert step.action is Action.WAIT
-    assert reason in " ".join(step.reasons)
+    assert reason in " ".join((*step.reasons, *step.advice))
 
 
 def test_zookeeper_is_not_taken_from_a_controller_that_leads() -> None:
@@ -223,7 +227,7 @@ def test_nothing_delays_the_rollback_while_no_controller_leads() -> None:
     assert cluster.done[-1] == "release"
     step = next_step(cluster.facts(under_replicated={"orders-0": [2]}), ROLLBACK)
     assert step.action is Action.WAIT
-    assert "restart the brokers that logged it" in step.reasons[-1], (
+    assert "restart the brokers that logged it" in step.advice[-1], (
         "a broker may have lost the thread that reports who is in sync"
     )
 

@@ -1,0 +1,50 @@
+"""The terminal of `migration run`, `rollback` and `agent`: lines with the time, and signals that spare a restart."""
+
+from __future__ import annotations
+
+import signal
+import threading
+import time
+from collections.abc import AsyncIterator, Collection
+from contextlib import asynccontextmanager, suppress
+
+import trio
+
+from pykraft.cli.common import say
+from pykraft.ops.orchestrator.managed_node import ManagedNode
+from pykraft.ops.tasks import background_tasks
+
+
+def say_with_time(text: str) -> None:
+    """Print a message on stderr, after the local time. A terminal that has gone away does not end a restart."""
+    with suppress(OSError):
+        say(f"{time.strftime('%H:%M:%S')} {text}")
+
+
+@asynccontextmanager
+async def interruptible(nodes: Collection[ManagedNode]) -> AsyncIterator[list[signal.Signals]]:
+    """Cancel the block at SIGINT, SIGTERM or SIGHUP, and yield the list of the signals received.
+
+    The commands that are changing one of the `nodes` run to their end, unless a later signal is SIGINT.
+    """
+    received: list[signal.Signals] = []
+    if threading.current_thread() is not threading.main_thread():  # Only the main thread gets signals.
+        yield received
+        return
+
+    async def watch(signals: AsyncIterator[int], block: trio.CancelScope) -> None:
+        async for number in signals:
+            block.cancel()
+            for node in nodes:
+                if node.changing is not None and received and number == signal.SIGINT:
+                    node.changing.cancel()
+                elif node.changing is not None:
+                    say_with_time(f"stopping when the command for {node} has ended; Ctrl-C again ends it at once")
+            received.append(signal.Signals(number))
+
+    hangup = [] if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN else [signal.SIGHUP]  # Ignored under nohup.
+    with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM, *hangup) as signals:
+        async with background_tasks() as nursery:
+            with trio.CancelScope() as block:
+                nursery.start_soon(watch, signals, block)
+                yield received

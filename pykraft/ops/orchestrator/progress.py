@@ -1,0 +1,80 @@
+"""The lines that an operator sees during a run: the step, what it waits for, and for how long."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterable, Sequence
+from typing import Final, TypeAlias
+
+import trio
+
+SIGN_OF_LIFE_S: Final = 30.0
+"""The pause between the lines of a wait. It grows to a tenth of a longer wait."""
+
+Reporter: TypeAlias = Callable[[str], None]
+"""Receives progress messages."""
+
+
+class Progress:
+    """Reports steps and waits. A wait is reported when its kind changes, and again while `tick` runs."""
+
+    def __init__(self, reporter: Reporter) -> None:
+        self.number = self.total = 0
+        self.phase = ""
+        self._reporter = reporter
+        self._reasons: Sequence[str] = ()
+        self._warned: set[str] = set()
+        self._since_s = self._reported_s = trio.current_time()
+
+    def report(self, text: str) -> None:
+        """Report a text of the current step."""
+        step = f"step {max(self.number, 1)} of {self.total}, " if self.total else ""
+        self._reporter(f"{step}{self.phase}: {text}")
+        self._reported_s = trio.current_time()
+
+    def warn(self, warnings: Iterable[str]) -> None:
+        """Report each warning once."""
+        for text in warnings:
+            if text not in self._warned:
+                self._warned.add(text)
+                self._reporter(as_warning(text))
+
+    def begin(self, *reasons: str) -> None:
+        """Start the clock of a new wait, which is reported only if it lasts. Without reasons nothing is reported."""
+        self._reasons, self._since_s = reasons, trio.current_time()
+
+    def wait(self, reasons: Sequence[str]) -> None:
+        """Continue the wait with these reasons."""
+        is_new = _kinds(reasons) != _kinds(self._reasons)
+        self._reasons = reasons
+        if is_new:
+            self._report_wait()
+
+    async def tick(self) -> None:
+        """Report the current wait now and then, until cancelled."""
+        while True:
+            pause_s = max(SIGN_OF_LIFE_S, (self._reported_s - self._since_s) / 10)
+            if trio.current_time() >= self._reported_s + pause_s:
+                self._report_wait()
+            await trio.sleep(SIGN_OF_LIFE_S / 10)
+
+    def _report_wait(self) -> None:
+        waited = duration(trio.current_time() - self._since_s)
+        for reason in self._reasons:
+            self.report(f"waiting ({waited}): {reason}")
+
+
+def as_warning(text: str) -> str:
+    """Return a warning with its label. The text of a finding has one already."""
+    return text if text.startswith(("WARNING", "ACCEPTED")) else f"WARNING: {text}"
+
+
+def duration(seconds: float) -> str:
+    """Return a duration as H:MM:SS, or M:SS below an hour."""
+    minutes, rest = divmod(int(seconds), 60)
+    return f"{minutes}:{rest:02}" if minutes < 60 else f"{minutes // 60}:{minutes % 60:02}:{rest:02}"
+
+
+def _kinds(reasons: Sequence[str]) -> list[str]:
+    """Leave out the counts and the lists of partitions, which change at every poll while a broker catches up."""
+    return [re.sub(r"(?<=partitions: ).*|\d+(?= (partitions|records|changes))", "", reason) for reason in reasons]
