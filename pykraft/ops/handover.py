@@ -9,7 +9,7 @@ import shlex
 from collections.abc import Callable, Collection, Iterable, Sequence
 from enum import StrEnum
 from pathlib import Path
-from typing import Any, Final, TypeAlias
+from typing import Any, Final, NamedTuple, TypeAlias
 
 import msgspec
 import trio
@@ -21,7 +21,7 @@ from pykraft.controller.registration import static_quorum_brokers
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.metadata_version import FEATURE_NAME
 from pykraft.protocol.api import response_class
-from pykraft.protocol.errors import error_name
+from pykraft.protocol.errors import ErrorCode, error_name
 from pykraft.protocol.messages import add_raft_voter_request
 from pykraft.protocol.messages.add_raft_voter_request import AddRaftVoterRequestData
 from pykraft.protocol.messages.describe_cluster_request import DescribeClusterRequestData
@@ -37,6 +37,19 @@ POLL_INTERVAL_S: Final = 1.0
 ELECTION_TIMEOUT_S: Final = 30.0
 """How long the quorum may be without a leader, since the handover removes the leader."""
 CHANGE_TIMEOUT_MS: Final = 30_000
+RETRY_TIMEOUT_S: Final = 120.0
+"""How long one voter change is retried: a controller at an unreachable address times out for ever."""
+_RETRIABLE: Final = frozenset(
+    {
+        ErrorCode.BROKER_NOT_AVAILABLE,
+        ErrorCode.NOT_CONTROLLER,
+        ErrorCode.NOT_LEADER_OR_FOLLOWER,
+        ErrorCode.REQUEST_TIMED_OUT,
+        # After a timeout, these two mean that the earlier attempt took effect.
+        ErrorCode.DUPLICATE_VOTER,
+        ErrorCode.VOTER_NOT_FOUND,
+    }
+)
 LEVEL_MAX: Final = 2**15 - 1
 LAG_MAX: Final = 100
 """How many records a controller may be behind when it becomes a voter: it catches up within a second."""
@@ -231,8 +244,10 @@ async def hand_over(
     """Return the cluster state and the next step. Raises NodeRequestError.
 
     With `execute`, add and remove voters until the handover is done or needs the operator, and `report` each step.
+    A change that is rejected for good, or keeps failing for RETRY_TIMEOUT_S, becomes the operator's step.
     """
     reported, known, last_read_s = "", list(controllers), trio.current_time()
+    failing_since_s: dict[tuple[int, int], float] = {}
     while True:
         try:
             facts = replace(await read_facts(known, security), command_config=command_config)
@@ -246,16 +261,38 @@ async def hand_over(
                 return facts, step
             if step.text != reported:
                 report(reported := step.text)
-            if step.request is not None and (error := await _send(known, step.request, security)):
-                report(f"The voter change failed and will be retried: {error}")
+            if step.request is not None and (failure := await _send(known, step.request, security)):
+                since_s = failing_since_s.setdefault((step.request.API_KEY, step.request.voter_id), trio.current_time())
+                if not failure.is_retriable or trio.current_time() - since_s >= RETRY_TIMEOUT_S:
+                    return facts, _failed(step.request, step.commands, failure)
+                report(f"The voter change failed and will be retried: {failure.reason}")
         await trio.sleep(POLL_INTERVAL_S)
 
 
-async def _send(controllers: Sequence[str], request: VoterChange, security: ClientSecurity | None) -> str | None:
+class _Failure(NamedTuple):
+    reason: str
+    is_retriable: bool
+
+
+def _failed(request: VoterChange, commands: tuple[str, ...], failure: _Failure) -> Step:
+    change = "Adding" if isinstance(request, AddRaftVoterRequestData) else "Removing"
+    outcome = f"kept failing for {RETRY_TIMEOUT_S:g} s" if failure.is_retriable else "was rejected"
+    return Step(
+        Turn.YOURS,
+        f"{change} controller {request.voter_id} {outcome}: {failure.reason.rstrip('.')}. Fix the cause, then run this"
+        " command again, or make the change yourself:",
+        commands,
+    )
+
+
+async def _send(controllers: Sequence[str], request: VoterChange, security: ClientSecurity | None) -> _Failure | None:
     """Send a voter change to the leader and return the error, if any."""
     try:
         async with connected_to_leader(controllers, TIMEOUT_S, security) as (leader, _):
             response: Any = await leader.ask(request, response_class(request.API_KEY))
     except NodeRequestError as error:
-        return str(error)
-    return f"{error_name(response.error_code)}: {response.error_message}" if response.error_code else None
+        return _Failure(str(error), is_retriable=True)
+    if not response.error_code:
+        return None
+    reason = ": ".join(filter(None, (error_name(response.error_code), response.error_message)))
+    return _Failure(reason, response.error_code in _RETRIABLE)

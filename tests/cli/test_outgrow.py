@@ -13,6 +13,7 @@ from pykraft.cli.main import main
 from pykraft.client.quorum import NodeRequestError
 from pykraft.ops import handover as outgrow
 from pykraft.ops.handover import ClusterFacts, Turn, next_step, read_facts
+from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.broker_registration_request import Feature
 from pykraft.raft import voter_changes
 from pykraft.testing import Controller, controller, serve_controller, simulated_brokers
@@ -63,6 +64,29 @@ def test_a_cluster_is_handed_over(monkeypatch: pytest.MonkeyPatch, capsys: pytes
             assert servers == f"controller.quorum.bootstrap.servers={second.address},{third.address}"
             assert done["leader_id"] in (2, 3)
             assert "Keep controller 1 running until every broker has restarted" in done["next"]
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize(
+    ("code", "outcome"),
+    [(ErrorCode.INVALID_REQUEST, "was rejected"), (ErrorCode.REQUEST_TIMED_OUT, "kept failing for 0.2 s")],
+)
+def test_a_change_that_cannot_succeed_ends_the_command(monkeypatch, capsys, code, outcome) -> None:
+    def reject(*_):
+        raise voter_changes.VoterChangeError(code, "The reason.")
+
+    monkeypatch.setattr(voter_changes, "announcement", lambda *_, **__: None)
+    monkeypatch.setattr(voter_changes, "check_is_new", reject)
+    monkeypatch.setattr(outgrow, "RETRY_TIMEOUT_S", 0.2)
+    monkeypatch.setattr(outgrow, "POLL_INTERVAL_S", 0.05)
+    with controller(node_id=1, **QUICK) as first, join(2, first):
+        first.wait(lambda image: 2 in image.controllers)
+        assert main(["outgrow", "--bootstrap-controller", first.address, "--leaving", "1", "--execute", "--json"]) == 1
+    printed = capsys.readouterr()
+    step = json.loads(printed.out)
+    assert step["turn"] == "yours"
+    assert step["next"].startswith(f"Adding controller 2 {outcome}: {code.name}: The reason. Fix")
+    assert ("will be retried" in printed.err) == (code is ErrorCode.REQUEST_TIMED_OUT)
 
 
 def test_configured_voters_have_to_move_to_the_log_first() -> None:
