@@ -1,15 +1,20 @@
-# A controller that anybody can reach at port 9093, with metrics at 9404:
+# A controller that takes the variables of apache/kafka, cp-kafka and bitnami/kafka. Without them it listens on port
+# 9093 and keeps its data in /data. Metrics are at port 9404.
 #   docker build --file Containerfile --tag pykraft .
-#   docker run --publish 9093:9093 --volume pykraft:/data pykraft --override advertised.listeners=CONTROLLER://localhost:9093
+#   docker run --publish 9093:9093 --volume pykraft:/data --env KAFKA_ADVERTISED_LISTENERS=CONTROLLER://localhost:9093 pykraft
 FROM python:3.13-slim AS build
 COPY . /source
 RUN pip install --no-cache-dir --prefix=/installed --constraint /source/tools/constraints.txt "/source[tls,metrics]"
 
 FROM python:3.13-slim
 COPY --from=build /installed /usr/local
-RUN useradd --uid 10001 pykraft && install --directory --owner pykraft /data
+# A new volume takes owner and mode from its mount point. Mode 1777 lets a service with `user:` write there too.
+RUN useradd --uid 10001 pykraft && install --directory --owner pykraft --mode 1777 \
+    /data /var/lib/kafka /var/lib/kafka/data /bitnami /bitnami/kafka /bitnami/kafka/data \
+    /tmp/kafka-logs /tmp/kraft-combined-logs /tmp/kraft-controller-logs
+ENV PYKRAFT_CONTAINER_ROOT=/
 USER 10001
 VOLUME /data
 EXPOSE 9093 9404
 HEALTHCHECK --start-period=10s CMD ["python", "-c", "import urllib.request as r; r.urlopen('http://127.0.0.1:9404/readyz')"]
-ENTRYPOINT ["pykraft", "controller", "--data", "/data", "--listen", "0.0.0.0:9093", "--metrics", "0.0.0.0:9404"]
+ENTRYPOINT ["pykraft", "controller", "--env"]

@@ -19,10 +19,15 @@ services:
       context: ../..
       dockerfile: Containerfile
     depends_on: [zookeeper]
-    command:
-      - --node-id=3000
-      - --zookeeper=zookeeper:2181
-      - --override=advertised.listeners=CONTROLLER://pykraft:9093
+    environment:
+      KAFKA_PROCESS_ROLES: controller
+      KAFKA_NODE_ID: "3000"
+      KAFKA_LISTENERS: CONTROLLER://pykraft:9093
+      KAFKA_CONTROLLER_LISTENER_NAMES: CONTROLLER
+      KAFKA_CONTROLLER_QUORUM_VOTERS: 3000@pykraft:9093
+      KAFKA_INTER_BROKER_LISTENER_NAME: PLAINTEXT
+      KAFKA_ZOOKEEPER_CONNECT: zookeeper:2181
+      KAFKA_ZOOKEEPER_METADATA_MIGRATION_ENABLE: "true"
     ports: ["9404:9404"]
     volumes: ["controller:/data"]
 

@@ -34,7 +34,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.description = (
         "Run a KRaft controller until SIGTERM or SIGINT. Without arguments the controller has node id 1, listens on"
         " 127.0.0.1:9093 and keeps its data in ./pykraft-data.\n"
-        "Events go to stdout as JSON lines, `ready` first. The log goes to stderr; PYKRAFT_LOG=DEBUG logs more."
+        "Events go to stdout as JSON lines; `ready` has the address and the cluster id."
+        " The log goes to stderr; PYKRAFT_LOG=DEBUG logs more."
         " Acknowledged changes survive SIGKILL."
     )
     parser.epilog = (
@@ -51,6 +52,11 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help="set a configuration key; takes precedence over the file, and can be repeated",
     )  # fmt: skip
     option(
+        "--env", action="store_true",
+        help="read KAFKA_* or KAFKA_CFG_* variables and CLUSTER_ID, as the images apache/kafka, cp-kafka and"
+        " bitnami/kafka do; they take precedence over the file, and options over them",
+    )  # fmt: skip
+    option(
         "--data", type=Path, metavar="DIR",
         help="data directory (default: metadata.log.dir, log.dirs or log.dir in the file, else ./pykraft-data)",
     )  # fmt: skip
@@ -65,10 +71,26 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help="controller.quorum.voters of a static quorum, including this node. Give all voters the same --cluster-id"
         " (default: this node is the only voter)",
     )  # fmt: skip
-    option(
+    one_of = parser.add_mutually_exclusive_group().add_argument
+    one_of(
         "--join", metavar="HOST:PORT,…",
         help="join the dynamic quorum (kraft.version 1) of these controllers as a new voter; needs the quorum's"
         " --cluster-id",
+    )  # fmt: skip
+    one_of(
+        "--standalone", action="store_true",
+        help="if the data directory is new, begin a cluster as its only voter, although the bootstrap servers name"
+        " other controllers. Give this to one controller only",
+    )  # fmt: skip
+    one_of(
+        "--initial-controllers", metavar="ID@HOST:PORT:DIRECTORY_ID,…",
+        help="if the data directory is new, begin a dynamic quorum with these voters, including this node. Give all of"
+        " them the same list and the same --cluster-id",
+    )  # fmt: skip
+    one_of(
+        "--force-standalone", action="store_true",
+        help="continue a dynamic quorum as its only voter after the other voters are lost for good; loses the changes"
+        " that this node has not replicated. Give this once",
     )  # fmt: skip
     option(
         "--cluster-id", metavar="ID",
@@ -116,6 +138,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )  # fmt: skip
     alias(parser, "--release", "--release-version")
     alias(parser, "--cluster-id", "--c")
+    alias(parser, "--faults", "--f")
     parser.set_defaults(func=run)
 
 
@@ -132,6 +155,7 @@ def run(options: argparse.Namespace) -> int:
     with importing():
         import trio
 
+        import pykraft.cli.controller_settings
         import pykraft.server.node  # noqa: F401 - every run needs it; see `_serve`
         from pykraft.server.events import EventWriter
 
@@ -153,7 +177,9 @@ def run(options: argparse.Namespace) -> int:
 async def _main(options: argparse.Namespace, emit: Emit) -> None:
     import trio
 
-    config, settings = _configure(options)
+    from pykraft.cli.controller_settings import configure
+
+    config, settings = configure(options, os.environ)
     with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(_serve, options, config, settings, emit)
@@ -196,45 +222,6 @@ def read_token(path: Path | None) -> str | None:
     if not token.isprintable():
         raise UsageError(f"{path} has several lines or control characters: write only the token into the file")
     return token
-
-
-def _configure(options: argparse.Namespace) -> tuple[ControllerConfig, NodeSettings]:
-    """Return configuration and settings; flags take precedence over the file. Raises ConfigError, UsageError."""
-    from msgspec.structs import replace
-
-    from pykraft.config.properties import Properties
-    from pykraft.controller.configs.controller_config import ControllerConfig
-    from pykraft.controller.known_keys import check_keys
-    from pykraft.server.settings import check_distinct_ports, check_earlier_directory, settings_from_config
-
-    if options.control_token is not None and options.control is None:
-        raise UsageError("--control-token is for --control: give that, too")
-    check_keys(key for key, _ in options.override)
-    file = Properties() if options.properties is None else Properties.read(options.properties)
-    overrides = dict(options.override)
-    if options.node_id is not None:
-        overrides["node.id"] = overrides["broker.id"] = str(options.node_id)
-    properties = {**file, **overrides}
-    if options.release is not None and "inter.broker.protocol.version" not in overrides:
-        properties["inter.broker.protocol.version"] = options.release
-    if options.voters is not None:
-        properties["controller.quorum.voters"] = options.voters
-    if options.join is not None:
-        properties["controller.quorum.bootstrap.servers"] = options.join
-        properties["controller.quorum.auto.join.enable"] = "true"
-    if options.zookeeper is not None:
-        properties["zookeeper.connect"] = options.zookeeper
-        properties["zookeeper.metadata.migration.enable"] = "true"
-    config = ControllerConfig.from_properties(properties, options.release, strict=True)
-    settings = settings_from_config(config, options.data, options.listen)
-    if options.data is None:
-        check_earlier_directory({**file.as_kafka_reads(), **overrides}, settings.data_directory)
-    listeners = {f"listener {each.name}": (each.host, each.port) for each in settings.further}
-    flags = {"--control": options.control, "--ui": options.ui, "--metrics": options.metrics}
-    check_distinct_ports({"the controller listener": (settings.host, settings.port), **listeners, **flags})
-    return config, replace(
-        settings, cluster_id=options.cluster_id, truncate_damaged=options.truncate_damaged, metrics=options.metrics
-    )
 
 
 def _report(errors: BaseExceptionGroup[BaseException]) -> None:

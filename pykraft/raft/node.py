@@ -150,6 +150,13 @@ class RaftNode:
         return None if self._state.voted_key is None else self._state.voted_key.id
 
     @property
+    def has_live_leader(self) -> bool:
+        """Whether this node leads and has committed in its epoch, or follows a leader that responds to its fetches."""
+        if isinstance(self._state, LeaderState):
+            return self._state.high_watermark is not None
+        return isinstance(self._state, FollowerState) and self._state.has_fetched_from_leader
+
+    @property
     def leader_address(self) -> Endpoint | None:
         """The leader's endpoint for other controllers; None if it is unknown."""
         known = {} if self.leader_id is None else self._endpoints_of(self.leader_id) or self._state.leader_endpoints

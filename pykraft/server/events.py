@@ -39,6 +39,10 @@ EVENTS: Final[Mapping[str, Event]] = {
         ("node_id", "cluster_id", "listener", "metrics", "control", "control_token", "ui", "epoch", "end_offset"),
     ),
     "leader": Event("the controller has become the active controller of this epoch", ("epoch",)),
+    "no_leader": Event(
+        "the controller has had no leader for longer than an election takes; can come before `ready`",
+        ("voters", "waiting_for", "reason"),
+    ),
     "broker_registered": Event("a broker has registered", ("broker_id", "is_migrating_zk_broker", "epoch", "recorded")),
     "broker_refused": Event(
         "a broker cannot join the cluster, for instance because of a wrong cluster id", ("broker_id", "reason")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import socket
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import ExitStack, asynccontextmanager, closing
 from functools import partial
 from random import Random
@@ -26,7 +26,7 @@ from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ControllerRegistration, Endpoint
 from pykraft.log.metadata_log import MetadataLog
 from pykraft.log.quorum_state import read_quorum_state
-from pykraft.protocol.uuids import random_uuid
+from pykraft.protocol.uuids import Uuid, random_uuid
 from pykraft.raft.config import QuorumConfig
 from pykraft.raft.events import LeaderChanged
 from pykraft.raft.node import RaftNode
@@ -39,18 +39,18 @@ from pykraft.server.diagnostics import diagnostic, run_diagnostic
 from pykraft.server.events import Emit, with_ready
 from pykraft.server.gated_disk import gated_disk
 from pykraft.server.maintenance import run_maintenance
-from pykraft.server.network.connection_limits import ConnectionLimits
+from pykraft.server.network.connection_limits import ConnectionLimits, ListenError
 from pykraft.server.network.listener import BoundListener, Listener, bind
 from pykraft.server.quorum.driver import QuorumDriver
+from pykraft.server.quorum.formation import Membership, Origin, open_membership
 from pykraft.server.quorum.leadership import FollowsImage, LeadershipTask
-from pykraft.server.quorum.recorded_quorum import recorded_voters
 from pykraft.server.quorum.statistics import QuorumStatistics
 from pykraft.server.refusals import Refusals
 from pykraft.server.registry import handler
 from pykraft.server.services import Services
 from pykraft.server.settings import WILDCARD_HOSTS, FurtherListener, NodeSettings
 from pykraft.server.snapshots import Snapshots
-from pykraft.server.storage import GrownImage, Storage, open_storage, replay
+from pykraft.server.storage import GrownImage, Storage, replay
 from pykraft.server.unsent import UnsentResponses
 from pykraft.server.writer import Writer
 
@@ -95,6 +95,7 @@ class Node:
         emit: Emit,
         gate: Gate,
         unsent: UnsentResponses,
+        directory_id: Uuid | None = None,
     ) -> None:
         self.log = log
         self.bound_settings: NodeSettings | None = None
@@ -106,7 +107,7 @@ class Node:
             config=config, cluster_id=cluster_id, rng=rng, log=quorum, reload=self._load, now_ms=now_ms
         )
         endpoint = endpoints[0]
-        self.refusals = Refusals(config.node_id, cluster_id, f"{endpoint.host}:{endpoint.port}", emit)
+        self.refusals = Refusals(config.node_id, cluster_id, f"{endpoint.host}:{endpoint.port}", emit, directory_id)
         self.services = services = Services(
             config=config,
             cluster_id=cluster_id,
@@ -249,25 +250,24 @@ async def run_node(
         cluster_id = settings.cluster_id
         if zookeeper is not None:
             cluster_id = await zookeeper.cluster_id(settings.data_directory, cluster_id)
-        storage = open_storage(
-            settings.data_directory, config, cluster_id, rng, truncate_damaged=settings.truncate_damaged
-        )
+        membership = await open_membership(config, settings, cluster_id, rng)
+        storage = membership.storage
         storage.log.disk = gated_disk(gate)
         with closing(storage.log), ExitStack() as sockets:
             own = FurtherListener(
                 config.controller_listener_names[0], settings.host, settings.port, settings.advertised
             )
             bound = [await _listen(config, each, securities[each.name], sockets) for each in (own, *settings.further)]
-            metrics_sockets = []
-            if settings.metrics is not None:
-                metrics_sockets = await _bind(*settings.metrics, sockets)
+            metrics_sockets = await _bind_metrics(settings, sockets)
+            if metrics_sockets and settings.metrics is not None:
                 settings = replace(settings, metrics=HostPort(settings.metrics[0], _port(metrics_sockets)))
                 emit = with_ready(emit, metrics=str(settings.metrics))
             endpoints = [each.endpoint for each in bound]
             config = replace(config, properties=_own_properties(config, settings, endpoints))
             now_ms, unsent = wall_clock(), UnsentResponses()
             send, leader_changes = trio.open_memory_channel[LeaderChanged](LEADER_CHANGES_MAX)
-            quorum = _quorum(config, storage, endpoints[0], gate, rng, now_ms, send.send_nowait, unsent)
+            raft = _raft_config(config, membership, endpoints[0])
+            quorum = _quorum(config, raft, storage, gate, rng, now_ms, send.send_nowait, unsent)
             node = Node(
                 config,
                 cluster_id=storage.cluster_id,
@@ -280,16 +280,19 @@ async def run_node(
                 emit=emit,
                 gate=gate,
                 unsent=unsent,
+                directory_id=storage.directory_id,
             )
             ports = [_port(each.sockets) for each in bound]
             further = tuple(replace(each, port=port) for each, port in zip(settings.further, ports[1:], strict=True))
             node.bound_settings = replace(settings, port=ports[0], further=further)
-            await _serve(node, quorum, leader_changes, bound, metrics_sockets, task_status)
+            watch = partial(_watch_leader, quorum, raft, emit)
+            await _serve(node, quorum, watch, leader_changes, bound, metrics_sockets, task_status)
 
 
 async def _serve(
     node: Node,
     quorum: QuorumDriver,
+    watch_leader: Callable[[], Awaitable[None]],
     leader_changes: trio.MemoryReceiveChannel[LeaderChanged],
     bound: Sequence[BoundListener],
     metrics_sockets: list[trio.SocketListener],
@@ -309,6 +312,7 @@ async def _serve(
             async with trio.open_nursery() as nursery:
                 if metrics is not None:
                     nursery.start_soon(run_diagnostic, "the metrics server", metrics.serve, metrics_sockets)
+                nursery.start_soon(run_diagnostic, "the report of a missing leader", watch_leader)
                 is_alone = not quorum.has_others
                 if not is_alone:
                     nursery.start_soon(listener.serve)  # An election needs the listener.
@@ -329,6 +333,14 @@ async def _serve(
             quorum.stop()
             log.info("Shut down completed")
             base.cancel_scope.cancel()
+
+
+async def _watch_leader(quorum: QuorumDriver, raft: QuorumConfig, emit: Emit) -> None:
+    if quorum.is_voter and not quorum.has_others:
+        await quorum.has_grown.wait()
+    from pykraft.server.quorum.leader_watch import watch_leader  # The only voter needs none.
+
+    await watch_leader(quorum, raft, emit)
 
 
 def _security(config: ControllerConfig, listener: str) -> ListenerSecurity | None:
@@ -394,6 +406,17 @@ def _port(sockets: Sequence[trio.SocketListener]) -> int:
     return int(sockets[0].socket.getsockname()[1])
 
 
+async def _bind_metrics(settings: NodeSettings, stack: ExitStack) -> list[trio.SocketListener]:
+    """Raises ListenError unless the metrics are optional."""
+    try:
+        return [] if settings.metrics is None else await _bind(*settings.metrics, stack)
+    except ListenError as error:
+        if not settings.metrics_are_optional:
+            raise
+        log.warning("Running without metrics and probes; --metrics gives them another address: %s", error)
+        return []
+
+
 async def _listen(
     config: ControllerConfig, wanted: FurtherListener, security: ListenerSecurity | None, stack: ExitStack
 ) -> BoundListener:
@@ -420,33 +443,14 @@ def _own_properties(config: ControllerConfig, settings: NodeSettings, endpoints:
     return own | config.properties
 
 
-def _quorum(
-    config: ControllerConfig,
-    storage: Storage,
-    endpoint: Endpoint,
-    gate: Gate,
-    rng: Random,
-    now_ms: Callable[[], int],
-    on_leader_change: Callable[[LeaderChanged], None],
-    unsent: UnsentResponses,
-) -> QuorumDriver:
-    name = endpoint.name
+def _raft_config(config: ControllerConfig, membership: Membership, endpoint: Endpoint) -> QuorumConfig:
+    storage, name = membership.storage, endpoint.name
     own = VoterNode(ReplicaKey(config.node_id, storage.directory_id), {name: (endpoint.host, endpoint.port)})
-
-    statistics = QuorumStatistics()
-
-    def connect() -> VoterConnections:
-        from pykraft.server.quorum.voter_connections import VoterConnections  # only where there are several
-
-        own = _own_security(config, endpoint.name)
-        return VoterConnections(
-            config.node_id, config.controller_quorum_request_timeout_ms, gate, own, statistics.traffic
-        )
-
-    quorum_config = QuorumConfig(
+    configured = [(each.host, each.port) for each in config.controller_quorum_voters if each.id != config.node_id]
+    return QuorumConfig(
         node_id=config.node_id,
         cluster_id=storage.cluster_id,
-        voters=() if config.joins_quorum else config.voter_ids,
+        voters=() if config.has_dynamic_quorum else config.voter_ids,
         endpoints=dict(own.endpoints),
         other_endpoints={voter.id: {name: (voter.host, voter.port)} for voter in config.controller_quorum_voters},
         directory_id=storage.directory_id,
@@ -457,11 +461,34 @@ def _quorum(
         retry_backoff_ms=config.controller_quorum_retry_backoff_ms,
         rejects_non_voters=config.release.rejects_non_voters,
         pre_votes=config.release.has_pre_votes,
-        recorded=recorded_voters(storage.log, config, own),
-        bootstrap=config.bootstrap_addresses if config.joins_quorum else (),
+        recorded=membership.voter_sets(own),
+        bootstrap=() if membership.origin is Origin.CONFIGURED else (*config.bootstrap_addresses, *configured),
     )
+
+
+def _quorum(
+    config: ControllerConfig,
+    raft: QuorumConfig,
+    storage: Storage,
+    gate: Gate,
+    rng: Random,
+    now_ms: Callable[[], int],
+    on_leader_change: Callable[[LeaderChanged], None],
+    unsent: UnsentResponses,
+) -> QuorumDriver:
+    own = VoterNode(ReplicaKey(raft.node_id, raft.directory_id), raft.endpoints)
+    statistics = QuorumStatistics()
+
+    def connect() -> VoterConnections:
+        from pykraft.server.quorum.voter_connections import VoterConnections  # only where there are several
+
+        own = _own_security(config, config.controller_listener_names[0])
+        return VoterConnections(
+            config.node_id, config.controller_quorum_request_timeout_ms, gate, own, statistics.traffic
+        )
+
     return QuorumDriver(
-        RaftNode(quorum_config, storage.log, read_quorum_state(storage.log.directory), rng),
+        RaftNode(raft, storage.log, read_quorum_state(storage.log.directory), rng),
         storage.log,
         now_ms=now_ms,
         on_leader_change=on_leader_change,

@@ -13,6 +13,7 @@ from pykraft.controller.errors import ApiError
 from pykraft.protocol.errors import ErrorCode, ProtocolError
 from pykraft.protocol.frame import decode_request_header
 from pykraft.protocol.messages.fetch_request import FetchRequestData
+from pykraft.protocol.uuids import Uuid
 from pykraft.server.clock import monotonic_ms
 from pykraft.server.events import Emit
 
@@ -34,7 +35,10 @@ Unregistered = Callable[[frozenset[int]], Awaitable[Collection[int]]]
 class Refusals:
     """What was reported, and which nodes began to read the log, when and from where. Times are monotonic, in ms."""
 
-    def __init__(self, node_id: int, cluster_id: str, address: str, emit: Emit) -> None:
+    def __init__(
+        self, node_id: int, cluster_id: str, address: str, emit: Emit, directory_id: Uuid | None = None
+    ) -> None:
+        self._directory_id = directory_id
         self._node_id, self._cluster_id, self._address, self._emit = node_id, cluster_id, address, emit
         self._reported: dict[tuple[int, str], int] = {}
         self._readers: dict[int, tuple[int, str]] = {}
@@ -54,7 +58,9 @@ class Refusals:
     def note_fetch(self, request: FetchRequestData, error: int, host: str) -> None:
         """Find out from a Fetch, and the error of its response, whether its sender can join."""
         node = request.replica_id if request.replica_id != -1 else request.replica_state.replica_id
-        if node < 0:
+        directories = (each.replica_directory_id for topic in request.topics for each in topic.partitions)
+        # A controller fetches from itself when it is one of its own bootstrap servers.
+        if node < 0 or (node == self._node_id and any(each == self._directory_id for each in directories)):
             return
         if error == ErrorCode.INCONSISTENT_CLUSTER_ID:
             self.report(

@@ -8,16 +8,18 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from itertools import combinations
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import msgspec
 
 from pykraft.address import HostPort
 from pykraft.config.errors import ConfigError
 from pykraft.config.kafka_config import VOTERS
+from pykraft.config.listeners import parse_names, parse_voters
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.log.errors import LogStateError
 from pykraft.log.meta_properties import FILE_NAME, read_meta_properties
+from pykraft.protocol.uuids import ZERO_UUID, Uuid, uuid_from_text
 
 if TYPE_CHECKING:
     from pykraft.server.migration.session import ZooKeeperClient
@@ -36,6 +38,29 @@ class FurtherListener(msgspec.Struct, frozen=True):
     host: str
     port: int
     advertised: tuple[str, int] | None = None
+
+
+class InitialController(NamedTuple):
+    """A voter with which a dynamic quorum begins."""
+
+    id: int
+    address: HostPort
+    directory_id: Uuid
+
+
+class Formation(msgspec.Struct, frozen=True):
+    """How the command line tells a node to form or find its quorum.
+
+    `standalone` and `initial_controllers` are the options of `kafka-storage.sh format`, and apply to a new log only.
+    With `must_join` the node never begins a cluster. With `must_match_voters`, configured voters that are not those in
+    the log are refused. With `force_standalone` the node removes all other voters without their consent.
+    """
+
+    standalone: bool = False
+    initial_controllers: tuple[InitialController, ...] = ()
+    must_join: bool = False
+    must_match_voters: bool = False
+    force_standalone: bool = False
 
 
 class NodeSettings(msgspec.Struct, frozen=True):
@@ -57,6 +82,26 @@ class NodeSettings(msgspec.Struct, frozen=True):
     zookeeper: Callable[[], ZooKeeperClient] | None = None
     metrics: tuple[str, int] | None = None
     further: tuple[FurtherListener, ...] = ()
+    formation: Formation = Formation()
+    metrics_are_optional: bool = False
+    """Whether the node runs without metrics if their address is in use."""
+
+
+def parse_initial_controllers(text: str) -> tuple[InitialController, ...]:
+    """Parse `ID@HOST:PORT:DIRECTORY_ID,…`. Raises ConfigError."""
+    entries = [entry.rpartition(":") for entry in parse_names(text)]
+    try:
+        voters = parse_voters(",".join(voter for voter, _, _ in entries))
+        directory_ids = [uuid_from_text(directory_id) for _, _, directory_id in entries]
+    except ValueError:
+        voters, directory_ids = (), []
+    if not voters or len(voters) != len(entries) or ZERO_UUID in directory_ids:
+        raise ConfigError(
+            f"initial controllers {text!r}: name each controller once, as ID@HOST:PORT:DIRECTORY_ID. `kafka-storage.sh"
+            " random-uuid` prints a directory id"
+        )
+    pairs = zip(voters, directory_ids, strict=True)
+    return tuple(InitialController(each.id, HostPort(each.host, each.port), directory) for each, directory in pairs)
 
 
 def settings_from_config(
@@ -124,7 +169,8 @@ def _check_node(config: ControllerConfig) -> None:
     properties, listener = config.properties, config.controller_listener_names[0]
     if "process.roles" in properties and properties.process_roles != {"controller"}:
         raise ConfigError(
-            f"{properties.shown('process.roles')}: pykraft is only a controller; run brokers by themselves"
+            f"{properties.shown('process.roles')}: pykraft is only a controller, so give"
+            " process.roles=controller; run brokers by themselves"
         )
     if config.node_id not in config.voter_ids:
         raise ConfigError(

@@ -48,11 +48,19 @@ class Storage(msgspec.Struct, frozen=True):
 
 
 def open_storage(
-    directory: Path, config: ControllerConfig, cluster_id: str | None, rng: Random, *, truncate_damaged: bool = False
+    directory: Path,
+    config: ControllerConfig,
+    cluster_id: str | None,
+    rng: Random,
+    *,
+    truncate_damaged: bool = False,
+    is_alone: bool = True,
+    directory_id: Uuid | None = None,
 ) -> Storage:
     """Open `directory` as that of node `config.node_id`, and format it when it is new.
 
-    With `truncate_damaged`, a damaged log ends before the damage.
+    With `truncate_damaged`, a damaged log ends before the damage. A new directory gets `directory_id` if one is given,
+    and needs a `cluster_id` unless the node `is_alone`.
     With `cluster_id` None it is that of the directory, or a random one for a new directory. Raises LogError (its
     subclass ForeignDirectoryError for the directory of another node or cluster), StorageError, OSError.
     """
@@ -65,8 +73,7 @@ def open_storage(
         progress=Progress(f"Checking the log in {directory}"),
     )
     try:
-        is_alone = len(config.voter_ids) == 1 and not config.joins_quorum
-        properties = _properties(directory, config.node_id, cluster_id, opened, rng, is_alone=is_alone)
+        properties = _properties(directory, config.node_id, cluster_id, opened, rng, directory_id, is_alone=is_alone)
     except BaseException:
         opened.close()
         raise
@@ -105,7 +112,14 @@ def _report(opened: MetadataLog) -> None:
 
 
 def _properties(
-    directory: Path, node_id: int, cluster_id: str | None, opened: MetadataLog, rng: Random, *, is_alone: bool
+    directory: Path,
+    node_id: int,
+    cluster_id: str | None,
+    opened: MetadataLog,
+    rng: Random,
+    directory_id: Uuid | None,
+    *,
+    is_alone: bool,
 ) -> MetaProperties:
     properties = read_meta_properties(directory)
     if properties is None:
@@ -117,7 +131,8 @@ def _properties(
             raise StorageError(
                 f"{directory} is new, and this controller is one of several: give all the same --cluster-id"
             )
-        properties = MetaProperties(cluster_id or uuid_to_text(random_uuid(rng)), node_id, random_uuid(rng), version=1)
+        cluster_id = cluster_id or uuid_to_text(random_uuid(rng))
+        properties = MetaProperties(cluster_id, node_id, directory_id or random_uuid(rng), version=1)
         write_meta_properties(directory, properties)
         log.info("Formatting %s with cluster id %s and node id %d.", directory, properties.cluster_id, node_id)
         return properties

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from pykraft import testing
-from pykraft.cli.controller import _configure
+from pykraft.cli.controller_settings import configure as configure_controller
 from pykraft.cli.main import main, parse
 from pykraft.config.errors import ConfigError
 from pykraft.config.properties import Properties, properties_text
@@ -39,7 +39,7 @@ def directory(tmp_path, monkeypatch):
 
 def configure(settings, *arguments, encoding="ascii"):
     Path("controller.properties").write_text(properties_text(settings), encoding)
-    return _configure(parse(["controller", "controller.properties", *arguments]))
+    return configure_controller(parse(["controller", "controller.properties", *arguments]), {})
 
 
 def format_directory(name, node_id):

@@ -10,6 +10,7 @@ from typing import Final
 import pytest
 from ruamel.yaml import YAML
 
+from pykraft.cli.controller_settings import configure
 from pykraft.cli.main import parse
 from pykraft.config.properties import Properties
 from pykraft.ops.preflight import Severity
@@ -31,16 +32,8 @@ def test_the_linter_has_nothing_to_say() -> None:
 
 def test_the_preflight_finds_no_obstacle() -> None:
     content = YAML(typ="safe").load(FILE)
-    options = parse(["controller", *content["services"]["pykraft"]["command"]])
-    address = dict(options.override)["advertised.listeners"].partition("://")[2]
-    controller = {
-        "process.roles": "controller",
-        "node.id": str(options.node_id),
-        "controller.listener.names": "CONTROLLER",
-        "controller.quorum.voters": f"{options.node_id}@{address}",
-        "zookeeper.connect": options.zookeeper,
-        "zookeeper.metadata.migration.enable": "true",
-    }
+    variables = content["services"]["pykraft"]["environment"]
+    controller = configure(parse(["controller", "--env"]), variables)[0].properties
     shared = Properties(content["configs"]["broker"]["content"])
     files = {"pykraft": controller}
     for name in BROKERS:

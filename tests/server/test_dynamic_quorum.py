@@ -34,7 +34,7 @@ from tests.replay.samples import CONTROLLER_DATA
 from tests.server.client import Client, connected, create, fetch, register
 
 DEADLINE_S = 10
-BOOTSTRAP: dict[str, Any] = {"controller_quorum_bootstrap_servers": "localhost:9093"}
+BOOTSTRAP: dict[str, Any] = {"controller_quorum_bootstrap_servers": "localhost:0"}
 STATIC: dict[str, Any] = {"controller_quorum_voters": "1@localhost:9093"}
 LEADER_CHANGE, VERSION, VOTERS = (
     ControlRecordType.LEADER_CHANGE,

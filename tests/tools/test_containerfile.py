@@ -3,12 +3,20 @@
 from __future__ import annotations
 
 import json
+import os
 import re
 import subprocess
 import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
+from typing import Any
 
 import pytest
+
+from pykraft.cli.controller_settings import configure
+from pykraft.cli.main import main, parse
+from pykraft.server.container import environment, volumes
 
 pytestmark = pytest.mark.integration
 
@@ -23,15 +31,74 @@ def test_the_linter_has_nothing_to_say() -> None:
     assert (done.returncode, done.stdout) == (0, "")
 
 
-def test_the_controller_starts_and_is_healthy(tmp_path: Path) -> None:
+def test_the_image_has_every_default_data_directory() -> None:
+    words = RECIPE.read_text("utf-8").split()
+    assert {f"/{each}" for each in (volumes.OWN, *volumes.VOLUMES)} <= set(words)
+    assert f"{environment.ROOT}=/" in words
+
+
+def test_the_health_check_uses_the_default_metrics_port(tmp_path: Path) -> None:
+    _, settings = configure(parse(["controller", "--env"]), {environment.ROOT: str(tmp_path)})
+    assert f"127.0.0.1:{settings.metrics.port}/readyz" in RECIPE.read_text("utf-8")
+
+
+CLUSTER_ID = "MkU3OEVBNTcwNTJENDM2Qg"
+CONTROLLER = {"NODE_ID": "3", "PROCESS_ROLES": "controller", "CONTROLLER_LISTENER_NAMES": "CONTROLLER"}
+CONTROLLER |= {"LISTENERS": "CONTROLLER://:0", "ADVERTISED_LISTENERS": "", "CONTROLLER_QUORUM_VOTERS": "3@localhost:0"}
+APACHE = {f"KAFKA_{name}": value for name, value in CONTROLLER.items()} | {"CLUSTER_ID": CLUSTER_ID}
+BITNAMI = {f"KAFKA_CFG_{name}": value for name, value in CONTROLLER.items()} | {
+    "KAFKA_KRAFT_CLUSTER_ID": CLUSTER_ID,
+    "KAFKA_CFG_LISTENERS": "CONTROLLER://127.0.0.1:0",
+    "KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP": "CONTROLLER:SASL_PLAINTEXT",
+    "KAFKA_CFG_SASL_MECHANISM_CONTROLLER_PROTOCOL": "PLAIN",
+    "KAFKA_CONTROLLER_PASSWORD": "secret",
+}
+
+
+@contextmanager
+def container(root: Path, variables: dict[str, str], *command: str) -> Iterator[dict[str, Any]]:
+    """Run the ENTRYPOINT with `root` for `/`, check its health, and yield its `ready` event."""
     lines = re.findall(r"^(?:ENTRYPOINT|HEALTHCHECK.* CMD) (.*)$", RECIPE.read_text("utf-8"), re.MULTILINE)
     health, entry = map(json.loads, lines)
     assert entry[0] == "pykraft"
-    arguments = [re.sub(r":\d+$", ":0", word).replace("/data", str(tmp_path)) for word in entry[1:]]
-    with subprocess.Popen([sys.executable, "-m", "pykraft", *arguments], stdout=subprocess.PIPE) as process:
-        assert process.stdout is not None
-        ready = json.loads(process.stdout.readline())
-        check = health[-1].replace("9404", ready["metrics"].rpartition(":")[2])
-        healthy = subprocess.run([sys.executable, "-c", check], timeout=TIMEOUT_S, check=False).returncode
-        process.terminate()
-    assert healthy == 0
+    words = [sys.executable, "-m", *entry, "--metrics", "127.0.0.1:0", *command]
+    inherited = {name: value for name, value in os.environ.items() if not name.startswith("KAFKA_")}
+    with subprocess.Popen(
+        words, stdout=subprocess.PIPE, env=inherited | variables | {environment.ROOT: str(root)}
+    ) as run:
+        try:
+            assert run.stdout is not None
+            ready = json.loads(run.stdout.readline())
+            check = health[-1].replace("9404", ready["metrics"].rpartition(":")[2])
+            subprocess.run([sys.executable, "-c", check], timeout=TIMEOUT_S, check=True)
+            yield ready
+        finally:
+            run.terminate()
+
+
+@pytest.mark.integration
+def test_the_controller_starts_and_is_healthy(tmp_path: Path) -> None:
+    with container(tmp_path, {}, "--listen", "127.0.0.1:0") as ready:
+        assert ready["node_id"] == 1
+    assert (tmp_path / "data/meta.properties").exists()
+
+
+@pytest.mark.integration
+def test_the_variables_of_apache(tmp_path: Path) -> None:
+    with container(tmp_path, APACHE | {"KAFKA_LOG_DIRS": str(tmp_path / "logs")}) as ready:
+        assert (ready["node_id"], ready["cluster_id"]) == (3, CLUSTER_ID)
+    assert (tmp_path / "logs/meta.properties").exists()
+
+
+@pytest.mark.integration
+def test_the_variables_of_bitnami(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    file = tmp_path / "client.properties"
+    with container(tmp_path, BITNAMI) as ready:
+        assert (ready["node_id"], ready["cluster_id"]) == (3, CLUSTER_ID)
+        for password, expected in (("secret", "controller 3 is the leader"), ("wrong", "authentication failed")):
+            file.write_text(
+                "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.jaas.config=org.apache.kafka.common."
+                f'security.plain.PlainLoginModule required username="controller_user" password="{password}";'
+            )
+            main(["migration", "status", "--bootstrap-controller", ready["listener"], "--command-config", str(file)])
+            assert expected in "".join(capsys.readouterr())

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 import logging
+import os
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
@@ -13,7 +14,7 @@ from typing import Final, cast
 import trio
 
 from pykraft.controller.result import ControlRecord
-from pykraft.errors import PykraftError
+from pykraft.errors import PykraftError, root_causes
 from pykraft.gate import Gate
 from pykraft.log.batch import check_crc, encode_control_batch, iter_headers, read_header, whole_batches
 from pykraft.log.disk import DiskOperation, DiskStep
@@ -21,7 +22,7 @@ from pykraft.log.epochs import OffsetAndEpoch
 from pykraft.log.errors import CorruptBatchError, CorruptLogError, LogError, OffsetOutOfRangeError
 from pykraft.log.metadata_log import MetadataLog
 from pykraft.log.quorum_state import FILE_NAME, write_quorum_state
-from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.errors import ErrorCode, error_name
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages.fetch_request import FetchRequestData
 from pykraft.protocol.messages.fetch_response import FetchResponseData
@@ -30,7 +31,7 @@ from pykraft.raft import events, requests
 from pykraft.raft.events import Effect, Event, LeaderChanged, LogFlushed, RaftRequest, RaftResponse, ReplyFetch
 from pykraft.raft.node import RaftNode
 from pykraft.raft.roles import Role
-from pykraft.raft.voter_set import Endpoint, VoterNode
+from pykraft.raft.voter_set import Endpoint, VoterNode, VoterSet
 from pykraft.server.quorum.recorded_quorum import voters_in, voters_in_snapshot
 from pykraft.server.quorum.statistics import QuorumStatistics
 from pykraft.server.quorum.voter_changes import VoterChanges, VoterClient, VoterRequest
@@ -43,6 +44,9 @@ log = logging.getLogger(__name__)
 REMOVAL_CHECK_TIMEOUT_S: Final = 0.5
 _ACKNOWLEDGED: Final = (ErrorCode.NONE, ErrorCode.UNSUPPORTED_VERSION)
 """Responses to UpdateRaftVoter after which it is not sent again: a leader of 3.9 keeps nothing at kraft.version 0."""
+FAILURES_KEPT_MAX: Final = 1_000
+IGNORED_REPORT_INTERVAL_MS: Final = 60_000
+"""How often an inconsistent response is a warning: a voter of another cluster sends one every 20 ms."""
 TAIL_RECORDS_MAX: Final = 3_000
 """How far from the end a Fetch is served without a worker thread, which would have to wait for the next step of a
 migration: a commit of 1 000 topics, or of as many partitions as a failed broker leaves at once."""
@@ -118,6 +122,9 @@ class QuorumDriver:
         self._stepping = trio.Lock()
         self._appending = trio.Lock()
         self._rescheduled = trio.Event()
+        self._next_ignored_report_ms = 0
+        self.failures: dict[Endpoint, str | None] = {}
+        """Why the latest request to each address failed; None if it got a response without a top-level error."""
 
     @property
     def leader_id(self) -> int | None:
@@ -145,6 +152,11 @@ class QuorumDriver:
         return self._quorum.role is Role.LEADER and self._quorum.high_watermark is not None
 
     @property
+    def has_live_leader(self) -> bool:
+        """Whether this node is a working leader, or fetches from one."""
+        return self._quorum.has_live_leader
+
+    @property
     def follows(self) -> bool:
         """Whether another node leads, and is known."""
         return self.leader_id not in (None, self.node_id)
@@ -167,6 +179,11 @@ class QuorumDriver:
     def leader_endpoint(self, listener: str) -> Endpoint | None:
         """Where clients of this listener reach the leader, None when that is unknown."""
         return self._quorum.leader_endpoint(listener)
+
+    @property
+    def voters(self) -> VoterSet:
+        """The voter set in force."""
+        return self._quorum.voters
 
     @property
     def voter_ids(self) -> tuple[int, ...]:
@@ -406,8 +423,20 @@ class QuorumDriver:
                     stored_to = await trio.to_thread.run_sync(partial(store, is_last=is_last))
                     return LogFlushed(stored_to, voters_in_snapshot(self._log) if is_last else ())
             case events.Ignored(reason):
-                log.warning("Ignoring an inconsistent response: %s", reason)
+                self._report_ignored(reason)
         return None
+
+    def _report_ignored(self, reason: str) -> None:
+        is_due = self._now_ms() >= self._next_ignored_report_ms
+        if is_due:
+            self._next_ignored_report_ms = self._now_ms() + IGNORED_REPORT_INTERVAL_MS
+        log.log(logging.WARNING if is_due else logging.DEBUG, "Ignoring an inconsistent response: %s", reason)
+
+    def _note_outcome(self, endpoint: Endpoint | None, failure: str | None) -> None:
+        if len(self.failures) >= FAILURES_KEPT_MAX:
+            self.failures.clear()
+        if endpoint is not None:
+            self.failures[endpoint] = failure
 
     def _notify_progress(self) -> None:
         self._progress.set()
@@ -423,10 +452,12 @@ class QuorumDriver:
             response = await self._others.ask(effect.endpoint, effect.request)
         except VoterUnreachableError as error:
             log.debug("%s", error)
+            self._note_outcome(effect.endpoint, _shortest_reason(error))
             await self._step(events.RequestFailed(effect.request_id))
         except UnknownRequestError:
             await self._step(events.RequestFailed(effect.request_id, is_unsupported=True))
         else:
+            self._note_outcome(effect.endpoint, error_name(response.error_code) if response.error_code else None)
             if self.role is not Role.LEADER and self._appending.locked():
                 # An append that this node started as the leader must end before it follows or leads on that log.
                 async with self._appending:
@@ -490,6 +521,15 @@ class QuorumDriver:
             # The log may hold another leader's records by now, which must not go out under this epoch (KAFKA-18723).
             partition.records, partition.high_watermark = b"", -1
         return effect.response
+
+
+def _shortest_reason(error: BaseException) -> str:
+    """Return the innermost cause of a failed request in a few words, such as `Connection refused`."""
+    while isinstance(error, BaseExceptionGroup) or error.__cause__ is not None:
+        error = error.__cause__ or next(iter(root_causes(error)))
+    if isinstance(error, ConnectionError) and error.errno:
+        return os.strerror(error.errno)
+    return str(error) or "the request timed out"
 
 
 async def _end_node(error: Exception) -> None:

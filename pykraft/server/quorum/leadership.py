@@ -84,11 +84,13 @@ class LeadershipTask:
 
         Raises ActivationError, StorageError, LogError, OSError when it cannot become the active controller.
         """
-        started = False
+        started, had_leader = False, True
         async for change in changes:
             if change.leader_id != self._node_id:
                 self._writer.resign()
-                log.info("In the new epoch %d, the leader is %s.", change.epoch, change.leader_id)
+                # Without a majority the epochs never end: `watch_leader` reports that.
+                level = logging.INFO if had_leader or change.leader_id is not None else logging.DEBUG
+                log.log(level, "In the new epoch %d, the leader is %s.", change.epoch, change.leader_id)
             elif changes.statistics().current_buffer_used:
                 continue  # That epoch is over: the log may end with uncommitted records of another leader.
             else:
@@ -99,6 +101,7 @@ class LeadershipTask:
                         raise
                     log.info("Leadership of epoch %d was lost before the controller was active.", change.epoch)
                     continue
+            had_leader = change.leader_id is not None
             if not started and change.leader_id is not None:
                 self._report_ready()
             if change.leader_id == self._node_id:

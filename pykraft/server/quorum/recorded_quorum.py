@@ -7,41 +7,26 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from pykraft.controller.configs.controller_config import ControllerConfig
+from pykraft.controller.releases import Release
 from pykraft.log.batch import Batch, decode_batch, read_header
-from pykraft.log.checkpoint import BOOTSTRAP_NAME, checkpoint_name, iter_checkpoint
+from pykraft.log.checkpoint import checkpoint_name, iter_checkpoint
 from pykraft.log.metadata_log import MetadataLog
-from pykraft.raft.voter_set import KRAFT_VOTERS, RecordedVoters, VoterNode, VoterSet
+from pykraft.raft.voter_set import KRAFT_VOTERS, RecordedVoters, VoterSet
 from pykraft.server.storage import StorageError
 
 
-def recorded_voters(opened: MetadataLog, config: ControllerConfig, own: VoterNode) -> tuple[RecordedVoters, ...]:
-    """The voters as the log of this node, `own`, has them; none at kraft.version 0.
+def recorded_voters(opened: MetadataLog, release: Release) -> tuple[RecordedVoters, ...]:
+    """Return the voter sets of a log, or the one that it was formatted with; none at kraft.version 0.
 
-    An empty log is to begin with those that it was formatted with, or else with this node alone unless the
-    configuration names the voters or this node joins others. A directory with a bootstrap.checkpoint, which Kafka
-    formatted, is kraft.version 0 without bootstrap servers.
-
-    Raises StorageError when the log and the configuration contradict each other, CorruptLogError, ProtocolError.
+    Raises StorageError if `release` has no dynamic quorums, CorruptLogError, ProtocolError.
     """
     found = voters_in_snapshot(opened) + voters_in(opened.read(offset, 1) for offset in opened.control_offsets)
-    if found and not config.release.has_dynamic_quorums:
+    if found and not release.has_dynamic_quorums:
         raise StorageError(
-            f"the log in {opened.directory} is at kraft.version 1, of which release {config.release} knows nothing:"
+            f"the log in {opened.directory} is at kraft.version 1, of which release {release} knows nothing:"
             " give --release 3.9 or later"
         )
-    if found or config.joins_quorum:
-        return found
-    if opened.end_offset == 0:
-        is_formatted = (opened.directory.parent / BOOTSTRAP_NAME).exists()
-        begins_dynamic = config.has_dynamic_quorum or (config.leaves_quorum_open and not is_formatted)
-        return (RecordedVoters(-1, VoterSet([own])),) if begins_dynamic else ()
-    if config.has_dynamic_quorum:
-        raise StorageError(
-            f"the log in {opened.directory} is at kraft.version 0, whose voters are configured: give"
-            " controller.quorum.voters, here and at the brokers, instead of controller.quorum.bootstrap.servers"
-        )
-    return ()
+    return found
 
 
 def voters_in(batches: Iterable[bytes]) -> tuple[RecordedVoters, ...]:

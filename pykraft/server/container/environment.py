@@ -1,0 +1,83 @@
+"""Reads a controller's configuration from the environment, by the rules of the image that it was written for."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Collection, Mapping
+from pathlib import Path
+from typing import Final
+
+from pykraft.config.properties import Properties
+from pykraft.server.container import apache, bitnami
+from pykraft.server.container.variables import CLUSTER_ID, ImageSettings, Variables, is_setting
+
+log = logging.getLogger(__name__)
+
+ROOT: Final = "PYKRAFT_CONTAINER_ROOT"
+"""The image sets this variable to `/`. Only then do mounted files and the image's data directories apply."""
+NAMES_SHOWN_MAX: Final = 20
+
+
+def container_root(environment: Mapping[str, str]) -> Path | None:
+    """Return the directory below which the image's paths are, or None outside the image."""
+    return Path(environment[ROOT]) if environment.get(ROOT) else None
+
+
+def read_environment(environment: Mapping[str, str], file: Mapping[str, str] | None = None) -> ImageSettings:
+    """Return the settings of a file with the variables applied, and log a warning about variables without effect.
+
+    `file` replaces a mounted server.properties. Raises ConfigError, UserFileError.
+    """
+    variables, root = Variables(environment), container_root(environment)
+    looks_for_file = root is not None and file is None
+    has_bitnami_file = looks_for_file and root is not None and (root / bitnami.MOUNTED / "server.properties").exists()
+    root = root or Path("/")
+    if _is_for_bitnami(variables.values, has_file=has_bitnami_file):
+        mounted = bitnami.prepare(variables, root)
+        found = _mounted(mounted / "server.properties") if looks_for_file else None
+        settings = bitnami.read(variables, dict(file or found or {}), root, mounted, is_mounted=found is not None)
+        image = "bitnami/kafka"
+    else:
+        found = _mounted(root / apache.MOUNTED_FILE) if looks_for_file else None
+        settings = apache.read(variables, dict(file or found or {}), root)
+        image = "apache/kafka"
+    settings.properties |= variables.system_properties()
+    if variables.unused:
+        log.warning("Read by the rules of %s, these variables have no effect: %s", image, _names(variables.unused))
+    return settings
+
+
+def warn_of_unread(environment: Mapping[str, str], written: Mapping[str, str], cluster_id: str | None) -> None:
+    """Log one warning if variables would configure the controller with --env. `written` are the settings in use, whose
+    placeholders may name variables."""
+    values = Variables(environment).values
+    ids = (CLUSTER_ID, *bitnami.CLUSTER_IDS)
+    unread = [
+        name
+        for name, value in values.items()
+        if value
+        and (value != cluster_id if name in ids else name.startswith(bitnami.CFG) or is_setting(apache.key_of(name)))
+        and not any(f":{name}}}" in text for text in written.values())
+    ]
+    if unread:
+        log.warning("These variables configure the controller only with --env: %s", _names(unread))
+
+
+def _is_for_bitnami(names: Collection[str], *, has_file: bool) -> bool:
+    """Compose files mix the two styles, and each image ignores the other's: the variables for the role decide."""
+    if has_file or "KAFKA_CFG_PROCESS_ROLES" in names or "KAFKA_CFG_CONTROLLER_LISTENER_NAMES" in names:
+        return True
+    marks = (bitnami.CFG, *bitnami.CLUSTER_IDS, "KAFKA_MOUNTED_CONF_DIR")
+    return "KAFKA_PROCESS_ROLES" not in names and any(name.startswith(marks) for name in names)
+
+
+def _mounted(path: Path) -> Properties | None:
+    if not path.exists():
+        return None
+    log.info("Reading the mounted configuration %s.", path)
+    return Properties.read(path)
+
+
+def _names(names: Collection[str]) -> str:
+    more = len(names) - NAMES_SHOWN_MAX
+    return ", ".join(sorted(names)[:NAMES_SHOWN_MAX]) + (f" and {more} more" if more > 0 else "")

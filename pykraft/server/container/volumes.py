@@ -1,0 +1,61 @@
+"""Chooses the data directory in the container image."""
+
+from __future__ import annotations
+
+import logging
+import os
+from pathlib import Path
+from typing import Final
+
+from pykraft.config.errors import ConfigError
+from pykraft.log.meta_properties import FILE_NAME
+
+log = logging.getLogger(__name__)
+
+OWN: Final = "data"
+VOLUMES: Final = {
+    "var/lib/kafka/data": ("var/lib/kafka/data", "var/lib/kafka"),
+    "bitnami/kafka/data": ("bitnami/kafka/data", "bitnami/kafka", "bitnami"),
+    "tmp/kafka-logs": ("tmp/kafka-logs",),
+    "tmp/kraft-combined-logs": ("tmp/kraft-combined-logs",),
+}
+"""The default data directories of Kafka's images, each with the paths at which its volume may be mounted."""
+
+
+def data_directory(root: Path, configured: str | None) -> Path:
+    """Return the configured directory, else the default directory that holds a cluster or is in a volume, else /data.
+
+    A cluster in /data comes before a configured directory that is new, since earlier images always used /data.
+    Raises ConfigError if several default directories hold a cluster, or if this user cannot write to the directory.
+    """
+    own = root / OWN
+    if configured is None:
+        formatted = [root / each for each in (OWN, *VOLUMES) if _is_formatted(root / each)]
+        if len(formatted) > 1:
+            raise ConfigError(f"{formatted[0]} and {formatted[1]} both hold a cluster: choose one with KAFKA_LOG_DIRS")
+        mounted = [root / each for each, paths in VOLUMES.items() if any(os.path.ismount(root / at) for at in paths)]
+        directory = (*formatted, *mounted, own)[0]
+    elif _is_formatted(own) and not _is_formatted(Path(configured)):
+        log.warning(
+            "Continuing the cluster in %s, since the configured %s is new. --data chooses either", own, configured
+        )
+        directory = own
+    else:
+        directory = Path(configured)
+    _check_writable(directory)
+    return directory
+
+
+def _is_formatted(directory: Path) -> bool:
+    return os.path.exists(directory / FILE_NAME)
+
+
+def _check_writable(directory: Path) -> None:
+    existing = next(each for each in (directory, *directory.absolute().parents) if os.path.exists(each))
+    for path in (existing, directory / FILE_NAME):
+        if os.path.exists(path) and not os.access(path, os.W_OK):
+            owner = path.stat().st_uid
+            raise ConfigError(
+                f"{path} belongs to user {owner}, and this container runs as user {os.getuid()}: add `user:"
+                f' "{owner}"` to the service (--user {owner} for docker run), or change the owner of the volume'
+            )

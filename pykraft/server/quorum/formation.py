@@ -1,0 +1,258 @@
+"""Decides which quorum a starting node belongs to: the one in its log, a new one, or that of its bootstrap servers.
+
+Source: StorageTool.scala and metadata/.../storage/Formatter.java (3.9), for `--standalone` and `--initial-controllers`.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterable
+from enum import Enum, auto
+from random import Random
+from typing import Final
+
+import msgspec
+import trio
+
+from pykraft.address import HostPort
+from pykraft.config.errors import ConfigError
+from pykraft.config.kafka_config import BOOTSTRAP_SERVERS, VOTERS
+from pykraft.controller.configs.controller_config import ControllerConfig
+from pykraft.log.checkpoint import BOOTSTRAP_NAME
+from pykraft.log.meta_properties import read_meta_properties
+from pykraft.log.metadata_log import MetadataLog
+from pykraft.log.quorum_state import read_quorum_state
+from pykraft.protocol.uuids import Uuid, uuid_to_text
+from pykraft.raft.voter_set import RecordedVoters, ReplicaKey, VoterNode, VoterSet
+from pykraft.server.quorum.recorded_quorum import recorded_voters
+from pykraft.server.settings import NodeSettings
+from pykraft.server.storage import Storage, StorageError, open_storage
+
+log = logging.getLogger(__name__)
+
+CONNECT_TIMEOUT_S: Final = 2.0
+"""How long --force-standalone waits to see whether another voter is still running."""
+SOLE_STATIC_VOTER: Final = (
+    "stop this node, remove the file quorum-state from its __cluster_metadata-0, and start it with --voters that name"
+    " only itself"
+)
+
+
+class Origin(Enum):
+    """Where the voters come from."""
+
+    LOG = auto()
+    CONFIGURED = auto()
+    """kraft.version 0: controller.quorum.voters, or else this node alone."""
+    ALONE = auto()
+    """This node writes a voter set with only itself."""
+    INITIAL = auto()
+    """The first leader writes the voters of --initial-controllers."""
+    LEADER = auto()
+    """This node learns the voters from a leader that it finds through the bootstrap servers."""
+
+
+class Membership(msgspec.Struct, frozen=True):
+    """The open data directory of a node, the origin of its voters, and the voter sets in its log."""
+
+    storage: Storage
+    origin: Origin
+    in_log: tuple[RecordedVoters, ...]
+    initial: VoterSet
+
+    def voter_sets(self, own: VoterNode) -> tuple[RecordedVoters, ...]:
+        """Return the voter sets of the log, followed by the set that the next leader has to write, if any."""
+        unwritten = {Origin.ALONE: VoterSet([own]), Origin.INITIAL: self.initial}.get(self.origin)
+        return self.in_log if unwritten is None else (*self.in_log, RecordedVoters(-1, unwritten))
+
+
+async def open_membership(
+    config: ControllerConfig, settings: NodeSettings, cluster_id: str | None, rng: Random
+) -> Membership:
+    """Open the data directory, and format it if it is new. A start that is refused leaves a new directory unformatted.
+
+    Raises ConfigError, StorageError, LogError, ProtocolError, OSError.
+    """
+    directory, listener = settings.data_directory, config.controller_listener_names[0]
+    initial = VoterSet(
+        VoterNode(ReplicaKey(each.id, each.directory_id), {listener: each.address})
+        for each in settings.formation.initial_controllers
+    )
+    directory_id = _check_options(config, settings, initial)
+    origin = None if read_meta_properties(directory) else await _of_empty_log(config, settings, is_formatted=False)
+    is_alone = origin is not Origin.LEADER and len(initial) <= 1 and len(config.voter_ids) == 1
+    storage = open_storage(
+        directory,
+        config,
+        cluster_id,
+        rng,
+        truncate_damaged=settings.truncate_damaged,
+        is_alone=is_alone,
+        directory_id=directory_id,
+    )
+    try:
+        in_log = recorded_voters(storage.log, config.release)
+        if in_log:
+            origin = await _of_recorded(config, settings, storage, in_log[-1].voters)
+        elif storage.log.end_offset > 0:
+            origin = _of_static_log(config, settings, storage.log)
+        else:
+            _check_empty_log(config, settings, storage, directory_id)
+            is_formatted = storage.log.latest_snapshot is not None or (directory / BOOTSTRAP_NAME).exists()
+            if origin is None or is_formatted:
+                origin = await _of_empty_log(config, settings, is_formatted=is_formatted)
+    except BaseException:
+        storage.log.close()
+        raise
+    return Membership(storage, origin, in_log, initial)
+
+
+def _check_options(config: ControllerConfig, settings: NodeSettings, initial: VoterSet) -> Uuid | None:
+    """Return the directory id that --initial-controllers gives this node. Raises ConfigError."""
+    formation = settings.formation
+    if config.controller_quorum_voters and (formation.standalone or formation.must_join or initial):
+        raise ConfigError(
+            f"{VOTERS} makes the quorum static, whereas --standalone, --initial-controllers and --join are for a"
+            f" dynamic one: remove the setting, or give its addresses as {BOOTSTRAP_SERVERS}"
+        )
+    if not initial:
+        return None
+    own = initial.get(config.node_id)
+    if own is None:
+        raise ConfigError(f"node {config.node_id} is not among the initial controllers: add it, or give --join")
+    return own.key.directory_id
+
+
+async def _of_empty_log(config: ControllerConfig, settings: NodeSettings, *, is_formatted: bool) -> Origin:
+    """Decide for a log without records and voters. `is_formatted` is whether kafka-storage formatted its directory."""
+    formation, directory = settings.formation, settings.data_directory
+    if formation.force_standalone:
+        raise StorageError(f"--force-standalone continues a cluster, but {directory} has no log: check --data")
+    if formation.initial_controllers:
+        return Origin.INITIAL
+    if not config.has_dynamic_quorum:
+        is_dynamic = config.leaves_quorum_open and (formation.standalone or not is_formatted)
+        return Origin.ALONE if is_dynamic else Origin.CONFIGURED
+    if formation.standalone:
+        return Origin.ALONE
+    if config.joins_quorum and settings.port == 0:
+        return Origin.LEADER
+    from pykraft.server.quorum.own_address import first_other_server  # only a first start needs it
+
+    other = await first_other_server([HostPort(*each) for each in config.bootstrap_addresses], settings)
+    if other is None and (is_formatted or formation.must_join):
+        reason = f"{directory} was formatted without initial controllers" if is_formatted else "--join was given"
+        raise StorageError(
+            f"{reason}, but {BOOTSTRAP_SERVERS} names only this node, so there is no quorum to join: name a running"
+            " controller, or give --standalone to begin a new cluster"
+        )
+    if other is None:
+        return Origin.ALONE
+    if config.joins_quorum or is_formatted:
+        return Origin.LEADER
+    raise StorageError(
+        f"{directory} is new, and {BOOTSTRAP_SERVERS} names {other}, which is not known to be this node. A node that"
+        " began a cluster now could begin a second one. Give --standalone to the one controller that begins the"
+        " cluster, and --join HOST:PORT (or controller.quorum.auto.join.enable=true) to the others. Or give all of"
+        " them the same --initial-controllers, or the same --voters for a static quorum"
+    )
+
+
+def _check_empty_log(
+    config: ControllerConfig, settings: NodeSettings, storage: Storage, directory_id: Uuid | None
+) -> None:
+    """Raise StorageError if an earlier start of this directory contradicts this one."""
+    directory = settings.data_directory
+    if directory_id not in (None, storage.directory_id):
+        raise StorageError(
+            f"{directory} has directory.id {uuid_to_text(storage.directory_id)}: give that id for node"
+            f" {config.node_id} in the initial controllers, or give an empty directory"
+        )
+    state = read_quorum_state(storage.log.directory)
+    has_waited = state is not None and not state.current_voters and state.leader_id != config.node_id
+    names_quorum = config.controller_quorum_voters or config.has_dynamic_quorum or settings.formation.standalone
+    if has_waited and not names_quorum:
+        raise StorageError(
+            f"{directory} was waiting for other controllers, and has no log yet: give --join or --initial-controllers"
+            " again, or --standalone to begin a new cluster"
+        )
+
+
+def _of_static_log(config: ControllerConfig, settings: NodeSettings, opened: MetadataLog) -> Origin:
+    """Decide for a log at kraft.version 0."""
+    static = f"the log in {opened.directory} is at kraft.version 0, whose voters are configured"
+    if settings.formation.force_standalone:
+        raise StorageError(f"{static}. To continue without the other voters, {SOLE_STATIC_VOTER}")
+    if config.joins_quorum:
+        return Origin.LEADER
+    if config.has_dynamic_quorum:
+        raise StorageError(f"{static}: give {VOTERS}, here and at the brokers, instead of {BOOTSTRAP_SERVERS}")
+    return Origin.CONFIGURED
+
+
+async def _of_recorded(config: ControllerConfig, settings: NodeSettings, storage: Storage, voters: VoterSet) -> Origin:
+    """Decide for a log that has `voters`, or that was formatted with them."""
+    formation, own = settings.formation, ReplicaKey(config.node_id, storage.directory_id)
+    others = {voter.key.id: voter for voter in voters if voter.key != own}
+    forces = formation.force_standalone and bool(others)
+    if config.controller_quorum_voters:
+        _check_configured_voters(config, settings, VoterSet([VoterNode(own)]) if forces else voters)
+    if not forces:
+        if formation.standalone and others:
+            log.warning("--standalone is only for a new data directory: the voters stay %s", _ids(voters.ids))
+        return Origin.LOG
+    for node_id, voter in others.items():
+        if (address := await _listening_at(voter)) is not None:
+            raise StorageError(
+                f"--force-standalone would split the cluster: voter {node_id} is running at {address}. Start without"
+                " the option, or stop every other voter for good and force the one with the longest log"
+            )
+    log.warning(
+        "--force-standalone: removing voters %s. Changes after offset %d that only they had are lost. Never start them"
+        " again with their data directories, and leave the option out from now on.",
+        _ids(others),
+        storage.log.end_offset - 1,
+    )
+    return Origin.ALONE
+
+
+def _check_configured_voters(config: ControllerConfig, settings: NodeSettings, voters: VoterSet) -> None:
+    """Refuse --voters that are not `voters`. Kafka starts with such a file, so a file only gets a warning."""
+    if set(config.voter_ids) != set(voters.ids):
+        found = f"names {_ids(config.voter_ids)}, but the voters in the log are {_ids(voters.ids)}"
+        if settings.formation.must_match_voters:
+            raise StorageError(
+                f"--voters {found}. Leave --voters out; add voters with --join, and remove them with"
+                " kafka-metadata-quorum.sh. If a majority is lost for good, give --force-standalone to the one that"
+                " is left"
+            )
+        log.warning("%s %s. As in Kafka the log decides, and the setting only helps to find the leader", VOTERS, found)
+        return
+    for each in config.controller_quorum_voters:
+        voter = voters.get(each.id)
+        if each.id != config.node_id and voter is not None and (each.host, each.port) not in voter.endpoints.values():
+            log.warning(
+                "%s has voter %d at %s, but the log has it at %s. Elections use the address in the log; the configured"
+                " one only helps to find the leader",
+                VOTERS,
+                each.id,
+                HostPort(each.host, each.port),
+                ", ".join(str(HostPort(*address)) for address in voter.endpoints.values()),
+            )
+
+
+async def _listening_at(voter: VoterNode) -> HostPort | None:
+    """Return an address of a voter that accepts a connection, if any."""
+    for host, port in voter.endpoints.values():
+        with trio.move_on_after(CONNECT_TIMEOUT_S):
+            try:
+                stream = await trio.open_tcp_stream(host, port)
+            except OSError:
+                continue
+            stream.socket.close()
+            return HostPort(host, port)
+    return None
+
+
+def _ids(node_ids: Iterable[int]) -> str:
+    return ", ".join(map(str, sorted(node_ids)))

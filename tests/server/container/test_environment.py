@@ -1,0 +1,205 @@
+"""Variables, mounted files and volumes of Kafka's container images."""
+
+import os
+import socket
+from pathlib import Path
+
+import pytest
+
+from pykraft.address import HostPort
+from pykraft.cli import controller_settings
+from pykraft.cli.controller_settings import configure
+from pykraft.cli.main import parse
+from pykraft.config.errors import ConfigError
+from pykraft.log.meta_properties import MetaProperties, write_meta_properties
+from pykraft.server.container.environment import ROOT, read_environment
+from pykraft.server.node import run_node
+
+ID = "MkU3OEVBNTcwNTJENDM2Qg"
+COMMON = {
+    "NODE_ID": "3",
+    "PROCESS_ROLES": "controller",
+    "LISTENERS": "QUORUM://:29093",
+    "CONTROLLER_LISTENER_NAMES": "QUORUM",
+    "CONTROLLER_QUORUM_VOTERS": "3@c3:29093",
+}
+APACHE = {f"KAFKA_{name}": value for name, value in COMMON.items()}
+BITNAMI = {f"KAFKA_CFG_{name}": value for name, value in COMMON.items()}
+SASL_SSL = BITNAMI | {
+    "KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP": "QUORUM:SASL_SSL",
+    "KAFKA_CFG_SASL_MECHANISM_CONTROLLER_PROTOCOL": "PLAIN",
+}
+
+
+@pytest.fixture
+def start(tmp_path):
+    """Return a function that configures a controller in an image whose root is tmp_path."""
+    return lambda variables, *words: configure(
+        parse(["controller", "--env", *words]), variables | {ROOT: str(tmp_path)}
+    )
+
+
+def mount(path, text):
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_text(text)
+    return path
+
+
+def format_directory(path):
+    path.mkdir(parents=True)
+    write_meta_properties(path, MetaProperties(ID, 3, bytes([3]) * 16, version=1))
+    return path
+
+
+@pytest.mark.parametrize(
+    "variables",
+    [
+        APACHE | {"CLUSTER_ID": ID, "KAFKA_HEAP_OPTS": "-Xmx1G", "KAFKA_ADVERTISED_LISTENERS": ""},
+        BITNAMI | {"KAFKA_KRAFT_CLUSTER_ID": ID, "KAFKA_JMX_PORT": "9999"},
+        BITNAMI | {"KAFKA_CLUSTER_ID": ID, "KAFKA_CFG_NODE_ID": "9", "KAFKA_NODE_ID": "3"},
+    ],
+)
+def test_a_controller_service(start, variables, caplog):
+    config, settings = start(variables)
+    assert (config.node_id, config.controller_listener_names, config.voter_ids) == (3, ("QUORUM",), (3,))
+    assert (settings.host, settings.port, settings.cluster_id) == ("", 29093, ID)
+    assert caplog.messages == []
+
+
+def test_each_image_ignores_the_variables_of_the_other(start, caplog):
+    config, settings = start(APACHE | {"KAFKA_CFG_NUM_PARTITIONS": "5", "KAFKA_CLUSTER_ID": ID})
+    assert (config.num_partitions, settings.cluster_id) == (1, "5L6g3nShT-eMCtK--X86sw")
+    config, settings = start(
+        BITNAMI | {"KAFKA_BROKER_SESSION_TIMEOUT_MS": "1234", "KAFKA_CFG_NUM_PARTITIONZ": "secret"}
+    )
+    assert (config.broker_session_timeout_ms, settings.cluster_id) == (9000, None)
+    assert [each.rpartition(": ")[2] for each in caplog.messages] == [
+        "KAFKA_CFG_NUM_PARTITIONS, KAFKA_CLUSTER_ID",
+        "KAFKA_BROKER_SESSION_TIMEOUT_MS, KAFKA_CFG_NUM_PARTITIONZ",
+    ]
+
+
+def test_the_default_cluster_id_is_only_for_a_new_cluster(start, tmp_path):
+    assert start({})[1].cluster_id is None
+    assert start(APACHE, "--zookeeper=zookeeper:2181")[1].cluster_id is None
+    format_directory(tmp_path / "data")
+    assert start(APACHE)[1].cluster_id is None
+
+
+def test_options_come_before_variables_and_variables_before_the_file(start, tmp_path):
+    mount(tmp_path / "mnt/shared/config/server.properties", "num.partitions=2\nnode.id=2\nmax.connections=2\n")
+    config, settings = start(
+        {"KAFKA_NUM_PARTITIONS": "3", "KAFKA_NODE_ID": "3", "CLUSTER_ID": "a"}, "--node-id=4", "--c=b"
+    )
+    assert (config.max_connections, config.num_partitions, config.node_id, settings.cluster_id) == (2, 3, 4, "b")
+    assert (settings.host, settings.port) == ("0.0.0.0", 9093)
+
+
+def test_a_file_mounted_for_bitnami_replaces_the_variables(start, tmp_path, caplog):
+    store = mount(tmp_path / "bitnami/kafka/config/certs/a.jks", "")
+    text = "node.id=2\nssl.keystore.location=/opt/bitnami/kafka/config/certs/a.jks\n"
+    mount(tmp_path / "bitnami/kafka/config/server.properties", text)
+    config, settings = start({"KAFKA_CFG_NODE_ID": "3", "KAFKA_KRAFT_CLUSTER_ID": ID})
+    assert (config.node_id, settings.cluster_id, config.properties["ssl.keystore.location"]) == (2, ID, str(store))
+    assert "no effect: KAFKA_CFG_NODE_ID" in caplog.text
+
+
+def test_secrets_and_the_jaas_file_of_apache(tmp_path):
+    mount(tmp_path / "etc/kafka/secrets/credentials", "pass word\n")
+    variables = {
+        "KAFKA_SSL_KEYSTORE_FILENAME": "c.jks",
+        "KAFKA_SSL_KEYSTORE_CREDENTIALS": "credentials",
+        "KAFKA_SSL_KEY_CREDENTIALS": "not-mounted",
+        "KAFKA_OPTS": "-Xss1m -Djava.security.auth.login.config=/j.conf\n -Dother=1",
+    }
+    assert read_environment(variables | {ROOT: str(tmp_path)}).properties == {
+        "ssl.keystore.location": str(tmp_path / "etc/kafka/secrets/c.jks"),
+        "ssl.keystore.password": "pass word",
+        "java.security.auth.login.config": "/j.conf",
+    }
+
+
+def test_tls_and_sasl_of_bitnami(tmp_path):
+    trusted = mount(tmp_path / "opt/bitnami/kafka/config/certs/kafka.truststore.jks", "")
+    variables = SASL_SSL | {
+        "KAFKA_CONTROLLER_PASSWORD_FILE": str(mount(tmp_path / "password", "s3\n")),
+        "KAFKA_CERTIFICATE_PASSWORD": "store",
+        "KAFKA_CFG_SSL_KEY_PASSWORD": "key",
+        "KAFKA_TLS_QUORUM_CLIENT_AUTH": "none",
+        "KAFKA_CFG_LISTENER_NAME_SASL_SSL_SSL_CLIENT_AUTH": "requested",
+    }
+    expected = {
+        "ssl.client.auth": "required",
+        "listener.name.quorum.ssl.client.auth": "none",
+        "listener.name.sasl_ssl.ssl.client.auth": "requested",
+        "ssl.keystore.location": str(tmp_path / "bitnami/kafka/config/certs/kafka.keystore.jks"),
+        "ssl.truststore.location": str(trusted),
+        "ssl.keystore.password": "store",
+        "ssl.key.password": "key",
+        "listener.name.quorum.sasl.enabled.mechanisms": "PLAIN",
+        "listener.name.quorum.plain.sasl.jaas.config": "org.apache.kafka.common.security.plain.PlainLoginModule"
+        ' required username="controller_user" password="s3" user_controller_user="s3";',
+    }
+    assert read_environment(variables | {ROOT: str(tmp_path)}).properties.items() >= expected.items()
+
+
+def test_initial_controllers_of_bitnami(start):
+    config, settings = start(BITNAMI | {"KAFKA_INITIAL_CONTROLLERS": f"3@c3:29093:{ID}"})
+    assert (config.controller_quorum_voters, config.bootstrap_addresses) == ((), (("c3", 29093),))
+    assert [each.id for each in settings.formation.initial_controllers] == [3]
+
+
+@pytest.mark.parametrize(
+    ("variables", "reason"),
+    [
+        (APACHE | {"KAFKA_PROCESS_ROLES": "broker,controller"}, "only a controller"),
+        (BITNAMI | {"KAFKA_NODE_ID_COMMAND": "echo 1"}, "runs no commands"),
+        (SASL_SSL, "set KAFKA_CONTROLLER_USER and KAFKA_CONTROLLER_PASSWORD"),
+        (SASL_SSL | {"KAFKA_TLS_TYPE": "P12"}, "JKS or PEM"),
+        (BITNAMI | {"KAFKA_CFG_ZOOKEEPER_CONNECT": "z:1", "KAFKA_ZOOKEEPER_PROTOCOL": "SSL"}, "ZOOKEEPER_SSL_"),
+    ],
+)
+def test_what_cannot_be_obeyed_is_refused(start, variables, reason):
+    with pytest.raises(ConfigError, match=reason):
+        start(variables)
+
+
+def test_the_data_directory(start, tmp_path, monkeypatch):
+    configured = {"KAFKA_LOG_DIRS": str(tmp_path / "logs")}
+    assert start(configured)[1].data_directory == tmp_path / "logs"
+    assert start({})[1].data_directory == tmp_path / "data"
+    monkeypatch.setattr(os.path, "ismount", lambda path: path == tmp_path / "bitnami/kafka")
+    assert start({})[1].data_directory == tmp_path / "bitnami/kafka/data"
+    confluent = format_directory(tmp_path / "var/lib/kafka/data")
+    assert start({})[1].data_directory == confluent
+    earlier = format_directory(tmp_path / "data")
+    assert start(configured)[1].data_directory == earlier
+    with pytest.raises(ConfigError, match="both hold a cluster"):
+        start({})
+    monkeypatch.setattr(os, "access", lambda *_: False)
+    with pytest.raises(ConfigError, match=f'user: "{earlier.stat().st_uid}"'):
+        start(configured)
+
+
+async def test_controllers_on_one_network_do_not_need_the_metrics_port(start, nursery, monkeypatch, caplog):
+    with socket.create_server(("127.0.0.1", 0)) as first:
+        monkeypatch.setattr(controller_settings, "CONTAINER_METRICS", HostPort(*first.getsockname()))
+        node = await nursery.start(run_node, *start({}, "--listen=127.0.0.1:0"), lambda event, **fields: None)
+    assert node.leader_id == 1
+    assert "Running without metrics" in caplog.text
+    assert not start({}, "--metrics=127.0.0.1:0")[1].metrics_are_optional
+
+
+def test_the_paths_of_the_image_do_not_apply_outside_it():
+    config, settings = configure(parse(["controller", "--env"]), {"KAFKA_NODE_ID": "3"})
+    assert (config.node_id, settings.host, settings.data_directory) == (3, "127.0.0.1", Path("pykraft-data"))
+
+
+def test_without_the_option_there_is_one_warning(tmp_path, caplog):
+    words = ["controller", f"--data={tmp_path}", "--override=num.partitions=2"]
+    others = {"KAFKA_HOME": "/opt/kafka", "KAFKA_HEAP_OPTS": "-Xmx1G", "KAFKA_OPTS": "-Da=b"}
+    configure(parse([*words, f"--cluster-id={ID}"]), others | {"CLUSTER_ID": ID})
+    assert caplog.messages == []
+    config, settings = configure(parse(words), others | {"KAFKA_NODE_ID": "3", "CLUSTER_ID": ID})
+    assert (config.node_id, settings.cluster_id) == (1, None)
+    assert caplog.messages == ["These variables configure the controller only with --env: CLUSTER_ID, KAFKA_NODE_ID"]

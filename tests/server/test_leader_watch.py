@@ -1,0 +1,48 @@
+"""When and how often a node reports that it has no leader."""
+
+from types import SimpleNamespace
+
+import trio
+
+from pykraft.raft.config import QuorumConfig
+from pykraft.raft.voter_set import ReplicaKey, VoterNode, VoterSet
+from pykraft.server.quorum.leader_watch import describe_waiting, watch_leader
+
+CONFIG = QuorumConfig(1, "cluster", ())
+VOTERS = VoterSet(VoterNode(ReplicaKey(each), {"CONTROLLER": (f"c{each}", 9093)}) for each in (1, 2, 3))
+
+
+def quorum(**changes):
+    state = {"has_live_leader": False, "voters": VOTERS, "is_voter": True, "kraft_version": 1, "failures": {}}
+    return SimpleNamespace(**state | changes)
+
+
+async def test_elections_are_not_reported_and_an_outage_ever_more_rarely(autojump_clock, nursery):
+    watched, times = quorum(), []
+    nursery.start_soon(watch_leader, watched, CONFIG, lambda event, **_: times.append(trio.current_time()))
+    for has_live_leader in (False, True) * 5:
+        watched.has_live_leader = has_live_leader
+        await trio.sleep(3)
+    assert times == []
+    watched.has_live_leader, lost = False, trio.current_time()
+    await trio.sleep(1800)
+    assert 3 <= times[0] - lost <= 4
+    assert [each - times[0] for each in times] == [0, 30, 90, 210, 450, 930, 1530]
+    watched.has_live_leader = True
+    await trio.sleep(1)
+    watched.has_live_leader = False
+    await trio.sleep(5)
+    assert len(times) == 8
+
+
+def test_no_voter_is_given_up_while_a_majority_responds():
+    waiting = describe_waiting(quorum(failures={("c2", 9093): None, ("c3", 9093): "Connection refused"}), CONFIG)
+    assert waiting.voter_ids == [3]
+    assert "voter 3 at c3:9093 (Connection refused)" in waiting.reason
+    assert "--force-standalone" not in waiting.reason
+
+
+def test_a_replaced_directory_does_not_vote():
+    waiting = describe_waiting(quorum(is_voter=False, failures={("c2", 9093): None}), CONFIG)
+    assert "voter 1 has another directory.id" in waiting.reason
+    assert "Start the missing voters" in waiting.reason
