@@ -21,6 +21,7 @@ from pykraft.terminal import one_line
 from pykraft.zookeeper.dump import FORMAT, dump_tree, tree_to_json, typed_line
 from pykraft.zookeeper.errors import ZkCode
 from pykraft.zookeeper.port import Op
+from pykraft.zookeeper.settings import parse_path
 
 TIMEOUT_S: Final = 5.0
 SUBCOMMANDS: Final = {"dump": "print every znode as JSON", "diff": "compare ZooKeeper with the metadata log"}
@@ -45,7 +46,7 @@ def _add_dump(parser: argparse.ArgumentParser) -> None:
         "Exit code: 0 success, 1 the --raw dump lacks znodes that ZooKeeper denied access to, 2 error."
     )
     zookeeper_option(parser, required=True)
-    parser.add_argument("--path", default="/", metavar="PATH", help="print only this znode and its descendants")
+    parser.add_argument("--path", default="/", metavar="PATH", help="read only this znode and its descendants")
     parser.add_argument(
         "--raw", action="store_true",
         help="print one JSON object that maps each path to its data in base64, version and ACL; the input of"
@@ -58,20 +59,18 @@ def _add_dump(parser: argparse.ArgumentParser) -> None:
 async def run_dump(options: argparse.Namespace) -> int:
     """Print the znodes and return the exit code."""
     denied: dict[str, ZkCode] = {}
+    root = parse_path(options.path or "/")
     async with zookeeper(options) as port:
-        tree = await dump_tree(port, with_acls=options.raw, refused=denied)
-    root = options.path.rstrip("/") + "/"
-    tree = {path: node for path, node in tree.items() if f"{path}/".startswith(root)}
+        tree = await dump_tree(port, [root], with_acls=options.raw, refused=denied)
+    if not tree and not denied:
+        say(f"found no znodes at {root}: check --path, and the chroot in --zookeeper")
     if options.raw:
         sys.stdout.buffer.write(tree_to_json(tree) + b"\n")
-        missing = sorted(
-            path for path in denied if f"{path}/".startswith(root) or root.startswith(path.rstrip("/") + "/")
-        )
-        for path in missing:
+        for path in sorted(denied):
             say(
                 f"the dump lacks {path}: ZooKeeper returned {denied[path].name}; authenticate with --zk-tls-config-file"
             )
-        return CHECK_FAILED if missing else DONE
+        return CHECK_FAILED if denied else DONE
     for path, node in sorted(tree.items()):
         _print_json(typed_line(path, node))
     for path, code in sorted(denied.items()):

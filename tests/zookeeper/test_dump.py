@@ -109,3 +109,27 @@ async def test_loading_over_what_is_there_names_the_znode(harness: Harness) -> N
         await load_tree(port, original)
         with pytest.raises(RequestFailedError, match="/a: ZooKeeper returned NODE_EXISTS"):
             await load_tree(port, original)
+
+
+async def test_only_the_root_and_its_descendants_are_read(harness, monkeypatch):
+    znodes = {path: ZnodeDump(b"x", 0, False) for path in ("/a", "/a/b", "/a/b/c", "/a/bb", "/d")}
+    async with harness.open() as port:
+        await load_tree(port, znodes)
+        read, read_many = set(), port.read_many
+
+        async def recorded(requests):
+            read.update(request.path for request in requests)
+            return await read_many(requests)
+
+        monkeypatch.setattr(port, "read_many", recorded)
+        assert set(await dump_tree(port, ["/a/b"])) == read == {"/a/b", "/a/b/c"}
+        assert await dump_tree(port, ["/a/none"]) == {}
+
+
+def test_a_path_without_znodes_is_reported(capsys):
+    with in_memory_zookeeper(tree_path("before")) as (_, zookeeper):
+        dump = ("zk", "dump", "--zookeeper", zookeeper, "--path")
+        assert [line["path"] for line in run(*dump, "/controller/").documents()] == ["/controller"]
+        assert run(*dump, "/controler").output == ""
+        assert "found no znodes at /controler" in capsys.readouterr().err
+        assert run(*dump, "controller").code == 2
