@@ -189,6 +189,7 @@ async def test_a_wait_in_vain_says_what_came(c: Controlled, nursery: trio.Nurser
         (("GET", "/requests?api=Fetch&borker=2"), "did you mean 'broker'"),
         (("GET", "/requests?want_fence=true"), "want_fence: also name the API that has this field"),
         (("GET", "/rules?rule=1&wait_s=soon"), "wait_s=soon: give up to 600 seconds"),
+        (("GET", "/topics?partitions=" + "9" * 5_000), "a number has more than 300 digits, the limit"),
     ],
 )
 async def test_what_is_wrong_is_said(c: Controlled, request_: tuple[Any, ...], message: str) -> None:
