@@ -34,7 +34,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.description = (
         "Run a KRaft controller until SIGTERM or SIGINT. Without arguments the controller has node id 1, listens on"
         " 127.0.0.1:9093 and keeps its data in ./pykraft-data.\n"
-        "Events go to stdout as JSON lines; `ready` has the address and the cluster id."
+        "Events go to stdout as JSON lines. `ready` comes first and has the address and the cluster id."
         " The log goes to stderr; PYKRAFT_LOG=DEBUG logs more."
         " Acknowledged changes survive SIGKILL."
     )

@@ -40,7 +40,7 @@ EVENTS: Final[Mapping[str, Event]] = {
     ),
     "leader": Event("the controller has become the active controller of this epoch", ("epoch",)),
     "no_leader": Event(
-        "the controller has had no leader for longer than an election takes; can come before `ready`",
+        "the controller has had no leader for longer than an election takes; on stdout only after `ready`",
         ("voters", "waiting_for", "reason"),
     ),
     "broker_registered": Event("a broker has registered", ("broker_id", "is_migrating_zk_broker", "epoch", "recorded")),
@@ -119,8 +119,12 @@ class EventWriter:
     def __init__(self, stream: BinaryIO) -> None:
         self._lines = LineWriter(stream, "events on stdout", EVENTS_QUEUED_MAX)
         self._dropping = False
+        self._was_ready = False
 
     def __call__(self, event: str, **fields: object) -> None:
+        self._was_ready |= event == "ready"
+        if event == "no_leader" and not self._was_ready:
+            return  # Programs read the address from the first line. The log has the same report as a warning.
         is_dropped = not self._lines.put(msgspec.json.encode({"event": event, **fields}) + b"\n")
         if is_dropped and not self._dropping:
             log.warning(

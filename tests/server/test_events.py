@@ -32,6 +32,15 @@ def test_the_list_has_what_is_reported() -> None:
     assert reported == {name: set(event.fields) for name, event in events.EVENTS.items()}
 
 
+def test_ready_is_the_first_line_even_after_a_long_wait_for_a_leader():
+    stream = io.BytesIO()
+    emit = EventWriter(stream)
+    for event in ("no_leader", "ready", "no_leader"):
+        emit(event)
+    emit.close()
+    assert [json.loads(line)["event"] for line in stream.getvalue().splitlines()] == ["ready", "no_leader"]
+
+
 def test_each_event_is_a_line_of_json() -> None:
     reading, writing = os.pipe()
     with os.fdopen(reading, "rb") as reader, os.fdopen(writing, "wb") as stream:
