@@ -50,10 +50,10 @@ class GuardedBytes(io.BufferedIOBase):
         return True
 
     def isatty(self) -> bool:
-        return self._stream.isatty()
+        return bool(self._stream.isatty())
 
     def fileno(self) -> int:
-        return self._stream.fileno()
+        return int(self._stream.fileno())
 
     def __del__(self) -> None:
         """Do not flush: the stream belongs to the caller, who may have closed it."""

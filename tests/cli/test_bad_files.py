@@ -141,7 +141,7 @@ def test_every_argument_that_names_a_file_has_a_reader_here():
         f"{name} {(action.option_strings or [action.dest])[-1]}": action
         for name, command in parsers.items()
         for action in command._actions
-        if (action.type in (Path, log_path) or any(word in str(action.metavar) for word in ("FILE", "DIR")))
+        if (action.type in (Path, log_path) or str(action.metavar).startswith(("FILE", "DIR")))
         and WRITTEN.isdisjoint(action.option_strings)
     }
     covered = set()

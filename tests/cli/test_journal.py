@@ -141,12 +141,14 @@ def test_replay(journal: Path, capsys: pytest.CaptureFixture[str]) -> None:
         ("record --listen 127.0.0.1:0 --to nowhere", "'nowhere' is not HOST:PORT, such as 127.0.0.1:9093"),
         ("record --listen :0 --listen :0 --to a:1", "2 --listen for 1 --to: give one for each controller"),
         ("journal show /dev/null", "/dev/null is empty: a journal has at least one line"),
-        ("journal replay --to 127.0.0.1:1 /dev/null", "127.0.0.1"),
+        ("journal replay --to 127.0.0.1:1 /dev/null", "/dev/null is empty"),
+        ("journal replay --to 127.0.0.1:1 JOURNAL", "127.0.0.1"),
     ],
 )
 def test_mistakes(words: str, message: str, capsys: pytest.CaptureFixture[str]) -> None:
     try:
-        code: object = main(words.split())
+        journal = Path(__file__).parents[1] / "data/released/9c3c5b1/controller.journal"
+        code: object = main([str(journal) if word == "JOURNAL" else word for word in words.split()])
     except SystemExit as ended:
         code = ended.code
     assert code == 2
