@@ -17,6 +17,9 @@ from pykraft.config.errors import ConfigError, UnknownValueError
 from pykraft.config.kafka_config import BOOTSTRAP_SERVERS, CONTROLLER_LISTENERS, VOTERS, KafkaConfig
 from pykraft.config.listeners import SecurityProtocol
 from pykraft.config.properties import Properties
+from pykraft.controller.configs.kafka_checks import invalid_values, tolerated
+from pykraft.controller.releases import Release
+from pykraft.controller.secrets import HIDDEN
 from pykraft.image.metadata_version import (
     LATEST_PRODUCTION,
     MetadataVersion,
@@ -24,17 +27,19 @@ from pykraft.image.metadata_version import (
     metadata_version_from_text,
 )
 from pykraft.migration.preconditions import contents_without_record, some
-from pykraft.ops.preflight import MIN_ISR, Finding, SurveyedCluster, blocker, warning
+from pykraft.ops.controller_settings import BrokerSettings, check_dynamic_configs, check_plugins
+from pykraft.ops.findings import Finding, blocker, warning
+from pykraft.ops.preflight import MIN_ISR, SurveyedCluster, stalled_topics
+from pykraft.ops.preflight_access import check_access
+from pykraft.ops.setting_readers import ACL_AUTHORIZER, MIGRATION_FLAG, RESERVED_BROKER_MAX_ID
+from pykraft.ops.setting_readers import IBP as IBP
+from pykraft.ops.setting_readers import SECRET as SECRET
+from pykraft.ops.setting_readers import STANDARD_AUTHORIZER as STANDARD_AUTHORIZER
 
 T = TypeVar("T")
 
-MIGRATION_FLAG: Final = "zookeeper.metadata.migration.enable"
-IBP: Final = "inter.broker.protocol.version"
-RESERVED_BROKER_MAX_ID: Final = 1000
-ACL_AUTHORIZER: Final = "kafka.security.authorizer.AclAuthorizer"
-STANDARD_AUTHORIZER: Final = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
 REMOVED_AUTHORIZER: Final = "kafka.security.auth.SimpleAclAuthorizer"
-SECRET: Final = "password.encoder.secret"
+_NO_START: Final = "correct it: Kafka does not start"
 _RELEASE: Final = re.compile(r"(\d+)\.(\d+)")
 
 
@@ -48,11 +53,15 @@ class _File(NamedTuple):
 
 
 def check_properties(
-    files: Mapping[str, Mapping[str, str]], facts: SurveyedCluster | None = None, connect: str | None = None
+    files: Mapping[str, Mapping[str, str]],
+    facts: SurveyedCluster | None = None,
+    connect: str | None = None,
+    client: KafkaConfig | None = None,
 ) -> list[Finding]:
     """Findings about each file, about all files together, and compared with ZooKeeper at `connect` if it was read.
 
     The files are those of other machines. A check that needs a config provider is left out, with a warning.
+    `client` has the settings with which pykraft itself will connect to the controllers.
     """
     facts = facts or SurveyedCluster()
     configs = {name: KafkaConfig.of_other_machine(properties) for name, properties in files.items()}
@@ -61,7 +70,7 @@ def check_properties(
         if isinstance(properties, Properties) and (problem := properties.encoding_problem()):
             found.append(warning("encoding", name, problem, "save the node's file as UTF-8 without a byte-order mark"))
         found += _check_file(_File(name, configs[name], facts, connect))
-    return [*found, *_together(configs, facts)]
+    return [*found, *_together(configs, facts, client)]
 
 
 def _check_file(file: _File) -> list[Finding]:
@@ -75,11 +84,17 @@ def _check_file(file: _File) -> list[Finding]:
         except UnknownValueError as error:
             unknown.add(error.key)
         except ConfigError as error:
-            found.append(blocker("invalid-setting", file.name, f"has {error}", "correct it: Kafka does not start"))
+            found.append(blocker("invalid-setting", file.name, f"has {error}", _NO_START, about=_first_key(str(error))))
     if unknown:
         problem = f"takes {', '.join(sorted(unknown))} from a config provider: the preflight cannot tell the value"
         found.append(warning("unknown-value", file.name, problem, "to have it checked, pass a copy with the value"))
     return list(dict.fromkeys(found))
+
+
+def _first_key(message: str) -> str:
+    """Return the first key that a message names, for the id of its finding."""
+    found = re.search(r"[a-z]+(\.[a-z]+)+|listeners", message)
+    return "" if found is None else found[0]
 
 
 def _role(config: KafkaConfig) -> str:
@@ -155,7 +170,23 @@ def _zk_broker(file: _File) -> Iterator[Finding]:
             "control-plane-listener",
             name,
             f"{config.shown('control.plane.listener.name')} is not supported in KRaft mode",
-            "remove it when the broker moves to KRaft mode",
+            "remove it when the broker moves to KRaft mode, as `pykraft migration run` does",
+        )
+    if config.get("control.plane.listener.name", "").upper() in config.controller_listener_names:
+        yield warning(
+            "control-plane-name",
+            name,
+            "has a control plane listener with the name of the controllers' listener: older brokers do not start so in"
+            " migration mode (KAFKA-17788), and in KRaft mode the broker loses that listener",
+            "give the controllers' listener another name",
+        )
+    separate = config.get("authorizer.zookeeper.url")
+    if separate is not None and config.is_set("authorizer.class.name") and separate != config.get("zookeeper.connect"):
+        yield blocker(
+            "acls-elsewhere",
+            name,
+            "has its ACLs at authorizer.zookeeper.url, and the migration copies only those at zookeeper.connect",
+            "create the ACLs there, and remove the setting",
         )
 
 
@@ -268,7 +299,7 @@ def _version(file: _File) -> Iterator[Finding]:
             "set it to the controllers' metadata.version, so that it cannot change at a restart",
         )
         return
-    version = _parse_version(text)
+    version = parse_version(text)
     if version is None:
         yield blocker(
             "inter-broker-protocol", name, f"{IBP}={text} is not a known version", "use a release such as 3.9"
@@ -302,7 +333,7 @@ def _version(file: _File) -> Iterator[Finding]:
         )
 
 
-def _parse_version(text: str) -> MetadataVersion | None:
+def parse_version(text: str) -> MetadataVersion | None:
     """The level of an IBP text; the lowest one for releases before KRaft; None for an unknown text."""
     try:
         return metadata_version_from_text(text)
@@ -317,7 +348,7 @@ def _parse_version(text: str) -> MetadataVersion | None:
 def _zk_authorizer(file: _File) -> Iterator[Finding]:
     name, config, _, _ = file
     authorizer = config.get("authorizer.class.name", "")
-    version = _parse_version(config.known.get(IBP, ""))
+    version = parse_version(config.known.get(IBP, ""))
     if authorizer and version is not None and version < MetadataVersion.IBP_3_6_IV0:
         yield warning(
             "authorizer",
@@ -407,6 +438,25 @@ def _controller(file: _File) -> Iterator[Finding]:
         yield blocker("authorizer", name, f"{held}: requests would not be authorized", f"use {STANDARD_AUTHORIZER}")
 
 
+def _rejected_by_kafka(file: _File) -> Iterator[Finding]:
+    """A broker's file has passed Kafka's checks in ZooKeeper mode; a controller's file is new."""
+    name, config, _, _ = file
+    release = Release(3, 9)
+    problems = [*invalid_values(config, [key for key in config.known if config[key] != HIDDEN], release)]
+    if not config.is_set("listeners"):
+        yield warning(
+            "no-listeners", name, "has no listeners, without which only pykraft's controller starts", "set it"
+        )
+    elif any(
+        each.host == "0.0.0.0" for own, each in config.listeners.items() if own not in config.advertised_listeners
+    ):
+        problems.append("listeners has the host 0.0.0.0, which cannot be advertised; leave the host empty")
+    for problem in (*problems, *(text.partition("; pykraft")[0] for text in tolerated(config, release))):
+        yield blocker(
+            "rejected-by-kafka", name, f"is rejected by Kafka: {problem}", _NO_START, about=_first_key(problem)
+        )
+
+
 def _inter_broker_listener_of_controller(file: _File) -> Iterator[Finding]:
     name, config, facts, _ = file
     listener = config.inter_broker_listener_name
@@ -440,7 +490,15 @@ _BROKER_LISTENERS: Final = (
 _CHECKS: Final[Mapping[str | None, tuple[Callable[[_File], Iterable[Finding]], ...]]] = {
     "": (_chroot, _zk_broker_flag, _zk_broker, _broker_id, *_QUORUM, *_BROKER_LISTENERS, _version, _zk_authorizer),
     "broker": (_kraft_broker, _node_id, *_QUORUM, *_BROKER_LISTENERS),
-    "controller": (_chroot, _controller_flag, _controller, _node_id, *_QUORUM, _inter_broker_listener_of_controller),
+    "controller": (
+        _chroot,
+        _controller_flag,
+        _controller,
+        _node_id,
+        *_QUORUM,
+        _inter_broker_listener_of_controller,
+        _rejected_by_kafka,
+    ),
 }
 """The checks of a file, by its process.roles. An unknown or invalid value ends only the check that reads it."""
 
@@ -455,43 +513,38 @@ def _each(files: Mapping[str, KafkaConfig], read: Callable[[KafkaConfig], T | No
     return found
 
 
-def _without_spare_replica(brokers: Mapping[str, KafkaConfig], facts: SurveyedCluster) -> Iterator[Finding]:
-    """Every broker restarts twice in a migration."""
-    default = facts.min_isr.get("", max(_each(brokers, lambda config: config.integer(MIN_ISR, 1)).values(), default=1))
-    topics = [topic for topic, count in facts.replicas.items() if count <= facts.min_isr.get(topic, default)]
-    if topics:
-        yield warning(
-            "no-spare-replica",
-            some(sorted(topics)),
-            f"has no more replicas than {MIN_ISR}: producers with acks=all have to wait whenever one of its brokers"
-            " restarts",
-            f"add a replica (kafka-reassign-partitions), or lower the topic's {MIN_ISR} during the migration",
-        )
-
-
-def _together(files: Mapping[str, KafkaConfig], facts: SurveyedCluster) -> Iterator[Finding]:
+def _together(
+    files: Mapping[str, KafkaConfig], facts: SurveyedCluster, client: KafkaConfig | None
+) -> Iterator[Finding]:
     roles = _each(files, _role)
     controllers = {name: files[name] for name, role in roles.items() if role == "controller"}
     brokers = {name: files[name] for name in roles if name not in controllers}
     yield from _ids_together(brokers, controllers, facts)
-    yield from _without_spare_replica(brokers, facts)
+    min_isrs = _each(brokers, lambda config: config.integer(MIN_ISR, 1))
+    yield from stalled_topics(facts, max(min_isrs.values(), default=1))
+    in_zookeeper_mode = {name: config for name, config in brokers.items() if not roles[name]}
+    yield from BrokerSettings(in_zookeeper_mode).check(controllers)
+    yield from check_plugins(controllers)
+    yield from check_dynamic_configs(in_zookeeper_mode, facts.broker_configs)
+    yield from check_access(brokers, controllers, client)
     versions = _each(brokers, lambda config: config.get(IBP) or None)
     shared = {
         VOTERS: (_each(files, _voters_text), "the same controllers, in every file"),
         IBP: (versions, "the same on every broker; the controllers' metadata.version must equal it"),
-        SECRET: (_each(files, lambda config: config.get(SECRET) or None), "the same secret everywhere"),
+        SECRET: (
+            _each(files, lambda config: config.get(SECRET, "").replace(HIDDEN, "") or None),
+            "the same secret everywhere",
+        ),
     }
     for key, (values, wanted) in shared.items():
         names: dict[str, list[str]] = {}
         for name, value in values.items():
             names.setdefault(value, []).append(name)
-        if len({_parse_version(value) or value if key == IBP else value for value in names}) > 1:
+        if len({parse_version(value) or value if key == IBP else value for value in names}) > 1:
             shown = (f"{'…' if key == SECRET else value} in {', '.join(names[value])}" for value in names)
             yield blocker("not-the-same", key, f"differs: {some(sorted(shown))}", f"set {wanted}")
     for controller, version in _each(controllers, lambda config: config.get(IBP) or None).items():
-        other = [
-            value for value in dict.fromkeys(versions.values()) if _parse_version(value) != _parse_version(version)
-        ]
+        other = [value for value in dict.fromkeys(versions.values()) if parse_version(value) != parse_version(version)]
         if other:
             yield blocker(
                 "metadata-version",
@@ -517,7 +570,7 @@ def _voters_text(config: KafkaConfig) -> str | None:
 def other_version(brokers: Iterable[KafkaConfig], version: MetadataVersion) -> str | None:
     """An inter.broker.protocol.version of these brokers that is not the metadata.version of their controllers."""
     texts = (config.known.get(IBP) for config in brokers)
-    return next((text for text in texts if text and _parse_version(text) is not version), None)
+    return next((text for text in texts if text and parse_version(text) is not version), None)
 
 
 def _ids_together(

@@ -156,7 +156,7 @@ def test_preflight_names_what_is_in_the_way(run: Run, zookeeper: FakeZooKeeper, 
     load(zookeeper, tree("before"))
     code, printed = run("migration", "preflight", "--zookeeper", "zk")
     assert (code, printed.splitlines()[-1]) == (0, "0 blockers, 1 warnings in zk and 0 properties files")
-    assert printed.startswith("WARNING no-spare-replica: doomed has no more replicas than min.insync.replicas")
+    assert printed.startswith("WARNING no-spare-replica: doomed has a partition with one replica")
     broker = tmp_path / "broker.properties"
     broker.write_text("broker.id=0\nzookeeper.connect=zk\n")
     code, printed = run("migration", "preflight", "--zookeeper", "zk", "--properties", str(broker), "--json")

@@ -150,16 +150,21 @@ def test_a_migration_under_way_and_its_facts() -> None:
 
 # -- properties --------------------------------------------------------------------------------------------------
 
+PLAIN = 'org.apache.kafka.common.security.plain.PlainLoginModule required username="n" password="p" user_n="p";'
+LOGIN = {
+    "super.users": "User:n", "sasl.enabled.mechanisms": "PLAIN", "sasl.mechanism.controller.protocol": "PLAIN",
+    "listener.name.controller.plain.sasl.jaas.config": PLAIN,
+    "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,SASL_PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:SASL_PLAINTEXT",
+}  # fmt: skip
 BROKER = {
-    "broker.id": "0", "zookeeper.connect": CONNECT, "inter.broker.protocol.version": "3.9",
+    **LOGIN, "broker.id": "0", "zookeeper.connect": CONNECT, "inter.broker.protocol.version": "3.9",
     "zookeeper.metadata.migration.enable": "true", "controller.quorum.voters": "3000@c:9093",
     "controller.listener.names": "CONTROLLER", "listeners": "PLAINTEXT://:9092,SASL_PLAINTEXT://:9094",
-    "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,SASL_PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT",
     "log.dirs": "/data/1", "authorizer.class.name": "kafka.security.authorizer.AclAuthorizer",
     "delegation.token.secret.key": "key",
 }  # fmt: skip
 CONTROLLER = {
-    "process.roles": "controller", "node.id": "3000", "zookeeper.connect": CONNECT,
+    **LOGIN, "process.roles": "controller", "node.id": "3000", "zookeeper.connect": CONNECT,
     "zookeeper.metadata.migration.enable": "true", "controller.quorum.voters": "3000@c:9093",
     "controller.listener.names": "CONTROLLER", "listeners": "CONTROLLER://:9093",
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
@@ -247,7 +252,7 @@ def test_secrets_in_zookeeper_need_their_key_everywhere() -> None:
     _, found = check_zookeeper(Survey(tree=tree))
     findings = check_properties(FILES, msgspec.structs.replace(found, replicas={}), CONNECT)
     assert [(finding.code, finding.subject) for finding in findings] == [
-        ("password-encoder", name) for name in FILES
+        *(("password-encoder", name) for name in FILES), ("dynamic-only", "b0")
     ]  # fmt: skip
 
 
@@ -338,15 +343,19 @@ def test_c16_what_a_level_has_no_record_for_is_named(version: str, missing: str 
 
 
 INTERNAL = {"inter.broker.listener.name": "INTERNAL"}
-SECURE = {"inter.broker.listener.name": "SASL_PLAINTEXT"}
+SECURE = {
+    "inter.broker.listener.name": "SASL_PLAINTEXT", "sasl.mechanism.inter.broker.protocol": "PLAIN",
+    "listener.name.sasl_plaintext.plain.sasl.jaas.config": PLAIN,
+}  # fmt: skip
+MAP = "listener.security.protocol.map"
 
 
 @pytest.mark.parametrize(
     ("file", "changes", "code"),
     [
         ("b0", INTERNAL, "inter-broker-listener"),
-        ("controller", INTERNAL, "inter-broker-listener"),
-        ("controller", {**SECURE, "listener.security.protocol.map": "SASL_PLAINTEXT:SSL"}, "inter-broker-security"),
+        ("controller", {**INTERNAL, MAP: f"{LOGIN[MAP]},INTERNAL:PLAINTEXT"}, "inter-broker-listener"),
+        ("controller", {**SECURE, MAP: "SASL_PLAINTEXT:SSL,CONTROLLER:SASL_PLAINTEXT"}, "inter-broker-security"),
         ("controller", SECURE, None),
     ],
 )

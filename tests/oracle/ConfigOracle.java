@@ -11,18 +11,31 @@ import org.apache.kafka.raft.QuorumConfig;
 
 /**
  * Reads each file that stdin names as a Kafka node does, and prints one JSON line for it: the properties, and either the
- * effective values or the reason for rejecting them. The arguments are the keys to print.
+ * effective values or the reason for rejecting them. The arguments are the keys to print. Without arguments, a file
+ * of any mode is only accepted or rejected, and a first line has Kafka's keys and those that are defaults of topics.
  */
 public class ConfigOracle {
     public static void main(String[] keys) throws Exception {
         var json = new ObjectMapper().configure(JsonGenerator.Feature.ESCAPE_NON_ASCII, true);
         var paths = new BufferedReader(new InputStreamReader(System.in));
+        if (keys.length == 0) {
+            var all = KafkaConfig.configDef().names();
+            var defaults = Class.forName("org.apache.kafka.server.config.ServerTopicConfigSynonyms")
+                .getField("ALL_TOPIC_CONFIG_SYNONYMS").get(null);
+            var names = new HashSet<Object>();
+            for (Object synonyms : map(defaults).values()) {
+                for (Object synonym : list(synonyms)) names.add(call(synonym, "name"));
+            }
+            System.out.println("result " + json.writeValueAsString(Map.of("keys", all, "topic defaults", names)));
+        }
         for (String path; (path = paths.readLine()) != null; ) {
             var result = new HashMap<String, Object>();
             try {
                 Properties properties = Utils.loadProps(path);
                 result.put("properties", new HashMap<>(properties));
-                if (properties.containsKey("process.roles")) {
+                if (keys.length == 0) {
+                    KafkaConfig.fromProps(properties, false);
+                } else if (properties.containsKey("process.roles")) {
                     result.put("values", values(KafkaConfig.fromProps(properties, false), keys));
                 }
             } catch (RuntimeException rejected) {

@@ -7,9 +7,7 @@ from __future__ import annotations
 
 import json
 import os
-import subprocess
 from collections import Counter
-from pathlib import Path
 from random import Random
 
 import pytest
@@ -18,27 +16,16 @@ from pykraft.config.errors import ConfigError
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.config.properties import LATIN_1, Properties
 from pykraft.controller.configs.controller_config import SETTINGS, ControllerConfig
-from pykraft.lab import jars
 from pykraft.server.settings import settings_from_config
 from tests.config.spellings import edit, noise, spell
 from tests.oracle.config_files import OF_LISTENERS, SCALARS, Generator
+from tests.oracle.config_oracle import read_by_kafka
 
-SOURCE = Path(__file__).parent / "ConfigOracle.java"
 FILES = 2_000 if os.environ.get("PYKRAFT_PROFILE") == "nightly" else 300
-TIMEOUT_S = 300
 TEXTS = ("authorizer.class.name", "zookeeper.connect", "delegation.token.secret.key", "password.encoder.secret")
 FIELDS = ["node.id", "zookeeper.metadata.migration.enable", *(key for key in SCALARS if key in SETTINGS), *TEXTS]
+KEYS = [*FIELDS, *OF_LISTENERS]
 OWN_DEFAULTS = ("max.connections",)
-
-
-def read_by_kafka(version, paths, environment):
-    done = subprocess.run(
-        [jars.java(), "-XX:TieredStopAtLevel=1", "-cp", jars.ensure(version), str(SOURCE), *FIELDS, *OF_LISTENERS],
-        input="".join(f"{path}\n" for path in paths), env=os.environ | environment,
-        capture_output=True, text=True, timeout=TIMEOUT_S, check=False,
-    )  # fmt: skip
-    assert done.returncode == 0, done.stderr
-    return [json.loads(line.removeprefix("result ")) for line in done.stdout.split("\n") if line.startswith("result ")]
 
 
 def effective_values(path, release, environment):
@@ -90,7 +77,7 @@ def test_same_values_or_same_rejection(version, tmp_path, caplog):
         path.write_bytes(spell(rng, settings).encode(LATIN_1))
         assert Properties.read(path) == settings
     outcomes, different = Counter(), []
-    for path, kafka in zip(paths, read_by_kafka(version, paths, environment), strict=True):
+    for path, kafka in zip(paths, read_by_kafka(version, paths, environment, KEYS), strict=True):
         assert Properties.read(path) == kafka["properties"], path
         caplog.clear()
         try:
@@ -125,6 +112,6 @@ def test_java_parses_any_text_and_any_edit_alike(tmp_path):
         expected[edited := path.with_suffix(".edited")] = edit(rng, properties)
         edited.write_bytes(bytes(properties))
     assert None in expected.values()
-    for (path, ours), java in zip(expected.items(), read_by_kafka("3.9.1", expected, {}), strict=True):
+    for (path, ours), java in zip(expected.items(), read_by_kafka("3.9.1", expected, keys=KEYS), strict=True):
         # Java reads a backslash alone on the last line as an empty key.
         assert ours == java.get("properties") or {**ours, "": ""} == java["properties"], path.read_bytes()

@@ -1,59 +1,108 @@
-"""`pykraft migration plan`: writes a migration plan for a cluster."""
+"""`pykraft migration plan`: writes a migration plan and the controllers' files for a cluster."""
 
 from __future__ import annotations
 
 import argparse
 import json
+import re
 from pathlib import Path
+from typing import Final, NamedTuple
 
+from pykraft.address import PORT_MAX, HostPort
 from pykraft.cli.cluster_common import zookeeper, zookeeper_option
 from pykraft.cli.common import DONE, alias, in_trio, json_option
-from pykraft.ops.orchestrator.plan import first_plan, parse_plan
-from pykraft.ops.zk_survey import broker_hosts, read_cluster_id
+from pykraft.config.properties import Properties
+from pykraft.ops.orchestrator.controller_files import LOG_DIRECTORY, Quorum
+from pykraft.ops.orchestrator.first_plan import LAST_RELEASE
+from pykraft.ops.orchestrator.new_plan import PlanRequest, write_plan
+from pykraft.ops.preflight import SurveyedCluster
+from pykraft.ops.zk_survey import read_cluster_id, registered_brokers
+
+CONTROLLER_PORT: Final = 9093
+_VOTER: Final = re.compile(r"(\d{1,9})@((?:[\w.-]+@)?([\w.-]+|\[[0-9a-fA-F:.]+\]))(?::(\d{1,5}))?", re.ASCII)
+
+
+class _Voter(NamedTuple):
+    """A controller's host for the plan's commands, which may have a user for ssh, and its listener's address."""
+
+    host: str
+    address: HostPort
 
 
 def add_plan(parser: argparse.ArgumentParser) -> None:
     parser.description = (
-        "Write a plan for `pykraft migration run`, with the brokers that are registered in ZooKeeper. The plan's"
-        " commands assume ssh and systemd: edit them for your hosts."
+        "Write a plan for `pykraft migration run`, with the brokers that are registered in ZooKeeper. With the brokers'"
+        " files, also write a complete file for each controller, so that the cluster behaves as before. The files go to"
+        " nodes/ next to the plan, readable only for you; no file is overwritten. The plan's commands assume ssh and"
+        " systemd: edit them for your hosts."
     )
     parser.epilog = (
-        "example: pykraft migration plan PLAN.toml --zookeeper zk:2181 --voters 3000@c1,3001@c2,3002@c3\n"
+        "example: pykraft migration plan PLAN.toml --zookeeper zk:2181 --voters 3000@c1,3001@c2,3002@c3"
+        " --properties b1.properties b2.properties b3.properties\n"
         "Exit code: 0 written, 2 error."
     )
     parser.add_argument("plan", type=Path, metavar="PLAN.toml", help="the file to create")
     zookeeper_option(parser, required=True)
-    parser.add_argument("--voters", type=_hosts, required=True, metavar="ID@HOST,…", help="the new KRaft controllers")
+    parser.add_argument(
+        "--voters", type=_voters, required=True, metavar="ID@HOST[:PORT],…",
+        help=f"the new KRaft controllers (default port: {CONTROLLER_PORT})",
+    )  # fmt: skip
     alias(parser, "--voters", "--controllers")
+    parser.add_argument(
+        "--properties", type=Path, nargs="+", default=[], action="extend", metavar="FILE",
+        help="the server.properties of every broker (default: the files nodes/broker-ID.properties, if they exist)",
+    )  # fmt: skip
+    parser.add_argument(
+        "--quorum", choices=("static", "dynamic"), default="static",
+        help="a dynamic quorum can change its voters later, and needs Kafka 3.9 (default: %(default)s)",
+    )  # fmt: skip
+    parser.add_argument(
+        "--log-dir", default=LOG_DIRECTORY, metavar="DIR",
+        help="the controllers' data directory, which `format` empties; {id} is replaced (default: %(default)s)",
+    )  # fmt: skip
+    parser.add_argument(
+        "--release-version", metavar="VERSION",
+        help=f"the brokers' release, if their files have no inter.broker.protocol.version (default: {LAST_RELEASE})",
+    )  # fmt: skip
     json_option(parser)
     parser.set_defaults(func=in_trio(_plan))
 
 
-def _hosts(text: str) -> dict[int, str]:
-    hosts = {}
+def _voters(text: str) -> dict[int, _Voter]:
+    voters = {}
     for entry in text.split(","):
-        node_id, _, host = entry.strip().partition("@")
-        if not node_id.isdecimal() or not host:
-            raise argparse.ArgumentTypeError(f"{text!r} is not ID@HOST,…, such as 3000@c1,3001@c2,3002@c3")
-        if int(node_id) in hosts:
-            raise argparse.ArgumentTypeError(f"{text!r} has {node_id} twice: each controller needs its own id")
-        hosts[int(node_id)] = host
-    return hosts
+        found = _VOTER.fullmatch(entry.strip())
+        port = 0 if found is None else int(found[4] or CONTROLLER_PORT)
+        if found is None or not 0 < port <= PORT_MAX:
+            raise argparse.ArgumentTypeError(f"{text!r} is not ID@HOST[:PORT],…, such as 3000@c1,3001@c2,3002@c3")
+        if int(found[1]) in voters:
+            raise argparse.ArgumentTypeError(f"{text!r} has {found[1]} twice: each controller needs its own id")
+        voters[int(found[1])] = _Voter(found[2], HostPort(found[3].strip("[]"), port))
+    return voters
 
 
 async def _plan(options: argparse.Namespace) -> int:
+    broker_files = {str(path): Properties.read(path) for path in options.properties}
     async with zookeeper(options) as port:
-        brokers, cluster_id = await broker_hosts(port), await read_cluster_id(port)
-    tls_file = None if options.zk_tls_config_file is None else str(options.zk_tls_config_file.absolute())
-    text = first_plan(options.zookeeper, cluster_id, options.voters, brokers, zk_tls_config_file=tls_file)
-    plan = parse_plan(text)
-    with options.plan.open("x", encoding="utf-8") as target:
-        target.write(text)
+        facts = SurveyedCluster(brokers=await registered_brokers(port), cluster_id=await read_cluster_id(port))
+    voters: dict[int, _Voter] = options.voters
+    request = PlanRequest(
+        zookeeper=options.zookeeper,
+        hosts={node_id: voter.host for node_id, voter in voters.items()},
+        quorum=Quorum(
+            {id_: each.address for id_, each in voters.items()}, options.quorum == "dynamic", options.log_dir
+        ),
+        broker_files=broker_files,
+        release=options.release_version,
+        zk_tls_config_file=None if options.zk_tls_config_file is None else str(options.zk_tls_config_file.absolute()),
+    )
+    files, notes = write_plan(options.plan, request, facts)
     if options.json:
-        print(
-            json.dumps({"plan": str(options.plan), "brokers": sorted(brokers), "controllers": sorted(options.voters)})
-        )
+        ids = {"brokers": sorted(facts.brokers), "controllers": sorted(voters)}
+        print(json.dumps({"plan": str(options.plan), **ids, "files": list(map(str, files)), "notes": notes}))
     else:
-        print(f"{options.plan} has {len(brokers)} brokers and {len(options.voters)} controllers.")
-        print(f"Copy each node's server.properties to {plan.brokers.properties} or {plan.controllers.properties}.")
+        print(f"{options.plan} has {len(facts.brokers)} brokers and {len(voters)} controllers.")
+        for line in (*(f"Wrote {path}." for path in files), *notes):
+            print(line)
+        print(f"Edit the plan's commands, then run `pykraft migration run {options.plan} --until finalized --dry-run`.")
     return DONE

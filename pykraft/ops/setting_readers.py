@@ -1,0 +1,221 @@
+"""The table of who reads each setting of Kafka 3.9 in ZooKeeper mode, during a migration and in KRaft mode. Pure.
+
+In ZooKeeper mode a broker is the controller, so the controller's settings are in the brokers' files. KRaft controllers
+read them from their own. Source: ControllerServer.scala, ControllerApis.scala, ControllerChannelManager.scala,
+KafkaController.scala, ZkAdminManager.scala, ServerTopicConfigSynonyms.java.
+"""
+
+from __future__ import annotations
+
+import re
+from enum import Enum, StrEnum, auto
+from fnmatch import fnmatchcase
+from functools import lru_cache
+from typing import Final, NamedTuple
+
+from pykraft.config.kafka_config import KafkaConfig
+from pykraft.config.providers import is_placeholder
+from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS
+from pykraft.controller.secrets import is_secret_config
+from pykraft.image.model import ResourceType
+
+MIGRATION_FLAG: Final = "zookeeper.metadata.migration.enable"
+ZOOKEEPER_CONNECT: Final = "zookeeper.connect"
+IBP: Final = "inter.broker.protocol.version"
+SECRET: Final = "password.encoder.secret"
+INTER_BROKER_LISTENER: Final = "inter.broker.listener.name"
+CONTROL_PLANE_LISTENER: Final = "control.plane.listener.name"
+AUTHORIZER: Final = "authorizer.class.name"
+SUPER_USERS: Final = "super.users"
+ALLOW_EVERYONE: Final = "allow.everyone.if.no.acl.found"
+PRINCIPAL_BUILDER: Final = "principal.builder.class"
+ACL_AUTHORIZER: Final = "kafka.security.authorizer.AclAuthorizer"
+STANDARD_AUTHORIZER: Final = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
+RESERVED_BROKER_MAX_ID: Final = 1000
+
+_OUTSIDE_KAFKA_CONFIG: Final = (SUPER_USERS, ALLOW_EVERYONE)
+_LISTENER_PREFIX: Final = re.compile(r"listener\.name\.[^.]+\.(?:[^.]+\.(?=sasl\.|connections\.))?")
+_PROVIDER_NAMES: Final = re.compile(r"config\.providers(\.[^.]+\.class)?")
+_EMBEDDED_SECRET: Final = re.compile(r"(?i)(password|secret|credentials|\.key|jaas\.config)\s?=|://[^/@,:]*:[^/@,]*@")
+"""A setting that a backslash has joined to the line before it, or a URL with a password."""
+
+
+class Readers(StrEnum):
+    NOBODY = "nobody"
+    BROKERS = "brokers"
+    CONTROLLERS = "controllers"
+    BOTH = "both"
+
+
+class Carry(Enum):
+    """What a controller needs of a setting that the brokers have."""
+
+    EQUAL = auto()
+    """The brokers' value: any other changes how the cluster behaves."""
+    ANY = auto()
+    """The brokers' value, or one of its own, such as its own key store."""
+    ADVISED = auto()
+    """The brokers' value, without which only a description differs."""
+    NOTHING = auto()
+
+
+class Group(NamedTuple):
+    """Settings with the same readers. `patterns` are their keys, separated by blanks, with `*` for any text."""
+
+    title: str
+    in_zookeeper: Readers
+    in_migration: Readers
+    in_kraft: Readers
+    carry: Carry
+    patterns: str
+
+
+NOBODY, BROKERS, CONTROLLERS, BOTH = Readers
+
+DECISIONS: Final = Group(
+    "deletion, policies and leader balancing", BROKERS, CONTROLLERS, CONTROLLERS, Carry.EQUAL,
+    "delete.topic.enable create.topic.policy.class.name alter.config.policy.class.name auto.leader.rebalance.enable"
+    " leader.imbalance.check.interval.seconds",
+)  # fmt: skip
+TOPICS: Final = Group(
+    "new topics and elections", BROKERS, BOTH, BOTH, Carry.EQUAL,
+    "num.partitions default.replication.factor min.insync.replicas unclean.leader.election.enable"
+    " remote.log.storage.system.enable",
+)  # fmt: skip
+ACCESS: Final = Group(
+    "authorization, tokens and quotas", BROKERS, BOTH, BOTH, Carry.EQUAL,
+    f"{AUTHORIZER} {SUPER_USERS} {ALLOW_EVERYONE} {PRINCIPAL_BUILDER} delegation.token.* controller.quota.window.*"
+    " client.quota.callback.class",
+)  # fmt: skip
+TOPIC_DEFAULTS: Final = Group(
+    "defaults of topic configs", BROKERS, BOTH, BOTH, Carry.ADVISED,
+    "compression.* message.max.bytes log.cleanup.policy log.cleaner.delete.retention.ms log.cleaner.*.compaction.lag.ms"
+    " log.cleaner.min.cleanable.ratio log.flush.interval.* log.flush.scheduler.interval.ms log.index.*"
+    " log.local.retention.* log.message.* log.preallocate log.retention.bytes log.retention.hours"
+    " log.retention.minutes log.retention.ms log.roll.* log.segment.*",
+)  # fmt: skip
+QUORUM: Final = Group(
+    "the quorum", NOBODY, BOTH, BOTH, Carry.NOTHING,
+    "process.roles controller.listener.names controller.quorum.* sasl.mechanism.controller.protocol metadata.*"
+    " broker.heartbeat.interval.ms broker.session.timeout.ms initial.broker.registration.timeout.ms"
+    " server.max.startup.time.ms",
+)  # fmt: skip
+ZOOKEEPER_DATA: Final = Group(
+    "the data in ZooKeeper", BROKERS, BOTH, NOBODY, Carry.EQUAL, "zookeeper.set.acl password.encoder.*"
+)
+ZOOKEEPER_SECURITY: Final = Group(
+    "TLS to ZooKeeper", BROKERS, BOTH, NOBODY, Carry.ANY, "zookeeper.ssl.* zookeeper.clientCnxnSocket"
+)
+ZOOKEEPER_SESSION: Final = Group(
+    "the ZooKeeper session", BROKERS, BOTH, NOBODY, Carry.NOTHING,
+    f"{ZOOKEEPER_CONNECT} zookeeper.*.timeout.ms zookeeper.max.in.flight.requests",
+)  # fmt: skip
+INTER_BROKER: Final = Group(
+    "the inter-broker listener", BROKERS, BOTH, BROKERS, Carry.ANY,
+    f"{INTER_BROKER_LISTENER} security.inter.broker.protocol sasl.mechanism.inter.broker.protocol",
+)  # fmt: skip
+ACCEPTING: Final = Group(
+    "accepting connections", BROKERS, BOTH, BOTH, Carry.NOTHING,
+    "sasl.enabled.mechanisms sasl.server.* sasl.kerberos.principal.to.local.rules sasl.oauthbearer.clock.*"
+    " sasl.oauthbearer.expected.* sasl.oauthbearer.jwks.* ssl.client.auth ssl.principal.mapping.rules ssl.allow.*",
+)  # fmt: skip
+CONNECTING: Final = Group("TLS and logins", BROKERS, BOTH, BOTH, Carry.ANY, "ssl.* sasl.* security.providers")
+IDENTITY: Final = Group(
+    "a node's id, addresses and directories", BROKERS, BOTH, BOTH, Carry.NOTHING,
+    "node.id broker.id listeners advertised.listeners listener.security.protocol.map log.dir log.dirs",
+)  # fmt: skip
+ZOOKEEPER_ONLY: Final = Group(
+    "ZooKeeper mode only", BROKERS, BROKERS, NOBODY, Carry.NOTHING,
+    f"{IBP} {CONTROL_PLANE_LISTENER} broker.id.generation.enable reserved.broker.max.id controlled.shutdown.max.retries"
+    " controlled.shutdown.retry.backoff.ms leader.imbalance.per.broker.percentage",
+)  # fmt: skip
+MIGRATION: Final = Group("the migration", NOBODY, BOTH, NOBODY, Carry.NOTHING, "zookeeper.metadata.migration.*")
+
+GROUPS: Final = (
+    DECISIONS, TOPICS, ACCESS, TOPIC_DEFAULTS, ZOOKEEPER_DATA, ZOOKEEPER_SECURITY, INTER_BROKER, QUORUM, ACCEPTING,
+    CONNECTING, ZOOKEEPER_SESSION, MIGRATION, IDENTITY, ZOOKEEPER_ONLY,
+    Group(
+        "KRaft elections", NOBODY, CONTROLLERS, CONTROLLERS, Carry.NOTHING,
+        "eligible.leader.replicas.enable unclean.leader.election.interval.ms",
+    ),
+    Group(
+        "a node's threads, sockets and metrics", BROKERS, BOTH, BOTH, Carry.NOTHING,
+        "num.io.threads num.network.threads queued.max.* socket.* connection.* connections.* max.connection*"
+        " request.timeout.ms controller.socket.timeout.ms early.start.listeners quota.window.* metric.reporters"
+        " metrics.* kafka.metrics.* auto.include.jmx.reporter unstable.*",
+    ),
+    Group(
+        "logs, replication, groups and transactions", BROKERS, BROKERS, BROKERS, Carry.NOTHING,
+        "auto.create.topics.enable background.threads broker.rack controlled.shutdown.enable log.cleaner.*"
+        " log.dir.failure.timeout.ms log.flush.*.checkpoint.interval.ms log.initial.task.delay.ms"
+        " log.retention.check.interval.ms num.recovery.* num.replica.* replica.* replication.quota.* alter.log.dirs.*"
+        " fetch.* max.incremental.* max.request.partition.size.limit delete.records.* producer.* group.* offset.*"
+        " offsets.* transaction.* transactional.* remote.* telemetry.max.bytes",
+    ),
+)  # fmt: skip
+"""A key belongs to the first group that has a pattern for it."""
+
+PLUGIN_CLASSES: Final = (
+    AUTHORIZER, PRINCIPAL_BUILDER, "create.topic.policy.class.name", "alter.config.policy.class.name",
+    "client.quota.callback.class", "security.providers", "ssl.engine.factory.class", "sasl.login.class",
+    "sasl.login.callback.handler.class", "sasl.client.callback.handler.class", "sasl.server.callback.handler.class",
+)  # fmt: skip
+"""The settings that make a controller load a class. Such a class gets the whole file, so it may read any key."""
+
+_NOT_FOR_PLUGINS: Final = (
+    "listener.name.*", "config.providers*", "zookeeper.*", "authorizer.zookeeper.*", "rsm.config.*", "rlmm.config.*",
+    "remote.log.*", "port", "host.name", "advertised.port", "advertised.host.name",
+)  # fmt: skip
+"""Keys outside KafkaConfig that belong to a listener, to a broker's own plugins, or to releases before 3.0."""
+_PUBLISHED: Final = (QUORUM, ACCEPTING, ZOOKEEPER_SESSION, MIGRATION, IDENTITY, ZOOKEEPER_ONLY)
+
+
+@lru_cache(maxsize=4096)
+def group_of(key: str) -> Group | None:
+    """Return the group of a key without a listener's prefix, or None if Kafka itself does not read the key."""
+    if key not in BROKER_CONFIGS and key not in _OUTSIDE_KAFKA_CONFIG:
+        return None
+    return next((group for group in GROUPS if any(fnmatchcase(key, each) for each in group.patterns.split())), None)
+
+
+def without_listener(key: str) -> str:
+    """Return a key without the prefix of a listener and a SASL mechanism."""
+    prefix = _LISTENER_PREFIX.match(key)
+    return key if prefix is None else key[prefix.end() :]
+
+
+def plugin_keys(config: KafkaConfig) -> list[str]:
+    """Return the keys of PLUGIN_CLASSES, with or without a listener's prefix, whose class is not one of Kafka's."""
+    return [
+        key for key in config
+        if without_listener(key) in PLUGIN_CLASSES
+        and config.is_set(key)
+        and not config.known.get(key, "").startswith(("org.apache.kafka.", "kafka."))
+    ]  # fmt: skip
+
+
+def is_plugin_setting(key: str) -> bool:
+    """Whether only a plugin of a controller can read this key."""
+    is_key = re.fullmatch(r"[\w-]+(\.[\w-]+)+", key, re.ASCII) is not None  # A stray line may be part of a secret.
+    return is_key and group_of(key) is None and not any(fnmatchcase(key, each) for each in _NOT_FOR_PLUGINS)
+
+
+def needed_keys(config: KafkaConfig) -> list[str]:
+    """Return the keys of a node's file that an orchestrator reads."""
+    has_plugin = bool(plugin_keys(config))
+
+    def is_needed(key: str) -> bool:
+        group = group_of(without_listener(key))
+        if group is not None:
+            return group.carry is not Carry.NOTHING or group in _PUBLISHED
+        return key.startswith(("config.providers", "authorizer.zookeeper.")) or (has_plugin and is_plugin_setting(key))
+
+    return list(filter(is_needed, config))
+
+
+def is_secret(key: str, value: str) -> bool:
+    """Whether a value as it is written in a node's file must not be shown or leave the node."""
+    if is_placeholder(value):
+        return False
+    is_open = key in _OUTSIDE_KAFKA_CONFIG or _PROVIDER_NAMES.fullmatch(key) is not None
+    return _EMBEDDED_SECRET.search(value) is not None or (not is_open and is_secret_config(ResourceType.BROKER, key))

@@ -1,0 +1,161 @@
+"""`pykraft migration plan`: the files that it writes, and the input that it refuses."""
+
+from __future__ import annotations
+
+import json
+import shlex
+from contextlib import asynccontextmanager, closing
+
+import pytest
+
+from pykraft.cli.main import main
+from pykraft.config.kafka_config import KafkaConfig
+from pykraft.fakes.zookeeper.small_cluster import small_zookeeper
+from pykraft.ops import zk_survey
+from pykraft.ops.orchestrator.first_plan import first_plan
+from pykraft.ops.orchestrator.plan import parse_plan
+from pykraft.zookeeper import paths
+from pykraft.zookeeper.port import ANY_VERSION, SetData
+from pykraft.zookeeper.znodes import BrokerRegistration, encode_broker_registration
+from tests.ops.orchestrator.generated_clusters import ACL_AUTHORIZER, PLAIN, SCRAM, STANDARD_AUTHORIZER
+
+BROKER = f"""\
+zookeeper.connect=zk:2181
+listeners=CLIENTS://127.0.0.9:1,PEERS://127.0.0.{{host}}:1
+listener.security.protocol.map=PEERS:SASL_PLAINTEXT,CLIENTS:PLAINTEXT
+inter.broker.listener.name=PEERS
+sasl.enabled.mechanisms=PLAIN
+sasl.mechanism.inter.broker.protocol=PLAIN
+listener.name.peers.plain.sasl.jaas.config={PLAIN}
+authorizer.class.name={ACL_AUTHORIZER}
+super.users=User:kafka
+inter.broker.protocol.version=3.8
+default.replication.factor=2
+zookeeper.set.acl=true
+"""
+FILES = ("--properties", "b.properties", "a.properties")
+
+
+def put(server, path, data):
+    server.tree.multi([SetData(path, data, ANY_VERSION)], 0, ())
+
+
+def register(server, broker, host, public="127.0.0.9"):
+    endpoints = [f"CLIENTS://{public}:1", f"PEERS://{host}:1"]
+    protocols = {"CLIENTS": "PLAINTEXT", "PEERS": "SASL_PLAINTEXT"}
+    registration = BrokerRegistration(version=5, endpoints=endpoints, listener_security_protocol_map=protocols)
+    put(server, paths.broker_id(broker), encode_broker_registration(registration))
+
+
+@pytest.fixture
+def zookeeper(monkeypatch, tmp_path):
+    """Two brokers whose files, in the current directory, have no ids."""
+    server = small_zookeeper()
+    monkeypatch.chdir(tmp_path)
+    for broker, name in enumerate("ab"):
+        register(server, broker, f"127.0.0.{broker + 1}")
+        (tmp_path / f"{name}.properties").write_text(BROKER.replace("{host}", str(broker + 1)))
+
+    @asynccontextmanager
+    async def connect(*_, **__):
+        with closing(server.connect()) as port:
+            yield port
+
+    monkeypatch.setattr(zk_survey, "zookeeper", connect)
+    return server
+
+
+def plan(*arguments, voters="3000@127.0.0.1:1"):
+    return main(["migration", "plan", "PLAN.toml", "--zookeeper", "zk:2181", "--voters", voters, *arguments])
+
+
+def replace_in_files(directory, old, new, names="ab"):
+    for path in (directory / f"{name}.properties" for name in names):
+        path.write_text(path.read_text().replace(old, new))
+
+
+def test_the_controllers_files_follow_from_the_brokers(zookeeper, tmp_path, capsys):
+    assert plan(*FILES, "--json", voters="3000@root@c1,3001@c2:9000") == 0
+    written = [tmp_path / name for name in json.loads(capsys.readouterr().out)["files"]]
+    assert [path.stem for path in written] == ["broker-0", "broker-1", "controller-3000", "controller-3001", "client"]
+    assert {path.stat().st_mode & 0o777 for path in written} == {0o600}
+    assert written[1].read_bytes() == (tmp_path / "b.properties").read_bytes()
+    found = parse_plan((tmp_path / "PLAN.toml").read_text())
+    assert (found.brokers.hosts, found.controllers.hosts[3000]) == ({0: "127.0.0.1", 1: "127.0.0.2"}, "root@c1")
+    assert ("--release-version 3.8 " in found.controllers.format, found.command_config) == (
+        True,
+        "nodes/client.properties",
+    )
+    controller = KafkaConfig.read(written[3])
+    expected = {
+        "controller.quorum.voters": "3000@c1:9093,3001@c2:9000", "listeners": "CONTROLLER://c2:9000",
+        "authorizer.class.name": STANDARD_AUTHORIZER, "super.users": "User:kafka", "default.replication.factor": "2",
+        "listener.name.controller.plain.sasl.jaas.config": PLAIN, "listener.name.peers.plain.sasl.jaas.config": PLAIN,
+        "zookeeper.set.acl": "true", "broker.session.timeout.ms": "18000",
+    }  # fmt: skip
+    assert {key: controller.get(key) for key in expected} == expected
+    assert "user_shop" not in written[4].read_text()
+
+
+def test_scram_brokers_get_a_login_of_its_own_for_the_controllers(zookeeper, tmp_path):
+    replace_in_files(tmp_path, f"plain.sasl.jaas.config={PLAIN}", f"scram-sha-512.sasl.jaas.config={SCRAM}")
+    replace_in_files(tmp_path, "=PLAIN\n", "=SCRAM-SHA-512\n")
+    assert plan(*FILES) == 0
+    controller = KafkaConfig.read(tmp_path / "nodes/controller-3000.properties")
+    assert controller["super.users"] == "User:kafka;User:kraft-quorum"
+    assert controller["sasl.mechanism.controller.protocol"] == "PLAIN"
+    found = parse_plan((tmp_path / "PLAN.toml").read_text())
+    assert KafkaConfig.read(tmp_path / found.broker_command_config)["sasl.jaas.config"] == SCRAM
+
+
+def test_brokers_that_differ_are_named(zookeeper, tmp_path, capsys):
+    replace_in_files(tmp_path, "factor=2", "factor=3", "b")
+    assert plan(*FILES) == 0
+    assert "The brokers differ in default.replication.factor: choose a value" in capsys.readouterr().out
+    assert "default.replication.factor" not in KafkaConfig.read(tmp_path / "nodes/controller-3000.properties")
+
+
+def test_a_dynamic_quorum_is_formatted_with_its_voters(zookeeper, tmp_path):
+    replace_in_files(tmp_path, "version=3.8", "version=3.9")
+    assert plan(*FILES, "--quorum", "dynamic", voters="3000@c1,3001@[::1]") == 0
+    remote = shlex.split(parse_plan((tmp_path / "PLAN.toml").read_text()).controllers.format)[-1]
+    *_, option, voters = shlex.split(remote)
+    assert option == "--initial-controllers"
+    assert [voter.rpartition(":")[0] for voter in voters.split(",")] == ["3000@c1:9093", "3001@[::1]:9093"]
+    assert "controller.quorum.voters" not in KafkaConfig.read(tmp_path / "nodes/controller-3000.properties")
+
+
+def test_no_file_is_overwritten(zookeeper, tmp_path, capsys):
+    (tmp_path / "nodes").mkdir()
+    (own := tmp_path / "nodes/controller-3000.properties").write_text("mine")
+    (copy := tmp_path / "nodes/broker-0.properties").write_text("mine")
+    assert plan(*FILES) == 2
+    assert "nodes/broker-0.properties exists and differs from a.properties" in capsys.readouterr().err
+    copy.unlink()
+    assert plan(*FILES) == 0
+    assert "no controller's file was written" in capsys.readouterr().out
+    assert own.read_text() == "mine"
+
+
+@pytest.mark.parametrize(("prepare", "arguments", "message"), [
+    (lambda zk: put(zk, paths.CLUSTER_ID, b'''{"version":"1","id":"a'; echo b; '"}'''), FILES, "is no cluster id"),
+    (lambda zk: register(zk, 1, "b", "-h"), (), "-h"),
+    (lambda zk: register(zk, 1, "b", "h\U0001f600$(x)"), (), "$(x)"),
+    (None, FILES[:2], "the file of broker 0 is missing"),
+    (None, (*FILES, "--log-dir", "/var"), "`format` would empty '/var'"),
+    (None, (*FILES, "--log-dir", "/var/.."), "`format` would empty"),
+    (None, (*FILES, "--quorum", "dynamic"), "a dynamic quorum needs version 3.9"),
+    (None, (*FILES, "--release-version", "3.9"), "register only at that version"),
+    (None, ("--release-version", "3.9;x"), "is no version of Kafka"),
+])  # fmt: skip
+def test_bad_input_is_refused_and_nothing_is_written(zookeeper, tmp_path, capsys, prepare, arguments, message):
+    if prepare is not None:
+        prepare(zookeeper)
+    assert plan(*arguments) == 2
+    assert message in capsys.readouterr().err
+    assert sorted(path.name for path in tmp_path.iterdir()) == ["a.properties", "b.properties"]
+
+
+def test_any_text_is_written_as_toml():
+    text = 'zk:2181/"\\\n\x7f\x00\U0001f600'
+    assert parse_plan(first_plan(text, "id", {3000: "c"}, {1: "b"}, zk_tls_config_file=text)).zookeeper == text
