@@ -62,6 +62,7 @@ CLIENT = f"{STATUS} --command-config"
 READERS = [
     *each("properties", "BAD", "controller"),
     *each("preflight", "--properties BAD", "migration preflight", DIFF),
+    Reader("preflight", f"migration plan new.toml --voters 9@c {ZOOKEEPER} --properties BAD"),
     *each(
         "client", "--command-config BAD", STATUS, WAIT, FINALIZE, CONFORMANCE, RECORD, DIFF,
         f"outgrow {QUORUM} --leaving 1", f"journal replay journal --to {ADDRESS}",
@@ -125,6 +126,7 @@ WRITTEN = {"--report", "--junit-xml", "--html", "--export", "--svg", "--parquet"
 WRITTEN_BY = {
     "log edit target",
     "migration plan plan",
+    "migration plan --log-dir",
     "lab up --data",
     "lab migrate --data",
     "conformance broker --data",
