@@ -7,6 +7,7 @@ that holds the lock is the orchestrator.
 from __future__ import annotations
 
 import math
+from collections.abc import Collection
 from contextlib import suppress
 from typing import Final
 
@@ -98,10 +99,12 @@ class AgentsCluster(PlannedCluster):
     """A cluster whose nodes have agents. `own` is the node of this process, if this process is an agent."""
 
     own: ManagedNode | None = None
+    _old_agents: Collection[int] = ()
 
     async def _poll_nodes(self) -> dict[int, bool]:
         reports = await self._reports()
         self._settings = {node_id: report.settings for node_id, report in reports.items()}
+        self._old_agents = {node_id for node_id, report in reports.items() if not report.revision}
         return {node_id: report.runs for node_id, report in reports.items()}
 
     async def _reports(self) -> dict[int, AgentReport]:
@@ -126,6 +129,16 @@ class AgentsCluster(PlannedCluster):
     @property
     def _copying_controller(self) -> None:
         """Reports have no secrets."""
+
+    async def _execute_change(self, port: ZooKeeperPort, step: Step) -> None:
+        node = step.node
+        if (
+            node is not None
+            and node.node_id in self._old_agents
+            and self._files.needs_new_agent(node.node_id, step.mode)
+        ):
+            raise ChangeError(f"the agent of {node} is too old to write the node's new file: upgrade pykraft there")
+        await super()._execute_change(port, step)
 
     async def _change(self, step: Step, node: NodeState) -> None:
         """Wait until the node's agent has applied the change. Raises ChangeError if the agent reports a failure."""

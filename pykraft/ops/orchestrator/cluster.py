@@ -18,6 +18,7 @@ from pykraft.image.model import ZkMigrationState
 from pykraft.ops import zk_survey as survey
 from pykraft.ops.findings import Acceptances, Severity
 from pykraft.ops.orchestrator import checks, leaderships, partitions, placeholders
+from pykraft.ops.orchestrator.cluster_files import ClusterFiles
 from pykraft.ops.orchestrator.last_change import begun_change, with_last_change
 from pykraft.ops.orchestrator.lock import MigrationLock, read_state
 from pykraft.ops.orchestrator.managed_node import CommandError, Execute, ManagedNode
@@ -25,7 +26,6 @@ from pykraft.ops.orchestrator.node_properties import (
     Kind,
     Mode,
     NodeProperties,
-    SettingsError,
     controller_addresses,
     differences,
     for_brokers,
@@ -38,7 +38,6 @@ from pykraft.ops.orchestrator.shell import in_shell
 from pykraft.ops.orchestrator.state import ClusterState, NodeState, is_seen
 from pykraft.ops.orchestrator.steps import Action, Phase, Step, changes_left
 from pykraft.ops.preflight import check_zookeeper
-from pykraft.ops.preflight_properties import check_properties
 from pykraft.ops.status import StatusFacts
 from pykraft.ops.status_facts import BROKER_TIMEOUT_S, CONTROLLER_TIMEOUT_S, LeadersLog, status_facts
 from pykraft.ops.tasks import background_tasks
@@ -92,9 +91,9 @@ class PlannedCluster:
             for node_id in plan.of(kind).hosts
         }
         self._settings: dict[int, NodeProperties] = {}
-        self._security: ClientSecurity | None = None
-        if plan.command_config is not None:
-            self._security = ClientSecurity.of_client(KafkaConfig.read(directory / plan.command_config))
+        self._runs: dict[int, bool] = {}
+        self._client = None if plan.command_config is None else KafkaConfig.read(directory / plan.command_config)
+        self._security = None if self._client is None else ClientSecurity.of_client(self._client)
         self._zookeeper_security = zookeeper_security(plan, directory)
         self._connect = connect or partial(survey.zookeeper, plan.zookeeper, self._zookeeper_security)
         self._log: LeadersLog | None = None
@@ -163,7 +162,7 @@ class PlannedCluster:
         `forward` adds two checks that a rollback does not need: the preflight, until the first broker changes its mode,
         and the comparison of ZooKeeper with the metadata log.
         """
-        runs = await self._poll_nodes()
+        runs = self._runs = await self._poll_nodes()
         nodes = [
             NodeState(node_id, settings.kind, settings.mode(runs=runs[node_id]), settings.is_due, runs[node_id])
             for node_id, settings in self._settings.items()
@@ -230,6 +229,7 @@ class PlannedCluster:
             blockers, warnings = await self._preflight(port, status)
         elif forward and port is not None and len(modes) == 1 and is_dual_write:
             missing, warnings = await checks.missing_writes(port, self._log, self._controller)
+            warnings += map(str, self._files.drift())
         end_s = self.lock.state.changed_s + self.plan.reversible_days * DAY_S
         left_s = max(0.0, end_s - time.time())
         return ClusterState(
@@ -281,8 +281,7 @@ class PlannedCluster:
     async def _preflight(self, port: ZooKeeperPort, status: StatusFacts | None) -> tuple[list[str], list[str]]:
         """Return the blockers and the warnings for the settings that the nodes will have."""
         findings, facts = check_zookeeper(await survey.survey(port, self._zookeeper_security), self._copying_controller)
-        texts = {str(node.file.path): self._text_for(node_id, Mode.MIGRATION) for node_id, node in self.nodes.items()}
-        findings += check_properties({path: parse(text) for path, text in texts.items()}, facts, self.plan.zookeeper)
+        findings += self._files.findings(facts, self._client)
         findings = self.acceptances.apply(findings)
         blockers = [str(each) for each in findings if each.severity is Severity.BLOCKER]
         blockers += checks.version_mismatch(None if status is None else status.image, self._brokers.values())
@@ -298,9 +297,9 @@ class PlannedCluster:
     def changes(self, state: ClusterState, phases: Sequence[Phase]) -> list[NodeChange]:
         """Return every node change up to the end of `phases`. Raises SettingsError."""
         texts = {node_id: settings.text for node_id, settings in self._settings.items()}
-        changes = []
+        changes, files = [], self._files
         for phase, node in changes_left(state, phases):
-            text = self._text_for(node.node_id, phase.mode)
+            text = files.text_for(node.node_id, phase.mode)
             changes.append(NodeChange(phase.name, node, phase.mode, differences(texts[node.node_id], text)))
             texts[node.node_id] = text
         return changes
@@ -310,10 +309,11 @@ class PlannedCluster:
         return differences(self._settings[node_id].text, self._text_for(node_id, mode))
 
     def _text_for(self, node_id: int, mode: Mode) -> str:
-        try:
-            return self._settings[node_id].text_for(mode, self._controller, self.plan.zookeeper)
-        except SettingsError as error:
-            raise SettingsError(f"{self.nodes[node_id].file.path}: {error}") from error
+        return self._files.text_for(node_id, mode)
+
+    @property
+    def _files(self) -> ClusterFiles:
+        return ClusterFiles(self._settings, self.plan, self._runs)
 
     async def prepare(self, step: Step) -> bool:
         """Fetch the file of a node that is about to be restarted. Return False if the step has to be decided again,
@@ -355,7 +355,7 @@ class PlannedCluster:
         if follows_log and await self._release.prepare(port, log):
             last = msgspec.structs.replace(last, raised_versions=True)
         await self.lock.begin_change(
-            port, node.node_id, step.mode, for_brokers(self._controller), is_new=step.is_new,
+            port, node.node_id, step.mode, self._files.published_for(node.node_id), is_new=step.is_new,
             is_repeat=step.no_effect is not None, last=last,
         )  # fmt: skip
         self.changed = node.node_id

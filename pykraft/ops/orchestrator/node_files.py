@@ -61,9 +61,8 @@ class NodeFile:
         self.path.write_bytes(text.encode(LATIN_1))
 
     def begin(self, text: str) -> None:
-        """Write the new server.properties, after backing up the original."""
-        before = self._before if self._before.exists() else self.path
-        original = _read(before)
+        """Write the new server.properties, after backing up the original with the user's edits so far."""
+        original = self.read().original()
         replace_file(self._due, text, LATIN_1)  # From here on, an interrupted run resumes with this text.
         replace_file(self._before, original, LATIN_1)
         # Written in place, to keep the file's owner and permissions.

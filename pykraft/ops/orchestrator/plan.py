@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
 
@@ -146,64 +145,3 @@ def _check_commands(plan: Plan, nodes: Nodes) -> None:
         raise PlanError(
             '`fetch` must write to {properties}, as in fetch = "scp {host}:/etc/kafka/server.properties {properties}"'
         )
-
-
-def first_plan(
-    zookeeper: str,
-    cluster_id: str,
-    controllers: Mapping[int, str],
-    brokers: Mapping[int, str],
-    *,
-    zk_tls_config_file: str | None = None,
-) -> str:
-    """Return a plan for these hosts by node id, with example commands for ssh and systemd."""
-    security = "" if zk_tls_config_file is None else f"zk_tls_config_file = {json.dumps(zk_tls_config_file)}\n"
-    return f"""\
-# ZooKeeper to KRaft migration plan, for `pykraft migration run` and `pykraft migration rollback`.
-#
-# Copy each node's current server.properties to the `properties` path on this machine. The commands run in a shell on
-# this machine: `restart` copies the file to the node and restarts the node, `check` succeeds while the node runs.
-# {{id}}, {{host}} and {{properties}} are replaced for each node.
-
-zookeeper = {json.dumps(zookeeper)}
-{security}settle_s = {SETTLE_S:g}  # seconds for which the cluster must be healthy before the next restart
-reversible_days = {REVERSIBLE_DAYS}  # rollback window: days between the last broker restart and finalizing
-# notify = "curl -fsS --data-binary @- https://hooks.example.com/migration"  # runs on long waits and prompts
-
-[controllers]  # `format` gives a controller an empty data directory before its first start
-properties = "nodes/controller-{{id}}.properties"
-format = "{_format(cluster_id)}"
-restart = "{_restart("kafka-controller")}"
-stop = "ssh {{host}} sudo systemctl stop kafka-controller"
-check = "ssh {{host}} systemctl is-active --quiet kafka-controller"
-
-[controllers.hosts]
-{_hosts(controllers)}
-
-[brokers]
-properties = "nodes/broker-{{id}}.properties"
-restart = "{_restart("kafka")}"
-check = "ssh {{host}} systemctl is-active --quiet kafka"
-
-[brokers.hosts]
-{_hosts(brokers)}
-"""
-
-
-def _format(cluster_id: str) -> str:
-    directory = "/etc/kafka-controller"
-    options = f"--cluster-id={cluster_id} --release-version 3.9 --config {directory}/server.properties"
-    return (
-        f"scp {{properties}} {{host}}:{directory}/server.properties &&"
-        f" ssh {{host}} 'sudo rm -rf /var/lib/kafka-controller/* && sudo -u kafka kafka-storage.sh format {options}'"
-    )
-
-
-def _restart(service: str) -> str:
-    return (
-        f"scp {{properties}} {{host}}:/etc/{service}/server.properties && ssh {{host}} sudo systemctl restart {service}"
-    )
-
-
-def _hosts(hosts: Mapping[int, str]) -> str:
-    return "\n".join(f"{node_id} = {json.dumps(host)}" for node_id, host in sorted(hosts.items()))
