@@ -19,10 +19,8 @@ from pykraft.migration.client_entities import SCRAM_CODES
 from pykraft.migration.passwords import password_encoder
 from pykraft.migration.preconditions import ASSIGN_TOPIC_IDS, RESTORE_TOPIC_ID, some
 from pykraft.migration.zk_contents import PasswordEncoder, PlainPasswords, is_password_config
-from pykraft.ops.findings import Finding as Finding
+from pykraft.ops.findings import Finding, blocker, warning
 from pykraft.ops.findings import Severity as Severity
-from pykraft.ops.findings import blocker as blocker
-from pykraft.ops.findings import warning as warning
 from pykraft.ops.preflight_copy import Fate, copy_failures, fate, left_behind
 from pykraft.protocol.uuids import ZERO_UUID, uuid_from_text
 from pykraft.security.zookeeper import IN_PLAINTEXT, ZooKeeperSecurity

@@ -116,15 +116,6 @@ async def read_cluster_id(port: ZooKeeperPort) -> str:
     return znodes.decode_cluster_id(None if found is None else found.data)
 
 
-async def broker_hosts(port: ZooKeeperPort) -> dict[int, str]:
-    """The host of each registered broker by its id. Raises ZnodeError."""
-    brokers = (await registered_brokers(port)).items()
-    return {
-        id_: broker.endpoints[0].partition("://")[2].rpartition(":")[0] if broker.endpoints else broker.host or ""
-        for id_, broker in brokers
-    }
-
-
 async def registered_brokers(port: ZooKeeperPort) -> dict[int, BrokerRegistration]:
     """The registration of each broker by its id. Raises ZnodeError."""
     names = [name for name in await children(port, paths.BROKER_IDS) if name.isdecimal()]

@@ -1,46 +1,59 @@
-"""Copies the metadata of a real cluster into a lab, and migrates the lab."""
+"""Starts a lab from the files and znodes of a real cluster, and migrates the lab."""
 
 from __future__ import annotations
 
-import re
+import sys
 import tempfile
 from collections.abc import Iterator
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, closing, contextmanager
 from functools import partial
 from pathlib import Path
 from typing import Final
 
+import msgspec
 import trio
 
 from pykraft.fakes.zookeeper.fake import FakeZooKeeper
 from pykraft.faults.plan import load_plan
 from pykraft.lab.cluster import Lab
-from pykraft.ops import zk_survey as survey
-from pykraft.ops.orchestrator.cluster import PlannedCluster, zookeeper_security
-from pykraft.ops.orchestrator.plan import Plan
-from pykraft.ops.orchestrator.runner import Reporter, Runner, RunResult, approve_all
+from pykraft.ops.findings import blockers
+from pykraft.ops.orchestrator.cluster import PlannedCluster
+from pykraft.ops.orchestrator.runner import Outcome, PhaseTotals, Reporter, Runner, RunResult, approve_all
 from pykraft.ops.orchestrator.steps import GOALS
-from pykraft.rehearsal.commands import Operate, execute
+from pykraft.ops.status import StatusFacts
+from pykraft.rehearsal.commands import execute
+from pykraft.rehearsal.local_copy import EXPLANATIONS
 from pykraft.rehearsal.real_nodes import RealNodes
 from pykraft.rehearsal.simulated_nodes import SimulatedNodes
+from pykraft.rehearsal.source import Source
 from pykraft.testing.real_kafka import require_kafka
 from pykraft.testing.zookeeper_access import ZooKeeper, connected
-from pykraft.zookeeper.dump import TreeDump, ZnodeDump, dump_tree, load_tree
+from pykraft.zookeeper import paths
+from pykraft.zookeeper.dump import TreeDump, ZnodeDump, load_tree
+from pykraft.zookeeper.port import ZooKeeperPort
 
-_NOT_COPIED: Final = re.compile(
-    r"/(controller|pykraft-migration.*|brokers/(ids|seqid)/.+|config/brokers/.+|consumers/.+)"
+NOT_COMPARED: Final = (
+    "simulated brokers hold no messages and serve no clients, so end offsets, advertised addresses and the responses to"
+    " requests are not compared; --release runs real brokers"
 )
-"""Registrations, locks, and per-broker settings such as listeners and key stores."""
 
 
-async def read_znodes(plan: Plan, directory: Path) -> TreeDump:
-    """Read all znodes of the plan's cluster. Raises PlanError, SecurityError, ZooKeeperError."""
-    async with survey.zookeeper(plan.zookeeper, zookeeper_security(plan, directory)) as port:
-        return await dump_tree(port)
+class _LabCluster(PlannedCluster):
+    """A cluster whose source has passed the preflight. A second preflight would judge only the replaced settings."""
+
+    async def _preflight(self, port: ZooKeeperPort, status: StatusFacts | None) -> tuple[list[str], list[str]]:
+        return [], []
 
 
-def rehearse(lab: AbstractContextManager[PlannedCluster], goal: str, reporter: Reporter, timeout_s: float) -> RunResult:
-    """Start a `simulated_lab` or a `real_lab`, and migrate it to the stage `goal` without asking for approval."""
+def rehearse(
+    source: Source, lab: AbstractContextManager[PlannedCluster], goal: str, reporter: Reporter, timeout_s: float
+) -> RunResult:
+    """Start a `simulated_lab` or a `real_lab`, and migrate it to the stage `goal` without asking for approval. A source
+    with blockers is REFUSED, as `run` would not begin either."""
+    for finding in source.findings:
+        reporter(str(finding))
+    if blockers(source.findings):
+        return RunResult(Outcome.REFUSED, {phase.name: PhaseTotals() for phase in GOALS[goal]})
 
     async def run(cluster: PlannedCluster) -> RunResult:
         async with cluster.opened():
@@ -48,39 +61,47 @@ def rehearse(lab: AbstractContextManager[PlannedCluster], goal: str, reporter: R
                 cluster, GOALS[goal], reporter=reporter, approver=approve_all, timeout_s=timeout_s
             ).run()
 
+    copy = source.copy
+    reporter(f"{len(source.tree)} znodes; starting {len(copy.brokers)} brokers and {len(copy.controllers)} controllers")
     with lab as cluster:
+        for reason, keys in copy.replaced.items():
+            reporter(f"replaced {EXPLANATIONS[reason]}: {', '.join(keys)}")
         return trio.run(run, cluster)
 
 
 @contextmanager
-def simulated_lab(tree: TreeDump, plan: Plan, faults: Path | None = None) -> Iterator[PlannedCluster]:
-    """Run simulated brokers and pykraft controllers with the plan's ids. `faults` is the controllers' fault plan."""
-    trio.run(_load, zookeeper := FakeZooKeeper(), tree)
+def simulated_lab(source: Source, faults: Path | None = None) -> Iterator[PlannedCluster]:
+    """Run simulated brokers and pykraft controllers. `faults` is the controllers' fault plan."""
+    zookeeper, copy = FakeZooKeeper(), source.copy
+    with closing(zookeeper.connect(request_bytes_max=sys.maxsize)) as port:
+        trio.run(load_tree, port, copy.znodes(source.tree))
     with tempfile.TemporaryDirectory(prefix="pykraft-rehearsal-") as name:
-        nodes = SimulatedNodes(zookeeper, Path(name), plan.brokers.hosts, plan.controllers.hosts)
+        nodes = SimulatedNodes(zookeeper, Path(name), copy.brokers, copy.controllers, copy, source.chroot)
         if faults is not None:
             nodes.on_start = lambda controller: load_plan(faults, controller.rules)
         with nodes:
-            yield _cluster(nodes.plan, name, zookeeper, nodes.operate)
+            cluster = _cluster(source, nodes, name, zookeeper)
+            yield cluster
 
 
 @contextmanager
-def real_lab(tree: TreeDump, plan: Plan, release: str, *, pykraft: bool = False) -> Iterator[PlannedCluster]:
+def real_lab(source: Source, release: str, *, pykraft: bool = False) -> Iterator[PlannedCluster]:
     """Run Apache Kafka's brokers, with its controllers or with `pykraft` controllers. Raises LabError, NoKafkaError."""
-    version = require_kafka(release)
+    version, copy = require_kafka(release), source.copy
     with tempfile.TemporaryDirectory(prefix="pykraft-rehearsal-") as name, Lab(name, version) as lab:
-        trio.run(_load, address := lab.zookeeper().address, tree)
-        nodes = RealNodes(lab, address, plan.brokers.hosts, plan.controllers.hosts, pykraft=pykraft)
-        yield _cluster(nodes.plan, name, address, nodes.operate)
+        address = lab.zookeeper().address
+        trio.run(_load, address, source.chroot, copy.znodes(source.tree))
+        nodes = RealNodes(lab, address + source.chroot, copy.brokers, copy.controllers, pykraft=pykraft, copy=copy)
+        with closing(nodes.ports):
+            yield _cluster(source, nodes, name, address + source.chroot)
 
 
-def _cluster(plan: Plan, directory: str, zookeeper: ZooKeeper, operate: Operate) -> PlannedCluster:
-    return PlannedCluster(plan, Path(directory), partial(connected, zookeeper), execute=partial(execute, operate))
+def _cluster(source: Source, nodes: RealNodes | SimulatedNodes, directory: str, zookeeper: ZooKeeper) -> PlannedCluster:
+    plan = msgspec.structs.replace(nodes.plan, accept=source.plan.accept)
+    return _LabCluster(plan, Path(directory), partial(connected, zookeeper), execute=partial(execute, nodes.operate))
 
 
-async def _load(zookeeper: ZooKeeper, tree: TreeDump) -> None:
-    copied = {
-        path: ZnodeDump(node.data, 0, ephemeral=False) for path, node in tree.items() if not _NOT_COPIED.fullmatch(path)
-    }
-    async with connected(zookeeper) as port:
-        await load_tree(port, copied)
+async def _load(address: str, chroot: str, tree: TreeDump) -> None:
+    parents = dict.fromkeys([*paths.ancestors(chroot), chroot] if chroot else [], ZnodeDump(None, 0, ephemeral=False))
+    async with connected(address) as port:
+        await load_tree(port, parents | {chroot + path: node for path, node in tree.items()})

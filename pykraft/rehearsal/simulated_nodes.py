@@ -15,19 +15,28 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final, Self
 
+from pykraft.config.errors import ConfigError
+from pykraft.config.kafka_config import KafkaConfig
+from pykraft.config.properties import LATIN_1
+from pykraft.controller.known_keys import KNOWN
 from pykraft.fakes.broker.broker import running
 from pykraft.fakes.broker.isr import expand_isrs
 from pykraft.fakes.zookeeper.fake import FakeZooKeeper
-from pykraft.lab.cluster import HOST, free_port
+from pykraft.image.metadata_version import LATEST_PRODUCTION
+from pykraft.lab.cluster import HOST
 from pykraft.ops.orchestrator.node_properties import Kind, Mode, mode_of, parse
+from pykraft.ops.preflight import SurveyedCluster
+from pykraft.ops.setting_readers import IBP, MIGRATION_FLAG, ZOOKEEPER_CONNECT
 from pykraft.rehearsal.commands import lab_plan
+from pykraft.rehearsal.local_copy import LocalCopy, default_files, protocol_version
+from pykraft.rehearsal.ports import Ports
 from pykraft.testing import Controller, SimulatedBroker, controller
 from pykraft.zookeeper import paths, znodes
 from pykraft.zookeeper.acls import WORLD_ALL
 from pykraft.zookeeper.port import ANY_VERSION, Create, Delete, Op, SetData, failed_index
 
 ZOOKEEPER: Final = "in-memory:2181"
-RELEASE: Final = "3.9"
+RACK: Final = "broker.rack"
 ALTER_PARTITION_VERSION: Final = 3
 SHUTDOWN_TIMEOUT_S: Final = 120.0
 """A controller has much to write when a broker of a large cluster leaves."""
@@ -37,22 +46,11 @@ LONG_TIMEOUTS: Final[dict[str, Any]] = {
 }
 """All nodes share one interpreter. With 100 000 partitions one node blocks the others for seconds, and each
 resulting election adds to the load."""
-NOWHERE: Final = f"PLAINTEXT://{HOST}:1"
-"""The endpoint that the brokers register in ZooKeeper. Nothing listens there."""
-BROKER: Final = f"""\
-broker.id={{id}}
-listeners={NOWHERE}
-zookeeper.connect={ZOOKEEPER}
-inter.broker.protocol.version={RELEASE}
-"""
-CONTROLLER: Final = f"""\
-process.roles=controller
-node.id={{id}}
-controller.quorum.voters={{voters}}
-controller.listener.names=CONTROLLER
-listeners=CONTROLLER://{HOST}:{{port}}
-listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT
-"""
+_SET_BY_THE_LAB: Final = frozenset({
+    "node.id", "broker.id", "process.roles", "listeners", "log.dirs", "metadata.log.dir", ZOOKEEPER_CONNECT,
+    MIGRATION_FLAG,
+})  # fmt: skip
+"""The settings of a controller's file that `controller()` takes as arguments."""
 
 
 def _ignore(*_: object) -> None:
@@ -67,29 +65,39 @@ class SimulatedNodes:
     """
 
     def __init__(
-        self, zookeeper: FakeZooKeeper, directory: Path, brokers: Iterable[int], controllers: Iterable[int]
+        self,
+        zookeeper: FakeZooKeeper,
+        directory: Path,
+        brokers: Iterable[int],
+        controllers: Iterable[int],
+        copy: LocalCopy | None = None,
+        chroot: str = "",
     ) -> None:
+        """`copy` has the files of these nodes; without it they have Kafka's defaults. Their files name the `chroot`."""
         self.restarts: Counter[int] = Counter()
         self.on_restart: Callable[[int], None] = lambda node_id: None
         self.on_start: Callable[[Controller], None] = lambda controller: None
         self._zookeeper, self._directory = zookeeper, directory
-        self._ports = {node_id: free_port() for node_id in controllers}
-        self._voters = ",".join(f"{node_id}@{HOST}:{port}" for node_id, port in self._ports.items())
         self._brokers: dict[int, SimulatedBroker | None] = dict.fromkeys(brokers)
+        self._voters = list(controllers)
+        self._copy = copy or LocalCopy(default_files(self._brokers, self._voters, SurveyedCluster()), self._voters)
+        self._ports = Ports()
         self._controllers: dict[int, tuple[ExitStack, Future[Controller]]] = {}
         self._stopped: set[int] = set()
         self._election = threading.Lock()
         self._stack = ExitStack()
-        self.plan = lab_plan(ZOOKEEPER, "{kind}-{id}.properties", self._brokers, self._ports, settle_s=0)
+        self.plan = lab_plan(ZOOKEEPER + chroot, "{kind}-{id}.properties", self._brokers, self._voters, settle_s=0)
 
     def __enter__(self) -> Self:
+        self._stack.callback(self._ports.close)
+        for node_id in (*self._brokers, *self._voters):
+            text = self._copy.file(node_id, self.plan.zookeeper, self._data(node_id), self._ports.of)
+            self.path(node_id).write_text(text, LATIN_1, newline="")
+        self._version = protocol_version(map(self.config, self._brokers)) or LATEST_PRODUCTION
         for node_id in self._brokers:
-            self._path(node_id).write_text(BROKER.format(id=node_id))
             self._register(node_id)
-        for node_id, port in self._ports.items():
-            self._path(node_id).write_text(CONTROLLER.format(id=node_id, port=port, voters=self._voters))
         self._elect()
-        self._threads = self._stack.enter_context(ThreadPoolExecutor(len(self._ports)))
+        self._threads = self._stack.enter_context(ThreadPoolExecutor(len(self._voters)))
         return self
 
     def __exit__(self, *_error: object) -> None:
@@ -97,8 +105,16 @@ class SimulatedNodes:
             self._stop_controller(node_id)
         self._stack.close()
 
-    def _path(self, node_id: int) -> Path:
-        return self._directory / self.plan.of(Kind.CONTROLLER if node_id in self._ports else Kind.BROKER).path(node_id)
+    def path(self, node_id: int) -> Path:
+        """The path of a node's server.properties."""
+        return self._directory / self.plan.of(Kind.CONTROLLER if node_id in self._voters else Kind.BROKER).path(node_id)
+
+    def config(self, node_id: int) -> KafkaConfig:
+        """The settings in a node's server.properties."""
+        return parse(self.path(node_id).read_text(LATIN_1))
+
+    def _port(self, controller_id: int) -> int:
+        return self._ports.of(controller_id, self._copy.controller_listener)
 
     # -- the commands of the plan ----------------------------------------------------------------------------------
 
@@ -106,11 +122,12 @@ class SimulatedNodes:
         """Restart, stop or check a node, or format a controller. Return False if `check` finds the node stopped."""
         if action == "check":
             self._elect()
+            self._require_accepted(node_id)
             return self.runs(node_id)
         if action == "format":
             shutil.rmtree(self._data(node_id), ignore_errors=True)
             return True
-        is_controller = node_id in self._ports
+        is_controller = node_id in self._voters
         if action == "restart":
             self.restarts[node_id] += 1
         (self._stop_controller if is_controller else self._stop_broker)(node_id)
@@ -123,30 +140,39 @@ class SimulatedNodes:
         """Whether a node was started."""
         return node_id in self._controllers or (node_id in self._brokers and node_id not in self._stopped)
 
+    def _require_accepted(self, node_id: int) -> None:
+        """Raise ConfigError if a controller has rejected its settings."""
+        _, started = self._controllers.get(node_id, (None, None))
+        if started is not None and started.done() and isinstance(error := started.exception(), ConfigError):
+            raise ConfigError(f"the simulated controller {node_id} rejects its settings: {error}")
+
     def _data(self, node_id: int) -> Path:
         return self._directory / f"data-{node_id}"
 
     def mode(self, node_id: int) -> Mode:
         """The mode that the server.properties of a node asks for."""
-        return mode_of(parse(self._path(node_id).read_text()))
+        return mode_of(self.config(node_id))
 
     # -- controllers -----------------------------------------------------------------------------------------------
 
     def _start_controller(self, node_id: int) -> None:
         """Start a controller in a thread: its start completes only when a majority runs."""
         stack = ExitStack()
-        migrates = self.mode(node_id) is Mode.MIGRATION
+        migrates, config = self.mode(node_id) is Mode.MIGRATION, self.config(node_id)
+        own = {key: config[key] for key in config if key in KNOWN and key not in _SET_BY_THE_LAB}
+        # Below 3.6-IV1 the copy is not a transaction, which only the controllers of those releases allow.
+        release = LATEST_PRODUCTION if self._version.is_metadata_transaction_supported else self._version
         settings = controller(
             node_id=node_id,
-            port=self._ports[node_id],
+            port=self._port(node_id),
             data_directory=self._data(node_id),
             zookeeper=self._zookeeper if migrates else None,
-            release=f"{RELEASE}-IV0",
-            controller_quorum_voters=self._voters,
-            **LONG_TIMEOUTS,
+            release=release.text,
+            **{IBP: self._version.text, **own, **LONG_TIMEOUTS},
         )
 
         def start() -> Controller:
+            self._ports.release(node_id)
             started = stack.enter_context(settings)
             self.on_start(started)
             return started
@@ -159,6 +185,7 @@ class SimulatedNodes:
             if started.exception() is None:  # Waits for the start, which cannot be interrupted.
                 started.result().rules.clear()
             stack.close()
+            self._ports.hold(node_id)
 
     @property
     def leader(self) -> Controller | None:
@@ -198,7 +225,8 @@ class SimulatedNodes:
             leader.fence(node_id)  # The broker was killed: its successor would wait for the session timeout.
         if broker is None:
             assert leader is not None
-            addresses = [(HOST, port) for port in self._ports.values()]
+            addresses = [(HOST, self._port(each)) for each in self._voters]
+            config = self.config(node_id)
             broker = self._brokers[node_id] = SimulatedBroker(
                 node_id,
                 leader.cluster_id,
@@ -207,6 +235,9 @@ class SimulatedNodes:
                 kind="zookeeper",
                 fetches=False,
                 tap=_ignore,
+                rack=config.get(RACK) or None,
+                listener_name=config.inter_broker_listener_name,
+                inter_broker_protocol_level=self._version,
             )
             self._stack.enter_context(running([broker]))
         else:
@@ -229,8 +260,13 @@ class SimulatedNodes:
     # -- znodes of the brokers -------------------------------------------------------------------------------------
 
     def _register(self, node_id: int) -> None:
+        """Register a broker with the listeners of its file. Their ports are held, and refuse connections."""
+        config = self.config(node_id)
         registration = znodes.BrokerRegistration(
-            version=5, endpoints=[NOWHERE], listener_security_protocol_map={"PLAINTEXT": "PLAINTEXT"}
+            version=5,
+            endpoints=[f"{name}://{address}" for name, address in config.listeners.items()],
+            rack=config.get(RACK) or None,
+            listener_security_protocol_map=dict.fromkeys(config.listeners, "PLAINTEXT"),
         )
         path, content = paths.broker_id(node_id), znodes.encode_broker_registration(registration)
         self._write([SetData(path, content, ANY_VERSION) if self._has(path) else Create(path, content, acls=WORLD_ALL)])

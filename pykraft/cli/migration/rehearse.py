@@ -7,15 +7,20 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
+import msgspec
 import trio
 
 from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, alias, say, table
 from pykraft.cli.migration.run import add_run_options, result_json
+from pykraft.cli.migration.terminal import say_with_time
 from pykraft.documents import read_json
 from pykraft.faults.plan import check_plan
 from pykraft.ops.orchestrator.plan import read_plan
+from pykraft.ops.orchestrator.runner import Outcome
 from pykraft.ops.orchestrator.steps import FINALIZED
-from pykraft.rehearsal.rehearse import read_znodes, real_lab, rehearse, simulated_lab
+from pykraft.ops.preflight import Survey
+from pykraft.rehearsal.rehearse import NOT_COMPARED, real_lab, rehearse, simulated_lab
+from pykraft.rehearsal.source import load_source, read_zookeeper
 from pykraft.zookeeper.dump import tree_from_json
 
 TIMEOUT_S: Final = 120.0
@@ -23,15 +28,16 @@ TIMEOUT_S: Final = 120.0
 
 def add_rehearse(parser: argparse.ArgumentParser) -> None:
     parser.description = (
-        "Rehearse a migration. Copies the metadata of the plan's cluster into a lab on this machine, with as many"
-        " brokers and controllers as the plan has, and migrates the lab. The real cluster is only read. Prints the"
-        " duration of each stage, and any reason why the migration stops."
+        "Rehearse a migration. Checks the plan's files and Kafka's znodes as a dry run does, copies them into a lab on"
+        " this machine, migrates the lab, and compares its behaviour before and after. Only addresses, directories and"
+        " what needs your keys or jars are replaced. The real ZooKeeper is only read, and no real node is contacted."
+        " Prints the replaced settings, the duration of each stage, and any reason why the migration stops."
     )
     parser.epilog = (
         "examples:\n"
         "  pykraft migration rehearse PLAN.toml\n"
         "  pykraft migration rehearse PLAN.toml --dump cluster.json --release 3.9.1\n"
-        "Exit code: 0 the stage is reached, 1 the migration stopped before it, 2 error."
+        "Exit code: 0 the stage is reached, 1 there are blockers or the migration stopped before it, 2 error."
     )
     parser.add_argument(
         "--dump", type=Path, metavar="FILE", help="read the output of `pykraft zk dump --raw` instead of ZooKeeper"
@@ -57,18 +63,24 @@ def _rehearse(options: argparse.Namespace) -> int:
     check_plan(options.faults)
     plan = read_plan(options.plan)
     if options.dump is None:
-        tree = trio.run(read_znodes, plan, options.plan.parent)
+        survey = trio.run(read_zookeeper, plan, options.plan.parent)
     else:
         tree = read_json(options.dump, "a raw ZooKeeper dump", partial(tree_from_json, source=str(options.dump)))
-    say(f"{len(tree)} znodes; starting {len(plan.brokers.hosts)} brokers and {len(plan.controllers.hosts)} controllers")
+        survey = Survey(tree=tree)
+    source = load_source(plan, options.plan.parent, survey)
     if options.release is None:
-        lab = simulated_lab(tree, plan, options.faults)
+        lab, not_compared = simulated_lab(source, options.faults), [NOT_COMPARED]
     else:
-        lab = real_lab(tree, plan, options.release, pykraft=options.pykraft)
-    result = rehearse(lab, options.until, say, options.timeout)
+        lab, not_compared = real_lab(source, options.release, pykraft=options.pykraft), []
+    result = rehearse(source, lab, options.until, say_with_time, options.timeout)
     if options.json:
-        print(result_json(result))
+        findings = msgspec.to_builtins(source.findings)
+        print(result_json(result, findings=findings, replaced=source.copy.replaced, not_compared=not_compared))
+    elif result.outcome is Outcome.REFUSED:
+        print(f"{options.until} is not reached: fix the blockers above, or add their ids to `accept` in the plan")
     else:
+        for text in not_compared:
+            say(text)
         rows = [
             (name, each.restarts, round(each.seconds), round(each.seconds + each.restarts * plan.settle_s))
             for name, each in result.phases.items()

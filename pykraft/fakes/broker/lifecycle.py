@@ -61,10 +61,11 @@ class BrokerLifecycle:
         ]
         for each in features:
             if broker.is_zk_broker and each.name == FEATURE_NAME:  # Only its inter.broker.protocol.version.
-                each.min_supported_version = each.max_supported_version
+                level = broker.inter_broker_protocol_level or each.max_supported_version
+                each.min_supported_version = each.max_supported_version = level
         self._identity = BrokerIdentity(
             broker.broker_id, broker.cluster_id, features, random_uuid(self._random), self.directory,
-            (HOST, broker.port), broker.rack, broker.is_zk_broker,
+            (HOST, broker.port), broker.rack, broker.is_zk_broker, listener_name=broker.listener_name,
         )  # fmt: skip
         await self._channel.keep_connected(self._register_and_heartbeat)
 

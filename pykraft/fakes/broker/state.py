@@ -59,6 +59,10 @@ class BrokerState:
     requests: Counter[str] = field(default_factory=Counter)
     changed: threading.Condition = field(default_factory=threading.Condition, repr=False)
     """Notified after each change of the state; several brokers may share one."""
+    listener_name: str = "PLAINTEXT"
+    """The name under which the broker registers its listener."""
+    inter_broker_protocol_level: int | None = None
+    """The metadata.version level of a broker in ZooKeeper mode; by default the highest of its release."""
     metadata_log: FollowedLog = field(init=False, default_factory=FollowedLog, repr=False)
     zk_replicas: SimulatedReplicas = field(init=False, default_factory=SimulatedReplicas, repr=False)
 

@@ -1,0 +1,48 @@
+"""The ports of a rehearsal. Each stays bound while its node is down, so that no request reaches another process."""
+
+from __future__ import annotations
+
+import socket
+import threading
+from collections import defaultdict
+
+from pykraft.lab.ports import HOST, free_port
+
+
+class Ports:
+    """The port of each listener of each node. A bound port on which nothing listens refuses connections."""
+
+    def __init__(self) -> None:
+        self._ports: defaultdict[int, dict[str, int]] = defaultdict(dict)
+        self._held: dict[int, socket.socket] = {}
+        self._lock = threading.Lock()
+
+    def of(self, node_id: int, listener: str) -> int:
+        """Return the port of a node's listener, which is held from the first call on. Raises LabError."""
+        if listener not in self._ports[node_id]:
+            self._ports[node_id][listener] = port = free_port()
+            self._bind(port)
+        return self._ports[node_id][listener]
+
+    def hold(self, node_id: int) -> None:
+        """Bind the ports of a node that has stopped. Raises OSError if another process has taken one."""
+        for port in self._ports[node_id].values():
+            self._bind(port)
+
+    def release(self, node_id: int) -> None:
+        """Free the ports of a node that is about to start."""
+        with self._lock:
+            for port in self._held.keys() & self._ports[node_id].values():
+                self._held.pop(port).close()
+
+    def close(self) -> None:
+        """Free all ports."""
+        for node_id in list(self._ports):
+            self.release(node_id)
+
+    def _bind(self, port: int) -> None:
+        with self._lock:
+            if port not in self._held:
+                held = self._held[port] = socket.socket()
+                held.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+                held.bind((HOST, port))

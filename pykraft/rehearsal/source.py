@@ -1,0 +1,111 @@
+"""The real cluster as the source of a rehearsal: its znodes, the files of its nodes, and the findings about both.
+
+The real ZooKeeper is only read. No command of the plan runs, and no node or config provider is contacted.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from pykraft.config.kafka_config import KafkaConfig
+from pykraft.config.properties import Properties
+from pykraft.controller.secrets import HIDDEN
+from pykraft.ops import zk_survey
+from pykraft.ops.findings import Acceptances, Finding, warning
+from pykraft.ops.orchestrator import znodes
+from pykraft.ops.orchestrator.cluster import zookeeper_security
+from pykraft.ops.orchestrator.cluster_files import ClusterFiles
+from pykraft.ops.orchestrator.managed_node import ManagedNode
+from pykraft.ops.orchestrator.node_properties import Kind, Mode, NodeProperties, parse
+from pykraft.ops.orchestrator.plan import Plan
+from pykraft.ops.preflight import Survey, check_zookeeper
+from pykraft.ops.setting_readers import SECRET
+from pykraft.rehearsal.local_copy import LocalCopy, default_files
+from pykraft.zookeeper.dump import TreeDump, dump_tree
+
+_ABOUT_RUNNING_BROKERS: Final = frozenset({"no-brokers", "no-controller"})
+"""A rehearsal starts its own brokers, so a dump needs no registrations."""
+
+
+@dataclass(frozen=True)
+class Source:
+    """A real cluster. `findings` are those of a dry run, and `copy` makes the files and znodes of the rehearsal."""
+
+    plan: Plan
+    tree: TreeDump
+    findings: list[Finding]
+    copy: LocalCopy
+
+    @property
+    def chroot(self) -> str:
+        """The chroot of the plan's ZooKeeper, with its slash, or an empty text."""
+        return "".join(self.plan.zookeeper.partition("/")[1:]).rstrip("/")
+
+
+async def read_zookeeper(plan: Plan, directory: Path) -> Survey:
+    """Read Kafka's znodes, and the agents' reports. Raises SecurityError, UserFileError, ZooKeeperError."""
+    security = zookeeper_security(plan, directory)
+    async with zk_survey.zookeeper(plan.zookeeper, security) as port:
+        survey = await zk_survey.survey(port, security)
+        reports = await dump_tree(port, [znodes.REPORTS]) if plan.agents else {}
+    return msgspec.structs.replace(survey, tree=survey.tree | reports)
+
+
+def load_source(plan: Plan, directory: Path, survey: Survey) -> Source:
+    """Read the files of the plan's nodes, and check them and the znodes as a dry run does.
+
+    Raises ConfigError, FormatVersionError, PlanError, SettingsError, UserFileError, ZnodeError.
+    """
+    nodes, missing = _reports(plan, survey.tree) if plan.agents else _files(plan, directory)
+    if missing:
+        found, facts = check_zookeeper(survey)
+        found.insert(0, _default_settings(missing, has_agents=plan.agents))
+        texts = default_files(plan.brokers.hosts, plan.controllers.hosts, facts)
+    else:
+        texts = {node_id: node.original() for node_id, node in nodes.items()}
+        unchanged = {node_id: NodeProperties(node.kind, texts[node_id]) for node_id, node in nodes.items()}
+        found = _check(ClusterFiles(unchanged, plan, {}), plan, directory, survey)
+    found = [each for each in found if each.code not in _ABOUT_RUNNING_BROKERS]
+    copy = LocalCopy(texts, plan.controllers.hosts, are_real=not missing)
+    return Source(plan, survey.tree, Acceptances(plan.accept).apply(found), copy)
+
+
+def _check(files: ClusterFiles, plan: Plan, directory: Path, survey: Survey) -> list[Finding]:
+    controller = parse(files.text_for(min(plan.controllers.hosts), Mode.MIGRATION))
+    found, facts = check_zookeeper(survey, None if controller.known.get(SECRET) == HIDDEN else controller)
+    path = plan.command_config
+    client = None if path is None else KafkaConfig.of_other_machine(Properties.read(directory / path))
+    return found + files.findings(facts, client)
+
+
+def _files(plan: Plan, directory: Path) -> tuple[Mapping[int, NodeProperties], list[str]]:
+    """Return the files on this machine, or else the names of the missing ones."""
+    nodes = [ManagedNode(plan, directory, kind, node_id, None) for kind in Kind for node_id in plan.of(kind).hosts]
+    missing = [plan.of(node.kind).path(node.node_id) for node in nodes if not node.file.path.exists()]
+    return {} if missing else {node.node_id: node.settings() for node in nodes}, missing
+
+
+def _reports(plan: Plan, tree: TreeDump) -> tuple[Mapping[int, NodeProperties], list[str]]:
+    """Return the settings that the agents have reported, and the znodes of the missing reports."""
+    paths = {node_id: znodes.report_path(node_id) for kind in Kind for node_id in plan.of(kind).hosts}
+    reported = {
+        node_id: znodes.decode(path, tree[path].data, znodes.AgentReport).settings
+        for node_id, path in paths.items()
+        if path in tree
+    }
+    return reported, [path for node_id, path in paths.items() if node_id not in reported]
+
+
+def _default_settings(missing: list[str], *, has_agents: bool) -> Finding:
+    remedy = "copy each node's server.properties to its path in the plan; with `fetch`, a dry run does so"
+    return warning(
+        "default-settings",
+        missing,
+        "is missing: all nodes are rehearsed with Kafka's default settings, so a fault in your files is not found",
+        "start `pykraft migration agent` on every node" if has_agents else remedy,
+    )

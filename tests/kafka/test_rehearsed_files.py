@@ -1,0 +1,23 @@
+"""`pykraft migration rehearse --release` with the files of a cluster that the lab did not build."""
+
+import json
+import socket
+
+import pytest
+
+from pykraft.cli.main import main
+from pykraft.lab.cluster import HOST
+from tests.rehearsal.secured_cluster import write_cluster
+
+from .own_process import NIGHTLY
+
+
+@pytest.mark.skipif(not NIGHTLY, reason="two minutes: PYKRAFT_PROFILE=nightly")
+def test_real_nodes_start_from_the_files_of_a_secured_cluster(tmp_path, capsys):
+    with socket.socket() as unused:
+        unused.bind((HOST, 0))
+        code = main([*write_cluster(tmp_path, unused.getsockname()[1]), "--release", "3.9.1"])
+    printed = capsys.readouterr()
+    assert code == 0, printed.err
+    assert [stage["restarts"] for stage in json.loads(printed.out)["stages"]] == [1, 2, 2, 1]
+    assert "not-compared" not in printed.err

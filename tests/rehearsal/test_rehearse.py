@@ -1,0 +1,104 @@
+"""A rehearsal starts from the real files and znodes, and contacts no real node."""
+
+import json
+import socket
+from pathlib import Path
+
+import pytest
+
+from pykraft.cli.main import main
+from pykraft.config.properties import Properties
+from pykraft.ops.orchestrator import runner
+from pykraft.rehearsal.local_copy import LocalCopy
+from pykraft.rehearsal.ports import Ports
+
+from .secured_cluster import BROKER, CONTROLLER, config, write_cluster
+
+
+@pytest.fixture
+def real_nodes():
+    """The port that the files and znodes give to every real node. Nothing may connect to it."""
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        yield server.getsockname()[1]
+        server.setblocking(False)
+        with pytest.raises(BlockingIOError):
+            server.accept()
+
+
+@pytest.fixture
+def rehearse(tmp_path, capsys, monkeypatch):
+    monkeypatch.setattr(runner, "POLL_INTERVAL_S", 0.01)
+
+    def run(arguments, *more):
+        before = {path: path.read_bytes() for path in tmp_path.iterdir()}
+        code = main([*arguments, *more])
+        printed = capsys.readouterr()
+        assert {path: path.read_bytes() for path in tmp_path.iterdir()} == before
+        assert printed.out, printed.err
+        return code, json.loads(printed.out), printed.err
+
+    return run
+
+
+@pytest.mark.integration
+def test_secured_cluster_is_migrated_with_its_own_settings(tmp_path, real_nodes, rehearse):
+    code, result, log = rehearse(write_cluster(tmp_path, real_nodes), "--timeout", "60")
+    assert (code, [stage["restarts"] for stage in result["stages"]]) == (0, [1, 2, 2, 1]), log
+    assert "+ num.partitions=5" in log
+    assert "+ node.id=1001" in log
+    assert result["replaced"]["jars"] == ["create.topic.policy.class.name", "metric.reporters"]
+    assert "advertised.listeners in /config/brokers" in result["replaced"]["addresses"]
+    assert "anonymous-super-user" not in log, "a finding about the lab's own files"
+    assert "site-secret" not in log + json.dumps(result)
+
+
+def test_fault_in_a_replaced_setting_is_found_in_the_real_file(tmp_path, real_nodes, rehearse):
+    arguments = write_cluster(tmp_path, real_nodes)
+    with (tmp_path / "controller-9000.properties").open("a") as file:
+        file.write("super.users=User:somebody-else\n")
+    code, result, log = rehearse(arguments)
+    assert (code, result["outcome"]) == (1, "refused")
+    assert "cluster-action" in {each["code"] for each in result["findings"] if each["severity"] == "blocker"}
+    assert "pykraft-rehearsal-" not in log
+
+
+def test_secret_of_a_former_broker_is_a_blocker(tmp_path, real_nodes, rehearse):
+    former = {"/config/brokers/7": config({"listener.name.a.ssl.key.password": "not-encrypted"})}
+    code, result, _ = rehearse(write_cluster(tmp_path, real_nodes, former))
+    blockers = [each["id"] for each in result["findings"] if each["severity"] == "blocker"]
+    assert (code, blockers) == (1, ["copy-fails:/config/brokers/7"])
+
+
+@pytest.mark.integration
+def test_without_the_files_the_nodes_get_what_the_znodes_need(tmp_path, real_nodes, rehearse):
+    arguments = write_cluster(tmp_path, real_nodes)
+    (tmp_path / "broker-1002.properties").unlink()
+    code, result, log = rehearse(arguments, "--until", "dual-write", "--timeout", "60")
+    assert (code, result["findings"][0]["id"]) == (0, "default-settings:broker-1002.properties"), log
+    assert "Kafka's default settings" in log
+
+
+def test_local_file_keeps_every_other_line_and_has_nothing_of_the_real_site():
+    more = "authorizer.zookeeper.url=real.example:2181\nsasl.oauthbearer.jwks.endpoint.url=https://real.example/keys\n"
+    broker, controller = (text.replace("{address}", "real.example:9092") for text in (BROKER + more, CONTROLLER))
+    copy = LocalCopy({1001: broker.replace("{other_port}", "9093"), 9000: controller}, [9000], are_real=True)
+    texts = [copy.file(id_, "lab:1/streams/eu", Path("/lab/data"), lambda _, name: len(name)) for id_ in (1001, 9000)]
+    for word in ("real.example", "/srv", "com.example", "vault", "SASL", "jaas"):
+        assert word not in "".join(texts)
+    assert texts[0].startswith("# The id is generated.\n")
+    local = Properties(texts[0])
+    assert local["listeners"] == "CLIENTS://127.0.0.1:7,REPLICATION://127.0.0.1:11"
+    assert local["log.dirs"] == "/lab/data,/lab/data-2"
+    assert local["super.users"] == "User:node;User:ANONYMOUS"
+    replaced = {key for keys in copy.replaced.values() for key in keys}
+    assert {key for key, value in Properties(broker).items() if local.get(key) != value} <= replaced
+    assert replaced.isdisjoint({"num.partitions", "password.encoder.secret", "authorizer.class.name"})
+
+
+def test_port_of_a_stopped_node_cannot_be_taken():
+    ports = Ports()
+    address = ("127.0.0.1", ports.of(1, "A"))
+    with socket.socket() as other, pytest.raises(OSError, match="in use"):
+        other.bind(address)
+    ports.release(1)
+    socket.create_server(address).close()
