@@ -3,9 +3,13 @@
 from __future__ import annotations
 
 import io
+import itertools
 import json
 import os
+import re
+import signal
 import socket
+import sys
 import time
 from collections.abc import AsyncIterator, Sequence
 from contextlib import ExitStack, asynccontextmanager
@@ -521,3 +525,82 @@ def test_a_message_goes_to_a_command_of_the_plan(operator: Operator) -> None:
     assert code == 1
     assert (operator.directory / "notice").read_text().startswith("quorum: waiting\n    controller 3000 is starting")
     assert "the notification failed: `echo" in printed
+
+
+# -- safe steps --------------------------------------------------------------------------------------------------
+
+
+def edit_plan(operator: Operator, old: str, new: str) -> None:
+    path = operator.directory / "PLAN.toml"
+    assert old in path.read_text()
+    path.write_text(path.read_text().replace(old, new, 1))
+
+
+@pytest.mark.parametrize(("signals", "log"), [
+    (["INT"], ["restart 3000", "started"]), (["TERM", "TERM"], ["restart 3000", "started"]),
+    (["HUP"], ["restart 3000", "started"]), (["INT", "INT"], ["restart 3000"]),
+])  # fmt: skip
+def test_only_a_second_ctrl_c_ends_a_restart_and_the_last_line_names_the_node(
+    operator: Operator, monkeypatch: pytest.MonkeyPatch, signals: list[str], log: list[str]
+) -> None:
+    """The command sends each signal, and goes on when the one before has been noticed."""
+    noticed = itertools.count()
+
+    def say(text: str) -> None:
+        sys.stderr.write(f"{text}\n")
+        if "stopping when the command for controller 3000 has ended" in text:
+            (operator.directory / f"noticed-{next(noticed)}").touch()
+
+    monkeypatch.setattr("pykraft.cli.migration.terminal.say", say)
+    sends = [f"kill -{name} $PPID; until test -e noticed-{n}; do sleep 0.01; done" for n, name in enumerate(signals)]
+    own_group = "kill -0 -$$"  # A terminal sends Ctrl-C to a whole process group.
+    edit_plan(operator, "touch up-{id}", f"{'; '.join(sends)}; {own_group} && echo started >> log")
+    previous = signal.signal(signal.SIGHUP, signal.SIG_DFL)
+    try:
+        code, printed = operator("run", "--approve", "never")
+    finally:
+        signal.signal(signal.SIGHUP, previous)
+    assert (code, operator.log) == (2, log)
+    assert printed.endswith(
+        "stopped: controller 3000 may be down. Continue with: pykraft migration run"
+        f" {operator.directory}/PLAN.toml --until kraft-brokers --approve never\n"
+    )
+
+
+def test_the_last_line_after_a_failed_command_names_the_node(operator: Operator) -> None:
+    (operator.directory / "broken").touch()
+    last = operator("run", "--approve", "never")[1].splitlines()[-1]
+    assert re.match(r"\d\d:\d\d:\d\d stopped: controller 3000 may be down. Continue with: pykraft migration run", last)
+
+
+def test_warnings_and_partitions_that_would_stand_still_come_before_the_first_change(
+    operator: Operator, zookeeper: FakeZooKeeper
+) -> None:
+    make(zookeeper, {paths.delete_topic("payments"): ""})
+    path = operator.directory / "broker-1.properties"
+    path.write_text(path.read_text() + "min.insync.replicas=2\n")
+    for arguments in (["--dry-run"], ["--approve", "never"]):
+        code, printed = operator("run", *arguments)
+        assert (code, operator.log) == (1, [])
+        assert "WARNING pending-deletion: payments" in printed
+        assert "would take orders-0, orders-1, orders-2 below min.insync.replicas" in printed
+    edit_plan(operator, "settle_s = 0", 'settle_s = 0\naccept = ["no-spare-replica:orders", "misspelt"]')
+    code, printed = operator("run", "--dry-run")
+    assert (code, printed.count("WARNING unmatched-accept"), "misspelt is accepted" in printed) == (0, 1, True)
+
+
+def test_fetch_makes_the_first_copy_and_keeps_an_edit_on_the_node(operator: Operator) -> None:
+    (node := operator.directory / "node").mkdir()
+    for broker in (0, 1):
+        (operator.directory / f"broker-{broker}.properties").rename(node / str(broker))
+    edit_plan(operator, 'check = "true"', 'check = "true"\nfetch = "cp node/{id} {properties}"')
+    assert operator("run", "--dry-run")[0] == 0
+    assert operator.now() == operator.files
+    (node / "1").write_text(edited := BROKER.format(1, 1) + "ssl.keystore.password=new\n")
+    code, printed = operator("run", "--dry-run")
+    assert (code, operator.now()["broker-1.properties"]) == (0, edited)
+    assert "the node's file is used\n    + ssl.keystore.password=[hidden]" in printed
+    (node / "1").write_text("")
+    code, printed = operator("run", "--dry-run")
+    assert (code, operator.now()["broker-1.properties"]) == (2, edited)
+    assert "`fetch` has copied no settings from broker 1" in printed

@@ -12,6 +12,8 @@ from typing import Any, Final
 
 import pytest
 import trio
+import trio.testing
+from msgspec.structs import replace
 
 from pykraft.fakes.zookeeper.fake import Fault, FaultKind, On
 from pykraft.fakes.zookeeper.small_cluster import small_zookeeper
@@ -19,16 +21,20 @@ from pykraft.log.files import replace_file
 from pykraft.ops.orchestrator import agents, node_files, runner
 from pykraft.ops.orchestrator.agents import Agent, AgentsCluster
 from pykraft.ops.orchestrator.cluster import Connect, PlannedCluster
-from pykraft.ops.orchestrator.lock import read_state, update_state
+from pykraft.ops.orchestrator.lock import MigrationLock, read_state, update_state
 from pykraft.ops.orchestrator.managed_node import Execute, ManagedNode
 from pykraft.ops.orchestrator.migrate import migrate
-from pykraft.ops.orchestrator.node_properties import Kind
+from pykraft.ops.orchestrator.node_properties import Kind, Mode, mode_of, parse
+from pykraft.ops.orchestrator.partitions import partitions_in_log
 from pykraft.ops.orchestrator.runner import ApprovalScope, Outcome, Runner, approve_all
 from pykraft.ops.orchestrator.steps import FORWARD, ROLLBACK, ROLLBACK_GOAL, Phase
 from pykraft.ops.orchestrator.znodes import LOCK, REPORTS, ROOT
+from pykraft.ops.tasks import background_tasks
+from pykraft.polling import async_poll
 from pykraft.rehearsal import commands
 from pykraft.rehearsal.simulated_nodes import SimulatedNodes
-from pykraft.zookeeper.port import ANY_VERSION, Delete, Op, OpResult, ZooKeeperPort
+from pykraft.zookeeper import paths, znodes
+from pykraft.zookeeper.port import ANY_VERSION, Delete, Op, OpResult, SessionState, ZooKeeperPort
 
 pytestmark = pytest.mark.integration
 
@@ -73,13 +79,14 @@ class Cluster:
         execute: Execute | None = None,
         connect: Connect | None = None,
         timeout_s: float = TIMEOUT_S,
+        reporter: Callable[[str], None] = print,
     ) -> Outcome:
         planned = PlannedCluster(
             self.nodes.plan, directory or self.directory, connect or self.connect, execute=execute or self.execute
         )
         async with planned.opened() as cluster:
             return (
-                await Runner(cluster, phases, reporter=print, approver=approve_all, timeout_s=timeout_s).run()
+                await Runner(cluster, phases, reporter=reporter, approver=approve_all, timeout_s=timeout_s).run()
             ).outcome
 
 
@@ -291,3 +298,191 @@ async def test_the_report_of_an_agent_outlives_the_session_of_the_one_before(
         await trio.sleep(2 * agents.POLL_INTERVAL_S)
         assert report in cluster.zookeeper.tree.nodes
         nursery.cancel_scope.cancel()
+
+
+# -- safe steps --------------------------------------------------------------------------------------------------
+
+STATE: Final = paths.topic_partition_state("orders", 1)
+
+
+def dual_write_with_epoch_9_and_version_7(cluster: Cluster) -> bytes | None:
+    """As after Kafka's controller has written three changes of a partition at once. Return the state's content."""
+    nodes = cluster.zookeeper.tree.nodes
+    nodes[STATE].version = 9
+    assert trio.run(cluster.orchestrate, FORWARD[:2]) is Outcome.REACHED
+    epoch = cluster.nodes.leader.read(lambda image: image.topics_by_name["orders"].partitions[1].partition_epoch)
+    assert (epoch, nodes[STATE].version) == (9, 9)
+    nodes[STATE].version = 7
+    return nodes[STATE].data
+
+
+@pytest.mark.parametrize("is_resumed", [False, True])
+def test_no_state_znode_is_behind_its_partition_epoch_after_a_rollback(cluster: Cluster, is_resumed: bool) -> None:
+    content = dual_write_with_epoch_9_and_version_7(cluster)
+
+    async def die_after_the_stop(command: str) -> int:
+        code = await cluster.execute(command)
+        if command.startswith("stop"):
+            raise KilledError
+        return code
+
+    if is_resumed:
+        with pytest.raises(BaseExceptionGroup) as error:
+            trio.run(lambda: cluster.orchestrate(ROLLBACK, execute=die_after_the_stop))
+        assert error.group_contains(KilledError)
+    assert trio.run(cluster.orchestrate, ROLLBACK) is Outcome.REACHED
+    state = cluster.zookeeper.tree.nodes[STATE]
+    assert (state.version, state.data) == (9, content)
+
+
+def test_a_rollback_warns_if_the_log_was_out_of_reach(cluster: Cluster, capsys: pytest.CaptureFixture[str]) -> None:
+    assert trio.run(cluster.orchestrate, FORWARD[:2]) is Outcome.REACHED
+    cluster.nodes.operate("stop", CONTROLLER)
+    assert trio.run(cluster.orchestrate, ROLLBACK) is Outcome.REACHED
+    assert "WARNING: the metadata log could not be read before the controllers stopped" in capsys.readouterr().out
+
+
+def test_a_restart_outlasts_the_loss_of_zookeeper(cluster: Cluster) -> None:
+    clock, ports, log = trio.testing.MockClock(rate=1), [], []
+
+    @asynccontextmanager
+    async def connect() -> AsyncIterator[ZooKeeperPort]:
+        async with cluster.connect() as port:
+            ports.append(port)
+            yield port
+
+    async def execute(command: str) -> int:
+        if command.startswith("restart"):
+            ports[0].session.update(SessionState.SUSPENDED)
+            await trio.sleep(0.01)
+            clock.jump(60)
+            await trio.sleep(0.01)
+            log.append("started")
+            ports[0].session.update(SessionState.CONNECTED)
+        return await cluster.execute(command)
+
+    outcome = trio.run(lambda: cluster.orchestrate(FORWARD[:1], execute=execute, connect=connect), clock=clock)
+    assert (outcome, log) == (Outcome.REACHED, ["started"])
+
+
+@pytest.mark.parametrize(("done", "phases", "command", "text"), [
+    (1, FORWARD[:2], "restart 1", "broker 1 still runs in ZooKeeper mode: its `restart` command has not given it"),
+    (2, FORWARD[:3], "restart 0", "broker 0 still runs in migration mode"),
+    (3, FORWARD, "restart 3000", "controller 3000 still runs in migration mode"),
+    (2, ROLLBACK, "stop 3000", "controller 3000 still runs: its `stop` command has not stopped it"),
+    (2, ROLLBACK, "restart 1", "broker 1 still runs in migration mode"),
+])  # fmt: skip
+def test_a_command_without_effect_is_reported_and_repeated(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch, done, phases, command, text
+) -> None:
+    """Once by the same run, and again by the next. The simulated brokers respond to no request, as behind TLS."""
+    assert trio.run(cluster.orchestrate, FORWARD[:done]) is Outcome.REACHED
+    skipped, lines = [], []
+
+    async def execute(given: str) -> int:
+        return (skipped.append(given) or 0) if given == command else await cluster.execute(given)
+
+    async def until_it_gives_up() -> None:
+        async with background_tasks() as nursery:
+            nursery.start_soon(partial(cluster.orchestrate, phases, execute=execute, reporter=lines.append))
+            await async_poll(has_given_up, TIMEOUT_S)
+
+    async def has_given_up() -> bool:
+        return any(text in line and line.endswith("The next run repeats the change") for line in lines)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(runner, "NORMAL_RESTART_S", 0)
+        trio.run(until_it_gives_up)
+    assert (skipped, trio.run(has_given_up)) == ([command] * 2, True)
+    assert trio.run(cluster.orchestrate, phases) is Outcome.REACHED
+
+
+def test_a_broker_gets_back_the_leaderships_that_it_had_before_the_next_one_restarts(cluster: Cluster) -> None:
+    """Broker 0 is the preferred replica of all partitions, and broker 1 leads payments-0."""
+    state = znodes.PartitionState(1, 1, 4, [0, 1])
+    cluster.zookeeper.tree.nodes[paths.topic_partition_state("payments", 0)].data = znodes.encode_partition_state(state)
+    leaders = {}
+
+    async def execute(command: str) -> int:
+        if command == "restart 1" and cluster.nodes.mode(1) is Mode.KRAFT:
+            found = await trio.to_thread.run_sync(cluster.nodes.leader.read, lambda image: partitions_in_log(image, {}))
+            leaders.update({str(each): each.leader for each in found})
+        return await cluster.execute(command)
+
+    assert trio.run(lambda: cluster.orchestrate(FORWARD[:3], execute=execute)) is Outcome.REACHED
+    assert leaders == {"orders-0": 0, "orders-1": 0, "orders-2": 0, "payments-0": 1, "payments-1": 0}
+
+
+def test_an_edit_on_the_node_during_a_run_is_fetched_before_its_restart(cluster: Cluster) -> None:
+    plan = cluster.nodes.plan
+    cluster.nodes.plan = replace(plan, brokers=replace(plan.brokers, fetch="fetch {id} {properties}"))
+    paths_ = {each: cluster.directory / plan.brokers.path(each) for each in BROKERS}
+    on_node = {each: path.read_text() for each, path in paths_.items()}
+
+    async def execute(command: str) -> int:
+        action, node_id, *target = command.split()
+        if action == "fetch":
+            (cluster.directory / target[0]).write_text(on_node[int(node_id)])
+            return 0
+        if action == "restart" and int(node_id) in BROKERS:
+            on_node[int(node_id)] = f"{paths_[int(node_id)].read_text()}edit.{cluster.nodes.mode(int(node_id))}=1\n"
+        return await cluster.execute(command)
+
+    for phases in (FORWARD[:3], ROLLBACK):
+        assert trio.run(partial(cluster.orchestrate, phases, execute=execute)) is Outcome.REACHED
+    assert [(parse(text).keys() >= {"edit.1", "edit.2"}, mode_of(parse(text))) for text in on_node.values()] == [
+        (True, Mode.ZOOKEEPER)
+    ] * 2
+
+
+@pytest.mark.parametrize(("runs", "restarts"), [(True, 0), (False, 1)])
+async def test_an_agent_that_was_away_does_not_stop_its_node_for_an_old_request(
+    cluster: Cluster, autojump_clock: trio.abc.Clock, runs: bool, restarts: int
+) -> None:
+    """The health checks behind the request may be hours old."""
+    commands_ = []
+
+    async def execute(command: str) -> int:
+        commands_.append(command)
+        return int(command.startswith("check") and not runs)
+
+    async with cluster.connect() as port:
+        await (lock := MigrationLock()).acquire(port)
+        await lock.begin_change(port, 0, Mode.MIGRATION, {}, is_new=False)
+        with trio.move_on_after(5 * agents.POLL_INTERVAL_S):
+            await Agent(ManagedNode(cluster.nodes.plan, cluster.directory, Kind.BROKER, 0, execute), "zk").serve(port)
+    assert commands_.count("restart 0") == restarts
+
+
+def test_agents_repeat_a_restart_without_effect_and_raise_the_versions(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    dual_write_with_epoch_9_and_version_7(cluster)
+    for name in ("agents.POLL_INTERVAL_S", "migrate.POLL_INTERVAL_S", "runner.NORMAL_RESTART_S"):
+        monkeypatch.setattr(f"pykraft.ops.orchestrator.{name}", 0.01)
+    plan, skipped = cluster.nodes.plan, ["restart 1"]
+
+    async def execute(command: str) -> int:
+        return (skipped.clear() or 0) if command in skipped else await cluster.execute(command)
+
+    async def roll_back() -> Outcome:
+        async with (
+            background_tasks() as nursery,
+            AgentsCluster(plan, cluster.directory, cluster.connect).opened() as asked,
+        ):
+            for node_id in (*BROKERS, CONTROLLER):
+                planned = AgentsCluster(plan, cluster.directory, cluster.connect, execute=execute)
+                nursery.start_soon(agents.run_agent, planned, planned.nodes[node_id], print)
+            result = await migrate(
+                asked,
+                ROLLBACK_GOAL,
+                reporter=print,
+                approver=approve_all,
+                scope=ApprovalScope.NEVER,
+                timeout_s=TIMEOUT_S,
+            )
+        return result.outcome
+
+    assert trio.run(roll_back) is Outcome.REACHED
+    assert (skipped, cluster.zookeeper.tree.nodes[STATE].version) == ([], 9)
+    assert cluster.nodes.restarts[1] >= 2

@@ -12,7 +12,6 @@ from pykraft.migration.preconditions import some
 from pykraft.ops.orchestrator.node_properties import Kind, Mode
 from pykraft.ops.orchestrator.partitions import MIN_ISR, acceptance_id
 from pykraft.ops.orchestrator.state import ClusterState, NodeState, is_down, not_registered
-from pykraft.ops.status import QUORUM_LAG_MAX
 
 SMALL_QUORUM_MAX: Final = 2
 """A quorum of at most this many controllers has no majority while one of them restarts."""
@@ -77,10 +76,8 @@ def _quorum_problems(state: ClusterState, node: NodeState, mode: Mode) -> Iterat
     if state.status is None:
         yield state.no_leader
         return
-    runs = {each.node_id for each in state.controllers if each.runs}
-    voters = state.status.voters
-    others = {voter: lag for voter, lag in voters.items() if voter != node.node_id}
-    left = [voter for voter, lag in others.items() if voter in runs and lag <= QUORUM_LAG_MAX]
-    if len(left) < (len(others) if len(voters) <= SMALL_QUORUM_MAX else len(voters) // 2 + 1):
-        lacking = some([str(voter) for voter in others if voter not in left])
+    voters = state.status.voters.keys()
+    others = voters - {node.node_id}
+    if len(others & state.caught_up) < (len(others) if len(voters) <= SMALL_QUORUM_MAX else len(voters) // 2 + 1):
+        lacking = some(list(map(str, sorted(others - state.caught_up))))
         yield f"the quorum would have no majority without {node}: controller {lacking} is down or has not caught up"

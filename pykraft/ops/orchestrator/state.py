@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
+from math import inf
 
 import msgspec
 
 from pykraft.image.model import ZkMigrationState
 from pykraft.ops.orchestrator.node_properties import Kind, Mode
 from pykraft.ops.orchestrator.partitions import Partition
-from pykraft.ops.status import StatusFacts, ZooKeeperFacts
+from pykraft.ops.status import QUORUM_LAG_MAX, StatusFacts, ZooKeeperFacts
 
 
 class NodeState(msgspec.Struct, frozen=True):
@@ -80,6 +81,14 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
         return [node for node in self.nodes if node.kind is Kind.CONTROLLER]
 
     @property
+    def caught_up(self) -> set[int]:
+        """The controllers that run and have the leader's log."""
+        lags = {} if self.status is None else self.status.voters
+        return {
+            each.node_id for each in self.controllers if each.runs and lags.get(each.node_id, inf) <= QUORUM_LAG_MAX
+        }
+
+    @property
     def is_claimed(self) -> bool:
         """Whether a KRaft controller's znodes would block a ZooKeeper-mode controller or a new migration."""
         zookeeper = self.zookeeper
@@ -105,11 +114,14 @@ def is_down(state: ClusterState, node: NodeState) -> bool:
     if node.runs:
         return False
     if node.kind is Kind.BROKER:
-        return node.node_id not in state.registered
+        # Only the log shows a broker in KRaft mode, which an unfinished rollback may have left running.
+        may_be_kraft = node.mode is Mode.KRAFT or node.is_due or node.is_starting
+        is_unknown = may_be_kraft and state.status is None and state.is_claimed
+        return not is_unknown and node.node_id not in state.registered
     if state.status is None:
         return True
-    controllers = state.controllers
-    return state.status.leader_id != node.node_id and sum(each.runs for each in controllers) > len(controllers) // 2
+    # If the others are no majority, the leader is evidence that this controller runs.
+    return state.status.leader_id != node.node_id and len(state.caught_up) > len(state.controllers) // 2
 
 
 def is_seen(state: ClusterState, node: NodeState) -> bool:

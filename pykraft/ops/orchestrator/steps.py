@@ -124,7 +124,7 @@ def warnings(state: ClusterState, phases: Sequence[Phase]) -> list[str]:
     """Return what the operator should know before the changes ahead."""
     found, count = list(state.warnings), len(state.controllers)
     if count <= SMALL_QUORUM_MAX and any(
-        phase in (FORWARD[-1], ROLLBACK[0]) or (phase is FORWARD[0] and node.runs)
+        phase in (FORWARD[-1], ROLLBACK[0]) or (phase is FORWARD[0] and not is_down(state, node))
         for phase, node in changes_left(state, phases)
     ):
         found.append(

@@ -20,14 +20,14 @@ class TimedCluster:
     """A cluster whose replicas are in sync again `sync_s` after each step; remembers when each step was done."""
 
     def __init__(self, settle_s: float, sync_s: float) -> None:
-        self.plan, self._sync_s = SimpleNamespace(settle_s=settle_s), sync_s
+        self.plan, self.sync_s = SimpleNamespace(settle_s=settle_s), sync_s
         self.cluster, self.times = Cluster(), [trio.current_time()]
         self.messages: list[tuple[float, str]] = []
         self.reports: list[str] = []
         self.requests: list[ApprovalRequest] = []
 
     async def poll(self, *, forward: bool) -> ClusterState:
-        is_in_sync = trio.current_time() >= self.times[-1] + self._sync_s
+        is_in_sync = trio.current_time() >= self.times[-1] + self.sync_s
         return self.cluster.facts(under_replicated={} if is_in_sync else {"orders-0": [2]})
 
     async def execute(self, step: Step) -> None:
@@ -137,3 +137,33 @@ async def test_a_long_wait_and_a_prompt_send_a_notification(autojump_clock: trio
     assert "under-replicated or offline partitions: orders-0" in cluster.messages[0][1]
     assert await run(cluster, FORWARD[:2], 1000, "stage") is Outcome.NOT_APPROVED
     assert cluster.messages[-1][1].endswith("Waiting for your approval.")
+
+
+async def test_each_line_has_the_step_and_a_normal_restart_raises_no_alarm(autojump_clock: trio.abc.Clock) -> None:
+    cluster = TimedCluster(settle_s=0, sync_s=0)
+    cluster.cluster.go(FORWARD, 6)
+    cluster.sync_s, cluster.times = 70, [-100.0]
+    assert await run(cluster, FORWARD[:3], timeout_s=100) is Outcome.REACHED
+    waiting = "step 1 of 3, kraft-brokers: waiting ({}): broker 2 is catching up: 1 partitions are under-replicated"
+    assert cluster.reports[:5] == [
+        "step 1 of 3, kraft-brokers: restart broker 0 in KRaft mode",
+        *map(waiting.format, ["0:00", "0:30", "1:00"]),
+        "step 2 of 3, kraft-brokers: restart broker 1 in KRaft mode",
+    ]
+
+
+class WindowCluster(TimedCluster):
+    async def poll(self, *, forward: bool) -> ClusterState:
+        left_s = max(0, self.times[0] + 100 - trio.current_time())
+        return self.cluster.facts(reversible_until="Friday" if left_s else None, reversible_s=left_s)
+
+
+@pytest.mark.parametrize(("timeout_s", "outcome"), [(99, Outcome.TIMED_OUT), (101, Outcome.REACHED)])
+async def test_finalizing_ends_at_once_unless_the_rollback_window_closes_in_time(
+    autojump_clock: trio.abc.Clock, timeout_s: float, outcome: Outcome
+) -> None:
+    cluster = WindowCluster(settle_s=0, sync_s=0)
+    cluster.cluster.go(FORWARD, 9)
+    assert await run(cluster, FORWARD, timeout_s, approves=True) is outcome
+    assert "the rollback window is open until Friday" in cluster.reports[0]
+    assert (trio.current_time() == cluster.times[0]) is (outcome is Outcome.TIMED_OUT)
