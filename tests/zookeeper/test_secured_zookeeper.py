@@ -43,6 +43,6 @@ async def test_a_secured_zookeeper(tmp_path: Path, kafka_class_path: str, protoc
                     pass
             if stranger.login is not None:
                 assert isinstance(refused.value, AuthError)
-                assert "check them" in str(refused.value)
+                assert "check the JAAS file" in str(refused.value)
             elif not lab.security.protocol.has_tls:
                 assert "requires SASL authentication" in str(refused.value)

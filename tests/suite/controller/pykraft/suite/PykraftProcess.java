@@ -202,7 +202,6 @@ public final class PykraftProcess {
             // Those of the tests make a super user of whoever comes to the controller's listener: brokers do.
             text.merge("super.users", "User:ANONYMOUS", (own, more) -> own + ";" + more);
         }
-        KeyStores.convert(text);
         try (Writer writer = Files.newBufferedWriter(file)) {
             text.store(writer, null);
         }
