@@ -153,7 +153,9 @@ class ClusterFiles:
             quorum = for_brokers(self._first_controller)
             return {**quorum, **self._login(self._originals[node_id]), "broker.id": str(node_id)}
         missing = self._brokers.missing_in(self._originals[node_id])
-        if self._is_started(node_id):
+        node = self._nodes[node_id]
+        is_put_back = node.before is not None and node.mode(runs=True) is Mode.KRAFT and node.text == node.original()
+        if self._is_started(node_id) and not is_put_back:
             # A later restart must not bring in settings that no dry run has checked, such as an authorizer.
             return {key: value for key, value in missing.items() if key.startswith("zookeeper.")}
         return missing

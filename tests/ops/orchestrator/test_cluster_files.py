@@ -192,6 +192,12 @@ def test_a_controller_that_already_runs_is_checked_as_it_is():
     assert STANDARD_AUTHORIZER not in files.text_for(3000, Mode.KRAFT)
 
 
+def test_a_controller_whose_file_was_put_back_gets_the_settings_again():
+    cluster = by_hand("num.partitions=6\n")
+    cluster.nodes[3000] = NodeProperties(Kind.CONTROLLER, CONTROLLER + "# deployed\n", CONTROLLER)
+    assert parse(cluster.files.text_for(3000, Mode.MIGRATION))["num.partitions"] == "6"
+
+
 def test_agents_carry_over_all_but_secrets():
     cluster = by_hand(f"num.partitions=6\n#ssl.key.password={PASSWORD}\nldap.credentials={PASSWORD}\n")
     given = with_agents(cluster).files.published_for(3000)
