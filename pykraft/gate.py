@@ -1,8 +1,8 @@
 """The gate: the one place that every message passes on its way in or out.
 
 Requests on the listener, requests that this node sends to brokers, operations on ZooKeeper and on the disk: all of
-them go through `Gate.pass_on`. Interceptors can see a message, delay it, change it or its answer, refuse it, or never
-answer. No other part of pykraft does any of this.
+them go through `Gate.pass_on`. Interceptors can see a message, delay it, change it or its response, reject it, or never
+respond. No other part of pykraft does any of this.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ AnswerT = TypeVar("AnswerT")
 
 
 class NoResponseError(Exception):
-    """Raised by an interceptor instead of an answer to a `KafkaRequest`.
+    """Raised by an interceptor instead of a response to a `KafkaRequest`.
 
     With `closes`, the connection closes after `beginning`: the first bytes of what the other side waits for, its
     length included. Without, the connection stays open until the other side closes it, and nothing on it is answered.
@@ -49,15 +49,15 @@ def is_killed(error: BaseException) -> bool:
 
 
 class Interceptor(Protocol):
-    """Takes a message and `deliver`, which sends it on and returns its answer; returns the answer to use.
+    """Takes a message and `deliver`, which sends it on and returns its response; returns the response to use.
 
     A message is one of these:
 
     - a `pykraft.transport.KafkaRequest`, answered with a response frame
     - one of the classes in `pykraft.zookeeper.gated_port`, answered as the port does
-    - a `pykraft.log.disk.DiskOperation`, without answer; an interceptor may raise OSError
-    - a `pykraft.raft.events.LogFlushed`, without answer: what is on disk is about to be committed
-    - one of `pykraft.migration.events`, without answer: the migration driver is about to take it
+    - a `pykraft.log.disk.DiskOperation`, without response; an interceptor may raise OSError
+    - a `pykraft.raft.events.LogFlushed`, without response: what is on disk is about to be committed
+    - one of `pykraft.migration.events`, without response: the migration driver is about to take it
     """
 
     async def __call__(self, message: Any, /, deliver: Callable[[Any], Awaitable[Any]]) -> Any: ...
@@ -77,7 +77,7 @@ class Gate:
     async def pass_on(
         self, message: MessageT, deliver: Callable[[MessageT], Awaitable[AnswerT]], *, is_incoming: bool = False
     ) -> AnswerT:
-        """The answer to a message. Raises what `deliver` or an interceptor raises."""
+        """The response to a message. Raises what `deliver` or an interceptor raises."""
         if not self.interceptors:
             return await deliver(message)
         for interceptor in reversed(self.interceptors) if is_incoming else self.interceptors:

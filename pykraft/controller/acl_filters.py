@@ -17,7 +17,7 @@ from pykraft.protocol.uuids import Uuid
 ANY: Final = 1
 """The code for "any" in each of the enums; only filters may have it."""
 MATCHES_MAX: Final = 100_000
-"""How many ACLs the filters of a request may match together, as each takes 200 bytes of the answer. Kafka has no such
+"""How many ACLs the filters of a request may match together, as each takes 200 bytes of the response. Kafka has no such
 limit."""
 
 _RESOURCE_TYPES: Final = frozenset(AclResourceType)
@@ -125,7 +125,7 @@ class AclMatches:
             raise TooManyRecordsError
 
     def check(self, filters: Iterable[AclFilter]) -> None:
-        """Raises TooManyRecordsError when the answer to these filters would have more than MATCHES_MAX ACLs."""
+        """Raises TooManyRecordsError when the response to these filters would have more than MATCHES_MAX ACLs."""
         if self._count and sum(len(found) for each in filters for found in self._found.get(each, ())) > MATCHES_MAX:
             raise TooManyRecordsError
 

@@ -64,7 +64,7 @@ class _Resource(Protocol):
 _ResourceT = TypeVar("_ResourceT", bound=_Resource)
 _AnswerT = TypeVar("_AnswerT")
 _Answer: TypeAlias = Callable[[int, str | None, int, str], _AnswerT]
-"""Makes the answer for a resource, of error code, message, type and name."""
+"""Makes the response for a resource, of error code, message, type and name."""
 VALUE_LENGTH_MAX: Final = 32_767
 """The longest text that a record can hold."""
 _ALTERABLE_TYPES: Final = frozenset({ResourceType.TOPIC, ResourceType.BROKER, ResourceType.CLIENT_METRICS})
@@ -145,7 +145,7 @@ def _alter_all(
     *,
     validate_only: bool,
 ) -> Parts[list[_AnswerT]]:
-    """Alter each resource that is named once; gives the answers. Raises TooManyRecordsError."""
+    """Alter each resource that is named once; gives the responses. Raises TooManyRecordsError."""
     answers: list[_AnswerT] = []
     accepted = yield from _accepted(turn, entries, answer, answers)
     refusals, records = yield from validated(turn, [*accepted.items()], lambda ctx: lambda entry: alter(ctx, *entry))
@@ -361,7 +361,7 @@ def _check_broker(ctx: OperationContext, name: str) -> None:
 def _altered_loggers(
     config: ControllerConfig, name: str, configs: Iterable[AlterableConfig], authorize: Authorize
 ) -> AlterConfigsResourceResponse:
-    """The answer for log levels of this process: it has no log4j loggers, so each that is named does not exist."""
+    """The response for log levels of this process: it has no log4j loggers, so each that is named does not exist."""
     answer = partial(AlterConfigsResourceResponse, resource_type=ResourceType.BROKER_LOGGER, resource_name=name)
     if not authorize(AclOperation.CLUSTER_ACTION, AclResourceType.CLUSTER, CLUSTER_NAME):
         code = ErrorCode.CLUSTER_AUTHORIZATION_FAILED

@@ -70,7 +70,7 @@ class _Part:
         self._offline: dict[tuple[Uuid, int], tuple[TopicImage, int, PartitionRegistration]] = {}
 
     def assign(self, directory: Uuid, topic_id: Uuid, number: int) -> ErrorCode:
-        """Put a replica into a directory; gives the answer."""
+        """Put a replica into a directory; gives the response."""
         found = _replica(self._ctx.image, self._broker.id, topic_id, number)
         if isinstance(found, ErrorCode):
             return found

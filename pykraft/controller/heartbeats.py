@@ -94,7 +94,7 @@ HEARTBEAT_MOVES: Final = (
     Move(CONTROLLED_SHUTDOWN, _ANY, Guard.OTHERS_CAUGHT_UP, SHUTDOWN_NOW),
     Move(CONTROLLED_SHUTDOWN, _ANY, Guard.ALWAYS, CONTROLLED_SHUTDOWN),
 )
-"""What a heartbeat leads to: the first row that fits. SHUTDOWN_NOW is an answer; a broker that got it is FENCED."""
+"""What a heartbeat leads to: the first row that fits. SHUTDOWN_NOW is a response; a broker that got it is FENCED."""
 
 EXPIRY_MOVES: Final = {UNFENCED: FENCED, CONTROLLED_SHUTDOWN: FENCED}
 """What the end of a session leads to; a fenced broker has none."""

@@ -53,7 +53,7 @@ def alter_client_quotas(
     """Set and remove quotas (v0 to v1); an entity with one bad change keeps all its quotas.
 
     `unresolvable_hosts`: those of `host_names(request)` that do not resolve. An entity that comes twice is refused
-    the second time, which also is its answer; what the first entry set stays, as in Kafka. Raises ApiError
+    the second time, which also is its response; what the first entry set stays, as in Kafka. Raises ApiError
     POLICY_VIOLATION for too many records.
     """
 

@@ -4,7 +4,7 @@ Every such difference is a property of `Release`, except for two kinds of facts:
 enables is in `pykraft.image.metadata_version`, and in which releases a config exists is part of its definition, in
 `pykraft.controller.configs`. docs/internals/adding-a-release.md lists what a new release needs.
 
-Sources: answers of the released controllers 3.4.1, 3.5.2, 3.6.2, 3.7.2, 3.8.1, 3.9.1, 4.0.2, 4.1.2, 4.2.2, 4.3.2 and
+Sources: responses of the released controllers 3.4.1, 3.5.2, 3.6.2, 3.7.2, 3.8.1, 3.9.1, 4.0.2, 4.1.2, 4.2.2, 4.3.2 and
 4.4.0, and the classes that each property names.
 """
 

@@ -139,7 +139,7 @@ def create_topics(
 def _permitted(
     turn: TimeSlice, request: CreateTopicsRequestData, authorize: Authorize
 ) -> Parts[tuple[list[CreatableTopic], list[CreatableTopicResult]]]:
-    """The topics that are named once and may be created by the requester, and the answers for the others."""
+    """The topics that are named once and may be created by the requester, and the responses for the others."""
     may_create_all = authorize(AclOperation.CREATE, AclResourceType.CLUSTER, CLUSTER_NAME)
     is_invalid = turn.ctx.config.release.refuses_own_topic_as_invalid
     own_topic_refusal = ErrorCode.INVALID_REQUEST if is_invalid else ErrorCode.TOPIC_AUTHORIZATION_FAILED
@@ -289,7 +289,7 @@ def delete_topics(
     """Delete topics given by name or, from version 6, by id; their configs go with them at replay.
 
     Needs DELETE on the cluster or the topic. Those who may not even DESCRIBE a topic learn neither whether one of
-    that name exists nor the name that belongs to an id. The answers come in no particular order, as Kafka's do.
+    that name exists nor the name that belongs to an id. The responses come in no particular order, as Kafka's do.
     Each partition is drawn from `quota`; without it a topic is refused with THROTTLING_QUOTA_EXCEEDED.
     Raises ApiError INVALID_REQUEST (before version 3) or TOPIC_DELETION_DISABLED under delete.topic.enable=false;
     TooManyRecordsError.
@@ -369,7 +369,7 @@ def _to_delete(
     ids: Mapping[Uuid, int],
     may: Callable[[AclOperation, str], bool],
 ) -> TopicImage | DeletableTopicResult | None:
-    """The topic of this name or id, or the answer when it does not exist, may not be deleted by the requester, or was
+    """The topic of this name or id, or the response when it does not exist, may not be deleted by the requester, or was
     given in both ways; None for the id of one that is answered by its name."""
     if isinstance(key, str):
         topic = image.topics_by_name.get(key)

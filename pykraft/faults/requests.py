@@ -207,7 +207,7 @@ class RequestFaults:
         try:
             request.answer = await _apply(rule, request, deliver)
         finally:
-            # Once this task waits again: the journal has the answer then, too.
+            # Once this task waits again: the journal has the response then, too.
             trio.lowlevel.current_trio_token().run_sync_soon(rule.finish)
         return request.answer
 

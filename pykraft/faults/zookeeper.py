@@ -23,7 +23,7 @@ Deliver: TypeAlias = Callable[[Any], Awaitable[Any]]
 ZooKeeperRequest: TypeAlias = ZooKeeperReads | ZooKeeperAclReads | ZooKeeperTransaction
 
 ANSWERS_KEPT_MAX: Final = 10_000
-"""Earlier answers that a rule for stale reads keeps; the oldest go first."""
+"""Earlier responses that a rule for stale reads keeps; the oldest go first."""
 
 
 class Operation(NamedTuple):
@@ -127,7 +127,7 @@ class ZooKeeperRule(Rule[ZooKeeperRequest]):
         return found[len(found) // 2 if self.match.op == MULTI else 0]
 
     def remember(self, operations: Sequence[Operation], answers: Sequence[Any]) -> None:
-        """Keep the answers to reads that match."""
+        """Keep the responses to reads that match."""
         for index in self.match.indexes(operations):
             self.earlier.pop(operations[index], None)
             self.earlier[operations[index]] = answers[index]
@@ -152,7 +152,7 @@ def zookeeper_rule(
     """Add a rule for requests with an operation `op`, one of `OPS` (None: any), on a znode like `path`.
 
     `error` is ZooKeeper's name of one. `ConnectionLoss` and `SessionExpired` break the connection before the request is
-    sent or, with `applied`, after ZooKeeper has applied it: only the answer is lost. Any other error is that of the
+    sent or, with `applied`, after ZooKeeper has applied it: only the response is lost. Any other error is that of the
     first operation that matches or, with `op="multi"`, of the one in the middle; of a transaction that fails nothing is
     applied. With `stale`, a read is answered as it was the last time, as by a server that lags behind. `options` are
     those of `Frequency`.

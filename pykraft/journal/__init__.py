@@ -1,1 +1,1 @@
-"""What was said: requests and their answers, as they passed the gate."""
+"""Requests and their responses, as they passed the gate."""

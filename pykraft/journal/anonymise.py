@@ -1,4 +1,4 @@
-"""Takes out of requests and answers what names somebody, so that a journal can be shown to others.
+"""Removes names and addresses from requests and responses, so that a journal can be shown to others.
 
 Each name gets the same pseudonym everywhere. Ids, numbers and Kafka's own words stay: they say what went wrong. Bytes
 become zeros, texts of errors are left out.

@@ -1,4 +1,4 @@
-"""Compares what was asked and answered in two runs, without what differs in each run.
+"""Compares the requests and responses of two runs, ignoring values that differ in every run.
 
 Left out are all Uuids, record batches, frames within frames, secrets, and the fields of VARYING.
 """
@@ -23,7 +23,7 @@ VARYING: Final = re.compile(
 )
 """Names of fields that differ in each run: ids, addresses, times, and where the log stood."""
 GIVEN_UP: Final = frozenset({"cancelled", "the journal ends before the response"})
-"""Why requests have no answer when a run ends, which says nothing of the controller."""
+"""Why requests have no response when a run ends, which says nothing of the controller."""
 _NEVER: Final = SECRET_FIELDS | {"request_data", "response_data", "unknown_tagged_fields"}
 _encode: Final = msgspec.json.Encoder(order="sorted").encode
 
@@ -88,11 +88,11 @@ class Difference(NamedTuple):
 
 Asked = tuple[str, bool, str, int, bytes]
 Run = dict[Asked, dict[bytes, None]]
-"""What was asked, with the different answers to it, each as JSON."""
+"""The distinct requests, each with its distinct responses, each as JSON."""
 
 
 def summarize(requests: Iterable[Request], ignored: Collection[str] = ()) -> Run:
-    """What a run asked and was answered, each once. It takes as much room as there are different requests."""
+    """The distinct requests and responses of a run. Memory grows with the number of distinct requests."""
     run: Run = {}
     for request in requests:
         if request.unanswered in GIVEN_UP:

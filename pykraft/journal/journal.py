@@ -1,5 +1,5 @@
-"""The journal of a node: an interceptor at its gate that keeps the latest requests and their answers in memory, and all
-of them in a file."""
+"""The journal of a node: an interceptor at its gate that keeps the latest requests and their responses in memory, and
+all of them in a file."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ class Sink(Protocol):
 class Journal:
     """Stands in the gate nearest to the network: it has what was on the wire, whatever others there change.
 
-    `on_change` is called after each request that came and each answer. Everything goes to `sink`, too, such as a
+    `on_change` is called after each request that came and each response. Everything goes to `sink`, too, such as a
     JournalFile. Secrets are blanked in what is kept: at most `requests_kept_max`, 0 where nobody reads it.
     """
 

@@ -48,7 +48,7 @@ _CONTROLLERS: Final = 2
 
 
 class Replayed(NamedTuple):
-    """A request that was sent again, and how the new answer differs from the one in the journal."""
+    """A request that was sent again, and how the new response differs from the one in the journal."""
 
     request: Request
     differences: list[str]
@@ -65,7 +65,7 @@ class Substitutes:
         self._broker_epochs: dict[int, int] = {}
 
     def learn(self, recorded: Any, answered: Any) -> None:
-        """Take over what differs between two answers to the same request."""
+        """Take over what differs between two responses to the same request."""
         if isinstance(recorded, list) and isinstance(answered, list):
             for pair in zip(recorded, answered, strict=False):
                 self.learn(*pair)
@@ -143,7 +143,8 @@ class Replay:
         self._streams: OrderedDict[str, trio.abc.Stream] = OrderedDict()
         self._positions: dict[int | None, _Position] = {}
         self._forwarded: dict[str, tuple[bytes, bytes | None]] = {}
-        """By connection: the request inside the latest Envelope, as it is in the journal, and the new answer to it."""
+        """By connection: the request inside the latest Envelope, as it is in the journal, and the new response to
+        it."""
 
     async def __aenter__(self) -> Self:
         """Raises OSError when nobody is there."""
@@ -181,7 +182,7 @@ class Replay:
         return Replayed(request, self._compared(request, answer))
 
     def _must_learn_epoch(self, request: Request) -> bool:
-        """Whether a broker knew the leader epoch before the journal began; the answer to a wrong one names it."""
+        """Whether a broker knew the leader epoch before the journal began; the response to a wrong one names it."""
         if request.header.request_api_key != ApiKey.FETCH or self._position(request).leader_epoch:
             return False
         try:
@@ -209,7 +210,7 @@ class Replay:
         return self._positions.setdefault(request.broker, _Position())
 
     async def _exchange(self, peer: str, frame: bytes) -> bytes | None:
-        """The answer; None when the connection is closed instead, or nothing comes within ANSWER_TIMEOUT_S."""
+        """The response; None when the connection is closed instead, or nothing comes within ANSWER_TIMEOUT_S."""
         stream = self._streams.pop(peer, None) or await open_stream(*self._address, self._security)
         frames = FrameStream(stream)
         answer = None

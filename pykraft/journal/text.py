@@ -23,7 +23,7 @@ def sender(request: Request) -> str:
 
 
 def outcome(request: Request) -> str:
-    """`ok`, the errors in the answer, or why there is none."""
+    """`ok`, the errors in the response, or why there is none."""
     if request.answer is None:
         return f"no response: {request.unanswered}" if request.unanswered else "no response yet"
     try:

@@ -136,7 +136,11 @@ class Security:
 
 def _run(*arguments: str) -> None:
     done = subprocess.run(
-        [*programs.require({"keytool": 0}), *arguments], capture_output=True, text=True, timeout=KEYTOOL_TIMEOUT_S, check=False
+        [*programs.require({"keytool": 0}), *arguments],
+        capture_output=True,
+        text=True,
+        timeout=KEYTOOL_TIMEOUT_S,
+        check=False,
     )
     if done.returncode:
         raise LabError(f"keytool {arguments[0]} failed: {done.stdout.strip()}")

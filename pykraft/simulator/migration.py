@@ -168,7 +168,7 @@ class MigrationSimulation(Simulation):
         return [each for each in processes if isinstance(each, Controller) and each.writer.is_active]
 
     async def ask(self, voter_id: int, request: Any) -> ControllerRegistrationResponseData:
-        """The answer of another controller to a registration. Raises VoterUnreachableError."""
+        """The response of another controller to a registration. Raises VoterUnreachableError."""
         await trio.sleep(self._delay_ms() / 1000)
         to = self._nodes[voter_id].process
         if not isinstance(to, Controller) or self._is_cut(request.controller_id, voter_id):
@@ -202,7 +202,7 @@ class MigrationSimulation(Simulation):
         return session
 
     async def carry(self, node_id: int, request: Callable[[], Awaitable[Any]], *, is_write: bool) -> Any:
-        """The answer to a request, which goes on its way when the node runs, and arrives even if that ends then."""
+        """The response to a request, which goes on its way when the node runs, and arrives even if that ends then."""
         answers: list[Any] = []
         is_answered = trio.Event()
 

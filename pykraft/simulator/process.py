@@ -47,7 +47,7 @@ from pykraft.simulator.invariants import InvariantError, Invariants
 
 CLUSTER_ID: Final = "simulated"
 API_VERSION: Final = 1
-"""Of the requests among voters. It decides only whether answers name endpoints, which simulated nodes do not have."""
+"""Of the requests among voters. It decides only whether responses name endpoints, which simulated nodes do not have."""
 
 SNAPSHOT_PIECE_BYTES: Final = 200
 
@@ -151,7 +151,7 @@ class Process:
         """Of a snapshot."""
 
     def ask(self, request: RaftRequest | FetchSnapshotRequestData, reply: Callable[[Response], None]) -> None:
-        """A request has come; `reply` carries the answer back."""
+        """A request has come; `reply` carries the response back."""
         if isinstance(request, FetchSnapshotRequestData):
             reply(self._snapshot(request))
             return

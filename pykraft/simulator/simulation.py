@@ -23,7 +23,7 @@ FAULTS_MS: Final = 8_000
 RECOVERY_MS_MAX: Final = 20_000
 """Ten election time-outs and more: by then all voters have what a leader has committed."""
 RECOVERY_CHECK_MS: Final = 1_000
-"""Longer than a fetch time-out: whoever waits for an answer that was lost has noticed."""
+"""Longer than a fetch time-out: whoever waits for a response that was lost has noticed."""
 ABSENCE_MS: Final = 2_000
 WRITE_INTERVAL_MS: Final = 150
 NOTES_MAX: Final = 5_000
@@ -175,7 +175,7 @@ class Simulation:
         self._after(wait_ms, lambda: done() if self._nodes[process.node_id].process is process else None)
 
     def send(self, process: Process, effect: SendRequest) -> None:
-        """Carry a request to another node, and its answer back."""
+        """Carry a request to another node, and its response back."""
 
         def answered(response: Response) -> None:
             self._carry(effect.voter_id, process, ResponseReceived(effect.request_id, response))
@@ -196,7 +196,7 @@ class Simulation:
         self._maybe_crash(self._nodes[process.node_id])
 
     def _carry(self, sender_id: int, process: Process, event: ResponseReceived | RequestFailed) -> None:
-        """Bring an answer to the process that has asked, if that still runs."""
+        """Bring a response to the process that has asked, if that still runs."""
 
         def arrive() -> None:
             node = self._nodes[process.node_id]

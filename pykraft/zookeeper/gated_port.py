@@ -24,27 +24,27 @@ AnswerT = TypeVar("AnswerT")
 
 @dataclass(frozen=True, slots=True)
 class ZooKeeperReads:
-    """Reads that are sent together; the answer is that of `ZooKeeperPort.read_many`."""
+    """Reads that are sent together; the response is that of `ZooKeeperPort.read_many`."""
 
     reads: Sequence[ReadRequest]
 
 
 @dataclass(frozen=True, slots=True)
 class ZooKeeperAclReads:
-    """Access lists to read; the answer is that of `ZooKeeperPort.read_acls`."""
+    """Access lists to read; the response is that of `ZooKeeperPort.read_acls`."""
 
     paths: Sequence[str]
 
 
 @dataclass(frozen=True, slots=True)
 class ZooKeeperTransaction:
-    """Operations that are applied together or not at all; the answer is that of `ZooKeeperPort.multi`."""
+    """Operations that are applied together or not at all; the response is that of `ZooKeeperPort.multi`."""
 
     ops: Sequence[Op]
 
 
 class BrokenConnectionError(PykraftError):
-    """Raised by an interceptor instead of an answer: the connection breaks, and with `expires` the session ends, too.
+    """Raised by an interceptor instead of a response: the connection breaks, and with `expires` the session ends, too.
 
     Who asked gets the error that the port raises then.
     """

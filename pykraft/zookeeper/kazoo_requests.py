@@ -1,6 +1,6 @@
-"""Requests with the interface that kazoo's connection expects; their answers go to trio.
+"""Requests with the interface that kazoo's connection expects; their responses go to trio.
 
-kazoo's connection thread reads `type` and `serialize()` of a request, passes the answer to `deserialize()` and
+kazoo's connection thread reads `type` and `serialize()` of a request, passes the response to `deserialize()` and
 then calls `set` or `set_exception`. Only `pykraft.zookeeper.kazoo_port` uses this module.
 """
 
@@ -24,9 +24,9 @@ _T = TypeVar("_T")
 
 
 class Request(Generic[_T]):
-    """A request to ZooKeeper and its answer.
+    """A request to ZooKeeper and its response.
 
-    `connection` is the number of the connection it was sent on; the port sets `settled` once it has an answer.
+    `connection` is the number of the connection it was sent on; the port sets `settled` once it has a response.
     """
 
     __slots__ = ("_body", "_decode", "_deliver", "connection", "done", "error", "settled", "type", "value")
@@ -43,7 +43,7 @@ class Request(Generic[_T]):
         self._deliver: Callable[[Request[Any], Any, Exception | None], None] | None = None
 
     def prepare(self, deliver: "Callable[[Request[Any], Any, Exception | None], None]", connection: int) -> None:
-        """Set the callback for the answer, and the number of the connection that the request is sent on."""
+        """Set the callback for the response, and the number of the connection that the request is sent on."""
         self._deliver = deliver
         self.connection = connection
 

@@ -37,7 +37,7 @@ async def get_children_many(port: ZooKeeperPort, wanted: Sequence[str]) -> list[
 
 
 async def get_data(port: ZooKeeperPort, path: str) -> DataResult | None:
-    """Data of a znode, None when there is no such znode. Raises RequestFailedError for other answers."""
+    """Data of a znode, None when there is no such znode. Raises RequestFailedError for other responses."""
     (result,) = await get_data_many(port, [path])
     if isinstance(result, DataResult):
         return result
