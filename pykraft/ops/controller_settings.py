@@ -7,7 +7,7 @@ from contextlib import suppress
 from typing import Final
 
 from pykraft.config.errors import ConfigError
-from pykraft.config.kafka_config import PROTOCOL_MAP, KafkaConfig
+from pykraft.config.kafka_config import PROTOCOL_MAP, KafkaConfig, listener_prefix
 from pykraft.config.providers import PROVIDERS, placeholders
 from pykraft.config.values import ConfigValueError, parse_value, split_list, trim
 from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS, SYNONYMS
@@ -277,7 +277,7 @@ def check_dynamic_configs(
             )
     for name, config in brokers.items():
         own = dynamic.get(config.known.get(config.first_key("broker.id", "node.id")) or "none", {})
-        if keys := sorted(key for key in own if _is_needed_at_start(key) and not _has_setting(config, key)):
+        if keys := sorted(key for key in own if _is_needed_at_start(config, key) and not _has_setting(config, key)):
             yield blocker(
                 "dynamic-only",
                 name,
@@ -287,7 +287,11 @@ def check_dynamic_configs(
             )
 
 
-def _is_needed_at_start(key: str) -> bool:
+def _is_needed_at_start(broker: KafkaConfig, key: str) -> bool:
+    """Whether a key is a store or a login of a listener that the broker's file may have."""
+    with suppress(ConfigError):
+        if key != without_listener(key) and not key.startswith(tuple(map(listener_prefix, broker.listeners))):
+            return False
     return without_listener(key).startswith((*KEY_STORE, *TRUST_STORE, JAAS))
 
 

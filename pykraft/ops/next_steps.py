@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
+from pykraft.config.listeners import SecurityProtocol
 from pykraft.image.metadata_image import MetadataImage
 
 Steps = tuple[str, ...]
@@ -16,12 +17,14 @@ Steps = tuple[str, ...]
 def into_migration_mode(image: MetadataImage, voters: Iterable[int], brokers: Iterable[int], last: int | None) -> Steps:
     """Restart ZooKeeper-mode brokers in migration mode. `last` is ZooKeeper's controller: each election costs time."""
     ids = sorted(brokers, key=lambda id_: (id_ == last, id_))
+    name, protocol = _listener(image)
     return (
         f"add to the server.properties of {_rolling_restart(ids)}:",
         "  zookeeper.metadata.migration.enable=true",
         f"  controller.quorum.voters={_voters(image, voters)}",
-        f"  controller.listener.names={_listener(image)}",
-        f"  listener.security.protocol.map=(its current value, or PLAINTEXT:PLAINTEXT),{_listener(image)}:PLAINTEXT",
+        f"  controller.listener.names={name}",
+        f"  listener.security.protocol.map=(its current value, or PLAINTEXT:PLAINTEXT),{name}:{protocol.name}",
+        *([f"  the ssl.* and sasl.* settings with which a broker connects to {name}"] if protocol else []),
         f"  inter.broker.protocol.version={image.metadata_version.text}",
     )
 
@@ -67,6 +70,8 @@ def _voters(image: MetadataImage, voters: Iterable[int]) -> str:
     return ",".join(found)
 
 
-def _listener(image: MetadataImage) -> str:
-    names = [listener.name for controller in image.controllers.values() for listener in controller.listeners]
-    return names[0] if names else "CONTROLLER"
+def _listener(image: MetadataImage) -> tuple[str, SecurityProtocol]:
+    for controller in image.controllers.values():
+        for listener in controller.listeners:
+            return listener.name, SecurityProtocol(listener.security_protocol)
+    return "CONTROLLER", SecurityProtocol.PLAINTEXT

@@ -252,7 +252,7 @@ def test_secrets_in_zookeeper_need_their_key_everywhere() -> None:
     _, found = check_zookeeper(Survey(tree=tree))
     findings = check_properties(FILES, msgspec.structs.replace(found, replicas={}), CONNECT)
     assert [(finding.code, finding.subject) for finding in findings] == [
-        *(("password-encoder", name) for name in FILES), ("dynamic-only", "b0")
+        ("password-encoder", name) for name in FILES
     ]  # fmt: skip
 
 

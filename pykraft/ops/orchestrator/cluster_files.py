@@ -81,7 +81,9 @@ class ClusterFiles:
         changed = {key for key in then if then[key] != now.get(key)} - _FIRST_AGENTS_KEYS
         if node.kind is Kind.CONTROLLER:
             return any(key not in original for key in changed) or then.get(AUTHORIZER) != now.get(AUTHORIZER)
-        has_blank = original.known.get(AUTHORIZER) == ACL_AUTHORIZER != original.written[AUTHORIZER]
+        has_blank = (
+            mode is Mode.KRAFT and original.known.get(AUTHORIZER) == ACL_AUTHORIZER != original.written[AUTHORIZER]
+        )
         is_restored = all(key.startswith("zookeeper.") for key in changed)
         return mode is not Mode.ZOOKEEPER and (not is_restored or has_blank or has_generated_id(original))
 

@@ -166,8 +166,9 @@ def test_a_control_plane_listener_with_the_controllers_name_goes_in_kraft_mode()
 
 
 def test_dynamic_configs_that_kraft_mode_reads_differently_are_named():
-    cluster = by_hand()
+    cluster = by_hand("listeners=PLAINTEXT://b{id}:9092,SSL://b{id}:9094\n")
     cluster.facts.broker_configs = {
+        "1002": {"listener.name.removed.ssl.keystore.password": "x"},
         "": {"max.connections": "5", "min.insync.replicas": "2"},
         "1001": {"unclean.leader.election.enable": "true", "listener.name.ssl.ssl.keystore.password": "x"},
     }
