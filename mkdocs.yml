@@ -70,6 +70,7 @@ nav:
       - Handover to Kafka: handover.md
   - Migrate from ZooKeeper:
       - Automated: migration-automated.md
+      - Commands of a plan: migration-commands.md
       - Preflight and rehearsal: migration-preflight.md
       - Manual: migration-manual.md
       - In a test: migration-testing.md

@@ -27,11 +27,11 @@ def test_each_command_has_the_options_shown() -> None:
 def test_the_parts_of_a_plan_are_right() -> None:
     written = first_plan("zk:2181", "id", {3000: "c1"}, {1: "b1"})
     own = written[written.index("[brokers]") : written.index("[brokers.hosts]")]
-    *brokers, notify, agents = shown("toml")
+    *brokers, accept, agents = shown("toml")
     for text in brokers:
         nodes = parse_plan(written.replace(own, text)).brokers
         assert "{id}" not in nodes.command(nodes.restart + nodes.check, 1)
-    assert parse_plan(notify + written).notify
+    assert len(parse_plan(accept + written).accept) == 2
     assert parse_plan(agents + written).agents
 
 
@@ -41,3 +41,10 @@ def test_a_controller_with_the_settings_shown_can_migrate() -> None:
     migrating = in_mode(Mode.MIGRATION, Kind.CONTROLLER, text, text, settings, "zk:2181")
     found = check_properties({"controller.properties": parse_properties(migrating)}, None, "zk:2181")
     assert [finding for finding in found if finding.severity is Severity.BLOCKER] == []
+
+
+def test_the_commands_shown_are_accepted() -> None:
+    written = first_plan("zk:2181", "id", {3000: "c1"}, {1: "b1"})
+    *notifies, fetch = (block.text for block in blocks("migration-commands.md") if block.language == "toml")
+    assert [bool(parse_plan(notify + written).notify) for notify in notifies] == [True, True]
+    assert parse_plan(written.replace("[brokers.hosts]", f"{fetch}[brokers.hosts]")).brokers.fetch

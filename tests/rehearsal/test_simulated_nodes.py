@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import shutil
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
@@ -22,7 +23,7 @@ from pykraft.ops.orchestrator import agents, node_files, runner
 from pykraft.ops.orchestrator.agents import Agent, AgentsCluster
 from pykraft.ops.orchestrator.cluster import Connect, PlannedCluster
 from pykraft.ops.orchestrator.lock import MigrationLock, read_state, update_state
-from pykraft.ops.orchestrator.managed_node import Execute, ManagedNode
+from pykraft.ops.orchestrator.managed_node import ChangeError, Execute, ManagedNode
 from pykraft.ops.orchestrator.migrate import migrate
 from pykraft.ops.orchestrator.node_properties import Kind, Mode, mode_of, parse
 from pykraft.ops.orchestrator.partitions import partitions_in_log
@@ -34,7 +35,7 @@ from pykraft.polling import async_poll
 from pykraft.rehearsal import commands
 from pykraft.rehearsal.simulated_nodes import SimulatedNodes
 from pykraft.zookeeper import paths, znodes
-from pykraft.zookeeper.port import ANY_VERSION, Delete, Op, OpResult, SessionState, ZooKeeperPort
+from pykraft.zookeeper.port import ANY_VERSION, Create, Delete, Op, OpResult, SessionState, ZooKeeperPort
 
 pytestmark = pytest.mark.integration
 
@@ -486,3 +487,18 @@ def test_agents_repeat_a_restart_without_effect_and_raise_the_versions(
     assert trio.run(roll_back) is Outcome.REACHED
     assert (skipped, cluster.zookeeper.tree.nodes[STATE].version) == ([], 9)
     assert cluster.nodes.restarts[1] >= 2
+
+
+async def test_an_agent_of_the_first_release_gets_no_change_that_it_would_get_wrong(cluster: Cluster) -> None:
+    """Such an agent has no revision, and would start the controller without the brokers' settings."""
+    plan = cluster.nodes.plan
+    async with cluster.connect() as port, AgentsCluster(plan, cluster.directory, cluster.connect).opened() as planned:
+        await update_state(port, goal="quorum")
+        for node_id, node in planned.nodes.items():
+            settings = node.settings()
+            text = settings.text + ("num.partitions=7\n" if node_id in BROKERS else "")
+            report = {"settings": {"kind": settings.kind, "text": text}, "runs": node_id in BROKERS}
+            await port.multi([Create(f"{REPORTS}/{node_id}", json.dumps(report).encode())])
+        with pytest.raises(ChangeError, match="the agent of controller 3000 is too old"):
+            await Runner(planned, FORWARD, reporter=print, approver=approve_all, timeout_s=0).run()
+        assert (await read_state(port)).node_id is None

@@ -136,7 +136,8 @@ def _last_line(options: argparse.Namespace, cluster: PlannedCluster) -> str:
     words += [] if options.approve == ApprovalScope.EACH else ["--approve", options.approve]
     down, state = cluster.may_be_down(), cluster.state
     found = f"{', '.join(down)} may be down" if down else "this run has left no node down"
-    if state is not None and state.has_no_controller:
+    stops_quorum = is_rollback and cluster.changed in cluster.plan.controllers.hosts
+    if state is not None and (state.has_no_controller or (stops_quorum and state.is_claimed)):
         found += ", and the cluster may have no controller"
     if cluster.plan.agents:
         found += "; the agents keep their goal"

@@ -7,8 +7,9 @@ that holds the lock is the orchestrator.
 from __future__ import annotations
 
 import math
-from collections.abc import Collection
+from collections.abc import Mapping
 from contextlib import suppress
+from types import MappingProxyType
 from typing import Final
 
 import trio
@@ -25,7 +26,7 @@ from pykraft.ops.orchestrator.managed_node import ChangeError, CommandError, Man
 from pykraft.ops.orchestrator.node_properties import Kind, Mode, NodeProperties, SettingsError
 from pykraft.ops.orchestrator.runner import Reporter, Runner, approve_all
 from pykraft.ops.orchestrator.state import NodeState
-from pykraft.ops.orchestrator.steps import GOALS, Step
+from pykraft.ops.orchestrator.steps import GOALS, Action, Step
 from pykraft.ops.orchestrator.znodes import REPORTS, REVISION, AgentReport, SharedState, report_path
 from pykraft.ops.preflight_properties import SECRET
 from pykraft.ops.tasks import background_tasks
@@ -99,12 +100,11 @@ class AgentsCluster(PlannedCluster):
     """A cluster whose nodes have agents. `own` is the node of this process, if this process is an agent."""
 
     own: ManagedNode | None = None
-    _old_agents: Collection[int] = ()
+    _last_reports: Mapping[int, AgentReport] = MappingProxyType({})
 
     async def _poll_nodes(self) -> dict[int, bool]:
-        reports = await self._reports()
+        reports = self._last_reports = await self._reports()
         self._settings = {node_id: report.settings for node_id, report in reports.items()}
-        self._old_agents = {node_id for node_id, report in reports.items() if not report.revision}
         return {node_id: report.runs for node_id, report in reports.items()}
 
     async def _reports(self) -> dict[int, AgentReport]:
@@ -130,14 +130,28 @@ class AgentsCluster(PlannedCluster):
     def _copying_controller(self) -> None:
         """Reports have no secrets."""
 
-    async def _execute_change(self, port: ZooKeeperPort, step: Step) -> None:
+    def failures(self) -> list[str]:
+        """Return what the agents reported about the change in progress, at the last poll."""
+        return [
+            f"node {node_id}: {report.failure}"
+            for node_id, report in self._last_reports.items()
+            if report.failure is not None and node_id == self.lock.state.node_id
+        ]
+
+    def too_old_for(self, step: Step) -> str | None:
+        """Return the reason why the agent of a step's node must be upgraded first, if any."""
         node = step.node
-        if (
-            node is not None
-            and node.node_id in self._old_agents
-            and self._files.needs_new_agent(node.node_id, step.mode)
-        ):
-            raise ChangeError(f"the agent of {node} is too old to write the node's new file: upgrade pykraft there")
+        if step.action is not Action.CHANGE or node is None or self._last_reports[node.node_id].revision:
+            return None
+        if step.no_effect is not None:
+            return f"{step.no_effect}. Its agent is too old to repeat the change: upgrade pykraft there"
+        if self._files.needs_new_agent(node.node_id, step.mode):
+            return f"the agent of {node} is too old to write the node's new file: upgrade pykraft there"
+        return None
+
+    async def _execute_change(self, port: ZooKeeperPort, step: Step) -> None:
+        if (reason := self.too_old_for(step)) is not None:
+            raise ChangeError(reason)
         await super()._execute_change(port, step)
 
     async def _change(self, step: Step, node: NodeState) -> None:
@@ -150,8 +164,6 @@ class AgentsCluster(PlannedCluster):
                 await trio.sleep(POLL_INTERVAL_S)
                 continue
             has_tried = report.tried_s == self.lock.state.changed_s
-            if is_repeat and not report.revision:
-                raise ChangeError(f"{step.no_effect}. Its agent is too old to repeat this: restart the node by hand")
             if has_tried and report.failure is not None:
                 raise (NodeRequestError if report.failure == STALE_REQUEST else ChangeError)(
                     f"{node}: {report.failure}"

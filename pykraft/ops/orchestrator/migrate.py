@@ -111,10 +111,14 @@ async def _delegate(cluster: AgentsCluster, goal: str, progress: Progress, timeo
             if step.wait_s > timeout_s:
                 progress.report(f"{step.reasons[0]}: the agents finalize after that, unless you set another goal")
                 return Outcome.TIMED_OUT
+            is_late = looked_s - since_s >= NORMAL_RESTART_S
             if state.node_id is not None:
-                progress.wait([f"the agent of node {state.node_id} is changing it to {state.mode.label} mode"])
+                changing = f"the agent of node {state.node_id} is changing it to {state.mode.label} mode"
+                progress.wait(cluster.failures() or [changing])
+            elif is_late and (reason := cluster.too_old_for(step)) is not None:
+                progress.wait([reason])
             else:
-                progress.wait(_reasons(step, is_late=looked_s - since_s >= NORMAL_RESTART_S))
+                progress.wait(_reasons(step, is_late=is_late))
         await trio.sleep(POLL_INTERVAL_S)
     progress.report(f"the agents made no progress for {timeout_s:g} s: check their output. They keep trying")
     return Outcome.TIMED_OUT
