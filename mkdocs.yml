@@ -72,6 +72,7 @@ nav:
       - Automated: migration-automated.md
       - Commands of a plan: migration-commands.md
       - Preflight and rehearsal: migration-preflight.md
+      - Settings: migration-settings.md
       - Manual: migration-manual.md
       - In a test: migration-testing.md
   - Debug:
