@@ -28,8 +28,8 @@ def oracle(tmp_path_factory):
         is_refused, files = bool(cluster.blockers()), cluster.files
         outcomes["by plan" if is_planned else "by hand", "refused" if is_refused else "passed"] += 1
         for node_id, node in cluster.nodes.items():
-            modes = [] if is_refused else [Mode.MIGRATION, Mode.KRAFT]
-            for mode in [Mode.ZOOKEEPER, *modes] if node.kind is Kind.BROKER else modes:
+            # A controller's file in ZOOKEEPER mode is the one that `format` reads.
+            for mode in Mode if not is_refused else [Mode.ZOOKEEPER] if node.kind is Kind.BROKER else []:
                 paths.append(directory / f"{seed}-{node_id}-{mode.name}.properties")
                 paths[-1].write_bytes(files.text_for(node_id, mode).encode(LATIN_1))
     keys, *verdicts = read_by_kafka("3.9.1", paths)

@@ -109,9 +109,9 @@ class ClusterFiles:
         controllers = {name: migrating[name] for name in map(self._name, self._ids(Kind.CONTROLLER))}
         in_kraft = {self._name(node_id): parse(texts[node_id][Mode.KRAFT]) for node_id in self._ids(Kind.BROKER)}
         later = check_properties({**in_kraft, **controllers}, msgspec.structs.replace(facts, is_migrated=True))
+        later += [*self._wrong_files(facts), *self._format_command(facts), *self._pykraft_controller(controllers)]
         seen = {(finding.code, finding.problem) for finding in found}
-        found += [finding for finding in later if (finding.code, finding.problem) not in seen]
-        return [*found, *self._wrong_files(facts), *self._format_command(facts), *self._pykraft_controller(controllers)]
+        return found + [finding for finding in later if (finding.code, finding.problem) not in seen]
 
     def drift(self) -> list[Finding]:
         """Return a warning for each setting in which a started controller differs from the brokers."""
@@ -212,6 +212,7 @@ class ClusterFiles:
             yield blocker("cluster-id", "format", problem, f"write --cluster-id={facts.cluster_id} in the plan")
         if "kafka-storage" not in command:
             return
+        yield from self._files_to_format()
         if release is None and wanted and IBP not in controller and not re.search(r"\s-r\b|--release-version", command):
             problem = "has no --release-version, so the controllers get the latest version of their release"
             yield warning("release-version", "format", problem, f"add --release-version {wanted} in the plan")
@@ -223,6 +224,16 @@ class ClusterFiles:
                 f" {BOOTSTRAP_SERVERS if is_dynamic else VOTERS}",
                 f"use --standalone or --initial-controllers with {BOOTSTRAP_SERVERS}, and neither with {VOTERS}",
             )
+
+    def _files_to_format(self) -> Iterator[Finding]:
+        """`format` reads a controller's file before the migration adds to it."""
+        for node_id in self._ids(Kind.CONTROLLER):
+            name, config = self._name(node_id), self._originals[node_id]
+            codes = [
+                "rejected-by-kafka",
+                *["zookeeper-connect"] * (config.known.get(MIGRATION_FLAG, "").lower() == "true"),
+            ]
+            yield from (finding for finding in check_properties({name: config}) if finding.code in codes)
 
     def _pykraft_controller(self, controllers: Mapping[str, KafkaConfig]) -> Iterator[Finding]:
         commands = self._plan.controllers

@@ -63,9 +63,12 @@ class ControllerFiles(NamedTuple):
     notes: list[str]
 
 
-def controller_files(brokers: Mapping[str, KafkaConfig], quorum: Quorum, password: str) -> ControllerFiles:
-    """Return the files for brokers that are given by file name. `password` is that of QUORUM_USER. Raises ConfigError.
+def controller_files(
+    brokers: Mapping[str, KafkaConfig], quorum: Quorum, zookeeper_connect: str, password: str
+) -> ControllerFiles:
+    """Return the files for brokers that are given by file name. Raises ConfigError.
 
+    `zookeeper_connect` replaces a value of the brokers that cannot be used, and `password` is that of QUORUM_USER.
     The controller listener has the security of the inter-broker listener, so every node keeps its principal.
     """
     first, settings = next(iter(brokers.values())), BrokerSettings(brokers)
@@ -83,7 +86,11 @@ def controller_files(brokers: Mapping[str, KafkaConfig], quorum: Quorum, passwor
         "From the brokers: in KRaft mode the controllers read these settings": {
             key: value for key, value in carried.items() if key not in zookeeper and key != PROTOCOL_MAP
         },
-        "Until the migration is finalized": {MIGRATION_FLAG: "true", **_connect(brokers.values()), **zookeeper},
+        "Until the migration is finalized": {
+            MIGRATION_FLAG: "true",
+            ZOOKEEPER_CONNECT: _connect(brokers.values()) or zookeeper_connect,
+            **zookeeper,
+        },
     }
     texts = {
         node_id: _text({"This controller": _identity(quorum, node_id, listener) | {PROTOCOL_MAP: protocols}, **shared})
@@ -170,11 +177,11 @@ def _identity(quorum: Quorum, node_id: int, listener: str) -> dict[str, str]:
     }
 
 
-def _connect(brokers: Iterable[KafkaConfig]) -> dict[str, str]:
-    """Return the brokers' zookeeper.connect if it also works on another host. Otherwise `run` adds the plan's."""
+def _connect(brokers: Iterable[KafkaConfig]) -> str:
+    """Return the brokers' zookeeper.connect if it also works on another host, else an empty text."""
     connect, *others = {broker.known.get(ZOOKEEPER_CONNECT, "") for broker in brokers}
     is_local = any(server.strip().startswith(_LOOPBACK) for server in connect.split(","))
-    return {} if others or not connect or is_local else {ZOOKEEPER_CONNECT: connect}
+    return "" if others or is_local else connect
 
 
 def _client(own: Connection, broker: KafkaConfig, servers: str) -> str:

@@ -61,7 +61,7 @@ def write_plan(path: Path, request: PlanRequest, facts: SurveyedCluster) -> tupl
     brokers = {name: configs[name] for name in names.values()}
     release, notes = _release(brokers, request)
     contents = _copies({copies[node_id]: (name, bytes(files[name])) for node_id, name in names.items()})
-    controllers, advice = _controllers(path.parent, brokers, request.quorum)
+    controllers, advice = _controllers(path.parent, brokers, request)
     plan = first_plan(
         request.zookeeper,
         facts.cluster_id,
@@ -102,10 +102,10 @@ def _copies(sources: Mapping[Path, tuple[str, bytes]]) -> dict[Path, bytes]:
 
 
 def _controllers(
-    directory: Path, brokers: Mapping[str, KafkaConfig], quorum: Quorum
+    directory: Path, brokers: Mapping[str, KafkaConfig], request: PlanRequest
 ) -> tuple[dict[Path, bytes], list[str]]:
     """Return the files of the controllers and of pykraft's client, and notes."""
-    paths = {node_id: directory / CONTROLLER_FILE.format(id=node_id) for node_id in quorum.addresses}
+    paths = {node_id: directory / CONTROLLER_FILE.format(id=node_id) for node_id in request.hosts}
     if not brokers:
         return {}, [
             f"Copy each node's server.properties to {BROKER_FILE} or {CONTROLLER_FILE}.",
@@ -117,7 +117,9 @@ def _controllers(
             f"{existing[0]} exists, so no controller's file was written. `run` adds the settings that they lack."
         ]
     try:
-        texts, *client_texts, notes = controller_files(brokers, quorum, secrets.token_urlsafe(PASSWORD_BYTES))
+        texts, *client_texts, notes = controller_files(
+            brokers, request.quorum, request.zookeeper, secrets.token_urlsafe(PASSWORD_BYTES)
+        )
     except ConfigError as error:
         raise PlanError(f"the controllers' files cannot be derived from the brokers': {error}") from error
     contents = {paths[node_id]: text.encode() for node_id, text in texts.items()}

@@ -81,7 +81,9 @@ def cluster_of(brokers, controllers, client=None, **plan_options):
 def planned(brokers, controller_ids=(3000,), *, is_dynamic=False):
     """Return the cluster with the controller files that `pykraft migration plan` writes."""
     quorum = Quorum({node_id: HostPort(f"c{node_id}.invalid", 9093) for node_id in controller_ids}, is_dynamic)
-    texts, client, _, _ = controller_files({f"b{id_}": parse(text) for id_, text in brokers.items()}, quorum, PASSWORD)
+    texts, client, _, _ = controller_files(
+        {f"b{id_}": parse(text) for id_, text in brokers.items()}, quorum, ZOOKEEPER, PASSWORD
+    )
     return cluster_of(brokers, texts, client, quorum=quorum)
 
 
@@ -89,7 +91,10 @@ def generate(seed):
     """Return a cluster, and whether `plan` has written its controller files."""
     rng = Random(seed)
     shared = {key: rng.choice(values) for key, values in OPTIONAL.items() if rng.random() < 0.25}
-    shared |= {"zookeeper.connect": ZOOKEEPER, "inter.broker.protocol.version": rng.choice(["3.9", "3.9", "3.7-IV4"])}
+    shared |= {
+        "zookeeper.connect": rng.choice([ZOOKEEPER, "localhost:2181/kafka"]),
+        "inter.broker.protocol.version": rng.choice(["3.9", "3.9", "3.7-IV4"]),
+    }
     if rng.random() < 0.5:
         shared["authorizer.class.name"] = ACL_AUTHORIZER + rng.choice(["", " ", "\t"])
         shared["super.users"] = rng.choice(["User:kafka;User:admin", "User:ANONYMOUS; User:kafka", "User:admin"])
@@ -166,7 +171,7 @@ def _hand_written(rng, controller_ids):
         {"controller.listener.names": "controller"}, {"listeners": "CONTROLLER://0.0.0.0:9093"},
         {"listeners": "CONTROLLER://:9093,PLAINTEXT://:9092"}, {"inter.broker.listener.name": "INTERNAL"},
         {"security.inter.broker.protocol": "SASL_PLAINTEXT"}, {"num.partitions": "many"},
-        {"num.io.threads": "8 threads"},
+        {"zookeeper.metadata.migration.enable": "true"}, {"num.io.threads": "8 threads"},
         {"control.plane.listener.name": "CONTROLLER"}, {"sasl.enabled.mechanisms": "PLAIN,GSSAPI"},
     ]  # fmt: skip
     return settings | (rng.choice(mistakes) if rng.random() < 0.3 else {}), client
