@@ -64,8 +64,13 @@ def for_controller(broker: KafkaConfig) -> dict[str, str]:
         if timeout_ms > int(BROKER_CONFIGS[BROKER_SESSION_TIMEOUT].default or 0):
             found[BROKER_SESSION_TIMEOUT] = str(timeout_ms)
     if set(plugin_keys(broker)) & {*found, *map(without_listener, found)}:
-        found |= {key: trim(broker.written[key]) for key in broker if is_plugin_setting(key)}
+        found |= plugin_settings(broker)
     return found | providers_for(found, broker)
+
+
+def plugin_settings(broker: KafkaConfig) -> dict[str, str]:
+    """Return the settings of a broker that only a plugin can read."""
+    return {key: trim(value) for key, value in broker.written.items() if is_plugin_setting(key)}
 
 
 def providers_for(settings: Mapping[str, str], source: KafkaConfig) -> dict[str, str]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import shlex
 from contextlib import asynccontextmanager, closing
 
@@ -95,6 +96,25 @@ def test_the_controllers_files_follow_from_the_brokers(zookeeper, tmp_path, caps
     }  # fmt: skip
     assert {key: controller.get(key) for key in expected} == expected
     assert "user_shop" not in written[4].read_text()
+
+
+def test_only_the_commands_are_edited_before_a_dry_run_passes(zookeeper, tmp_path, capfd):
+    assert plan(*FILES) == 0
+    path = tmp_path / "PLAN.toml"
+    text = re.sub(r"(?m)^(restart|stop|check) = .*", r'\1 = "test {id} -lt 3000"', path.read_text())
+    path.write_text(text)
+    code = main(["migration", "run", "PLAN.toml", "--until", "finalized", "--dry-run"])
+    printed = capfd.readouterr().out
+    assert (code, "BLOCKER" in printed) == (0, False), printed
+    assert "+ broker.id=1\n" in printed
+    assert "hush" not in printed
+
+
+def test_a_login_handler_of_the_brokers_takes_its_settings_along(zookeeper, tmp_path):
+    handler = "listener.name.peers.plain.sasl.server.callback.handler.class=corp.Ldap"
+    replace_in_files(tmp_path, "zookeeper.set.acl", f"{handler}\nldap.url=ldaps://d\nzookeeper.set.acl")
+    assert plan(*FILES) == 0
+    assert KafkaConfig.read(tmp_path / "nodes/controller-3000.properties")["ldap.url"] == "ldaps://d"
 
 
 def test_scram_brokers_get_a_login_of_its_own_for_the_controllers(zookeeper, tmp_path):

@@ -18,7 +18,8 @@ from pykraft.ops.orchestrator.node_files import NodeFile
 from pykraft.ops.orchestrator.node_properties import Kind, Mode, SettingsError, differences
 from pykraft.ops.orchestrator.plan import PlanError
 from pykraft.ops.preflight import Severity
-from pykraft.ops.preflight_properties import ACL_AUTHORIZER, STANDARD_AUTHORIZER, check_properties
+from pykraft.ops.preflight_properties import check_properties
+from pykraft.ops.setting_readers import ACL_AUTHORIZER, STANDARD_AUTHORIZER
 from tests.config.providers import PROVIDERS
 
 QUORUM = {"controller.quorum.voters": "7@127.0.0.1:19093", "controller.listener.names": "CONTROLLER"}

@@ -10,7 +10,8 @@ import msgspec
 import pytest
 
 from pykraft.ops.preflight import Finding, Severity, Survey, SurveyedCluster, check_zookeeper
-from pykraft.ops.preflight_properties import STANDARD_AUTHORIZER, check_properties
+from pykraft.ops.preflight_properties import check_properties
+from pykraft.ops.setting_readers import STANDARD_AUTHORIZER
 from pykraft.security.zookeeper import ZooKeeperLogin, ZooKeeperSecurity
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.acls import CREATOR_ALL_WORLD_READ, PERM_ALL, PERM_READ, WORLD_ALL, ZkAcl

@@ -15,6 +15,7 @@ from pykraft.ops.controller_settings import (
     ZOOKEEPER_SESSION_TIMEOUT,
     BrokerSettings,
     carry_of,
+    plugin_settings,
     providers_for,
 )
 from pykraft.ops.logins import (
@@ -35,6 +36,7 @@ from pykraft.ops.setting_readers import (
     ZOOKEEPER_CONNECT,
     Carry,
     group_of,
+    plugin_keys,
 )
 from pykraft.security.login_contexts import PLAIN_MODULE
 
@@ -79,7 +81,9 @@ def controller_files(
     if own.user == QUORUM_USER and AUTHORIZER in carried and SUPER_USERS not in settings.differing:
         carried[SUPER_USERS] = ";".join(filter(None, [carried.get(SUPER_USERS), f"User:{QUORUM_USER}"]))
     protocols = f"{listener}:{own.protocol.name},{theirs.listener}:{theirs.protocol.name}"
-    carried |= providers_for(security, first)
+    if plugin_keys(own.config):
+        carried = plugin_settings(first) | carried
+    carried |= providers_for(security | carried, first)
     zookeeper = {key: value for key, value in carried.items() if key.startswith("zookeeper.")}
     shared = {
         "The controller listener": security,
