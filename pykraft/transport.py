@@ -188,7 +188,7 @@ class Connection:
         except NoResponseError as fault:
             await self._frames.break_off(fault)
             raise trio.BrokenResourceError(f"{self.peer}: {fault}") from fault
-        return _response(frame, version, self._correlation_id, response)
+        return _response(frame, request, version, self._correlation_id, response)
 
     async def _exchange(self, request: KafkaRequest) -> bytes:
         if request.error:
@@ -204,8 +204,10 @@ class Connection:
         return frame
 
 
-def _response(frame: bytes, version: int, correlation_id: int, response: type[ResponseT]) -> ResponseT:
-    header, _, body = decode_response(frame, response.API_KEY, version)
+def _response(
+    frame: bytes, request: Message, version: int, correlation_id: int, response: type[ResponseT]
+) -> ResponseT:
+    header, _, body = decode_response(frame, request.API_KEY, version)
     if header.correlation_id != correlation_id:
         raise FrameError(f"the response has correlation id {header.correlation_id} instead of {correlation_id}")
     assert isinstance(body, response)
@@ -247,7 +249,7 @@ class BlockingConnection:
     def ask(self, request: Message, version: int, response: type[ResponseT]) -> ResponseT:
         """Send a request and return the response. Raises FrameError, ProtocolError, OSError."""
         self.send(request, version)
-        return _response(self.receive(), version, self._correlation_id, response)
+        return _response(self.receive(), request, version, self._correlation_id, response)
 
     def send(self, request: Message, version: int) -> None:
         """Send a request without waiting for its response. Raises OSError."""
