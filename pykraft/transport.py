@@ -321,7 +321,8 @@ async def secured(stream: trio.SocketStream, host: str, security: ClientSecurity
         inside = await connect_tls(stream, security.context, host)
     if security is not None and security.log_in is not None:
         try:
-            await _log_in(Connection(inside, host, LOGIN_CLIENT_ID), security.mechanism, security.log_in())
+            messages = security.log_in(host, stream.socket.getpeername()[0])
+            await _log_in(Connection(inside, host, LOGIN_CLIENT_ID), security, messages)
         except (FrameError, ProtocolError, trio.BrokenResourceError) as error:
             raise HandshakeError(
                 f"{security.mechanism} authentication was cut off ({error}): does the listener use SASL?"
@@ -329,7 +330,7 @@ async def secured(stream: trio.SocketStream, host: str, security: ClientSecurity
     return inside
 
 
-async def _log_in(connection: Connection, mechanism: str, messages: Messages) -> None:
+async def _log_in(connection: Connection, security: ClientSecurity, messages: Messages) -> None:
     """Raises HandshakeError when the other side refuses, and what `Connection.ask` raises."""
     # Only where there is SASL.
     from pykraft.protocol.messages.sasl_authenticate_request import SaslAuthenticateRequestData
@@ -337,17 +338,28 @@ async def _log_in(connection: Connection, mechanism: str, messages: Messages) ->
     from pykraft.protocol.messages.sasl_handshake_request import SaslHandshakeRequestData
     from pykraft.protocol.messages.sasl_handshake_response import SaslHandshakeResponseData
 
+    mechanism = security.mechanism
     chosen = await connection.ask(SaslHandshakeRequestData(mechanism), 1, SaslHandshakeResponseData)
     if chosen.error_code:
         raise HandshakeError(
             f"the listener has no SASL mechanism {mechanism}, but {', '.join(chosen.mechanisms) or 'none'}"
         )
-    message = next(messages)
-    while True:
+
+    def step(challenge: bytes | None) -> bytes | None:
+        try:
+            return next(messages) if challenge is None else messages.send(challenge)
+        except StopIteration:
+            return None
+
+    async def next_message(challenge: bytes | None) -> bytes | None:
+        if security.blocks:
+            return await trio.to_thread.run_sync(step, challenge, abandon_on_cancel=True)
+        return step(challenge)
+
+    message = await next_message(None)
+    while message is not None:
         response = await connection.ask(SaslAuthenticateRequestData(message), 1, SaslAuthenticateResponseData)
         if response.error_code:
-            raise HandshakeError(f"{mechanism} authentication failed: {response.error_message}")
-        try:
-            message = messages.send(response.auth_bytes)
-        except StopIteration:
-            return
+            # The mechanism raises the error again, with its advice if it has any.
+            messages.throw(HandshakeError(f"{mechanism} authentication failed: {response.error_message}"))
+        message = await next_message(response.auth_bytes)

@@ -7,17 +7,22 @@ from __future__ import annotations
 
 import ssl
 from collections.abc import Callable, Mapping
-from functools import partial
-from typing import Final
+from typing import Final, TypeAlias
 
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.config.listeners import parse_protocol
-from pykraft.security.login_contexts import require_context
+from pykraft.security.kerberos import ServicePrincipal, kerberos_client
+from pykraft.security.kerberos_names import service_host
+from pykraft.security.kerberos_settings import Renewal, service_name
+from pykraft.security.login_contexts import KERBEROS_MODULE, find_context, require_context
 from pykraft.security.sasl import Messages as Messages
 from pykraft.security.scram import HASHES, scram_client
-from pykraft.security.settings import SecurityError, SecurityProtocol, SecuritySettings
+from pykraft.security.settings import LOGIN_FILE, SecurityError, SecurityProtocol, SecuritySettings
 from pykraft.security.support import Scope, refuse_unsupported
 from pykraft.security.tls_contexts import client_context
+
+LogIn: TypeAlias = Callable[[str, str], Messages]
+"""Starts an authentication to the server with this host name and IP address."""
 
 
 class ClientSecurity:
@@ -30,17 +35,28 @@ class ClientSecurity:
         self.protocol = protocol
         self.context: ssl.SSLContext | None = client_context(settings) if protocol.has_tls else None
         self.mechanism = ""
-        self.log_in: Callable[[], Messages] | None = None
+        self.log_in: LogIn | None = None
         """Starts an authentication, if the listener has SASL."""
         if protocol.has_sasl:
             config = settings.config
             self.mechanism = config.get(mechanism_key) or "GSSAPI"
             if self.mechanism not in MECHANISMS:
-                given = config.shown(mechanism_key) if config.is_set(mechanism_key) else f"{mechanism_key}=GSSAPI"
-                raise SecurityError(f"{given} is not supported: use one of {', '.join(MECHANISMS)}")
+                raise SecurityError(
+                    f"{config.shown(mechanism_key)} is not supported: use one of {', '.join(MECHANISMS)}"
+                )
             settings = settings.of_mechanism(self.mechanism)
+            if not config.is_set(mechanism_key) and not _has_kerberos(settings):
+                raise SecurityError(
+                    f"{mechanism_key} is not set, and its default is GSSAPI: set it, or give a Krb5LoginModule in"
+                    f" {settings.key('sasl.jaas.config')} or in the JAAS file that the setting {LOGIN_FILE} names"
+                )
             refuse_unsupported(settings, Scope.SASL, Scope.SASL_CLIENT)
             self.log_in = MECHANISMS[self.mechanism](settings)
+
+    @property
+    def blocks(self) -> bool:
+        """Whether the steps of an authentication wait for the network, and so must not run on the event loop."""
+        return self.mechanism == "GSSAPI"
 
     @classmethod
     def of_client(cls, properties: Mapping[str, str]) -> ClientSecurity | None:
@@ -61,22 +77,35 @@ class ClientSecurity:
         return cls(protocol, SecuritySettings(KafkaConfig.of(properties), listener), mechanism_key)
 
 
-def _plain(settings: SecuritySettings) -> Callable[[], Messages]:
+def _plain(settings: SecuritySettings) -> LogIn:
     options = require_context(settings).password_options()
 
-    def messages() -> Messages:
+    def messages(_host: str, _address: str) -> Messages:
         yield f"\0{options['username']}\0{options['password']}".encode(errors="replace")
 
     return messages
 
 
-def _scram(settings: SecuritySettings) -> Callable[[], Messages]:
+def _scram(settings: SecuritySettings) -> LogIn:
     options = require_context(settings).password_options()
     by_token = options.get("tokenauth", "").lower() == "true"
-    return partial(scram_client, settings.mechanism, options["username"], options["password"], by_token=by_token)
+    return lambda *_: scram_client(settings.mechanism, options["username"], options["password"], by_token=by_token)
 
 
-MECHANISMS: Final[Mapping[str, Callable[[SecuritySettings], Callable[[], Messages]]]] = {
+def _has_kerberos(settings: SecuritySettings) -> bool:
+    context = find_context(settings)
+    return context is not None and context.has(KERBEROS_MODULE)
+
+
+def _gssapi(settings: SecuritySettings) -> LogIn:
+    context = require_context(settings)
+    service = service_name(settings, context)
+    client = kerberos_client(context, settings.config, Renewal.of(settings))
+    return lambda host, address: client.messages(lambda: ServicePrincipal(service, service_host(host, address)))
+
+
+MECHANISMS: Final[Mapping[str, Callable[[SecuritySettings], LogIn]]] = {
+    "GSSAPI": _gssapi,
     "PLAIN": _plain,
     **dict.fromkeys(HASHES, _scram),
 }

@@ -18,6 +18,7 @@ PLAIN_MODULE: Final = "org.apache.kafka.common.security.plain.PlainLoginModule"
 SCRAM_MODULE: Final = "org.apache.kafka.common.security.scram.ScramLoginModule"
 OAUTH_MODULE: Final = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule"
 DIGEST_MODULE: Final = "org.apache.zookeeper.server.auth.DigestLoginModule"
+KERBEROS_MODULE: Final = "com.sun.security.auth.module.Krb5LoginModule"
 _PASSWORD_MODULES: Final = (PLAIN_MODULE, SCRAM_MODULE, DIGEST_MODULE)
 """The modules that only hand `username` and `password` to the client, whatever its mechanism."""
 
@@ -27,6 +28,9 @@ class LoginContext(NamedTuple):
 
     source: str
     modules: list[LoginModule]
+
+    def has(self, name: str) -> bool:
+        return any(module.name == name for module in self.modules)
 
     def options(self, *names: str) -> dict[str, str]:
         """Return the options of the modules with these class names; the first module wins. Raises SecurityError."""

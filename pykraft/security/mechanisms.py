@@ -10,6 +10,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from pykraft.config.kafka_config import listener_prefix
 from pykraft.errors import require_extra
 from pykraft.security.login import Mechanism
 from pykraft.security.login_contexts import OAUTH_MODULE, PLAIN_MODULE, SCRAM_MODULE, find_context, require_context
@@ -43,7 +44,10 @@ class ListenerMechanisms:
         for name in settings.choices(_ENABLED) or ("GSSAPI",):
             if name not in _SUPPORTED:
                 given = settings.shown(_ENABLED) if settings.is_set(_ENABLED) else f"the default of {_ENABLED}"
-                raise SecurityError(f"{given}: {name} is not supported, {', '.join(_SUPPORTED)} are")
+                raise SecurityError(
+                    f"{given}: {name} is not supported, {', '.join(_SUPPORTED)} are; name those of this listener in"
+                    f" {listener_prefix(settings.listener)}{_ENABLED}"
+                )
             own = settings.of_mechanism(name)
             refuse_unsupported(own, Scope.SASL)
             self.enabled[name] = Mechanism(self._servers(own), own.integer("connections.max.reauth.ms", 0))

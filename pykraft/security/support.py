@@ -12,7 +12,7 @@ from enum import Enum, auto
 from typing import Final, NamedTuple
 
 from pykraft.config.kafka_config import KafkaConfig, listener_prefix
-from pykraft.security.settings import JVM_PROPERTIES, SecurityError, SecuritySettings
+from pykraft.security.settings import JVM_PROPERTIES, KRB5_OVERRIDES, SecurityError, SecuritySettings
 
 log = logging.getLogger(__name__)
 
@@ -68,7 +68,9 @@ OBEYED: Final = frozenset({
     *_group("sasl.oauthbearer.", "expected.audience expected.issuer scope.claim.name sub.claim.name"),
     *_group("sasl.oauthbearer.jwks.endpoint.", "refresh.ms retry.backoff.max.ms retry.backoff.ms url"),
     *(f"zookeeper.{name}" for name in (*_STORES, *_TLS_OPTIONS, "ssl.client.enable")),
-    *JVM_PROPERTIES,
+    *_group("sasl.kerberos.", "kinit.cmd min.time.before.relogin service.name"),
+    *_group("sasl.kerberos.ticket.renew.", "jitter window.factor"),
+    *(name for name in JVM_PROPERTIES if name not in KRB5_OVERRIDES),
     "authorizer.class.name",
     "security.inter.broker.protocol",
 })  # fmt: skip
@@ -90,14 +92,19 @@ JAVA_CODE: Final[Mapping[str, Builtin]] = {
     ),
     "sasl.login.class": Builtin(
         (Scope.SASL,),
-        (f"{_KAFKA}.authenticator.DefaultLogin", f"{_KAFKA}.oauthbearer.internals.OAuthBearerRefreshingLogin"),
+        (
+            f"{_KAFKA}.authenticator.DefaultLogin",
+            f"{_KAFKA}.kerberos.KerberosLogin",
+            f"{_KAFKA}.oauthbearer.internals.OAuthBearerRefreshingLogin",
+        ),
     ),
     "sasl.login.callback.handler.class": Builtin(
         (Scope.SASL,),
         tuple(f"{_KAFKA}.oauthbearer.{package}OAuthBearerLoginCallbackHandler" for package in ("", "secured.")),
     ),
     "sasl.client.callback.handler.class": Builtin(
-        (Scope.SASL_CLIENT,), (f"{_KAFKA}.authenticator.SaslClientCallbackHandler",)
+        (Scope.SASL_CLIENT,),
+        (f"{_KAFKA}.authenticator.SaslClientCallbackHandler", f"{_KAFKA}.kerberos.KerberosClientCallbackHandler"),
     ),
     "sasl.oauthbearer.jwt.validator.class": Builtin(
         (Scope.OAUTH,), (f"{_KAFKA}.oauthbearer.DefaultJwtValidator", f"{_KAFKA}.oauthbearer.BrokerJwtValidator")
@@ -106,14 +113,14 @@ JAVA_CODE: Final[Mapping[str, Builtin]] = {
 
 REFUSED: Final[Mapping[str, str]] = {
     HANDLER: "unless it is Kafka's own handler for PLAIN, or Kafka's validator, which OAUTHBEARER requires",
+    **dict.fromkeys(KRB5_OVERRIDES, "with Kerberos; put the value into krb5.conf"),
     "zookeeper.ssl.crl.enable": "if true, with TLS to ZooKeeper",
     "zookeeper.ssl.ocsp.enable": "if true, with TLS to ZooKeeper",
 }
 """The other settings that are refused, and when."""
 
 WITHOUT_EFFECT: Final = frozenset({
-    *_group("sasl.kerberos.", "kinit.cmd min.time.before.relogin principal.to.local.rules service.name"),
-    *_group("sasl.kerberos.ticket.renew.", "jitter window.factor"),
+    "sasl.kerberos.principal.to.local.rules",
     *_group("sasl.login.", "connect.timeout.ms read.timeout.ms retry.backoff.max.ms retry.backoff.ms"),
     *_group("sasl.login.refresh.", "buffer.seconds min.period.seconds window.factor window.jitter"),
     *_group("sasl.oauthbearer.", "header.urlencode jwt.retriever.class scope token.endpoint.url"),
@@ -121,7 +128,7 @@ WITHOUT_EFFECT: Final = frozenset({
     *_group("sasl.oauthbearer.assertion.", "algorithm file private.key.file private.key.passphrase template.file"),
     *_group("sasl.oauthbearer.assertion.claim.", "aud exp.seconds iss jti.include nbf.seconds sub"),
 })  # fmt: skip
-"""The settings of GSSAPI and of clients with OAUTHBEARER. Both are refused as mechanisms, and with any other mechanism
+"""The settings of listeners with GSSAPI and of clients with OAUTHBEARER. Both are refused, and with any other mechanism
 these settings have no effect on connections in Kafka either."""
 
 ALL: Final = OBEYED | JAVA_CODE.keys() | REFUSED.keys() | WITHOUT_EFFECT

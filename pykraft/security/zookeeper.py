@@ -6,6 +6,7 @@ Source: core/.../zk/KafkaZkClient.scala, org.apache.zookeeper.common.ClientX509U
 
 from __future__ import annotations
 
+import re
 import ssl
 from collections.abc import Mapping
 from pathlib import PurePath
@@ -15,7 +16,11 @@ from msgspec.structs import replace
 
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.errors import require_extra
-from pykraft.security.login_contexts import file_context
+from pykraft.security.kerberos import ServicePrincipal, kerberos_client
+from pykraft.security.kerberos_names import canonical_host, service_host, zookeeper_ids
+from pykraft.security.kerberos_settings import Renewal
+from pykraft.security.login_contexts import KERBEROS_MODULE, LoginContext, file_context
+from pykraft.security.sasl import Messages
 from pykraft.security.settings import LOGIN_FILE, SecurityError, SecuritySettings
 from pykraft.security.tls_contexts import client_context
 
@@ -34,13 +39,39 @@ class ZooKeeperLogin(NamedTuple):
         return f"ZooKeeperLogin({self.username})"  # The password is a secret.
 
 
+class ZooKeeperKerberos:
+    """A Kerberos principal for SASL with GSSAPI, and how the servers' principals are named. Raises SecurityError."""
+
+    def __init__(self, settings: SecuritySettings, context: LoginContext) -> None:
+        self._canonicalizes = settings.boolean("sasl.client.canonicalize.hostname", default=True)
+        service, realm = settings.get("sasl.client.username") or "zookeeper", settings.get("server.realm")
+        self._server = ServicePrincipal(service, "", realm)
+        if settings.is_set("server.principal"):
+            found = re.fullmatch(r"([^/@]+)/([^/@]+)(?:@([^/@]+))?", settings.get("server.principal"))
+            if found is None:
+                raise SecurityError(f"{settings.shown('server.principal')}: write SERVICE/HOST or SERVICE/HOST@REALM")
+            self._server = ServicePrincipal(found[1], found[2].lower(), found[3] or realm)
+        self.client = kerberos_client(context, settings.config, Renewal())
+
+    def messages(self, host: str, address: str) -> Messages:
+        """Start an authentication to the server with this host name and IP address. Its steps block."""
+        return self.client.messages(lambda: self.server(host, address))
+
+    def server(self, host: str, address: str) -> ServicePrincipal:
+        """Return the principal of a server. Blocks."""
+        if self._server.host:
+            return self._server
+        name = (canonical_host(address) or host) if self._canonicalizes else host
+        return self._server._replace(host=service_host(name, address))
+
+
 class ZooKeeperSecurity(NamedTuple):
     """What connections to ZooKeeper begin with. `has_certificate` says whether this side shows one, `sets_acl` whether
     only this side may change what it creates."""
 
     tls: ssl.SSLContext | None = None
     has_certificate: bool = False
-    login: ZooKeeperLogin | None = None
+    login: ZooKeeperLogin | ZooKeeperKerberos | None = None
     sets_acl: bool = False
 
     @classmethod
@@ -63,6 +94,8 @@ class ZooKeeperSecurity(NamedTuple):
     def is_named(self, scheme: str, name: str) -> bool:
         """Whether an entry of an access list means this side. A certificate is taken for that of its owner."""
         if scheme == "sasl":
+            if isinstance(self.login, ZooKeeperKerberos):
+                return name in zookeeper_ids(self.login.client.principal)
             return self.login is not None and self.login.username == name
         return scheme == "world" or (scheme == "x509" and self.has_certificate)
 
@@ -99,13 +132,15 @@ def _context(settings: SecuritySettings) -> ssl.SSLContext | None:
         raise SecurityError(str(error).replace("ssl.key.password", "ssl.keystore.password")) from None
 
 
-def _login(settings: SecuritySettings) -> ZooKeeperLogin | None:
+def _login(settings: SecuritySettings) -> ZooKeeperLogin | ZooKeeperKerberos | None:
     """Return the user in the section `Client` of the JAAS file; None without the file or the section, as in Java."""
     if settings.get("sasl.client").lower() == "false":
         return None
     context = file_context(settings.config, settings.get("sasl.clientconfig") or "Client")
     if context is None:
         return None
+    if context.has(KERBEROS_MODULE):
+        return ZooKeeperKerberos(settings, context)
     options = context.password_options()
     require_extra("puresasl", "tls", f"authentication with {context.source}")
     return ZooKeeperLogin(options["username"], options["password"])

@@ -17,7 +17,7 @@ from typing import Any, Final, TypeVar
 import msgspec
 import trio
 
-from pykraft.security.zookeeper import IN_PLAINTEXT, ZooKeeperSecurity
+from pykraft.security.zookeeper import IN_PLAINTEXT, ZooKeeperKerberos, ZooKeeperLogin, ZooKeeperSecurity
 from pykraft.zookeeper import jute
 from pykraft.zookeeper.acls import ZkAcls, default_acls
 from pykraft.zookeeper.errors import (
@@ -148,6 +148,8 @@ class KazooPort:
         self._token = trio.lowlevel.current_trio_token()
         self._in_flight = trio.Semaphore(config.max_in_flight_requests)
         self._outstanding: set[Request[Any]] = set()
+        self._first_connect = trio.CancelScope()
+        self._login_failure: str | None = None
         # Guards the next three; kazoo's thread takes it when the connection changes, trio's when it sends.
         self._lock = threading.Lock()
         self._client: Any = None
@@ -159,7 +161,7 @@ class KazooPort:
         """Run a kazoo client until cancelled, and replace it when it ends."""
         try:
             while True:
-                client = await trio.to_thread.run_sync(_new_client, self._hosts, self._config)
+                client = await trio.to_thread.run_sync(_new_client, self._hosts, self._config, self._on_login_failure)
                 with self._lock:
                     self._client = client
                 client.add_listener(partial(self._on_kazoo_state, client))
@@ -175,8 +177,8 @@ class KazooPort:
 
     async def first_connect(self) -> None:
         """Wait for the first connection, detect whether the server has multiRead, create the chroot."""
-        timeout_s = self._config.connection_timeout_ms / 1000
-        with trio.move_on_after(timeout_s) as scope:
+        self._first_connect = trio.move_on_after(self._config.connection_timeout_ms / 1000)
+        with self._first_connect as scope:
             while True:
                 status = await self.session.wait_connected()
                 try:
@@ -186,7 +188,12 @@ class KazooPort:
                     break
                 except (ConnectionLossError, NotConnectedError, SessionExpiredError):
                     continue
+                except AuthError:
+                    await trio.lowlevel.checkpoint()  # A known reason has cancelled the scope.
+                    raise
         if scope.cancelled_caught:
+            if self._login_failure is not None:
+                raise AuthError(self._login_failure)
             state = self.session.status.state
             if state is SessionState.AUTH_FAILED:
                 raise AuthError(f"ZooKeeper at {self._hosts} rejected pykraft's credentials: check the JAAS file")
@@ -362,6 +369,17 @@ class KazooPort:
         for request in list(self._outstanding):
             self._settle(request, None, error)
 
+    def _on_login_failure(self, reason: str) -> None:
+        """Called in kazoo's connection thread, before the requests in flight fail without a reason."""
+        with suppress(trio.RunFinishedError):
+            self._token.run_sync_soon(self._login_failed, reason)
+
+    def _login_failed(self, reason: str) -> None:
+        if reason != self._login_failure:
+            log.error("%s", reason)
+        self._login_failure = reason
+        self._first_connect.cancel()
+
     def _on_kazoo_state(self, client: Any, state: str) -> None:
         """Called in kazoo's connection thread, the only one that takes requests from its queue."""
         with self._lock:
@@ -390,7 +408,7 @@ class KazooPort:
                 await trio.to_thread.run_sync(_stop, client, self._is_abandoned, abandon_on_cancel=True)
 
 
-def _new_client(hosts: str, config: ZooKeeperConfig) -> Any:
+def _new_client(hosts: str, config: ZooKeeperConfig, on_login_failure: Callable[[str], None]) -> Any:
     """A kazoo client, not yet started. kazoo is imported here, because the import is slow and often not needed."""
     from kazoo.client import KazooClient
 
@@ -406,11 +424,15 @@ def _new_client(hosts: str, config: ZooKeeperConfig) -> Any:
         handler=None if tls is None else _handler_with_tls(tls),
         timeout=config.session_timeout_ms / 1000,
         auth_data=set(config.credentials),
-        sasl_options=None if login is None else {"mechanism": "DIGEST-MD5", **login._asdict()},
+        sasl_options={"mechanism": "DIGEST-MD5", **login._asdict()} if isinstance(login, ZooKeeperLogin) else None,
         connection_retry=retry,
         logger=log.getChild("kazoo"),
     )
-    if login is not None:
+    if isinstance(login, ZooKeeperKerberos):
+        from pykraft.zookeeper.kazoo_kerberos import use_kerberos
+
+        use_kerberos(client._connection, login, on_login_failure)
+    elif login is not None:
         _report_refused_logins(client._connection)
     return client
 

@@ -73,7 +73,8 @@ async def test_a_proxy_logs_in(secured: tuple[Controller, Path], nursery: trio.N
     ("text", "reason"),
     [
         ("security.protocol=TLS", "use one of PLAINTEXT, SSL"),
-        ("security.protocol=SASL_PLAINTEXT", "sasl.mechanism=GSSAPI is not supported"),
+        ("security.protocol=SASL_PLAINTEXT", "sasl.mechanism is not set, and its default is GSSAPI"),
+        ("security.protocol=SASL_PLAINTEXT\nsasl.mechanism=NTLM", "sasl.mechanism=NTLM is not supported"),
         ("security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.jaas.config=secret", "cannot be read"),
         ("security.protocol=SSL\nssl.truststore.location=absent", "ssl.truststore.location=absent cannot be read"),
     ],

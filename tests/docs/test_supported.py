@@ -11,8 +11,8 @@ from pykraft.security.zookeeper import ZooKeeperSecurity
 from tests.security.certificates import key_file
 from tools.supported import PAGE, REFUSED_FOR_SECURITY
 
-OTHER_CONNECTIONS = ("zookeeper.", "sasl.client.", "sasl.oauthbearer.")
-"""tests/security/test_support.py has those of SASL."""
+OTHER_CONNECTIONS = ("zookeeper.", "sasl.client.", "java.security.krb5.", "sasl.oauthbearer.")
+"""tests/security/test_support.py and test_kerberos_settings.py have those of SASL."""
 
 
 def test_every_known_setting_is_in_exactly_one_table():

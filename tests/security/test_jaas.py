@@ -114,9 +114,9 @@ def test_properties_in_a_file_are_settings(with_file):
 
 def test_the_sections_of_clients(with_file):
     tool = ClientSecurity.of_client(with_file | {"security.protocol": "sasl_plaintext", "sasl.mechanism": "PLAIN"})
-    assert next(tool.log_in()) == b"\0tool\0moss"
+    assert next(tool.log_in("localhost", "127.0.0.1")) == b"\0tool\0moss"
     node = ClientSecurity.of_node(with_file | {"key": "PLAIN"}, "OTHER", tool.protocol, "key")
-    assert next(node.log_in()) == b"\0node\0fern"
+    assert next(node.log_in("localhost", "127.0.0.1")) == b"\0node\0fern"
     assert ZooKeeperSecurity.of(with_file).login == ("kafka", "tu\\lip")
 
 

@@ -8,9 +8,9 @@ from pykraft.config.kafka_config import KafkaConfig
 from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.errors import PykraftError
-from pykraft.security import support
+from pykraft.security import kerberos, support
 from pykraft.security.client import ClientSecurity
-from pykraft.security.login_contexts import PLAIN_MODULE
+from pykraft.security.login_contexts import KERBEROS_MODULE, PLAIN_MODULE
 from pykraft.security.mechanisms import ListenerMechanisms
 from pykraft.security.settings import SecurityError, SecurityProtocol, SecuritySettings
 from pykraft.security.zookeeper import ZooKeeperSecurity
@@ -24,10 +24,14 @@ OF_NODE = ("authorizer.class.name", "security.inter.broker.protocol", "jute.maxb
 
 
 @pytest.fixture
-def start(tmp_path):
+def start(tmp_path, monkeypatch):
     """A function that sets up every kind of secured connection, as a migrating node does, with changed settings."""
     stores = {"ssl.keystore.location": str(key_file(tmp_path)), "ssl.truststore.location": str(trust_file(tmp_path))}
-    (tmp_path / "jaas.conf").write_text(f'KafkaServer {{ {PLAIN_MODULE} required username="a" password="b"; }};')
+    by_cache = f"{KERBEROS_MODULE} required useTicketCache=true;"
+    (tmp_path / "jaas.conf").write_text(
+        f'KafkaServer {{ {PLAIN_MODULE} required username="a" password="b"; {by_cache} }}; Client {{ {by_cache} }};'
+    )
+    monkeypatch.setattr(kerberos, "_load_library", lambda source: None)  # Settings are read without the extra.
     base = {
         **stores,
         **{f"zookeeper.{key}": value for key, value in stores.items()},
@@ -37,7 +41,8 @@ def start(tmp_path):
         f"{OWN}sasl.jaas.config": "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required;",
         "listener.security.protocol.map": "CONTROLLER:SASL_SSL,OTHER:SSL",
         "sasl.mechanism.controller.protocol": "PLAIN",
-        "sasl.mechanism.inter.broker.protocol": "PLAIN",
+        "sasl.mechanism.inter.broker.protocol": "GSSAPI",
+        "sasl.kerberos.service.name": "kafka",
         "ssl.keystore.type": "PEM",
         "ssl.truststore.type": "PEM",
         "zookeeper.ssl.client.enable": "true",

@@ -67,7 +67,7 @@ def test_what_is_refused(login_file: dict[str, str], tmp_path: Path) -> None:
     cases = {
         "needs authentication to ZooKeeper": {"zookeeper.set.acl": "true"},
         "cannot be read: No such file": {LOGIN_FILE: "/absent"},
-        "Krb5LoginModule, which pykraft cannot use here": {
+        "useKeyTab=true, which needs both keyTab and principal": {
             **login_file, "zookeeper.sasl.clientconfig": "Other",
         },
         "needs both username and password": {**login_file, "zookeeper.sasl.clientconfig": "Nameless"},

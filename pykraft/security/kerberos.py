@@ -1,0 +1,316 @@
+"""A Kerberos client: its tickets, and its side of the SASL mechanism GSSAPI (RFC 4752) without a security layer.
+
+Every step of an authentication blocks, because it may wait for DNS and for the KDC: run the steps in a thread.
+"""
+
+from __future__ import annotations
+
+import logging
+import random
+import subprocess
+import threading
+import time
+import uuid
+import weakref
+from collections.abc import Callable
+from concurrent.futures import Future
+from functools import lru_cache, partial
+from typing import Any, Final, NamedTuple, TypeVar
+
+from pykraft.config.kafka_config import KafkaConfig
+from pykraft.errors import require_extra
+from pykraft.security.kerberos_settings import KerberosOptions, Renewal, select_krb5_file
+from pykraft.security.login_contexts import LoginContext
+from pykraft.security.sasl import Messages
+from pykraft.security.settings import KRB5_FILE, HandshakeError, SecurityError
+
+log = logging.getLogger(__name__)
+
+STEP_S_MAX: Final = 8.0
+"""The wait for DNS and the KDC in one step. The library itself tries a silent KDC for half a minute."""
+
+FAILED_LOGIN_PAUSE_S: Final = 5.0
+"""For this long a failed login with a keytab is not repeated, however many connections are retried."""
+
+KINIT_S_MAX: Final = 60
+
+_NO_SECURITY_LAYER: Final = 1
+_FIRST_CODE: Final = 0x96C73A00
+"""The library's error codes count from here. Those below 128 are the error codes of RFC 4120."""
+_NO_CACHE: Final = (141, 195)
+"""The library reports a missing cache when the keytab lacks the principal."""
+
+_CHECK_KEYTAB: Final = "the keytab lacks the principal's current key: compare `klist -k` of the keytab with `kvno`"
+_CHECK_CLOCKS: Final = "synchronize the clocks of this host, the KDC and the server"
+_CHECK_KDC: Final = f"check the realm and its kdc in krb5.conf ({KRB5_FILE}), and that the KDC is reachable"
+_ADVICE: Final = {
+    6: "check principal in the JAAS configuration",
+    7: "check the service name, and connect with the host name that the server's principal has",
+    14: "the keytab, krb5.conf and the KDC need a common encryption type",
+    18: "have the principal unlocked",
+    23: "have the principal's key renewed",
+    24: _CHECK_KEYTAB,
+    31: _CHECK_KEYTAB,
+    33: _CHECK_CLOCKS,
+    37: _CHECK_CLOCKS,
+    154: _CHECK_KDC,
+    156: _CHECK_KDC,
+    181: _CHECK_KEYTAB,
+    220: _CHECK_KDC,
+    224: f"add the realm to the principal, or set default_realm in krb5.conf ({KRB5_FILE})",
+}
+
+_T = TypeVar("_T")
+
+
+class ServicePrincipal(NamedTuple):
+    """The principal of a server. Without `realm`, krb5.conf gives the realm of the host, or else the default realm."""
+
+    service: str
+    host: str
+    realm: str = ""
+
+
+class _Ticket(NamedTuple):
+    """A ticket-granting ticket from a keytab. The times are those of `time.time`, which the tickets follow."""
+
+    credentials: Any
+    obtained: float
+    renew_at: float
+    expires: float
+
+
+class KerberosClient:
+    """The Kerberos identity of one JAAS line or section, shared by all connections that use it.
+
+    Tickets from a keytab stay in memory, and are replaced when a connection needs one late in their life. A ticket
+    cache is read for each connection, and renewed in the background.
+    """
+
+    def __init__(self, options: KerberosOptions, renewal: Renewal) -> None:
+        self._options = options
+        self.principal = self._options.principal
+        """The client's principal; complete after the first authentication."""
+        self._renewal = renewal
+        self._log_level = logging.INFO if self._options.debug else logging.DEBUG
+        self._lock = threading.Lock()  # Held during each call of the library, and guards the following.
+        self._ticket: _Ticket | None = None
+        self._memory = _new_memory_cache()
+        self._failed_login: tuple[float, str] | None = None
+        self._was_rejected = False
+        self._is_renewing = False
+
+    def messages(self, find_server: Callable[[], ServicePrincipal]) -> Messages:
+        """Run one authentication. Raises HandshakeError; throw that into the generator if the server rejects it."""
+        context, server, token = self._call(partial(self._begin, find_server))
+        invalid = f"the server's response does not prove that it is {server}"
+        try:
+            while True:
+                challenge = yield token
+                if not challenge:
+                    raise HandshakeError("the server did not continue GSSAPI authentication")
+                if context.complete:
+                    break
+                token = self._call(partial(_explained, invalid, context.step, challenge)) or b""
+            offer = self._call(partial(_explained, invalid, context.unwrap, challenge)).message
+            if len(offer) == 4 and offer[0] & _NO_SECURITY_LAYER:
+                choice = bytes([_NO_SECURITY_LAYER, 0, 0, 0])
+                yield self._call(partial(_explained, invalid, context.wrap, choice, False)).message
+                return
+        except HandshakeError as error:
+            self._was_rejected = True
+            raise HandshakeError(
+                f"{error} (as {self.principal}): check that the server runs as {server} with its current key, that the"
+                " clocks agree within five minutes, and the reason in the server's log"
+            ) from None
+        raise HandshakeError(f"{server} requires a SASL security layer: allow the quality of protection auth there")
+
+    def _call(self, function: Callable[[], _T]) -> _T:
+        """Call the library, which cannot be interrupted, in a thread that is left behind if it takes too long."""
+        result: Future[_T] = Future()
+
+        def run() -> None:
+            try:
+                result.set_result(function())
+            except BaseException as error:
+                result.set_exception(error)
+            finally:
+                self._lock.release()
+
+        deadline = time.monotonic() + STEP_S_MAX
+        try:
+            if not self._lock.acquire(timeout=STEP_S_MAX):
+                raise TimeoutError
+            threading.Thread(target=run, name="kerberos", daemon=True).start()
+            return result.result(deadline - time.monotonic())
+        except TimeoutError:
+            raise HandshakeError(f"no response from the KDC or DNS within {STEP_S_MAX:g} s: {_CHECK_KDC}") from None
+
+    def _begin(self, find_server: Callable[[], ServicePrincipal]) -> tuple[Any, str, bytes]:
+        """Return a new security context, the server's principal and the first token."""
+        import gssapi
+
+        credentials = self._credentials()
+        server = _explained("the server's principal is not valid", _server_name, find_server())
+        log.log(self._log_level, "Authenticating as %s to %s", self.principal, server)
+        context = gssapi.SecurityContext(
+            name=server, creds=credentials, usage="initiate", mech=gssapi.MechType.kerberos,
+            flags=[gssapi.RequirementFlag.mutual_authentication, gssapi.RequirementFlag.integrity],
+        )  # fmt: skip
+        context.__DEFER_STEP_ERRORS__ = False
+        return context, str(server), _explained(f"{self.principal} gets no Kerberos ticket for {server}", context.step)
+
+    def _credentials(self) -> Any:
+        options = self._options
+        if options.uses_cache:
+            where = f"the ticket cache {options.cache}" if options.cache else "the default ticket cache"
+            store = {"ccache": options.cache} if options.cache else {}
+            try:
+                credentials, life_s = self._acquire(f"{where} has no valid ticket for {options.source}", store)
+            except HandshakeError as error:
+                if not options.keytab:
+                    raise HandshakeError(f"{error}; run kinit, or use a keytab") from None
+            else:
+                if not self._is_renewing:
+                    self._is_renewing = True
+                    self._renew_later(life_s)
+                return credentials
+        return self._from_keytab()
+
+    def _from_keytab(self) -> Any:
+        now, old = time.time(), self._ticket
+        # After a rejection, the cached ticket for the server may be one for a key that the server has replaced.
+        if old is not None and now < old.expires:
+            is_due = now >= old.renew_at or self._was_rejected
+            if not is_due or now < old.obtained + min(self._renewal.pause_s, old.renew_at - old.obtained):
+                return old.credentials
+        try:
+            self._ticket = self._log_in()
+        except HandshakeError as error:
+            if old is None or time.time() >= old.expires:
+                raise
+            log.warning("%s; using the previous ticket until it expires", error)
+            return old.credentials
+        self._was_rejected = False
+        return self._ticket.credentials
+
+    def _log_in(self) -> _Ticket:
+        """Get a ticket with the keytab, into an empty cache: with a used one the library would hide a failure."""
+        if self._failed_login is not None and time.monotonic() < self._failed_login[0]:
+            raise HandshakeError(self._failed_login[1])
+        keytab, now = self._options.keytab, time.time()
+        store = {"client_keytab": f"FILE:{keytab}", "ccache": self._memory}
+        try:
+            credentials, life_s = self._acquire(f"Kerberos login of {self.principal} with {keytab} failed", store)
+        except HandshakeError as error:
+            self._failed_login = time.monotonic() + FAILED_LOGIN_PAUSE_S, str(error)
+            raise
+        self._memory = _new_memory_cache()
+        log.log(self._log_level, "%s has a Kerberos ticket for %d s", self.principal, life_s)
+        return _Ticket(credentials, now, now + self._renewal_delay_s(life_s), now + life_s)
+
+    def _acquire(self, failure: str, store: dict[str, str]) -> tuple[Any, int]:
+        """Return credentials and their remaining seconds. `failure` begins the message of a HandshakeError."""
+        import gssapi
+
+        def acquire() -> tuple[Any, int]:
+            principal = self._options.principal
+            name = gssapi.Name(principal, gssapi.NameType.kerberos_principal) if principal else None
+            mechanisms = [gssapi.MechType.kerberos]
+            try:
+                credentials = gssapi.Credentials(name=name, usage="initiate", mechs=mechanisms, store=store or None)
+            except gssapi.exceptions.GSSError as error:
+                if "client_keytab" in store and error.min_code - _FIRST_CODE in _NO_CACHE:
+                    raise HandshakeError(
+                        f"{failure}: the keytab cannot be read or has no key of {name}; compare `klist -k` of the"
+                        " keytab with principal in the JAAS configuration, including the realm"
+                    ) from None
+                raise
+            life_s = credentials.lifetime
+            if not life_s:
+                raise HandshakeError(f"{failure}: the ticket has expired")
+            self.principal = str(credentials.name)
+            return credentials, life_s
+
+        return _explained(failure, acquire)
+
+    def _renewal_delay_s(self, life_s: float) -> float:
+        return life_s * min(self._renewal.window_factor + self._renewal.jitter * random.random(), 0.95)
+
+    def _renew_later(self, life_s: float) -> None:
+        """Renew the ticket cache before it expires, since no connection may be opened until then."""
+        renew = weakref.WeakMethod(self._renew_cache)
+        delay_s = max(self._renewal_delay_s(life_s), min(self._renewal.pause_s, life_s / 2))
+        timer = threading.Timer(delay_s, lambda: (method := renew()) and method())
+        timer.daemon = True
+        timer.start()
+
+    def _renew_cache(self) -> None:
+        """Run `kinit -R`, as Kafka does. After a failure, the next connection schedules another attempt."""
+        cache = self._options.cache
+        command = [self._renewal.kinit, "-R", *(("-c", cache) if cache else ())]
+        try:
+            subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, timeout=KINIT_S_MAX, check=True)
+            _, life_s = self._call(partial(self._acquire, "no ticket", {"ccache": cache} if cache else {}))
+        except (OSError, subprocess.SubprocessError) as error:
+            output = getattr(error, "stderr", None)
+            log.warning(
+                "The Kerberos ticket of %s cannot be renewed (%s): run kinit before it expires, or use a keytab",
+                self.principal, output.decode(errors="replace").strip() if output else error,
+            )  # fmt: skip
+            self._is_renewing = False
+        else:
+            self._renew_later(life_s)
+
+
+def kerberos_client(context: LoginContext, config: KafkaConfig, renewal: Renewal) -> KerberosClient:
+    """Return the client of a JAAS line or section. Raises SecurityError and MissingExtraError."""
+    options = KerberosOptions.of(context)
+    select_krb5_file(config)
+    _load_library(context.source)
+    return _shared_client(options, renewal)
+
+
+_shared_client: Final = lru_cache(maxsize=16)(KerberosClient)
+"""Commands that poll read their settings again and again, and must not log in each time."""
+
+
+def _load_library(source: str) -> None:
+    require_extra("gssapi", "kerberos", f"Kerberos in {source}")
+    try:
+        import gssapi  # noqa: F401
+    except ImportError as error:
+        raise SecurityError(
+            f"the package gssapi cannot be loaded ({error}): install MIT Kerberos (Debian: libgssapi-krb5-2)"
+        ) from None
+
+
+def _new_memory_cache() -> str:
+    return f"MEMORY:pykraft-{uuid.uuid4()}"
+
+
+def _server_name(server: ServicePrincipal) -> Any:
+    """Return the library's name for a server, in a form whose host the library does not rewrite."""
+    import gssapi
+
+    realm = server.realm
+    if not realm:
+        by_host = gssapi.Name(f"{server.service}@{server.host}", gssapi.NameType.hostbased_service)
+        realm = str(by_host.canonicalize(gssapi.MechType.kerberos)).partition("@")[2]
+    principal = f"{server.service}/{server.host}" + (f"@{realm}" if realm else "")
+    return gssapi.Name(principal, gssapi.NameType.kerberos_principal).canonicalize(gssapi.MechType.kerberos)
+
+
+def _explained(failure: str, function: Callable[..., _T], *arguments: object) -> _T:
+    """Call the library, and turn its errors into a HandshakeError that begins with `failure` and says what to do."""
+    import gssapi
+
+    try:
+        return function(*arguments)
+    except gssapi.exceptions.GSSError as error:
+        has_minor = bool(error.min_code)
+        reason = ", ".join(error.get_all_statuses(error.min_code if has_minor else error.maj_code, not has_minor))
+        advice = _ADVICE.get(error.min_code - _FIRST_CODE)
+        raise HandshakeError(f"{failure}: {reason}" + (f"; {advice}" if advice else "")) from None
+    except (gssapi.exceptions.GeneralError, UnicodeError) as error:
+        raise HandshakeError(f"{failure}: {error}") from None

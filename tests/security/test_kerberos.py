@@ -1,0 +1,203 @@
+"""The Kerberos client against a real KDC. tests/kafka/test_kerberos.py has real servers."""
+
+import os
+import socket
+import time
+
+import pytest
+import trio
+
+from pykraft import transport
+from pykraft.security import kerberos
+from pykraft.security.client import ClientSecurity
+from pykraft.security.login_contexts import KERBEROS_MODULE
+from pykraft.security.settings import KRB5_FILE, HandshakeError
+from tests.security.kdc import PROGRAMS, REALM, krb5_text, needs_kdc, running_kdc, with_keytab
+from tests.waiting import until
+
+pytestmark = [pytest.mark.integration, needs_kdc]
+
+
+@pytest.fixture(scope="module")
+def kdc(tmp_path_factory):
+    with running_kdc(tmp_path_factory.mktemp("kdc")) as kdc:
+        kdc.add("kafka/localhost")
+        yield kdc
+
+
+@pytest.fixture(autouse=True)
+def no_shared_clients():
+    yield
+    kerberos._shared_client.cache_clear()
+
+
+def client(jaas, **more):
+    settings = {"security.protocol": "SASL_PLAINTEXT", "sasl.kerberos.service.name": "kafka", "sasl.jaas.config": jaas}
+    return ClientSecurity.of_client(settings | {key.replace("_", "."): str(value) for key, value in more.items()})
+
+
+def with_cache(cache):
+    return f'{KERBEROS_MODULE} required useTicketCache=true renewTGT=true ticketCache="{cache}";'
+
+
+def authenticate(kdc, security, *, host="localhost", service="kafka", offer=b"\x01\0\0\0"):
+    """Play the server of RFC 4752, and return the client's principal without its realm."""
+    import gssapi
+
+    keytab = {"keytab": str(kdc.directory / f"{service}_localhost.keytab")}
+    server = gssapi.SecurityContext(creds=gssapi.Credentials(usage="accept", store=keytab), usage="accept")
+    server.__DEFER_STEP_ERRORS__ = False
+    messages = security.log_in(host, "127.0.0.1")
+    try:
+        proof = server.step(next(messages))
+    except gssapi.exceptions.GSSError:
+        messages.throw(HandshakeError("rejected"))
+    assert messages.send(proof) == b""
+    assert server.unwrap(messages.send(server.wrap(offer, False).message)).message == b"\x01\0\0\0"
+    with pytest.raises(StopIteration):
+        messages.send(b"")
+    return str(server.initiator_name).removesuffix(f"@{REALM}")
+
+
+def test_one_login_serves_all_connections(kdc):
+    jaas = with_keytab("ann", kdc.add("ann"))
+    assert [authenticate(kdc, client(jaas), host=host) for host in ("localhost", "127.0.0.1", "LOCALHOST.")] == [
+        "ann"
+    ] * 3
+    assert kdc.logins("ann") == 1
+    assert not (kdc.directory / "default-cache").exists()
+
+
+def test_the_setting_selects_krb5_conf(kdc, monkeypatch):
+    monkeypatch.delenv("KRB5_CONFIG")
+    security = client(with_keytab(f"bea@{REALM}", f"file:{kdc.add('bea')}"), **{KRB5_FILE: kdc.krb5})
+    assert os.path.samefile(os.environ["KRB5_CONFIG"], kdc.krb5)
+    assert authenticate(kdc, security) == "bea"
+
+
+def test_an_expired_ticket_is_replaced_with_the_keytab(kdc):
+    security = client(with_keytab("cy", kdc.add("cy", "-maxlife", "3 seconds")))
+    assert authenticate(kdc, security) == "cy"
+    expired = time.time() + 3
+    until(lambda: time.time() > expired, "the ticket expires", deadline_s=60)
+    assert authenticate(kdc, security) == "cy"
+    assert kdc.logins("cy") == 2
+
+
+def test_a_failed_renewal_leaves_the_valid_ticket(kdc, caplog):
+    early = {"sasl_kerberos_ticket_renew_window_factor": 0, "sasl_kerberos_ticket_renew_jitter": 0}
+    security = client(with_keytab("di", kdc.add("di")), **early)
+    authenticate(kdc, security)
+    kdc.new_key("di", "elsewhere.keytab")
+    assert authenticate(kdc, security) == "di"
+    assert "using the previous ticket" in caplog.text
+
+
+def test_a_server_with_a_new_key_gets_a_new_ticket(kdc):
+    kdc.add("rotated/localhost")
+    more = {"sasl_kerberos_service_name": "rotated", "sasl_kerberos_min_time_before_relogin": 0}
+    security = client(with_keytab("ed", kdc.add("ed")), **more)
+    authenticate(kdc, security, service="rotated")
+    kdc.new_key("rotated/localhost")
+    with pytest.raises(
+        HandshakeError, match=f"runs as rotated/localhost@{REALM} with its current key, that the clocks"
+    ):
+        authenticate(kdc, security, service="rotated")
+    assert authenticate(kdc, security, service="rotated") == "ed"
+
+
+def test_a_ticket_cache_is_read_for_each_connection(kdc, tmp_path, monkeypatch):
+    cache, keytab = tmp_path / "cache", kdc.add("fay")
+    security = client(with_cache(cache))
+    with pytest.raises(HandshakeError, match=f"{cache} has no valid ticket.*run kinit"):
+        authenticate(kdc, security)
+    kdc.run("kinit", "-k", "-t", keytab, "-c", cache, "fay")
+    assert authenticate(kdc, security) == "fay"
+    monkeypatch.setenv("KRB5CCNAME", str(cache))
+    assert authenticate(kdc, client(f"{KERBEROS_MODULE} required useTicketCache=true;")) == "fay"
+    # The cache is another principal's, so the keytab is next.
+    assert authenticate(kdc, client(with_keytab("gus", kdc.add("gus"), "useTicketCache=true"))) == "gus"
+
+
+def test_a_ticket_cache_is_renewed_without_connections(kdc, tmp_path):
+    cache = tmp_path / "cache"
+    kdc.run("kinit", "-k", "-t", kdc.add("hal"), "-c", cache, "-l", "1h", "-r", "1d", "hal")
+    security = client(
+        with_cache(cache), sasl_kerberos_kinit_cmd=PROGRAMS["kinit"], sasl_kerberos_min_time_before_relogin=200,
+        sasl_kerberos_ticket_renew_window_factor=0, sasl_kerberos_ticket_renew_jitter=0,
+    )  # fmt: skip
+    next(security.log_in("localhost", "127.0.0.1"))
+    log = kdc.directory / "requests.log"
+    until(lambda: log.read_text().count(f"hal@{REALM} for krbtgt") >= 4, "two renewals", log.read_text, deadline_s=60)
+
+
+def test_errors_say_what_to_do(kdc):
+    stale = kdc.add("ida")
+    keytab = kdc.new_key("ida", "current.keytab")
+    removed = kdc.add("jo")
+    kdc.run("kadmin.local", "delete_principal", "-force", "jo")
+    cases = [
+        (with_keytab("ida", stale), "localhost", "the keytab lacks the principal's current key"),
+        (with_keytab("ida", removed), "localhost", "has no key of ida"),
+        (with_keytab("jo", removed), "localhost", "check principal in the JAAS"),
+        (with_keytab("kim", kdc.add("kim", "-allow_tix")), "localhost", "have the principal unlocked"),
+        (with_keytab("ida", keytab), "alias.test", f"no Kerberos ticket for kafka/alias.test@{REALM}.*service name"),
+        (
+            with_keytab("ida", keytab),
+            "a.elsewhere.test",
+            "no Kerberos ticket for kafka/a.elsewhere.test@ELSEWHERE.TEST",
+        ),
+    ]
+    for jaas, host, advice in cases:
+        with pytest.raises(HandshakeError, match=advice):
+            authenticate(kdc, client(jaas), host=host)
+    with pytest.raises(HandshakeError, match="requires a SASL security layer"):
+        authenticate(kdc, client(with_keytab("ida", keytab)), offer=b"\x04\0\x10\0")
+
+
+@pytest.mark.parametrize("response", [b"", b"no token"])
+def test_a_server_has_to_prove_its_name(kdc, response):
+    name = f"lu{len(response)}"
+    messages = client(with_keytab(name, kdc.add(name))).log_in("localhost", "127.0.0.1")
+    next(messages)
+    with pytest.raises(HandshakeError, match="does not prove" if response else "did not continue"):
+        messages.send(response)
+
+
+def test_a_wrong_key_is_not_tried_for_every_connection(kdc, monkeypatch):
+    monkeypatch.setattr(kerberos, "FAILED_LOGIN_PAUSE_S", 3600)
+    security = client(with_keytab("mo", kdc.add("mo")))
+    kdc.new_key("mo", "elsewhere.keytab")
+    requests = set()
+    for _ in range(3):
+        with pytest.raises(HandshakeError, match="current key"):
+            authenticate(kdc, security)
+        requests.add((kdc.directory / "requests.log").read_text().count(f" mo@{REALM}"))
+    assert len(requests) == 1
+
+
+def test_a_silent_kdc_and_one_that_is_down(kdc, tmp_path, monkeypatch):
+    jaas = with_keytab("ned", kdc.add("ned"))
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        (tmp_path / "krb5.conf").write_text(krb5_text(silent.getsockname()[1]))
+        monkeypatch.setenv("KRB5_CONFIG", str(tmp_path / "krb5.conf"))
+        with monkeypatch.context() as patch:
+            patch.setattr(kerberos, "STEP_S_MAX", 0.2)
+            with pytest.raises(HandshakeError, match=r"no response from the KDC or DNS within 0\.2 s"):
+                authenticate(kdc, client(jaas))
+    with pytest.raises(HandshakeError, match="that the KDC is reachable"):
+        authenticate(kdc, client(jaas))
+
+
+async def test_steps_run_beside_the_event_loop(kdc):
+    def messages():
+        yield trio.from_thread.run_sync(bytes, b"from a thread")  # Raises on the event loop.
+
+    class Broker:
+        async def ask(self, request, version, response):
+            sent.append(getattr(request, "auth_bytes", None))
+            return response()
+
+    sent = []
+    await transport._log_in(Broker(), client(with_keytab("oz", kdc.add("oz"))), messages())
+    assert sent == [None, b"from a thread"]
