@@ -88,6 +88,7 @@ def features() -> str:
 def named_in_source() -> set[str]:
     """Return the settings that occur as string literals in the modules that read settings."""
     paths = [path for pattern in READERS for path in (ROOT / "pykraft").glob(pattern)]
+    paths = [path for path in paths if path.parent.name != "container"]  # It only translates variables to settings.
     nodes = (node for path in paths for node in ast.walk(ast.parse(path.read_text("utf-8"))))
     return {node.value for node in nodes if isinstance(node, ast.Constant) and isinstance(node.value, str)} & KNOWN
 

@@ -61,9 +61,8 @@ def authenticate(kdc, security, *, host="localhost", service="kafka", offer=b"\x
 
 def test_one_login_serves_all_connections(kdc):
     jaas = with_keytab("ann", kdc.add("ann"))
-    assert [authenticate(kdc, client(jaas), host=host) for host in ("localhost", "127.0.0.1", "LOCALHOST.")] == [
-        "ann"
-    ] * 3
+    for host in ("localhost", "127.0.0.1", "LOCALHOST."):
+        assert authenticate(kdc, client(jaas), host=host) == "ann"
     assert kdc.logins("ann") == 1
     assert not (kdc.directory / "default-cache").exists()
 
