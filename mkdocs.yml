@@ -73,6 +73,7 @@ nav:
       - Commands of a plan: migration-commands.md
       - Preflight and rehearsal: migration-preflight.md
       - Settings: migration-settings.md
+      - Comparing behaviour: migration-comparison.md
       - Manual: migration-manual.md
       - In a test: migration-testing.md
   - Debug:
