@@ -31,15 +31,18 @@ class PartitionTallies:
     ) -> None:
         """Update the counts and sets for the change of one partition."""
         key = topic_id, number
+        if before is not None and after is not None:
+            self._count_change(before, after)
+            self._update_sets(key, after)
+            return
         if before is not None:
             self.partition_count -= 1
             if before.leader != NO_LEADER:
                 self.leader_counts[before.leader] -= 1
             for replica in before.isr:
                 self.isr_counts[replica] -= 1
-            if after is None:
-                for members in self._sets:
-                    members.discard(key)
+            for members in self._sets:
+                members.discard(key)
         if after is not None:
             self.partition_count += 1
             if after.leader != NO_LEADER:
@@ -47,6 +50,22 @@ class PartitionTallies:
             for replica in after.isr:
                 self.isr_counts[replica] = self.isr_counts.get(replica, 0) + 1
             self._update_sets(key, after)
+
+    def _count_change(self, before: PartitionRegistration, after: PartitionRegistration) -> None:
+        """Update only the counts that differ: most changes add one replica to the ISR or remove one."""
+        if before.leader != after.leader:
+            if before.leader != NO_LEADER:
+                self.leader_counts[before.leader] -= 1
+            if after.leader != NO_LEADER:
+                self.leader_counts[after.leader] += 1
+        gone = [*before.isr]
+        for replica in after.isr:
+            if replica in gone:
+                gone.remove(replica)
+            else:
+                self.isr_counts[replica] += 1
+        for replica in gone:
+            self.isr_counts[replica] -= 1
 
     @property
     def _sets(self) -> tuple[set[PartitionKey], ...]:

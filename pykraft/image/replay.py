@@ -12,7 +12,7 @@ import itertools
 import operator
 import re
 import struct
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Final, NamedTuple
 
 from pykraft.image.metadata_image import MetadataImage
@@ -56,11 +56,14 @@ _ints: Final[dict[bytes, tuple[int, ...]]] = {}
 _directories: Final[dict[bytes, tuple[Uuid, ...]]] = {}
 
 
-def apply_values(image: MetadataImage, values: Iterable[bytes], offsets: Iterable[int], epoch: int) -> None:
+def apply_values(image: MetadataImage, values: Sequence[bytes], offsets: Iterable[int], epoch: int) -> None:
     """Apply records as they stand in a batch; `offsets` has one for each, or more.
 
     Raises ReplayError and ProtocolError as `decode_record` and `MetadataImage.apply` do.
     """
+    if len(values) == 1:  # As in most batches of a real log.
+        image.apply(decode_record(values[0])[0], next(iter(offsets)), epoch)
+        return
     offsets = iter(offsets)
     for size, group in itertools.groupby(values, len):
         alike = [*group]

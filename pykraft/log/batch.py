@@ -31,6 +31,8 @@ _BEFORE_CRC = struct.Struct(">qiibI")
 _LENGTH_AND_CRC = struct.Struct(">8xi5xI")
 _KEY = struct.Struct(">hh")
 _SIZE_MIN = HEADER_SIZE + 6
+_new: Final = tuple.__new__
+"""Builds a named tuple in half the time of its constructor."""
 
 
 class ControlRecordType(enum.IntEnum):
@@ -132,6 +134,12 @@ def _encode_records(values: Sequence[bytes]) -> bytes:
     return b"".join(parts)
 
 
+_SINGLE_HEADS: Final = {
+    len(record): record[: -size - 1] for size in range(1, 128) for record in [_encode_records([bytes(size)])]
+}
+"""The bytes before the value of a batch's only record, by the size of that record."""
+
+
 def _encode_control_records(records: Sequence[tuple[int, bytes]]) -> bytes:
     parts: list[bytes] = []
     for delta, (control_type, value) in enumerate(records):
@@ -216,7 +224,7 @@ def _runs(values: Sequence[bytes]) -> Iterator[tuple[int, int]]:
 
 def read_header(data: bytes, position: int = 0) -> BatchHeader:
     """The header at `position`, unchecked; struct.error when fewer than 61 bytes are left."""
-    return BatchHeader._make(_HEADER.unpack_from(data, position))
+    return _new(BatchHeader, _HEADER.unpack_from(data, position))
 
 
 def check_header(header: BatchHeader, position: int = 0) -> None:
@@ -224,7 +232,7 @@ def check_header(header: BatchHeader, position: int = 0) -> None:
     reason = None
     if header.magic != MAGIC:
         reason = f"magic {header.magic}, not {MAGIC}"
-    elif not _SIZE_MIN <= header.size <= BATCH_BYTES_MAX:
+    elif not _SIZE_MIN <= header.batch_length + LENGTH_OVERHEAD <= BATCH_BYTES_MAX:
         reason = f"a size of {header.size} bytes, not {_SIZE_MIN} to {BATCH_BYTES_MAX}"
     elif header.attributes & ~CONTROL_ATTRIBUTE:
         reason = f"attributes {header.attributes:#x}: compressed or transactional batches do not belong here"
@@ -294,12 +302,22 @@ def decode_batch(data: bytes, position: int = 0, *, file_position: int | None = 
     if end > len(data):
         reason = f"{header.size} bytes long, {len(data) - position} are there"
         raise CorruptBatchError(header.base_offset, at, reason)
-    check_crc(data, header, position, file_position=at)
-    start = position + HEADER_SIZE
+    return decode_body(data, position, header, at)
+
+
+def decode_body(data: bytes, position: int, header: BatchHeader, at: int) -> Batch:
+    """As `decode_batch`, for a whole batch whose header is checked; errors name the byte position `at`."""
+    start, end = position + HEADER_SIZE, position + header.batch_length + LENGTH_OVERHEAD
+    if crc32c(data[position + CRC_START : end]) != header.crc:
+        check_crc(data, header, position, file_position=at)
     try:
-        if header.is_control:
+        if header.attributes & CONTROL_ATTRIBUTE:
             types, values = _decode_control_records(data, start, end, header.record_count)
             return Batch(header, values, types)
+        # Most batches have one small record, so that their size tells every byte around the value.
+        single = _SINGLE_HEADS.get(end - start) if header.record_count == 1 else None
+        if single is not None and data.startswith(single, start) and not data[end - 1]:
+            return _new(Batch, (header, [data[start + len(single) : end - 1]], []))
         return Batch(header, _decode_records(data, start, end, header.record_count), [])
     except (IndexError, struct.error):
         raise CorruptBatchError(header.base_offset, at, "a record runs beyond the batch") from None

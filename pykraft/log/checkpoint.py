@@ -111,7 +111,7 @@ def verify_checkpoint(path: Path) -> None:
     order = _BatchOrder(path)
     fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
-        for chunk, at, header, position in read_chunks(fd, 0, os.fstat(fd).st_size):
+        for chunk, at, header, position, _ in read_chunks(fd, 0, os.fstat(fd).st_size):
             check_crc(chunk, header, at, file_position=position)
             types = decode_batch(chunk, at, file_position=position).control_types if header.is_control else ()
             order.take(header, types, position)

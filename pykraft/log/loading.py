@@ -130,14 +130,15 @@ class _Loader:
             raise CorruptLogError(segment.path, self._end_offset, 0, reason)
         batches, total = 0, self._report.size
         try:
-            for header, position in segment.scan(size):
+            for header, position, skipped in segment.scan(size):
+                self._end_offset += skipped
                 self._check_order(header, position, segment)
                 self._epochs.assign(header.leader_epoch, header.base_offset)
                 segment.add_batch(header, position)
                 self._end_offset = header.next_offset
                 if header.is_control:
                     self._control_offsets.append(header.base_offset)
-                batches += 1
+                batches += 1 + skipped
                 if progress is not None:
                     progress(done + segment.size, total)
         except CorruptBatchError as bad:

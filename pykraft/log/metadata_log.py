@@ -18,7 +18,7 @@ from pykraft.log.batch import (
     Batch,
     BatchHeader,
     check_header,
-    decode_batch,
+    decode_body,
     first_bad_batch,
     read_header,
 )
@@ -274,10 +274,13 @@ class MetadataLog:
             raise CorruptLogError(segment.path, read_header(data, bad).base_offset, position + bad, reason)
         return data
 
-    def iter_batches(self, from_offset: int | None = None, progress: Progress | None = None) -> Iterator[Batch]:
+    def iter_batches(
+        self, from_offset: int | None = None, progress: Progress | None = None, *, skip_no_ops: bool = False
+    ) -> Iterator[Batch]:
         """Every batch from the one that holds `from_offset` (default: the start) to the current end.
 
-        Checks every field again: `CorruptLogError`. `progress` counts bytes.
+        Checks every field again: `CorruptLogError`. `progress` counts bytes. With `skip_no_ops` only the first and
+        last batch of a run of NoOpRecords are yielded.
         """
         if from_offset is None:
             from_offset = self.start_offset
@@ -292,9 +295,9 @@ class MetadataLog:
         for segment, start, stop in plan:
             fd = self._borrow(segment)
             try:
-                for chunk, at, header, position in read_chunks(fd, start, stop):
-                    yield decode_batch(chunk, at, file_position=position)
-                    done += header.size
+                for chunk, at, header, position, skipped in read_chunks(fd, start, stop, skip_no_ops=skip_no_ops):
+                    yield decode_body(chunk, at, header, position)
+                    done += header.size * (1 + skipped)
                     if progress is not None:
                         progress(done, total)
             except CorruptBatchError as bad:

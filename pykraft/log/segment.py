@@ -16,11 +16,12 @@ from pykraft.log.batch import (
     BatchHeader,
     check_crc,
     check_header,
-    decode_batch,
+    decode_body,
     read_header,
 )
 from pykraft.log.errors import CorruptBatchError
 from pykraft.log.files import open_private
+from pykraft.log.no_ops import NO_OP_BATCH_BYTES, run_length
 
 SUFFIX = ".log"
 _KAFKAS_SUFFIXES = (".index", ".timeindex", ".snapshot")
@@ -40,11 +41,16 @@ def segment_name(base_offset: int) -> str:
     return f"{base_offset:020d}{SUFFIX}"
 
 
-def read_chunks(fd: int, position: int, end: int) -> Iterator[tuple[bytes, int, BatchHeader, int]]:
-    """(chunk, position in it, checked header, position in the file) of each batch in [position, end).
+def read_chunks(
+    fd: int, position: int, end: int, *, skip_no_ops: bool = False
+) -> Iterator[tuple[bytes, int, BatchHeader, int, int]]:
+    """(chunk, position in it, checked header, position in the file, skipped) of each batch in [position, end).
 
     Reads `READ_CHUNK_BYTES` at a time, more for a larger batch. Raises `CorruptBatchError` where the next
     batch is not whole or its header is impossible; CRC and records are left to the caller.
+
+    With `skip_no_ops` only the first and last batch of a run of NoOp batches are yielded. The batches between them are
+    fully checked here, and `skipped` is their number for the last one.
     """
     wanted = READ_CHUNK_BYTES
     while position < end:
@@ -52,14 +58,18 @@ def read_chunks(fd: int, position: int, end: int) -> Iterator[tuple[bytes, int, 
         chunk = os.pread(fd, asked, position)
         if len(chunk) < asked:
             raise CorruptBatchError(None, position, "the file became shorter while it was read")
-        at, header = 0, None
-        while len(chunk) - at >= HEADER_SIZE:
+        at, header, skipped = 0, None, 0
+        while asked - at >= HEADER_SIZE:
             header = read_header(chunk, at)
             check_header(header, position + at)
-            if at + header.size > len(chunk):
+            size = header.batch_length + LENGTH_OVERHEAD
+            if at + size > asked:
                 break
-            yield chunk, at, header, position + at
-            at, header = at + header.size, None
+            yield chunk, at, header, position + at, skipped
+            if size == NO_OP_BATCH_BYTES and skip_no_ops and not skipped and (run := run_length(chunk, at)):
+                at, header, skipped = at + (run - 1) * size, None, run - 2
+            else:
+                at, header, skipped = at + size, None, 0
         position += at
         needed = HEADER_SIZE if header is None else header.size
         if 0 < end - position < needed:
@@ -76,8 +86,8 @@ def iter_file(path: Path, *, start: int = 0) -> Iterator[tuple[int, Batch]]:
     """
     fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
-        for chunk, at, _header, position in read_chunks(fd, start, os.fstat(fd).st_size):
-            yield position, decode_batch(chunk, at, file_position=position)
+        for chunk, at, header, position, _ in read_chunks(fd, start, os.fstat(fd).st_size):
+            yield position, decode_body(chunk, at, header, position)
     finally:
         os.close(fd)
 
@@ -132,11 +142,12 @@ class Segment:
         if position == 0:
             self.first_timestamp_ms = None
 
-    def scan(self, file_size: int) -> Iterator[tuple[BatchHeader, int]]:
-        """(header, position) of each batch, CRC checked; `CorruptBatchError` at the first that is bad."""
-        for chunk, at, header, position in read_chunks(self.fd, 0, file_size):
+    def scan(self, file_size: int) -> Iterator[tuple[BatchHeader, int, int]]:
+        """(header, position, NoOp batches skipped before it) of each batch, CRC checked; `CorruptBatchError` at the
+        first that is bad."""
+        for chunk, at, header, position, skipped in read_chunks(self.fd, 0, file_size, skip_no_ops=True):
             check_crc(chunk, header, at, file_position=position)
-            yield header, position
+            yield header, position, skipped
 
     def unlink(self) -> None:
         """Removes the file and Kafka's index files for it; the caller syncs the directory. OSError."""

@@ -169,7 +169,8 @@ def replay(opened: MetadataLog, delta_from: int | None = None, *, end_offset: in
         if snapshot is not None and snapshot.offset > 0:
             start_offset = _load_snapshot(image, opened, snapshot)
         image.take_delta()
-        for batch in opened.iter_batches(start_offset, progress=Progress("Loading the metadata log")):
+        progress = Progress("Loading the metadata log")
+        for batch in opened.iter_batches(start_offset, progress=progress, skip_no_ops=end_offset is None):
             if end_offset is not None and batch.header.next_offset > end_offset:
                 break
             apply_batch(image, batch)

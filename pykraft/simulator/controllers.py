@@ -74,7 +74,7 @@ class SimulatedLog:
     def end_offset(self) -> int:
         return self._disk.end_offset
 
-    def iter_batches(self, position: int = 0, *, progress: object = None) -> Iterator[Batch]:
+    def iter_batches(self, position: int = 0, *, progress: object = None, skip_no_ops: bool = False) -> Iterator[Batch]:
         """The whole batches from an offset on."""
         for offset in range(position, self.end_offset):
             record = self._disk.records[offset]
