@@ -1,8 +1,9 @@
-"""The metadata log: printed, started on, appended to and replayed, pykraft beside Kafka's own tools.
+"""The metadata log: read by the `log` commands, started on, appended to and replayed, beside Kafka's own tools.
 
-On one generated log: the whole process of the dump tool, its text thrown away; the start of a controller on it, from
-the process's start until a request that needs an active controller is answered as one, and the memory it then holds.
-pykraft alone: appending records in batches, with what the time goes into, and the memory of a replayed log.
+The main sample is a generated week of a cluster, see log_commands.py. On a log of many partitions in large batches: the
+whole process of the dump tool, its text thrown away; the start of a controller on it, from the process's start until a
+request that needs an active controller is answered as one, and the memory it then holds. pykraft alone: appending
+records in batches, with what the time goes into, and the memory of a replayed log.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ import time
 from pathlib import Path
 from typing import Any
 
-from pykraft.lab import jars, tools
+from pykraft.lab import jars
 from pykraft.lab.cluster import HOST, Lab, Node, new_cluster_id
 from pykraft.lab.errors import LabError
 from pykraft.protocol.errors import ErrorCode
@@ -23,10 +24,10 @@ from pykraft.protocol.messages.broker_heartbeat_request import BrokerHeartbeatRe
 from pykraft.protocol.messages.broker_heartbeat_response import BrokerHeartbeatResponseData
 from pykraft.transport import BlockingConnection
 from tools.benchmarks.compare import AS_INSTALLED, Figure, alternating_runs, parser, progress, report, work_folder
+from tools.benchmarks.log_commands import measure_week, run_command, run_kafka_dump, week_options
 from tools.benchmarks.log_sample import NODE_ID, Cluster, write_log
 from tools.benchmarks.start import resident_mb
 
-DUMP_TIMEOUT_S = 300.0
 ACTIVE_TIMEOUT_S = 180.0
 RETRY_INTERVAL_S = 0.005
 MEMORY_PER_PARTITION_MAX = 600
@@ -82,17 +83,7 @@ print(json.dumps({"seconds": seconds, **spent}))
 
 def dump(impl: str, log: Path, version: str) -> float:
     """Seconds that one implementation's dump tool takes, the whole process."""
-    if impl == "pykraft":
-        command = [sys.executable, "-m", "pykraft", "log", "dump", str(log)]
-    else:
-        command = [jars.java(), "-cp", jars.class_path(version), tools.DUMP_LOG, "--cluster-metadata-decoder",
-                   "--files", str(log)]  # fmt: skip
-    begun = time.monotonic()
-    subprocess.run(
-        command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, stdin=subprocess.DEVNULL, check=True,
-        timeout=DUMP_TIMEOUT_S,
-    )  # fmt: skip
-    return time.monotonic() - begun
+    return (run_command("dump", log) if impl == "pykraft" else run_kafka_dump(log, version)).seconds
 
 
 def wait_active(node: Node) -> float:
@@ -161,6 +152,8 @@ def alone(folder: Path, args: Any) -> tuple[dict[str, str], bool]:
 def main() -> int:
     """Measure and report."""
     options = parser(__doc__.splitlines()[0])
+    options.add_argument("--part", choices=("week", "partitions"), help="measure on one of the two samples only")
+    week_options(options)
     options.add_argument("--partitions", type=int, default=200_000, help="PartitionRecords in the log (200000)")
     options.add_argument("--topic", type=int, default=100, help="partitions of a topic (100)")
     options.add_argument("--append", type=int, default=100_000, help="records to append (100000)")
@@ -169,7 +162,21 @@ def main() -> int:
     options.add_argument("--heap", type=int, default=1024, metavar="MB", help="heap of Kafka's controller (1024)")
     options.add_argument("--idle", type=float, default=2.0, metavar="S", help="seconds before memory is read (2)")
     args = options.parse_args()
-    jars.ensure(args.kafka, progress)
+    if args.only != "pykraft":
+        jars.ensure(args.kafka, progress)
+    figures: list[Figure] = []
+    notes: dict[str, str] = {}
+    good = True
+    for name, measure in (("week", measure_week), ("partitions", measure_partitions)):
+        if args.part in (None, name):
+            more, said, is_met = measure(args)
+            figures, notes, good = figures + more, notes | said, good and is_met
+    code = report("the metadata log", figures, as_json=args.json, notes=notes)
+    return code or (0 if good else 1)
+
+
+def measure_partitions(args: Any) -> tuple[list[Figure], dict[str, str], bool]:
+    """Return the figures of the log of many partitions, the notes, and whether the goals in the notes are met."""
     figures = [
         Figure(f"dump of {args.partitions} partitions", "s", ratio_max=1 / 3),
         Figure(f"dump, {WIDE.brokers} brokers, topics of {WIDE.partitions_per_topic}", "s", ratio_max=1 / 3),
@@ -191,8 +198,7 @@ def main() -> int:
             for figure, value in zip(figures, (seconds, wide_seconds, active, memory_mb), strict=True):
                 figure.values[impl].append(value)
         notes, good = alone(folder, args) if args.only != "kafka" else ({}, True)
-    code = report("the metadata log", figures, as_json=args.json, notes=notes)
-    return code or (0 if good else 1)
+    return figures, notes, good
 
 
 if __name__ == "__main__":

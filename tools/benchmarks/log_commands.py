@@ -1,0 +1,124 @@
+"""Measures the `log` commands on the generated week: whole processes, with their output thrown away.
+
+Kafka's tool runs once, whatever `--runs` says, because it takes longer than all commands of pykraft together.
+"""
+
+from __future__ import annotations
+
+import argparse
+import os
+import subprocess
+import sys
+import tempfile
+import time
+from concurrent.futures import ProcessPoolExecutor
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from pykraft.lab import jars, tools
+from pykraft.lab.errors import LabError
+from pykraft.replay.recorded import open_log
+from tools.benchmarks.compare import Figure, progress
+from tools.benchmarks.log_week import cached_week
+
+RATIOS_MAX: Final = {"dump": 1 / 3, "verify": 1 / 4, "stats": 1 / 4, "history": 1 / 4, "image": 1 / 5}
+"""The goal of each command, as a share of the time of kafka-dump-log."""
+GROWTH_MAX: Final = 11.0
+"""The time for the sample, divided by the time for a tenth of it."""
+MEMORY_GROWTH_MAX: Final = 1.5
+"""The same for peak memory. Caches of a bounded size are not yet full in a tenth."""
+SNAPSHOT_RATIO_MAX: Final = 2.0
+"""The time of `image` on a log with snapshots, divided by the time on its newest snapshot alone."""
+SNAPSHOT_RUNS: Final = 3
+
+
+class Cost(NamedTuple):
+    """The wall time, processor time and peak resident memory of a process."""
+
+    seconds: float
+    cpu_seconds: float
+    memory_mb: float
+
+
+def week_options(options: argparse.ArgumentParser) -> None:
+    """Add the options of the week."""
+    cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "pykraft", "bench")
+    option = options.add_argument
+    option("--weeks", type=float, default=1.0, help="length of the generated log, such as 0.1 (1)")
+    option("--snapshots", action=argparse.BooleanOptionalAction, default=True,
+           help="also measure image with hourly snapshots, which take 370 MB a week (yes)")  # fmt: skip
+    option("--cache", type=Path, default=cache, metavar="DIR", help="where generated weeks are kept (%(default)s)")
+    option("--cpu", action="store_true", help="compare processor time on the week, for a busy machine")
+
+
+def run_command(command: str, log: Path) -> Cost:
+    """Run a `log` command. Raises LabError."""
+    return _run([sys.executable, "-m", "pykraft", "log", command, str(log)])
+
+
+def run_kafka_dump(segment: Path, version: str) -> Cost:
+    """Run kafka-dump-log. Raises LabError."""
+    java = [jars.java(), "-cp", jars.class_path(version), tools.DUMP_LOG]
+    return _run([*java, "--cluster-metadata-decoder", "--files", str(segment)])
+
+
+def _run(command: list[str]) -> Cost:
+    with tempfile.TemporaryFile() as errors:
+        begun = time.monotonic()
+        process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=errors)
+        _, status, usage = os.wait4(process.pid, 0)
+        seconds = time.monotonic() - begun
+        process.returncode = os.waitstatus_to_exitcode(status)
+        if process.returncode:
+            errors.seek(0)
+            raise LabError(f"{' '.join(command[-3:])} ended with {process.returncode}: {errors.read(2000)!r}")
+    return Cost(
+        seconds, usage.ru_utime + usage.ru_stime, usage.ru_maxrss / (2**20 if sys.platform == "darwin" else 2**10)
+    )
+
+
+def _sample(cache: Path, weeks: float, *, snapshots: bool = False) -> Path:
+    """Generate a sample in another process: the peak memory of a child is at least that of its parent."""
+    with ProcessPoolExecutor(1) as pool:
+        return pool.submit(cached_week, cache, weeks, snapshots=snapshots).result()
+
+
+def measure_week(args: argparse.Namespace) -> tuple[list[Figure], dict[str, str], bool]:
+    """Return the figures beside Kafka's, the notes on pykraft alone, and whether the goals in the notes are met."""
+
+    def seconds(cost: Cost) -> float:
+        return cost.cpu_seconds if args.cpu else cost.seconds
+
+    week = _sample(args.cache, args.weeks)
+    [segment] = open_log(week).segments
+    progress(f"log of {segment.stat().st_size / 1e6:.0f} MB")
+    kafka = [] if args.only == "pykraft" else [seconds(run_kafka_dump(segment, args.kafka))]
+    figures: list[Figure] = []
+    ratios: dict[str, tuple[float, float, str]] = {}
+    for command, ratio_max in RATIOS_MAX.items():
+        figures.append(figure := Figure(f"{command} of {args.weeks:g} week(s)", "s", ratio_max=ratio_max))
+        figure.values["kafka"] = kafka
+        if args.only == "kafka":
+            continue
+        costs = [run_command(command, week) for _ in range(args.runs)]
+        tenth = run_command(command, _sample(args.cache, args.weeks / 10))
+        figure.values["pykraft"] = [*map(seconds, costs)]
+        whole_s, whole_mb = figure.median("pykraft"), costs[0].memory_mb
+        progress(f"{command} {whole_s:.2f} s")
+        detail = f"{whole_s:.2f} s / {seconds(tenth):.2f} s"
+        ratios[f"{command}, time / that of a tenth"] = whole_s / seconds(tenth), GROWTH_MAX, detail
+        detail = f"{whole_mb:.0f} MB / {tenth.memory_mb:.0f} MB"
+        ratios[f"{command}, memory / that of a tenth"] = whole_mb / tenth.memory_mb, MEMORY_GROWTH_MAX, detail
+    if args.snapshots and args.only != "kafka":
+        log = open_log(_sample(args.cache, args.weeks, snapshots=True))
+        both, alone = (
+            min(seconds(run_command("image", path)) for _ in range(SNAPSHOT_RUNS))
+            for path in (log.root, log.checkpoints[-1].path)
+        )
+        detail = f"{both:.2f} s / {alone:.2f} s"
+        ratios["image with snapshots / of the newest snapshot"] = both / alone, SNAPSHOT_RATIO_MAX, detail
+    notes = {
+        name: f"{detail} = {ratio:.2f} (goal ≤ {goal:g}: {'met' if ratio <= goal else 'MISSED'})"
+        for name, (ratio, goal, detail) in ratios.items()
+    }
+    return figures, notes, all(ratio <= goal for ratio, goal, _ in ratios.values())
