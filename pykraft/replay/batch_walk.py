@@ -7,6 +7,7 @@ clients/.../record/FileLogInputStream.java, DefaultRecordBatch.java, DefaultReco
 from __future__ import annotations
 
 import mmap
+import struct
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -18,6 +19,7 @@ from pykraft.log.batch import HEADER_SIZE, LENGTH_OVERHEAD, MAGIC, BatchHeader, 
 COMPRESSION_NAMES: Final = ("none", "gzip", "snappy", "lz4", "zstd")
 _UP_TO_MAGIC: Final = 17
 _RECORD_OVERHEAD_MIN: Final = 14
+_SIZE_AND_MAGIC: Final = struct.Struct(">8xi4xB")
 
 Buffer = bytes | mmap.mmap
 
@@ -48,25 +50,39 @@ def file_bytes(path: Path) -> Iterator[Buffer]:
             yield mapped
 
 
+def release(data: Buffer, position: int) -> int:
+    """Drop the pages before `position` from the resident memory of the process, and return `position`."""
+    if isinstance(data, mmap.mmap):
+        data.madvise(mmap.MADV_DONTNEED, 0, position - position % mmap.PAGESIZE)
+    return position
+
+
 def walk(data: Buffer, name: str) -> Iterator[tuple[int, BatchHeader]]:
-    """(position, header) of each batch whose length says that it is whole.
+    """(position, header) of each batch whose length says that it is whole. Raises as `header_at` does."""
+    position = 0
+    while (header := header_at(data, position, name)) is not None:
+        yield position, header
+        position += header.size
+
+
+def header_at(data: Buffer, position: int, name: str) -> BatchHeader | None:
+    """The header of the batch at `position`; None if its length says that it is not whole.
 
     Raises UnreadableError for a length that no batch has, and for a batch of an old format.
     """
-    position, end = 0, len(data)
-    while position + _UP_TO_MAGIC < end:
-        size = int.from_bytes(data[position + 8 : position + 12], "big", signed=True)
-        if size < _RECORD_OVERHEAD_MIN:
-            raise UnreadableError(
-                f"Found record size {size} smaller than minimum record overhead"
-                f" ({_RECORD_OVERHEAD_MIN}) in file {name}."
-            )
-        if position + LENGTH_OVERHEAD + size > end:
-            return
-        if data[position + _UP_TO_MAGIC - 1] < MAGIC or end - position < HEADER_SIZE:
-            raise UnreadableError(f"the batch at byte {position} of {name} is of a format older than 2")
-        yield position, read_header(data[position : position + HEADER_SIZE])
-        position += LENGTH_OVERHEAD + size
+    left = len(data) - position
+    if left <= _UP_TO_MAGIC:
+        return None
+    size, magic = _SIZE_AND_MAGIC.unpack_from(data, position)
+    if size < _RECORD_OVERHEAD_MIN:
+        raise UnreadableError(
+            f"Found record size {size} smaller than minimum record overhead ({_RECORD_OVERHEAD_MIN}) in file {name}."
+        )
+    if LENGTH_OVERHEAD + size > left:
+        return None
+    if magic < MAGIC or left < HEADER_SIZE:
+        raise UnreadableError(f"the batch at byte {position} of {name} is of a format older than 2")
+    return read_header(data[position : position + HEADER_SIZE])
 
 
 def compression_of(header: BatchHeader) -> str:

@@ -1,97 +1,148 @@
-"""The first point of a log at which the cluster has something wrong with it, by halving."""
+"""Finds the record of a log at which a condition on the cluster stops being true, by binary search."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import NamedTuple
+from array import array
+from bisect import bisect_left
+from collections.abc import Callable, Iterator, Sequence
+from itertools import islice
+from typing import Final, NamedTuple
 
+from pykraft.controller.secrets import HIDDEN
 from pykraft.image.metadata_image import MetadataImage
+from pykraft.protocol.jsonconv import to_json
+from pykraft.protocol.record_frame import decode_record
 from pykraft.protocol.records.abort_transaction_record import AbortTransactionRecord
 from pykraft.protocol.records.begin_transaction_record import BeginTransactionRecord
 from pykraft.protocol.records.end_transaction_record import EndTransactionRecord
-from pykraft.replay.recorded import LoggedBatch, NotALogError, Progress, RecordedLog, decoded
+from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
+from pykraft.protocol.records.topic_record import TopicRecord
+from pykraft.protocol.uuids import Uuid
+from pykraft.replay.compiled_json import base64_text
+from pykraft.replay.json_text import json_text
+from pykraft.replay.record_text import type_name
+from pykraft.replay.recorded import NotALogError, Progress, RecordedLog, decoded
 from pykraft.replay.secrets import record_without_secrets
 
-RECORDS_SHOWN_MAX = 20
+PROBES_MAX: Final = 64
+"""The number of offsets, of each of two kinds, that are tried in search of one at which the condition holds."""
+
+_NOTED: Final = frozenset(
+    cls.API_KEY
+    for cls in (BeginTransactionRecord, EndTransactionRecord, AbortTransactionRecord, TopicRecord, RemoveTopicRecord)
+)
+
+Fails = Callable[[MetadataImage], bool]
+
+
+class Candidates(NamedTuple):
+    """`points` are the offsets, ascending, at which brokers may see the cluster: the ends of batches outside of
+    transactions. `before_deletion` has, by the name of each deleted topic, the last point at which it existed."""
+
+    points: Sequence[int]
+    before_deletion: dict[str, int]
 
 
 class Found(NamedTuple):
-    """The first bad point: its offset, and the records, as text, between it and the point before."""
+    """The record after which the condition fails, as text without secrets, and the topic that it is about, if any."""
 
     offset: int
-    records: list[str]
+    timestamp_ms: int
+    topic: str | None
+    record: str
 
 
 def candidates(
     log: RecordedLog, first: int | None = None, last: int | None = None, progress: Progress | None = None
-) -> list[int]:
-    """The offsets, ascending, at which brokers may see the cluster: the ends of batches outside of transactions.
+) -> Candidates:
+    """Return the points between `first` and `last`, both included.
 
-    Raises NotALogError when there is none between `first` and `last`, both included, or the log has no `last`, and as
-    `batches` does.
+    Raises NotALogError when there is none or the log has no `last`, and as `batches` does.
     """
-    points: list[int] = []
+    found = Candidates(points := array("q"), {})
+    names: dict[Uuid, str] = {}
+    if log.start_offset > 0:  # The cluster is known from the oldest snapshot on.
+        oldest = next((each.end.offset - 1 for each in reversed(log.starting_points())), None)
+        image = log.image(oldest)
+        names = {topic.id: topic.name for topic in image.topics_by_id.values()}
+        if first is None or first <= image.offset:
+            first = image.offset
+            points.append(first)
     is_open, offset = False, log.start_offset - 1
-    for logged in log.batches(progress):
-        is_open = _open_after(logged, is_open)
-        offset = logged.batch.header.next_offset - 1
-        if not is_open and (first is None or offset >= first) and (last is None or offset <= last):
+    for logged in log.batches(progress, no_ops="last"):
+        path, position, (header, values, control_types) = logged
+        if last is not None and logged.skipped and header.base_offset > last and not is_open:
+            points.append(last)
+        for at, value in enumerate(() if control_types else values, header.base_offset):
+            if len(value) > 1 and value[1] in _NOTED:  # The frame tells the type: other records need no decoding.
+                match decoded(value, path, at, position):
+                    case TopicRecord(name=name, topic_id=topic_id):
+                        names[topic_id] = name
+                    case RemoveTopicRecord(topic_id=topic_id):
+                        if topic_id in names and points:
+                            found.before_deletion[names.pop(topic_id)] = points[-1]
+                    case boundary:
+                        is_open = isinstance(boundary, BeginTransactionRecord)
+        offset = header.next_offset - 1
+        if not is_open and first is not None and logged.begin.offset <= first < header.base_offset:
+            points.insert(0, first)
+        is_new = not points or offset > points[-1]
+        if not is_open and is_new and (first is None or offset >= first) and (last is None or offset <= last):
             points.append(offset)
         if last is not None and offset >= last:
             break
     else:
         if last is not None:
             raise NotALogError(f"{log.root} has no offset {last}: it ends with {offset}")
-    if not points:
+    if not points or (first is not None and last is not None and first > last):
         raise NotALogError(f"{log.root} has no batch that ends between offsets {first} and {last}")
-    return points
+    return found
 
 
-def bisect(log: RecordedLog, points: list[int], fails: Callable[[MetadataImage], bool]) -> Found | None:
-    """The first of `points` at which `fails` says so, given that it goes on to fail from there; None when it succeeds
-    at the last.
+def good_point(log: RecordedLog, found: Candidates, fails: Fails, hint: str = "") -> int | None:
+    """Return a point before the last at which the condition holds, or None if it fails at all that were tried.
 
-    The first point is checked too: when it fails, it is the one, whatever comes between it and the last.
+    The first point is tried first. Every topic is missing there, so next are the points before the deletions of
+    topics, beginning with those whose names are in `hint`, and then points that are spread over the log.
     """
-    if not fails(log.image(points[-1])):
-        return None
-    if len(points) == 1 or fails(log.image(points[0])):
-        return Found(points[0], _records(log, log.start_offset, points[0]))
-    good, bad = 0, len(points) - 1
-    while bad - good > 1:
-        middle = (good + bad) // 2
-        if fails(log.image(points[middle])):
-            bad = middle
-        else:
-            good = middle
-    return Found(points[bad], _records(log, points[good] + 1, points[bad]))
+    deleted = sorted(found.before_deletion.items(), key=lambda each: (each[0] not in hint, -each[1]))
+    probes = [
+        found.points[0],
+        *(point for _, point in deleted[:PROBES_MAX]),
+        *islice(_spread(found.points), PROBES_MAX),
+    ]
+    return next((at for at in dict.fromkeys(probes) if at < found.points[-1] and not fails(log.image(at))), None)
 
 
-def _open_after(logged: LoggedBatch, is_open: bool) -> bool:
-    """Whether a transaction is open after a batch."""
-    path, position, batch = logged
-    if batch.header.is_control:
-        return is_open
-    for offset, value in enumerate(batch.values, batch.header.base_offset):
-        # The frame tells the type: no need to read what is no transaction's record.
-        if len(value) > 1 and value[1] in _BOUNDARIES:
-            is_open = isinstance(decoded(value, path, offset, position), BeginTransactionRecord)
-    return is_open
+def _spread(points: Sequence[int]) -> Iterator[int]:
+    """Yield the middle point, then those at the quarters, the eighths, and so on."""
+    parts = 2
+    while parts <= 2 * len(points):
+        yield from (points[part * len(points) // parts] for part in range(1, parts, 2))
+        parts *= 2
 
 
-def _records(log: RecordedLog, first: int, last: int) -> list[str]:
-    shown: list[str] = []
-    for path, position, batch in log.batches():
-        header = batch.header
-        if header.next_offset > first and not header.is_control:
-            shown += [
-                f"{offset}: {record_without_secrets(decoded(value, path, offset, position))}"
-                for offset, value in enumerate(batch.values, header.base_offset)
-                if first <= offset <= last
-            ]
-        if header.next_offset > last:
-            break
-    return shown[:RECORDS_SHOWN_MAX]
+def bisect(log: RecordedLog, points: Sequence[int], good: int, fails: Fails) -> Found:
+    """Return the record after which the condition fails, given that it holds at `good` and fails at the last point.
+
+    The batch is found first, because a condition may fail inside any batch, where no broker sees the cluster.
+    """
+
+    def first_failing(offsets: Sequence[int], start: int) -> int:
+        return bisect_left(offsets, True, start, len(offsets) - 1, key=lambda offset: fails(log.image(offset)))
+
+    bad = first_failing(points, bisect_left(points, good) + 1)
+    offsets = range(points[bad - 1] + 1, points[bad] + 1)
+    return _describe(log, offsets[first_failing(offsets, 0)])
 
 
-_BOUNDARIES = frozenset(cls.API_KEY for cls in (BeginTransactionRecord, EndTransactionRecord, AbortTransactionRecord))
+def _describe(log: RecordedLog, offset: int) -> Found:
+    logged = next(log.batches(start=log.place_of(offset)))
+    header, values, control_types = logged.batch
+    if control_types:
+        return Found(offset, header.max_timestamp_ms, None, "a control record")
+    message, version = decode_record(values[offset - header.base_offset])
+    topic = log.image(offset - 1).topics_by_id.get(getattr(message, "topic_id", b""))
+    name = message.name if isinstance(message, TopicRecord) else None if topic is None else topic.name
+    data = json_text(to_json(record_without_secrets(message), version)).replace(base64_text(HIDDEN.encode()), HIDDEN)
+    return Found(offset, header.max_timestamp_ms, name, f"{type_name(type(message).__name__)} {data}")

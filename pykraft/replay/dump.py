@@ -3,17 +3,22 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
-from pykraft.log.batch import HEADER_SIZE, BatchHeader
-from pykraft.replay.batch_walk import Buffer, RawRecord, file_bytes, records, walk
-from pykraft.replay.record_runs import Finder, RecordShape, Run
+from pykraft.log.batch import HEADER_SIZE, LENGTH_OVERHEAD, BatchHeader, batch_crc, check_header, decode_body
+from pykraft.log.errors import CorruptBatchError
+from pykraft.log.no_ops import NO_OP_BATCH_BYTES, NO_OP_VALUE, run_length, run_rows
+from pykraft.replay.batch_walk import Buffer, RawRecord, UnreadableError, file_bytes, header_at, records, release
+from pykraft.replay.record_runs import RUN_MIN, Finder, RecordShape, Run
+from pykraft.replay.record_text import Payloads, is_partition_change
 
 LEARN_EVERY: Final = 16
 """Of so many records in no run one is looked at, to know more like it."""
+MAPPED_BYTES_KEPT: Final = 4 << 20
 _NOT_FOR_RUNS: Final = 0x0F  # compressed, or stamped by the log
+_NO_PRODUCER: Final = -1, -1, -1
 
 Progress = Callable[[int, int], None]
 """Called with (bytes done, bytes in all)."""
@@ -36,13 +41,16 @@ class RunFrame(NamedTuple):
 
 
 class Dump(ABC):
-    """One file, printed; `gaps` fills meanwhile, and `progress` hears of bytes done."""
+    """One file, printed; the public attributes describe what was read, and `progress` is told the bytes done."""
 
     def __init__(self, path: Path, release: str, *, progress: Progress | None = None) -> None:
         self.path = path
         self.release = release
         self.gaps: list[Gap] = []
+        self.damaged_batches = self.trailing_bytes = 0
+        self.ends_with_control = False
         self._finder = Finder(release)
+        self._payloads = Payloads(release)
         self._progress = progress
         self._last_offset = -1
 
@@ -63,6 +71,14 @@ class Dump(ABC):
         """What stands around the JSON of the records of a run."""
 
     @abstractmethod
+    def plain_batch(self, header: BatchHeader, position: int, values: list[bytes], payloads: list[str]) -> str:
+        """An intact data batch as a controller writes it, with the JSON of each record after its opening brace."""
+
+    @abstractmethod
+    def no_ops(self, epoch: int, position: int, rows: Iterable[tuple[int, int, int]], payload: str) -> str:
+        """A run of NoOp batches, each given as (offset, CRC, time in ms)."""
+
+    @abstractmethod
     def end(self, position: int, trailing: int) -> str:
         """What is said of `trailing` bytes at the end that are no batch."""
 
@@ -71,17 +87,59 @@ class Dump(ABC):
         NotALogError, OSError."""
         yield self.begin()
         with file_bytes(self.path) as data:
-            valid = 0
-            for position, header in walk(data, str(self.path)):
-                yield from self._batch(data, position, header)
-                valid = position + header.size
+            valid, released, name, last = 0, 0, str(self.path), None
+            while (header := header_at(data, valid, name)) is not None:
+                size = header.batch_length + LENGTH_OVERHEAD
+                if size == NO_OP_BATCH_BYTES and (run := self._no_ops(data, valid, header)):
+                    text, size = run
+                    yield text
+                elif (plain := self._plain_batch(data[valid : valid + size], valid, header)) is not None:
+                    yield plain
+                else:
+                    yield from self._batch(data, valid, header)
+                valid += size
+                last = header
+                if valid - released > MAPPED_BYTES_KEPT:
+                    released = release(data, valid)
                 if self._progress is not None:
                     self._progress(valid, len(data))
+            self.ends_with_control = last is not None and last.is_control and valid > last.size
+            self.trailing_bytes = len(data) - valid
             if valid < len(data):
                 yield self.end(valid, len(data) - valid)
 
+    def _no_ops(self, data: Buffer, position: int, header: BatchHeader) -> tuple[str, int] | None:
+        """The text and the size in bytes of the run of NoOp batches at `position`, if there is one."""
+        count = run_length(data, position)
+        payload = self._payloads.of(NO_OP_VALUE)
+        if not count or payload is None:
+            return None
+        size = count * NO_OP_BATCH_BYTES
+        self._follow(header.base_offset, header.base_offset + count - 1)
+        return self.no_ops(header.leader_epoch, position, run_rows(data[position : position + size]), payload), size
+
+    def _plain_batch(self, batch: bytes, position: int, header: BatchHeader) -> str | None:
+        """The text of a batch that a controller would accept; None for any other, and where runs are faster."""
+        if header.attributes or header[9:12] != _NO_PRODUCER:
+            return None
+        try:
+            check_header(header)
+            if header.record_count >= RUN_MIN and not any(
+                is_partition_change(record.value or b"") for record, _ in records(batch, header, count=2)
+            ):
+                return None
+            values = decode_body(batch, 0, header, position).values
+        except (CorruptBatchError, UnreadableError):
+            return None
+        payloads: list[Any] = [*map(self._payloads.of, values)]
+        if None in payloads:
+            return None
+        self._follow(header.base_offset, header.base_offset + header.last_offset_delta)
+        return self.plain_batch(header, position, values, payloads)
+
     def _batch(self, data: Buffer, position: int, header: BatchHeader) -> Iterator[str]:
         batch = data[position : position + header.size]
+        self.damaged_batches += batch_crc(batch, 0, header.size) != header.crc
         yield self.batch(header, position, batch)
         at, done, count = HEADER_SIZE, 0, header.record_count
         may_run = not header.is_control and not header.attributes & _NOT_FOR_RUNS

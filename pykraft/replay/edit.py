@@ -30,6 +30,7 @@ from pykraft.log.files import open_private
 from pykraft.log.quorum_state import read_quorum_state, write_quorum_state
 from pykraft.log.segment import segment_name
 from pykraft.protocol.api_tables import RECORDS
+from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.message import AnyStruct, Message
 from pykraft.protocol.messages.leader_change_message import LeaderChangeMessage
 from pykraft.protocol.messages.voters_record import VotersRecord
@@ -39,6 +40,7 @@ from pykraft.protocol.records.no_op_record import NoOpRecord
 from pykraft.replay.anonymise import Names, drop_unknown_fields
 from pykraft.replay.record_text import type_name
 from pykraft.replay.recorded import Checkpoint, NotALogError, Progress, RecordedLog, RecordError
+from pykraft.replay.unknown_types import REMEDY, SKIPPED, unknown_type
 from pykraft.user_files import read_bytes
 
 NODE_ID_FIELDS: Final = frozenset({"broker_id", "controller_id", "leader", "leader_id", "voter_id"})
@@ -154,9 +156,9 @@ class Editor:
         assert self._offset is not None
         for offset, value in enumerate(batch.values, batch.header.base_offset):
             self.report.records += 1
-            record = decode_record(value)
-            kind = type_name(type(record.message).__name__)
-            if self._drops(offset, kind):
+            # A record that is dropped by its offset need not be readable.
+            record = None if self._drops(offset, "") or value is SKIPPED else _decoded(value, offset)
+            if record is None or self._drops(offset, type_name(type(record.message).__name__)):
                 self.report.dropped += 1
                 if self._edits.renumber:
                     self._new_offsets[offset] = self._offset
@@ -223,6 +225,14 @@ class Editor:
         return self._edits.node_ids.get(number, number)
 
 
+def _decoded(value: bytes, offset: int) -> ApiMessageAndVersion:
+    try:
+        return decode_record(value)
+    except ProtocolError as error:
+        remedy = f"--drop {offset} leaves it out" if unknown_type(value) is None else REMEDY
+        raise NotALogError(f"offset {offset} has no readable record: {error}; {remedy}") from error
+
+
 def _meant(entry: str, known: Iterable[str]) -> str:
     """What to say of a record type that does not exist."""
     short = {name.removesuffix("_RECORD"): name for name in known}
@@ -258,7 +268,7 @@ def edit(log: RecordedLog, target: Path, edits: Edits, progress: Progress | None
 def _write_file(log: RecordedLog, target: Path, edits: Edits, progress: Progress | None) -> Editor:
     editor = Editor(edits)
     found = log.checkpoints[0] if log.checkpoints else None
-    batches = iter_checkpoint(found.path) if found else (logged.batch for logged in log.batches(progress))
+    batches = log.snapshot_batches(found.path) if found else (logged.batch for logged in log.batches(progress))
     with open(target, "xb", opener=open_private) as file:
         for batch in batches:
             file.writelines(editor.batch(batch))
@@ -310,7 +320,7 @@ class _Copy:
     def _rewrite_file(self, source: Path, target: Path, edits: Edits) -> None:
         editor = Editor(edits, self._editor.names)
         with open(target, "xb", opener=open_private) as file:
-            for batch in iter_checkpoint(source):
+            for batch in self._log.snapshot_batches(source):
                 file.writelines(editor.batch(batch))
 
     def _make_anew(self, checkpoint: Checkpoint) -> None:

@@ -16,8 +16,8 @@ from pykraft.errors import require_extra
 from pykraft.log.files import open_private
 from pykraft.protocol.layout import Field, layout
 from pykraft.protocol.message import AnyStruct, Message
-from pykraft.protocol.record_frame import decode_record
 from pykraft.protocol.uuids import uuid_to_text
+from pykraft.replay.errors import warn_once
 from pykraft.replay.record_text import type_name
 from pykraft.replay.recorded import Progress, RecordedLog
 
@@ -34,21 +34,17 @@ def export_parquet(log: RecordedLog, directory: Path, progress: Progress | None 
     """Write the tables and return the number of rows of each. Raises MissingExtraError, CorruptLogError, OSError."""
     require_extra("pyarrow", "parquet", "export --parquet")
     arrow, parquet = import_module("pyarrow"), import_module("pyarrow.parquet")
+    if log.segments and log.start_offset > 0:
+        warn_once(f"{log.root} begins at offset {log.start_offset}: export a snapshot for the state before that")
     directory.mkdir(parents=True, exist_ok=True)
     tables: dict[str, _Table] = {}
     try:
-        for logged in log.batches(progress):
-            header = logged.batch.header
-            if header.is_control:
-                continue
-            for offset, value in enumerate(logged.batch.values, header.base_offset):
-                record = decode_record(value)
-                name = type_name(type(record.message).__name__).lower()
-                table = tables.get(name)
-                if table is None:
-                    table = tables[name] = _Table(arrow, parquet, directory / f"{name}.parquet", type(record.message))
-                about = (offset, header.leader_epoch, header.base_timestamp_ms, record.version)
-                table.add(about, record.message)
+        for record in log.records(progress):
+            name = type_name(type(record.message).__name__).lower()
+            table = tables.get(name)
+            if table is None:
+                table = tables[name] = _Table(arrow, parquet, directory / f"{name}.parquet", type(record.message))
+            table.add((record.offset, record.epoch, record.timestamp_ms, record.version), record.message)
     finally:
         for table in tables.values():
             table.close()

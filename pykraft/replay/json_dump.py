@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from pykraft.log.batch import BatchHeader, ControlRecordType
 from pykraft.protocol.errors import ProtocolError
@@ -23,6 +23,14 @@ class JsonDump(Dump):
 
     def batch(self, header: BatchHeader, position: int, batch: bytes) -> str:
         return ""
+
+    def plain_batch(self, header: BatchHeader, position: int, values: list[bytes], payloads: list[str]) -> str:
+        about = _about(header)
+        return "".join([f'{{"offset":{at}{about}{each}\n' for at, each in enumerate(payloads, header.base_offset)])
+
+    def no_ops(self, epoch: int, position: int, rows: Iterable[tuple[int, int, int]], payload: str) -> str:
+        about = f',"epoch":{epoch},"timestamp":'
+        return "".join([f'{{"offset":{offset}{about}{time_ms},{payload}\n' for offset, _, time_ms in rows])
 
     def end(self, position: int, trailing: int) -> str:
         return f'{{"position":{position},"error":"{trailing} bytes that are no batch"}}\n'

@@ -6,28 +6,29 @@ say of control records. Where Kafka's tool dies of an exception the text ends at
 
 from __future__ import annotations
 
-import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Final
 
-from pykraft.log.batch import HEADER_SIZE, BatchHeader, ControlRecordType, batch_crc
+from pykraft.log.batch import HEADER_SIZE, LENGTH_OVERHEAD, BatchHeader, ControlRecordType, batch_crc
 from pykraft.log.checkpoint import BOOTSTRAP_NAME
+from pykraft.log.no_ops import NO_OP_BATCH_BYTES, NO_OP_VALUE
 from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.jsonconv import to_json
 from pykraft.replay.batch_walk import RawRecord, UnreadableError, compression_of
 from pykraft.replay.control import CONTROL_RECORDS
 from pykraft.replay.dump import Dump, Progress, RunFrame
 from pykraft.replay.json_text import json_text
+from pykraft.replay.locate import base_offset, checkpoint_of
 from pykraft.replay.record_runs import RecordShape
 from pykraft.replay.record_text import minor_of, payload, type_name
-from pykraft.replay.recorded import base_offset
 
-_CHECKPOINT_NAME: Final = re.compile(r"(\d{20})-(\d{10})\.checkpoint$")
 _LOG_APPEND_TIME: Final = 0x08
 _TRANSACTIONAL: Final = 0x10
 _DELETE_HORIZON: Final = 0x40
 _NO_HEADERS: Final = " sequence: -1 headerKeys: []"
+_NO_PRODUCER: Final = " baseSequence: -1 lastSequence: -1 producerId: -1 producerEpoch: -1 partitionLeaderEpoch: "
+_NO_ATTRIBUTES: Final = " isTransactional: false isControl: false deleteHorizonMs: OptionalLong.empty position: "
 _CONTROL_KEY_BYTES: Final = 4
 _MARKER_BYTES: Final = 6
 _INT_MAX: Final = (1 << 31) - 1
@@ -56,6 +57,38 @@ class KafkaDump(Dump):
 
     def batch(self, header: BatchHeader, position: int, batch: bytes) -> str:
         return batch_line(header, position, batch)
+
+    def plain_batch(self, header: BatchHeader, position: int, values: list[bytes], payloads: list[str]) -> str:
+        offset, length, epoch, _, crc, _, last_delta, time_ms, max_time_ms, _, _, _, count = header
+        text = (
+            f"baseOffset: {offset} lastOffset: {offset + last_delta} count: {count}{_NO_PRODUCER}{epoch}"
+            f"{_NO_ATTRIBUTES}{position} CreateTime: {max_time_ms} size: {length + LENGTH_OVERHEAD} magic: 2"
+            f" compresscodec: none crc: {crc} isvalid: true\n"
+        )
+        if self._skip:
+            return text + "".join([f" payload: {{{each}\n" for each in payloads])
+        about = f" CreateTime: {time_ms} keySize: -1 valueSize: "
+        lines = [
+            f"| offset: {offset + at}{about}{len(values[at])}{_NO_HEADERS} payload: {{{each}\n"
+            for at, each in enumerate(payloads)
+        ]
+        return text + "".join(lines)
+
+    def no_ops(self, epoch: int, position: int, rows: Iterable[tuple[int, int, int]], payload: str) -> str:
+        before_position = f" count: 1{_NO_PRODUCER}{epoch}{_NO_ATTRIBUTES}"
+        before_crc = f" size: {NO_OP_BATCH_BYTES} magic: 2 compresscodec: none crc: "
+        record = f" payload: {{{payload}\n"
+        after_time = f" keySize: -1 valueSize: {len(NO_OP_VALUE)}{_NO_HEADERS}{record}"
+        lines = []
+        for number, crc, time_ms in rows:
+            offset, time = str(number), f" CreateTime: {time_ms}"
+            lines.append(
+                f"baseOffset: {offset} lastOffset: {offset}{before_position}{position}{time}{before_crc}{crc}"
+                " isvalid: true\n"
+            )
+            lines.append(record if self._skip else f"| offset: {offset}{time}{after_time}")
+            position += NO_OP_BATCH_BYTES
+        return "".join(lines)
 
     def end(self, position: int, trailing: int) -> str:
         return f"Found {trailing} invalid bytes at the end of {self.path.name}\n"
@@ -87,12 +120,12 @@ def head_line(path: Path) -> str:
     name = path.name
     if name == BOOTSTRAP_NAME:
         return "KRaft bootstrap snapshot\n"
+    checkpoint = checkpoint_of(path)
+    if checkpoint is not None:
+        return f"Snapshot end offset: {checkpoint.end.offset}, epoch: {checkpoint.end.epoch}\n"
     base = name.partition(".")[0]
     if name.endswith(".log") and base.isdecimal():
         return f"Log starting offset: {int(base)}\n"
-    checkpoint = _CHECKPOINT_NAME.match(name)
-    if checkpoint is not None:
-        return f"Snapshot end offset: {int(checkpoint[1])}, epoch: {int(checkpoint[2])}\n"
     return f"Log starting offset: {base_offset(path)}\n"
 
 

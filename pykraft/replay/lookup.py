@@ -6,23 +6,23 @@ from pathlib import Path
 from typing import Final
 
 from pykraft.log.batch import ControlRecordType
+from pykraft.log.checkpoint import BOOTSTRAP_NAME
 from pykraft.log.meta_properties import read_meta_properties
 from pykraft.protocol.messages.leader_change_message import LeaderChangeMessage
-from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
-from pykraft.replay.recorded import NotALogError, RecordedLog, base_offset
+from pykraft.replay.locate import base_offset, log_root
+from pykraft.replay.recorded import NotALogError, RecordedLog
 
 SUFFIXES: Final = (".log", ".checkpoint")
 
 
 def files_at(path: Path) -> list[Path]:
-    """Return the segments and snapshots in a directory, or the file `path` itself. Raises NotALogError."""
-    if not path.is_dir():
-        return [path]
-    directories = (path, path / METADATA_DIRECTORY)
-    found = [file for each in directories for file in sorted(each.glob("*")) if file.suffix in SUFFIXES]
-    if not found:
-        raise NotALogError(f"{path} has no segments or checkpoints: name the data directory of a controller")
-    return found
+    """Return the segments and snapshots of the log at `path`, or the file itself. Raises NotALogError, OSError."""
+    root = log_root(path)
+    if not root.is_dir():
+        return [root]
+    log = RecordedLog.at(root)
+    bootstrap = [each / BOOTSTRAP_NAME for each in (root.parent, root) if each is root or root != path]
+    return [*filter(Path.is_file, bootstrap), *sorted([*log.segments, *(found.path for found in log.checkpoints)])]
 
 
 def is_log_file(path: Path) -> bool:
@@ -52,7 +52,7 @@ def cluster_id(log: RecordedLog) -> str | None:
 def last_leader(log: RecordedLog) -> int | None:
     """Return the node id in the last LeaderChange record, if any. Raises LogError, OSError."""
     found = None
-    for _, _, batch in log.batches():
+    for _, _, batch in log.batches(no_ops="last"):
         if ControlRecordType.LEADER_CHANGE in batch.control_types:
             value = batch.values[batch.control_types.index(ControlRecordType.LEADER_CHANGE)]
             found = LeaderChangeMessage.decode(value, int.from_bytes(value[:2], "big")).leader_id

@@ -11,11 +11,13 @@ import re
 from typing import Final, NamedTuple
 
 from pykraft.errors import PykraftError
+from pykraft.image.fast_forward import CACHED_VALUE_BYTES_MAX, CHANGE_FRAMES, CHANGE_HEAD
+from pykraft.log.no_ops import NO_OP_VALUE
 from pykraft.protocol.api import record_class, record_versions, releases
 from pykraft.protocol.api_tables import RECORDS
 from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.message import AnyStruct, Message
-from pykraft.replay.compiled_json import json_of
+from pykraft.replay.compiled_json import CACHED_MAX, UUIDS, json_of
 
 FRAME_VERSION: Final = 1
 _SHORT_MAX: Final = 32_767
@@ -105,8 +107,56 @@ def payload(offset: int, value: bytes, release: str) -> str:
         parsed = parse(value, release)
     except UnreadableRecordError as error:
         return f"Error at {offset}, skipping. {error}"
-    cls = type(parsed.message)
-    return f'{{"type":"{type_name(cls.__name__)}","version":{parsed.version},"data":{data_text(parsed)}}}'
+    return "{" + _members(parsed)
+
+
+def _members(parsed: Parsed) -> str:
+    return (
+        f'"type":"{type_name(type(parsed.message).__name__)}","version":{parsed.version},"data":{data_text(parsed)}}}'
+    )
+
+
+def is_partition_change(value: bytes) -> bool:
+    """Return whether a framed record is a PartitionChangeRecord."""
+    return value[:3] in CHANGE_FRAMES
+
+
+class Payloads:
+    """The JSON of records as one release reads them.
+
+    Most records that are not NoOpRecords are PartitionChangeRecords, and many partitions get the same leader and ISR.
+    So the text around the partition and topic id is kept, by the bytes around them.
+    """
+
+    def __init__(self, release: str) -> None:
+        self._release = release
+        self._changes: dict[bytes, tuple[str, str]] = {}
+
+    def of(self, value: bytes) -> str | None:
+        """Return the JSON of a record without its opening brace, or None if the release cannot read the record."""
+        size = CHANGE_HEAD.size
+        if not (value[:3] in CHANGE_FRAMES and size < len(value) <= CACHED_VALUE_BYTES_MAX):
+            return self._decoded(value)
+        frame, partition, topic_id = CHANGE_HEAD.unpack_from(value)
+        ids, key = f'"partitionId":{partition},"topicId":"{UUIDS[topic_id]}"', frame + value[size:]
+        known = self._changes.get(key)
+        if known is not None:
+            return known[0] + ids + known[1]
+        text = self._decoded(value)
+        if text is not None:
+            if len(self._changes) >= CACHED_MAX:
+                self._changes.clear()
+            before, after = text.split(ids)
+            self._changes[key] = before, after
+        return text
+
+    def _decoded(self, value: bytes) -> str | None:
+        if value == NO_OP_VALUE:
+            return '"type":"NO_OP_RECORD","version":0,"data":{}}'
+        try:
+            return _members(parse(value, self._release))
+        except UnreadableRecordError:
+            return None
 
 
 def frame_of(value: bytes) -> tuple[int, int, int]:

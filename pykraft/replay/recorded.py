@@ -2,36 +2,38 @@
 
 from __future__ import annotations
 
-import logging
 import os
-import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from contextlib import contextmanager
+from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
-from functools import cache
 from itertools import repeat
 from pathlib import Path
-from typing import Final, NamedTuple, Self
+from typing import Final, Literal, NamedTuple, Self
 
 from pykraft.image.delta import MetadataDelta
 from pykraft.image.errors import ReplayError
+from pykraft.image.fast_forward import FastForward
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.replay import apply_values
-from pykraft.log.batch import HEADER_SIZE, Batch, check_header, read_header
-from pykraft.log.checkpoint import BOOTSTRAP_NAME, iter_checkpoint, last_contained_timestamp_ms
-from pykraft.log.epochs import OffsetAndEpoch
-from pykraft.log.errors import CorruptBatchError, CorruptLogError, LogError
+from pykraft.log.batch import Batch, decode_body
+from pykraft.log.checkpoint import iter_checkpoint, last_contained_timestamp_ms
+from pykraft.log.errors import CorruptBatchError, CorruptLogError
+from pykraft.log.no_ops import NO_OP_BATCH_BYTES
 from pykraft.log.recovery import not_torn_because
-from pykraft.log.segment import iter_file
+from pykraft.log.segment import read_chunks
 from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.message import Message
-from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from pykraft.protocol.record_frame import decode_record
-
-log = logging.getLogger(__name__)
-
-SEGMENT_NAME = re.compile(r"(\d{20})\.log")
-CHECKPOINT_NAME = re.compile(r"(\d{20})-(\d{10})\.checkpoint")
+from pykraft.replay.errors import DamagedLogError as DamagedLogError
+from pykraft.replay.errors import NotALogError as NotALogError
+from pykraft.replay.errors import PointError as PointError
+from pykraft.replay.errors import RecordError as RecordError
+from pykraft.replay.errors import log, warn_once
+from pykraft.replay.locate import Checkpoint as Checkpoint
+from pykraft.replay.locate import base_offset, log_files
+from pykraft.replay.seek import first_batch, last_batch
+from pykraft.replay.unknown_types import REMEDY, SKIPPED, UnknownTypes, unknown_type
 
 OFFSET_DIGITS_MAX: Final = 19
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
@@ -41,43 +43,6 @@ Progress = Callable[[int, int], None]
 
 Point = int | str | datetime
 """An offset or a time, each also as text: `1200`, `2024-05-01T12:00:00Z`. A time without a zone is UTC."""
-
-
-class NotALogError(LogError):
-    """A path holds no metadata log, or not the requested part of the log. The message says what to do."""
-
-
-class DamagedLogError(CorruptLogError):
-    """Damage in the middle of a recorded log; `later` is a checkpoint of the cluster after it, if there is one."""
-
-    def __init__(self, damage: CorruptLogError, start_offset: int, later: Path | None) -> None:
-        super().__init__(damage.path, damage.offset, damage.position, damage.reason)
-        last = damage.offset - 1
-        remedy = "there is nothing before it"
-        if last >= start_offset:
-            remedy = f"up to offset {last} it can be read (`pykraft log image --until {last}`, or --salvage)"
-        if later is not None:
-            remedy += f"; {later.name} has a later state of the cluster"
-        self.args = (f"{self.path} is corrupt at byte {self.position}, offset {self.offset}: {self.reason}; {remedy}",)
-
-
-class PointError(LogError, ValueError):
-    """A text or number is neither an offset nor a time."""
-
-
-class RecordError(LogError):
-    """A record cannot be decoded, or contradicts earlier records. The message names the file, offset and batch."""
-
-    def __init__(self, path: Path, offset: int, position: int, reason: str) -> None:
-        self.path, self.offset, self.position, self.reason = path, offset, position, reason
-        super().__init__(f"{path}: offset {offset}, batch at byte {position}: {reason}")
-
-
-class Checkpoint(NamedTuple):
-    """A snapshot of everything before `end.offset`."""
-
-    end: OffsetAndEpoch
-    path: Path
 
 
 class LogRecord(NamedTuple):
@@ -99,25 +64,37 @@ class Place(NamedTuple):
     offset: int
 
 
-class LoggedBatch(NamedTuple):
-    """A batch, its file and its byte position there."""
-
+class _BatchInFile(NamedTuple):
     path: Path
     position: int
     batch: Batch
+
+
+class LoggedBatch(_BatchInFile):
+    """A batch, its file and its byte position there."""
+
+    skipped = 0
+    """The number of NoOp batches directly before this one that were checked and not yielded."""
 
     @property
     def end(self) -> Place:
         """The position at which the next batch begins."""
         return Place(self.path, self.position + self.batch.header.size, self.batch.header.next_offset)
 
+    @property
+    def begin(self) -> Place:
+        """The position of the first skipped batch, or of this one."""
+        position = self.position - self.skipped * NO_OP_BATCH_BYTES
+        return Place(self.path, position, self.batch.header.base_offset - self.skipped)
 
-def open_log(path: str | os.PathLike[str]) -> RecordedLog:
-    """Open the metadata log at a path: a data directory, a `__cluster_metadata-0`, a segment or a checkpoint.
 
-    A file with any other name is read as a segment. Takes no lock and changes nothing. Raises LogError, OSError.
+def open_log(path: str | os.PathLike[str], *, skip_unknown: bool = False) -> RecordedLog:
+    """Open the metadata log at a path: a segment, a checkpoint, a directory with one log in or below it, or an archive.
+
+    With `skip_unknown`, records of types that Apache Kafka does not define are left out and counted in a warning.
+    Takes no lock and changes nothing. Raises LogError, OSError.
     """
-    return RecordedLog.at(Path(path))
+    return RecordedLog.at(Path(path), skip_unknown=skip_unknown)
 
 
 @dataclass(frozen=True, slots=True)
@@ -133,35 +110,16 @@ class RecordedLog:
     root: Path
     segments: tuple[Path, ...]
     checkpoints: tuple[Checkpoint, ...]
+    _unknown: UnknownTypes | None = field(default=None, compare=False)
 
     @classmethod
-    def at(cls, path: Path) -> Self:
-        """The log at a path: a checkpoint, a `__cluster_metadata-0`, the directory that holds one, or a segment.
+    def at(cls, path: Path, *, skip_unknown: bool = False) -> Self:
+        """The log at a path, as for `open_log`. Raises NotALogError, OSError."""
+        return cls(*log_files(path), UnknownTypes() if skip_unknown else None)
 
-        Raises NotALogError, OSError.
-        """
-        if path.is_dir():
-            return cls._of_directory(path)
-        if not path.exists():
-            raise NotALogError(f"{path} does not exist")
-        checkpoint = _checkpoint(path)
-        if checkpoint is not None:
-            return cls(path, (), (checkpoint,))
-        base_offset(path)
-        return cls(path, (path,), ())
-
-    @classmethod
-    def _of_directory(cls, path: Path) -> Self:
-        directory = path / METADATA_DIRECTORY if (path / METADATA_DIRECTORY).is_dir() else path
-        entries = sorted(directory.iterdir())
-        segments = tuple(entry for entry in entries if SEGMENT_NAME.fullmatch(entry.name))
-        checkpoints = tuple(filter(None, (_checkpoint(entry) for entry in entries if entry.name != BOOTSTRAP_NAME)))
-        if not segments and not checkpoints:
-            raise NotALogError(
-                f"{path} holds neither segments nor checkpoints of a metadata log: name the {METADATA_DIRECTORY} of a"
-                " controller or broker, or the directory that holds it"
-            )
-        return cls(directory, segments, checkpoints)
+    def reopened(self) -> Self:
+        """The same log with the files that it has now. Raises NotALogError, OSError."""
+        return type(self)(*log_files(self.root), self._unknown)
 
     def __repr__(self) -> str:
         return (
@@ -170,11 +128,16 @@ class RecordedLog:
         )
 
     def __iter__(self) -> Iterator[LogRecord]:
+        return self.records()
+
+    def records(self, progress: Progress | None = None) -> Iterator[LogRecord]:
+        """Iterate over the log, and report the progress."""
         if not self.segments:
             end, path = self.checkpoints[-1]
-            for batch in iter_checkpoint(path):
+            for batch in self.snapshot_batches(path):
                 yield from _records(LoggedBatch(path, 0, batch), repeat(end.offset - 1))
-        for logged in self.batches():
+            return
+        for logged in self.batches(progress):
             header = logged.batch.header
             yield from _records(logged, range(header.base_offset, header.next_offset))
 
@@ -191,12 +154,19 @@ class RecordedLog:
         return sum(path.stat().st_size for path in self.segments)
 
     def batches(
-        self, progress: Progress | None = None, *, start: Place | None = None, is_live: bool = False
+        self,
+        progress: Progress | None = None,
+        *,
+        start: Place | None = None,
+        is_live: bool = False,
+        no_ops: Literal["each", "last"] = "each",
     ) -> Iterator[LoggedBatch]:
         """Yield the validated batches of all segments, up to an incomplete append at the end.
 
-        `start` is the position of the first batch to read. With `is_live` an incomplete append logs no warning. Raises
-        DamagedLogError at any other damage, NotALogError if `start` was deleted from the log, and OSError.
+        `start` is the position of the first batch to read. With `is_live` an incomplete append logs no warning. With
+        `no_ops="last"` the inner batches of a run of NoOpRecords are only counted, in `skipped` of the run's last one;
+        a run ends at each full hour. Raises DamagedLogError at any other damage, NotALogError if `start` was deleted
+        from the log, and OSError.
         """
         if start is not None and start.path not in self.segments:
             raise NotALogError(f"{start.path} was removed: {self.root} begins at offset {self.start_offset} now")
@@ -206,163 +176,297 @@ class RecordedLog:
         first = 0 if start is None else self.segments.index(start.path)
         expected = self.start_offset if start is None else start.offset
         done, total = sum(path.stat().st_size for path in self.segments[:first]), self.size
+        unknown, new = self._unknown, tuple.__new__
         for path in self.segments[first:]:
-            begin = position = start.position if start is not None and path == start.path else 0
+            begin = start.position if start is not None and path == start.path else 0
+            fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
             try:
-                for position, batch in iter_file(path, start=begin):
-                    if batch.header.base_offset != expected:
-                        raise CorruptBatchError(
-                            batch.header.base_offset, position,
-                            f"base offset {batch.header.base_offset}, not {expected}",
-                        )  # fmt: skip
-                    expected = batch.header.next_offset
-                    yield LoggedBatch(path, position, batch)
-                    if progress is not None:
-                        progress(done + position + batch.header.size, total)
+                size = os.fstat(fd).st_size
+                for chunk, at, header, position, skipped in read_chunks(fd, begin, size, skip_no_ops=no_ops == "last"):
+                    batch = decode_body(chunk, at, header, position)
+                    if header.base_offset != expected + skipped:
+                        reason = f"base offset {header.base_offset}, not {expected}"
+                        raise CorruptBatchError(header.base_offset, position, reason)
+                    expected = header.base_offset + header.record_count
+                    logged = new(
+                        LoggedBatch, (path, position, batch if unknown is None else unknown.without(batch, path))
+                    )
+                    if skipped:
+                        logged.skipped = skipped
+                    yield logged
+                    if progress is not None and (skipped or header.record_count > 1 or not expected & 63):
+                        progress(done + position + header.size, total)
             except CorruptBatchError as bad:
                 if path != self.segments[-1] or not is_unfinished(path, bad.position, expected):
                     damage = CorruptLogError(path, expected, bad.position, bad.reason)
                     later = next((found.path for found in self.checkpoints[::-1] if found.end.offset > expected), None)
                     raise DamagedLogError(damage, self.start_offset, later) from bad
                 if not is_live:
-                    _report_unfinished(path, bad.position, bad.reason)
-            done += path.stat().st_size
+                    warn_once(
+                        f"{path} ends at byte {bad.position} with an incomplete append, which is skipped: {bad.reason}"
+                    )
+            finally:
+                os.close(fd)
+                if unknown is not None:
+                    unknown.report(path)
+            done += size
+            if progress is not None:
+                progress(done, total)
+        if self.segments and self.checkpoints and self.checkpoints[-1].end.offset > expected:
+            warn_once(self.gap_before(self.checkpoints[-1]) or f"{self.root} ends before its newest snapshot")
+
+    def snapshot_batches(self, path: Path) -> Iterator[Batch]:
+        """Yield the validated batches of a checkpoint. Raises CorruptLogError, OSError."""
+        unknown = self._unknown
+        try:
+            for batch in iter_checkpoint(path):
+                yield batch if unknown is None else unknown.without(batch, path)
+        finally:
+            if unknown is not None:
+                unknown.report(path)
+
+    def gap_before(self, checkpoint: Checkpoint) -> str | None:
+        """Describe how a checkpoint is ahead of the segments, or return None if they reach it. Raises OSError.
+
+        A node that fetched a snapshot and stopped before it removed its old segments leaves this state.
+        """
+        if not self.segments or base_offset(self.segments[-1]) >= checkpoint.end.offset:
+            return None
+        last = next(filter(None, map(last_batch, reversed(self.segments))), None)
+        epoch, end = (0, self.start_offset) if last is None else (last[1].leader_epoch, last[1].next_offset)
+        if checkpoint.end.order <= (epoch, end) and checkpoint.end.offset <= end:
+            return None
+        return (
+            f"the snapshot {checkpoint.path} (offset {checkpoint.end.offset - 1}, epoch {checkpoint.end.epoch}) is"
+            f" ahead of the segments, which end at offset {end - 1} in epoch {epoch}: it has the newest state, and the"
+            " records that led there are missing"
+        )
+
+    def place_of(self, offset: int) -> Place:
+        """Return the position from which reading reaches `offset` first, without reading the batches before it.
+
+        The log must have segments. Raises OSError.
+        """
+        path = next((each for each in reversed(self.segments) if base_offset(each) <= offset), self.segments[0])
+        found = last_batch(path, offset)
+        if found is None:
+            return Place(path, 0, base_offset(path))
+        position, header = found
+        if header.next_offset > offset:
+            return Place(path, position, header.base_offset)
+        return Place(path, position + header.size, header.next_offset)
 
     def checkpoint_before(self, offset: int | None, time_ms: int | None = None) -> Checkpoint | None:
         """Return the newest checkpoint from which a replay can reach `offset` (inclusive) or `time_ms`.
 
-        Returns None if the log goes back to its beginning, which is the better start. Raises CorruptLogError, OSError.
+        Returns None if the log goes back to its beginning. Raises CorruptLogError, OSError.
         """
         if self.segments and self.start_offset == 0:
             return None
-        for found in reversed(self.checkpoints):
-            if (
-                found.end.offset >= self.start_offset
-                and (offset is None or found.end.offset <= offset + 1)
-                and (time_ms is None or last_contained_timestamp_ms(found.path) <= time_ms)
-            ):
-                return found
-        return None
+        return next((found for found in self.starting_points(offset) if not _is_later(found, time_ms)), None)
+
+    def starting_points(self, offset: int | None = None) -> list[Checkpoint]:
+        """Return the checkpoints from which a replay can reach `offset` (inclusive), newest first."""
+        # The checkpoint at offset 0 holds the records that the log begins with.
+        first = max(self.start_offset, 1 if self.segments else 0)
+        return [
+            found
+            for found in reversed(self.checkpoints)
+            if found.end.offset >= first and (offset is None or found.end.offset <= offset + 1)
+        ]
 
     def image(
         self, at: Point | None = None, *, salvage: bool = False, progress: Progress | None = None
     ) -> MetadataImage:
         """Return the metadata image after the record at an offset, or after the last batch not newer than a time.
 
-        Without `at`, the whole log is replayed. With `salvage`, damage logs a warning and the image is that of the last
-        record before the damage. Raises PointError, NotALogError for a point outside the log, CorruptLogError,
-        RecordError, OSError.
+        Without `at`, the image is that at the end of the log. The replay starts from the nearest snapshot. With
+        `salvage`, damage logs a warning and the image is that of the last record before the damage; a log whose
+        beginning is missing is replayed as far as its records make sense without it. Raises PointError, NotALogError
+        for a point outside the log, CorruptLogError, RecordError, OSError.
         """
         offset, time_ms = _offset_or_time(at)
-        replay = Replay.starting(self, offset, time_ms)
+        replay = Replay.starting(self, offset, time_ms, nearest=True, salvage=salvage)
         try:
-            for logged in self.batches(progress):
-                header = logged.batch.header
-                if time_ms is not None and header.max_timestamp_ms > time_ms:
-                    if replay.image.offset < 0:
-                        begin = _time_text(header.max_timestamp_ms)
-                        raise NotALogError(f"{self.root} has nothing that early: it begins at {begin}")
-                    break
-                replay.apply(logged, offset)
-                if offset is not None and replay.image.offset >= offset:
-                    break  # without a look at the next batch, which may be damaged
+            if replay.place is not None and (offset is None or replay.image.offset < offset):
+                with replay.fast_forward():
+                    self._advance(replay, replay.place, offset, time_ms, progress, "last")
         except (CorruptLogError, RecordError) as damage:
             if not salvage:
                 raise
             where = f"{damage.path} is corrupt at byte {damage.position}, offset {damage.offset}: {damage.reason}"
             log.warning("%s; this is the cluster before it, at offset %d", where, replay.image.offset)
             return replay.image
+        finally:
+            if replay.orphans:
+                log.warning("%s: skipped %d record(s) that depend on the missing beginning", self.root, replay.orphans)
         if offset is not None and offset > replay.image.offset:
             raise NotALogError(f"{self.root} has no offset {offset}: it ends with {replay.image.offset}")
         return replay.image
 
+    def _advance(
+        self,
+        replay: Replay,
+        start: Place,
+        offset: int | None,
+        time_ms: int | None,
+        progress: Progress | None,
+        no_ops: Literal["each", "last"],
+    ) -> None:
+        image = replay.image
+        for logged in self.batches(progress, start=start, no_ops=no_ops):
+            header = logged.batch.header
+            is_late = time_ms is not None and header.max_timestamp_ms > time_ms
+            if logged.skipped and (is_late or (offset is not None and header.base_offset > offset)):
+                self._advance(replay, logged.begin, offset, time_ms, progress, "each")  # The point is inside the run.
+                return
+            if is_late:
+                if image.offset < 0:
+                    begin = time_text(header.max_timestamp_ms)
+                    raise NotALogError(f"{self.root} has nothing that early: it begins at {begin}")
+                return
+            replay.advance(logged, offset)
+            if logged.skipped:
+                image.take_delta()  # It would keep a key for everything that was ever created.
+            if offset is not None and image.offset >= offset:
+                return  # without a look at the next batch, which may be damaged
+
 
 class Replay:
-    """Applies batches to an image, in order."""
+    """Applies batches to an image, in order.
+
+    After `starting`, `place` is where the segments continue the image, or None if they do not.
+    """
 
     def __init__(self, image: MetadataImage) -> None:
         self.image = image
+        self._fast: FastForward | None = None
+        self.place: Place | None = None
+        self.orphans: int | None = None
+        """The number of records skipped because the beginning of the log is missing; None if it is not."""
 
     @classmethod
-    def starting(cls, log: RecordedLog, until: int | None = None, until_ms: int | None = None) -> Self:
-        """At the start of the log, or with the checkpoint that stands for what was before it."""
+    def starting(
+        cls,
+        log: RecordedLog,
+        until: int | None = None,
+        until_ms: int | None = None,
+        *,
+        nearest: bool = False,
+        salvage: bool = False,
+    ) -> Self:
+        """Start at offset 0, or with the newest checkpoint before `until` or `until_ms` if the log begins later.
+
+        With `nearest` a checkpoint is preferred to offset 0. With `salvage` a log whose beginning is missing starts
+        with an empty image. Raises NotALogError, CorruptLogError, RecordError, OSError.
+        """
+        is_whole = bool(log.segments) and log.start_offset == 0
+        usable = log.starting_points(until) if nearest or not is_whole else []
+        for checkpoint in usable:
+            try:
+                if not _is_later(checkpoint, until_ms):
+                    return cls._from_checkpoint(log, checkpoint)
+            except (CorruptLogError, RecordError) as damage:
+                is_only_way = not log.segments or log.gap_before(checkpoint) is not None
+                if (is_only_way and not salvage) or (not is_whole and checkpoint is usable[-1]):
+                    raise
+                warn_once(f"{checkpoint.path} is not used: at byte {damage.position}: {damage.reason}")
         replay = cls(MetadataImage())
-        checkpoint = log.checkpoint_before(until, until_ms)
-        if checkpoint is not None:
-            replay._load(checkpoint)
+        first = first_batch(log.segments[0]) if salvage and log.segments and not log.starting_points() else None
+        if first is not None and first.base_offset > 0 and (until is None or until >= first.base_offset):
+            warn_once(
+                f"{log.root} begins at offset {first.base_offset} and has no snapshot: the image lacks everything that"
+                " earlier records created"
+            )
+            replay.place, replay.orphans = Place(log.segments[0], 0, first.base_offset), 0
+        elif is_whole:
+            replay.place = Place(log.segments[0], 0, 0)
         elif log.start_offset > 0:
             what = "its end" if until is None else f"offset {until}"
             if until_ms is not None:
-                what = _time_text(until_ms)
-            usable = [found.end.offset - 1 for found in log.checkpoints if found.end.offset >= log.start_offset]
-            remedy = f"its earliest point is offset {usable[0]}" if usable else "name a directory that holds one"
+                what = time_text(until_ms)
+            remedy = "name a directory that holds one, or use `pykraft log image --salvage` for a partial image"
+            if points := log.starting_points():
+                remedy = f"its earliest point is offset {points[-1].end.offset - 1}"
             raise NotALogError(
                 f"{log.root} begins at offset {log.start_offset} and has no checkpoint to begin with for {what}:"
                 f" {remedy}"
             )
         return replay
 
-    def _load(self, checkpoint: Checkpoint) -> None:
+    @classmethod
+    def _from_checkpoint(cls, log: RecordedLog, checkpoint: Checkpoint) -> Self:
+        replay = cls(MetadataImage())
         end, path = checkpoint
-        for batch in iter_checkpoint(path):
+        for batch in log.snapshot_batches(path):
             if not batch.header.is_control:
-                self._apply(batch.values, repeat(end.offset - 1), end.epoch, path, 0)
-        self.image.offset, self.image.epoch = end.offset - 1, end.epoch
+                replay._apply(batch.values, [end.offset - 1] * len(batch.values), end.epoch, path, 0)
+                replay.image.take_delta()
+        replay.image.offset, replay.image.epoch = end.offset - 1, end.epoch
+        if (gap := log.gap_before(checkpoint)) is not None:
+            warn_once(gap)
+        elif log.segments:
+            replay.place = log.place_of(end.offset)
+        return replay
+
+    @contextmanager
+    def fast_forward(self) -> Iterator[None]:
+        """Make `advance` about twice as fast; the partitions of the image are up to date only after the block."""
+        fast = self._fast = FastForward(self.image) if self.orphans is None else None
+        try:
+            yield
+        finally:
+            self._fast = None
+            if fast is not None:
+                fast.flush()
+            self.image.take_delta()
 
     def apply(self, logged: LoggedBatch, until: int | None = None) -> MetadataDelta | None:
         """Apply the new records of a batch, up to `until`, and return the changes that brokers see. Raises
         RecordError."""
-        path, position, batch = logged
-        header, image = batch.header, self.image
-        if header.is_control:
-            if header.next_offset - 1 > image.offset:
-                image.offset, image.epoch = header.next_offset - 1, header.leader_epoch
-            return None
-        first = max(header.base_offset, image.offset + 1)
-        last = header.next_offset if until is None else min(header.next_offset, until + 1)
-        values = batch.values[first - header.base_offset : max(last - header.base_offset, 0)]
-        return self._apply(values, range(first, last), header.leader_epoch, path, position)
+        self.advance(logged, until)
+        return self.image.take_delta()
 
-    def _apply(
-        self, values: Sequence[bytes], offsets: Iterable[int], epoch: int, path: Path, position: int
-    ) -> MetadataDelta | None:
-        image, before = self.image, self.image.offset
+    def advance(self, logged: LoggedBatch, until: int | None = None) -> None:
+        """Apply the new records of a batch, up to `until`; their changes add up in the image. Raises RecordError."""
+        path, position, (header, values, control_types) = logged
+        image, first = self.image, header.base_offset
+        end = first + header.record_count
+        if control_types:
+            last = end - 1 if until is None else min(end - 1, until)
+            if last > image.offset:
+                image.offset, image.epoch = last, header.leader_epoch
+            return
+        if first <= image.offset or (until is not None and until < end - 1):
+            first, end = max(first, image.offset + 1), end if until is None else min(end, until + 1)
+            values = values[first - header.base_offset : max(end - header.base_offset, 0)]
+        if self.orphans is None:
+            self._apply(values, range(first, end), header.leader_epoch, path, position)
+            return
+        for offset, value in enumerate(values, first):
+            try:
+                image.apply(decoded(value, path, offset, position), offset, header.leader_epoch)
+            except ReplayError:
+                self.orphans += 1
+                image.offset, image.epoch = offset, header.leader_epoch
+
+    def _apply(self, values: Sequence[bytes], offsets: Sequence[int], epoch: int, path: Path, position: int) -> None:
+        image = self.image
         try:
-            apply_values(image, values, offsets, epoch)
+            if self._fast is None:
+                apply_values(image, values, offsets, epoch)
+            else:
+                self._fast.apply(values, offsets, epoch)
         except (ReplayError, ProtocolError) as error:
             # The image stands at the last record that went well.
-            offset = image.offset + 1 if image.offset != before else next(iter(offsets))
-            reason = str(error).removeprefix(f"offset {offset}: ")
+            offset = min(max(image.offset + 1, offsets[0]), offsets[-1])
             if isinstance(error, ProtocolError):
-                reason = f"no readable record: {reason}"
-            raise RecordError(path, offset, position, reason) from error
-        return image.take_delta()  # taken each time, as it would grow to the size of the image
+                raise _unreadable(path, offset, position, error, values) from error
+            raise RecordError(path, offset, position, str(error).removeprefix(f"offset {offset}: ")) from error
 
 
-def base_offset(segment: Path) -> int:
-    """The offset with which a segment begins, as its name says, or its first batch where the name is another.
-
-    Raises NotALogError for a file of another name that does not begin with a batch, OSError.
-    """
-    match = SEGMENT_NAME.fullmatch(segment.name)
-    if match is not None:
-        return int(match[1])
-    with segment.open("rb") as file:
-        head = file.read(HEADER_SIZE)
-    reason = f"it has only {len(head)} bytes"
-    if len(head) == HEADER_SIZE:
-        header = read_header(head)
-        try:
-            check_header(header)
-        except CorruptBatchError as bad:
-            reason = f"it begins with {bad.reason}"
-        else:
-            return header.base_offset
-    raise NotALogError(
-        f"{segment} is not a metadata log: {reason}; name the data directory of a controller or broker, or a file of"
-        " its"
-        f" {METADATA_DIRECTORY}"
-    )
+def _is_later(checkpoint: Checkpoint, time_ms: int | None) -> bool:
+    return time_ms is not None and last_contained_timestamp_ms(checkpoint.path) > time_ms
 
 
 def is_unfinished(path: Path, position: int, offset: int) -> bool:
@@ -375,13 +479,12 @@ def is_unfinished(path: Path, position: int, offset: int) -> bool:
         return not_torn_because(file.fileno(), position, size, offset) is None
 
 
-@cache  # one log may be read several times
-def _report_unfinished(path: Path, position: int, reason: str) -> None:
-    log.warning("%s ends at byte %d with an incomplete append, which is skipped: %s", path, position, reason)
-
-
-def _time_text(time_ms: int) -> str:
-    return datetime.fromtimestamp(time_ms / 1000, UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
+def time_text(time_ms: int) -> str:
+    """Return a time in ISO 8601, or the number if it is outside the calendar."""
+    try:
+        return (_EPOCH + timedelta(milliseconds=time_ms)).isoformat(timespec="milliseconds").replace("+00:00", "Z")
+    except OverflowError:
+        return f"{time_ms} ms"
 
 
 def _records(logged: LoggedBatch, offsets: Iterable[int]) -> Iterator[LogRecord]:
@@ -389,10 +492,12 @@ def _records(logged: LoggedBatch, offsets: Iterable[int]) -> Iterator[LogRecord]
     if header.is_control:
         return
     for offset, value in zip(offsets, values, strict=False):
+        if value is SKIPPED:
+            continue
         try:
             message, version = decode_record(value)
         except ProtocolError as error:
-            raise _unreadable(path, offset, position, error) from error
+            raise _unreadable(path, offset, position, error, [value]) from error
         yield LogRecord(offset, header.leader_epoch, header.base_timestamp_ms, version, message)
 
 
@@ -401,11 +506,12 @@ def decoded(value: bytes, path: Path, offset: int, position: int) -> Message:
     try:
         return decode_record(value).message
     except ProtocolError as error:
-        raise _unreadable(path, offset, position, error) from error
+        raise _unreadable(path, offset, position, error, [value]) from error
 
 
-def _unreadable(path: Path, offset: int, position: int, error: ProtocolError) -> RecordError:
-    return RecordError(path, offset, position, f"no readable record: {error}")
+def _unreadable(path: Path, offset: int, position: int, error: ProtocolError, values: Sequence[bytes]) -> RecordError:
+    remedy = f"; {REMEDY}" if any(unknown_type(value) is not None for value in values) else ""
+    return RecordError(path, offset, position, f"no readable record: {error}{remedy}")
 
 
 def _offset_or_time(at: Point | None) -> tuple[int | None, int | None]:
@@ -424,10 +530,3 @@ def _offset_or_time(at: Point | None) -> tuple[int | None, int | None]:
     if at is not None and at < 0:
         raise PointError(f"offset {at} is negative: leave it out for the end of the log")
     return at, None
-
-
-def _checkpoint(path: Path) -> Checkpoint | None:
-    match = CHECKPOINT_NAME.fullmatch(path.name)
-    if match is not None:
-        return Checkpoint(OffsetAndEpoch(int(match[1]), int(match[2])), path)
-    return Checkpoint(OffsetAndEpoch(0, 0), path) if path.name == BOOTSTRAP_NAME else None

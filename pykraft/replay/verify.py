@@ -5,33 +5,28 @@ Unlike the readers that stop at the first damage this goes on with the next batc
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from pykraft.image.errors import ReplayError
+from pykraft.image.fast_forward import FastForward
 from pykraft.image.metadata_image import MetadataImage
-from pykraft.log.batch import (
-    HEADER_SIZE,
-    Batch,
-    ControlRecordType,
-    batch_crc,
-    check_header,
-    decode_batch,
-    read_header,
-)
+from pykraft.log.batch import HEADER_SIZE, Batch, ControlRecordType, decode_body
 from pykraft.log.epochs import FILE_NAME as EPOCHS_FILE_NAME
 from pykraft.log.epochs import EpochCache
 from pykraft.log.errors import CorruptBatchError, LogStateError
 from pykraft.log.files import read_state_file
 from pykraft.log.quorum_state import FILE_NAME as QUORUM_STATE_NAME
 from pykraft.log.quorum_state import read_quorum_state
+from pykraft.log.segment import read_chunks
 from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.message import Message
 from pykraft.protocol.record_frame import decode_record
-from pykraft.replay.batch_walk import Buffer, file_bytes
 from pykraft.replay.control import CONTROL_RECORDS
-from pykraft.replay.recorded import Checkpoint, Progress, RecordedLog, base_offset, is_unfinished
+from pykraft.replay.locate import base_offset
+from pykraft.replay.recorded import Checkpoint, Progress, RecordedLog, is_unfinished
 
 UNFINISHED: Final = "an incomplete append, as when a controller is killed or still writes; nothing else is missing"
 
@@ -70,83 +65,86 @@ class Verifier:
         if not log.segments:
             return
         expected, epoch = log.start_offset, 0
-        start = log.checkpoint_before(None)
         replay = _Replay(MetadataImage())
-        if start is not None:
-            counted = self.batches, self.records, self._done
-            replay.broken = any(True for _ in self._replayed_checkpoint(start, replay))  # said once already
-            self.batches, self.records, self._done = counted
-        elif log.start_offset > 0:
-            text = f"the log begins at offset {log.start_offset} and no checkpoint covers the earlier offsets"
-            yield Finding(log.segments[0], log.start_offset, 0, text)
-            replay.broken = True
+        yield from self._beginning(replay)
         for path in log.segments:
             base = base_offset(path)
             if base != expected:
                 text = f"the file begins at offset {base}, the log before it ends at {expected}"
                 yield Finding(path, expected, 0, text)
                 expected, replay.broken = base, True
-            with file_bytes(path) as data:
-                for item in self._batches(path, data):
-                    if isinstance(item, Finding):
-                        replay.broken = True
-                        if path == log.segments[-1] and is_unfinished(path, item.position, expected):
-                            item = item._replace(text=f"{item.text}: {UNFINISHED}")
-                        yield item
-                        continue
-                    position, batch = item
-                    header = batch.header
-                    if header.base_offset != expected:
-                        replay.broken = True
-                        yield Finding(path, header.base_offset, position,
-                                      f"base offset {header.base_offset}, {expected} comes next")  # fmt: skip
-                    if header.leader_epoch < epoch:
-                        yield Finding(path, header.base_offset, position,
-                                      f"leader epoch {header.leader_epoch} after {epoch}")  # fmt: skip
-                    epoch = max(epoch, header.leader_epoch)
-                    self._epochs.assign(header.leader_epoch, header.base_offset)
-                    expected = header.next_offset
-                    yield from self._records(path, position, batch, replay)
+            for item in self._batches(path, skip_no_ops=True):
+                if isinstance(item, Finding):
+                    replay.broken = True
+                    if path == log.segments[-1] and is_unfinished(path, item.position, expected):
+                        item = item._replace(text=f"{item.text}: {UNFINISHED}")
+                    yield item
+                    continue
+                position, batch, skipped = item
+                header = batch.header
+                if header.base_offset != expected + skipped:
+                    replay.broken = True
+                    text = f"base offset {header.base_offset}, {expected} comes next"
+                    yield Finding(path, header.base_offset, position, text)
+                if header.leader_epoch < epoch:
+                    text = f"leader epoch {header.leader_epoch} after {epoch}"
+                    for back in range(skipped, -1, -1):
+                        yield Finding(path, header.base_offset - back, position - back * header.size, text)
+                elif header.leader_epoch > epoch or not position:
+                    epoch = header.leader_epoch
+                    self._epochs.assign(epoch, header.base_offset)
+                expected = header.base_offset + header.record_count
+                applied = replay.apply_batch(batch)
+                self.records += skipped + applied
+                if applied < header.record_count:
+                    yield from self._records(path, position, batch, replay, applied)
+        if log.checkpoints and (gap := log.gap_before(log.checkpoints[-1])):
+            yield Finding(log.segments[-1], expected, log.segments[-1].stat().st_size, gap)
         if replay.image.in_transaction and not replay.broken:
             text = f"the log ends within the transaction that began at offset {replay.image.transaction_start_offset}"
             yield Finding(log.segments[-1], expected, log.segments[-1].stat().st_size, text)
 
-    def _batches(self, path: Path, data: Buffer) -> Iterator[Finding | tuple[int, Batch]]:
-        """Each batch that is whole and sound in itself, and what is wrong with the others."""
-        position, end = 0, len(data)
-        while position < end:
-            if end - position < HEADER_SIZE:
-                yield Finding(path, None, position, f"{end - position} bytes at the end are not a batch")
-                break
-            header = read_header(data[position : position + HEADER_SIZE])
+    def _beginning(self, replay: _Replay) -> Iterator[Finding]:
+        """Load the state before the first segment."""
+        log = self._log
+        # The oldest checkpoint, so that as many records as possible are checked against the cluster.
+        start = next(reversed(log.starting_points()), None) if log.start_offset > 0 else None
+        if start is not None:
+            counted = self.batches, self.records, self._done
+            replay.broken = bool([*self._replayed_checkpoint(start, replay)])  # said once already
+            replay.first_offset = start.end.offset
+            self.batches, self.records, self._done = counted
+        elif log.start_offset > 0:
+            text = f"the log begins at offset {log.start_offset} and no checkpoint covers the earlier offsets"
+            yield Finding(log.segments[0], log.start_offset, 0, text)
+            replay.broken = True
+
+    def _batches(self, path: Path, *, skip_no_ops: bool = False) -> Iterator[Finding | tuple[int, Batch, int]]:
+        """(position, batch, NoOp batches skipped before it) of each intact batch, and what is wrong with the others."""
+        with path.open("rb") as file:
+            end = os.fstat(file.fileno()).st_size
             try:
-                check_header(header, position)
+                for chunk, at, header, position, skipped in read_chunks(file.fileno(), 0, end, skip_no_ops=skip_no_ops):
+                    try:
+                        yield position, decode_body(chunk, at, header, position), skipped
+                        self.batches += 1 + skipped
+                    except CorruptBatchError as bad:
+                        yield Finding(path, header.base_offset, position, bad.reason)
+                    if self._progress is not None and (skipped or not self.batches & 63 or header.record_count > 1):
+                        self._progress(self._done + position + header.size, self._total)
             except CorruptBatchError as bad:
-                yield Finding(path, header.base_offset, position, f"{bad.reason}; the rest of the file cannot be read")
-                break
-            if position + header.size > end:
-                text = f"the batch needs {header.size} bytes, the file ends after {end - position}"
-                yield Finding(path, header.base_offset, position, text)
-                break
-            chunk = data[position : position + header.size]
-            actual = batch_crc(chunk, 0, header.size)
-            if actual != header.crc:
-                text = f"CRC-32C is {actual:#010x}, the header says {header.crc:#010x}"
-                yield Finding(path, header.base_offset, position, text)
-            else:
-                try:
-                    yield position, decode_batch(chunk, 0, file_position=position)
-                    self.batches += 1
-                except CorruptBatchError as bad:
-                    yield Finding(path, header.base_offset, position, bad.reason)
-            position += header.size
-            if self._progress is not None:
-                self._progress(self._done + position, self._total)
+                text = bad.reason
+                if end - bad.position < HEADER_SIZE:
+                    text = f"{end - bad.position} bytes at the end are not a batch"
+                elif not text.startswith("the batch needs"):
+                    text += "; the rest of the file cannot be read"
+                yield Finding(path, bad.offset, bad.position, text)
         self._done += end
 
-    def _records(self, path: Path, position: int, batch: Batch, replay: _Replay) -> Iterator[Finding]:
+    def _records(self, path: Path, position: int, batch: Batch, replay: _Replay, first: int) -> Iterator[Finding]:
+        """Check the records of a batch one by one, from record number `first` on."""
         header = batch.header
-        for offset, value in enumerate(batch.values, header.base_offset):
+        for offset, value in enumerate(batch.values[first:], header.base_offset + first):
             try:
                 if header.is_control:
                     text = _control_trouble(batch.control_types[offset - header.base_offset], value)
@@ -169,23 +167,25 @@ class Verifier:
         end, path = checkpoint
         expected, last = 0, 0
         types: list[list[int]] = []
-        with file_bytes(path) as data:
-            for item in self._batches(path, data):
-                if isinstance(item, Finding):
-                    replay.broken = True
-                    yield item
-                    continue
-                last, batch = item
-                types += [list(batch.control_types)]
-                header = batch.header
-                if header.base_offset != expected:
-                    yield Finding(path, header.base_offset, last,
-                                  f"base offset {header.base_offset}, {expected} comes next")  # fmt: skip
-                if header.leader_epoch != end.epoch:
-                    yield Finding(path, header.base_offset, last,
-                                  f"leader epoch {header.leader_epoch}, the file is named for {end.epoch}")  # fmt: skip
-                expected = header.next_offset
-                yield from self._records(path, last, batch, replay)
+        for item in self._batches(path):
+            if isinstance(item, Finding):
+                replay.broken = True
+                yield item
+                continue
+            last, batch, _ = item
+            types += [list(batch.control_types)]
+            header = batch.header
+            if header.base_offset != expected:
+                yield Finding(
+                    path, header.base_offset, last, f"base offset {header.base_offset}, {expected} comes next"
+                )
+            if header.leader_epoch != end.epoch:
+                yield Finding(path, header.base_offset, last,
+                              f"leader epoch {header.leader_epoch}, the file is named for {end.epoch}")  # fmt: skip
+            expected = header.next_offset
+            applied = replay.apply_batch(batch)
+            self.records += applied
+            yield from self._records(path, last, batch, replay, applied)
         if not types or types[0][:1] != [ControlRecordType.SNAPSHOT_HEADER]:
             yield Finding(path, 0, 0, "the checkpoint does not begin with a snapshot header")
         if not types or types[-1][-1:] != [ControlRecordType.SNAPSHOT_FOOTER]:
@@ -217,9 +217,26 @@ class _Replay:
     def __init__(self, image: MetadataImage) -> None:
         self.image = image
         self.broken = False
+        self.first_offset = 0
+        self.fast = FastForward(image)
+
+    def apply_batch(self, batch: Batch) -> int:
+        """Apply the records of a batch up to the first that needs a closer look, and return their number."""
+        header, values, control_types = batch
+        first = header.base_offset
+        if self.broken or control_types or first < self.first_offset:
+            return 0
+        self.image.offset = first - 1
+        try:
+            self.fast.apply(values, range(first, first + len(values)), header.leader_epoch)
+        except (ProtocolError, ReplayError):
+            self.fast.flush()
+            return self.image.offset + 1 - first
+        return len(values)
 
     def apply(self, message: Message, offset: int, epoch: int) -> None:
-        if not self.broken:
+        if not self.broken and offset >= self.first_offset:
+            self.fast.flush()
             self.image.apply(message, offset, epoch)
 
 

@@ -56,7 +56,9 @@ def test_dump_says_what_ends_kafkas_tool(tmp_path: Path, capfd: pytest.CaptureFi
 
 
 def test_dump_of_what_is_none(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
-    assert main(["log", "dump", str(CONTROLLER_DATA / "meta.properties")]) == 0
+    assert main(["log", "dump", str(CONTROLLER_DATA / "meta.properties")]) == 2
+    assert main(["log", "dump", "--json", str(CONTROLLER_DATA / "meta.properties")]) == 2
+    assert main(["log", "dump", str(CONTROLLER_DATA / "meta.properties"), str(CONTROLLER_LOG)]) == 0
     assert "Ignoring unknown file" in capfd.readouterr().err
     (tmp_path / "x.log").write_bytes(b"")
     assert main(["log", "dump", str(tmp_path / "x.log")]) == 2
@@ -80,7 +82,7 @@ def test_dump_of_a_data_directory(tmp_path: Path, capfd: pytest.CaptureFixture[s
         f"Dumping {CONTROLLER_DATA / 'bootstrap.checkpoint'}", f"Dumping {CONTROLLER_LOG}",
     ]  # fmt: skip
     assert main(["log", "dump", str(tmp_path)]) == 2
-    assert "has no segments or checkpoints" in capfd.readouterr().err
+    assert "holds neither segments nor checkpoints" in capfd.readouterr().err
 
 
 def test_a_file_of_any_name_is_a_segment(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
@@ -166,8 +168,10 @@ def test_bisect_takes_times(capsys) -> None:
     assert 0 < offset < 154
     assert main(["log", "bisect", str(CONTROLLER_DATA), "--until", MIDWAY, "--", "true"]) == 1
     assert f"the last offset, {offset}:" in capsys.readouterr().err
-    assert main(["log", "bisect", str(CONTROLLER_DATA), "--from", MIDWAY, "--", "false"]) == 0
-    assert capsys.readouterr().out == f"{offset}\n"
+    assert main(["log", "bisect", str(CONTROLLER_DATA), "--from", MIDWAY, "--", "false"]) == 1
+    out, err = capsys.readouterr()
+    assert not out
+    assert f"fails at the first offset, {offset}," in err
 
 
 def test_image_and_diff(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -189,12 +193,12 @@ def test_bisect(capsys: pytest.CaptureFixture[str]) -> None:
     arguments = ["log", "bisect", "--json", str(CONTROLLER_DATA), "--", sys.executable, "-c", check]
     assert main(arguments) == 0
     found = json.loads(capsys.readouterr().out)
-    assert found["offset"] == 131
+    assert (found["offset"], found["topic"]) == (127, "during-dual-write")
     assert "during-dual-write" in found["records"][0]
     assert main(["log", "bisect", str(CONTROLLER_DATA), "--", "true"]) == 1
     assert "succeeds at the last offset, 154: set --until" in capsys.readouterr().err
-    assert main(["log", "bisect", str(CONTROLLER_DATA), "--from", "100", "--", "false"]) == 0
-    assert "fails at the first offset, 113: set --from" in capsys.readouterr().err
+    assert main(["log", "bisect", str(CONTROLLER_DATA), "--from", "100", "--", "false"]) == 1
+    assert "fails at the first offset, 113, and at all others" in capsys.readouterr().err
     assert main(["log", "bisect", str(CONTROLLER_DATA), "--", "/no/such/program"]) == 2
     with pytest.raises(SystemExit, match="2"):
         main(["log", "bisect", str(CONTROLLER_DATA)])

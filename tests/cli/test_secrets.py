@@ -84,8 +84,9 @@ def test_a_diff_says_that_a_secret_differs(log, tmp_path, capsys):
     }
 
 
-def test_bisect_hides_the_secrets_of_the_batch(log, capsys):
-    assert "value='47'" in output(capsys, "log", "bisect", log, "--", "grep", "-qv", "alice", code=0)
+def test_bisect_hides_the_secrets_of_the_record(log, capsys):
+    for word, shown in (("alice", '"storedKey":"[hidden]"'), ("truststore", '"value":"[hidden]"'), ("cleaner", '"47"')):
+        assert shown in output(capsys, "log", "bisect", log, "--", "grep", "-qv", word, code=0)
 
 
 @pytest.mark.integration

@@ -36,7 +36,8 @@ def test_each_step_has_the_image_of_its_offset(release: str, kept_max: int, monk
     for number in numbers:
         [step] = found.steps(number, number)
         assert step.number == number == found.number_at(step.offset)
-        assert image_to_json(step.image) == expected[number] == image_to_json(log.image(step.offset))
+        from_the_start = RecordedLog.at(log.segments[0]).image(step.offset)
+        assert image_to_json(step.image) == expected[number] == image_to_json(from_the_start)
 
 
 def test_steps_are_what_brokers_see_change() -> None:

@@ -18,7 +18,7 @@ from pykraft.protocol.records.begin_transaction_record import BeginTransactionRe
 from pykraft.protocol.records.end_transaction_record import EndTransactionRecord
 from pykraft.protocol.records.fence_broker_record import FenceBrokerRecord
 from pykraft.protocol.records.topic_record import TopicRecord
-from pykraft.replay.bisection import bisect, candidates
+from pykraft.replay.bisection import bisect, candidates, good_point
 from pykraft.replay.difference import ABSENT, differences
 from pykraft.replay.image_json import image_to_json
 from pykraft.replay.recorded import NotALogError, PointError, RecordedLog, RecordError
@@ -177,7 +177,8 @@ def test_damage_before_a_checkpoint(tmp_path: Path) -> None:
     (tmp_path / SEGMENT).write_bytes(damaged(segment.read_bytes(), 10))
     shutil.copy(checkpoint, tmp_path)
     with pytest.raises(CorruptLogError, match=f"{checkpoint.name} has a later state"):
-        RecordedLog.at(tmp_path).image()
+        RecordedLog.at(tmp_path).image(RecordedLog.at(checkpoint).image().offset - 1)
+    assert RecordedLog.at(tmp_path).image().topics_by_name == RecordedLog.at(segment).image().topics_by_name
 
 
 def test_no_cluster_before_the_first_record() -> None:
@@ -203,24 +204,19 @@ def test_bisect_finds_every_point(tmp_path: Path) -> None:
         offset += 1
     path.write_bytes(content)
     recorded_log = RecordedLog.at(path)
-    points = candidates(recorded_log)
-    assert points == list(range(13))
+    known = candidates(recorded_log)
+    assert list(known.points) == list(range(13))
     for number in range(12):
-        found = bisect(recorded_log, points, has_topic(f"t{number}"))
-        assert found is not None
-        assert found.offset == number + 1
-        assert f"name='t{number}'" in found.records[0]
-    assert bisect(recorded_log, points, lambda image: False) is None
-    first = bisect(recorded_log, points, lambda image: True)
-    assert first is not None
-    assert first.offset == 0
-    # One that fails at first, then succeeds, then fails again: there is no telling without a good point to begin with.
-    found = bisect(recorded_log, points, lambda image: image.offset != 4)
-    assert found is not None
-    assert found.offset == 0
-    found = bisect(recorded_log, points[4:], lambda image: image.offset != 4)
-    assert found is not None
-    assert found.offset == 5
+        assert good_point(recorded_log, known, has_topic(f"t{number}")) == 0
+        found = bisect(recorded_log, known.points, 0, has_topic(f"t{number}"))
+        assert (found.offset, found.topic) == (number + 1, f"t{number}")
+        assert found.record.startswith(f'TOPIC_RECORD {{"name":"t{number}"')
+    assert good_point(recorded_log, known, lambda image: True) is None
+    for only in range(12):  # The condition fails at first, holds at one offset, and fails again.
+        assert good_point(recorded_log, known, lambda image, only=only: image.offset != only) == only
+        assert (
+            bisect(recorded_log, known.points, only, lambda image, only=only: image.offset != only).offset == only + 1
+        )
     with pytest.raises(NotALogError, match="has no offset 13: it ends with 12"):
         candidates(recorded_log, last=13)
 
@@ -231,6 +227,6 @@ def test_no_point_within_a_transaction(tmp_path: Path) -> None:
         leader_change() + batches([(BeginTransactionRecord(), 0)], 1)
         + batches([(TopicRecord(name="t", topic_id=bytes([1] * 16)), 0)], 2) + batches([(EndTransactionRecord(), 0)], 3)
     )  # fmt: skip
-    assert candidates(RecordedLog.at(path)) == [0, 3]
+    assert list(candidates(RecordedLog.at(path)).points) == [0, 3]
     with pytest.raises(NotALogError, match="no batch that ends between offsets 1 and 2"):
         candidates(RecordedLog.at(path), 1, 2)

@@ -11,26 +11,28 @@ import tempfile
 from pathlib import Path
 
 from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, alias, json_option, say
-from pykraft.cli.log.common import log_argument, until_option
+from pykraft.cli.log.common import log_argument, opened, skip_unknown_option, until_option
 from pykraft.cli.progress import Bar
 from pykraft.image.metadata_image import MetadataImage
-from pykraft.replay.bisection import bisect, candidates
+from pykraft.replay.bisection import bisect, candidates, good_point
 from pykraft.replay.image_json import image_to_json
 from pykraft.replay.lookup import offset_at
-from pykraft.replay.recorded import RecordedLog
+from pykraft.replay.recorded import time_text
+from pykraft.terminal import one_line
 
 IMAGE_VARIABLE = "PYKRAFT_IMAGE"
 
 
 def add_bisect(parser: argparse.ArgumentParser) -> None:
     """Arguments of `bisect`."""
-    parser.usage = "%(prog)s [--from OFFSET|TIME] [--until OFFSET|TIME] [-v] [--json] LOG -- COMMAND"
+    parser.usage = "%(prog)s [--from OFFSET|TIME] [--until OFFSET|TIME] [-v] [--skip-unknown] [--json] LOG -- COMMAND"
     parser.epilog = (
-        "example: pykraft log bisect /var/kafka/metadata --from 1200 -- jq -e '.topics.orders' {}\n"
-        "Like `git bisect run`: COMMAND must succeed up to some offset and fail from there on. COMMAND gets the"
-        " output of `pykraft log image` for each tested offset on stdin. The same JSON is in a file: {} and"
-        f" ${IMAGE_VARIABLE} are its path. Only the last offset of each batch is tested.\n"
-        "Exit code: 0 found, 1 COMMAND succeeds at the last offset, 2 error."
+        "example: pykraft log bisect /var/kafka/metadata -- jq -e '.topics.orders' {}\n"
+        "Finds the record after which COMMAND fails, like `git bisect run`. COMMAND must fail at the last offset. If it"
+        " also fails at the first, as for a topic that was created later, an offset at which it succeeds is searched"
+        " for. COMMAND gets the output of `pykraft log image` for each tested offset on stdin. The same JSON is in a"
+        f" file: {{}} and ${IMAGE_VARIABLE} are its path.\n"
+        "Exit code: 0 found, 1 COMMAND succeeds at the last offset or at no tested offset, 2 error."
     )
     log_argument(parser)
     parser.add_argument(
@@ -39,14 +41,15 @@ def add_bisect(parser: argparse.ArgumentParser) -> None:
     until_option(parser)
     alias(parser, "--until", "--to")
     parser.add_argument("-v", "--verbose", action="store_true", help="show the output of COMMAND")
-    json_option(parser, 'print {"offset", "records"}')
+    skip_unknown_option(parser)
+    json_option(parser, 'print {"offset", "records", "timestamp_ms", "topic"}')
     parser.add_argument("command", nargs="+", metavar="COMMAND", help="the command to run, with its arguments")
     parser.set_defaults(func=run_bisect)
 
 
 def run_bisect(options: argparse.Namespace) -> int:
-    """Print the first offset at which the command fails, and the records of that batch."""
-    log = RecordedLog.at(options.log)
+    """Print the offset of the record after which the command fails, and the record."""
+    log = opened(options)
     with tempfile.TemporaryDirectory(prefix="pykraft-bisect-") as directory:
         path = Path(directory) / "image.json"
 
@@ -57,19 +60,26 @@ def run_bisect(options: argparse.Namespace) -> int:
             return failed
 
         with Bar("read") as bar:
-            points = candidates(log, offset_at(log, options.first), offset_at(log, options.until), bar)
-        found = bisect(log, points, fails)
-    if found is None:
-        say(f"the command succeeds at the last offset, {points[-1]}: set --until to an offset where it fails")
-        return CHECK_FAILED
-    if found.offset == points[0]:
-        say(f"the command fails at the first offset, {points[0]}: set --from to an offset where it succeeds")
+            known = candidates(log, offset_at(log, options.first), offset_at(log, options.until), bar)
+        points = known.points
+        if not fails(log.image(points[-1])):
+            say(f"the command succeeds at the last offset, {points[-1]}: set --until to an offset where it fails")
+            return CHECK_FAILED
+        good = good_point(log, known, fails, " ".join(options.command))
+        if good is None:
+            say(
+                f"the command fails at the first offset, {points[0]}, and at all others that were tested: check it with"
+                " -v, or set --from to an offset where it succeeds"
+            )
+            return CHECK_FAILED
+        offset, time_ms, topic, record = bisect(log, points, good, fails)
     if options.json:
-        print(json.dumps({"offset": found.offset, "records": found.records}))
+        print(
+            json.dumps({"offset": offset, "records": [f"{offset}: {record}"], "timestamp_ms": time_ms, "topic": topic})
+        )
     else:
-        print(found.offset)
-        for record in found.records:
-            say(f"  {record}")
+        print(offset)
+        say(one_line(f"{time_text(time_ms)}{'' if topic is None else f', topic {topic}'}: {record}"))
     return DONE
 
 

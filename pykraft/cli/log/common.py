@@ -3,12 +3,17 @@
 from __future__ import annotations
 
 import argparse
-import atexit
 import shutil
 import sys
-import tempfile
 from functools import cache
 from pathlib import Path
+
+from pykraft.replay.archives import private_directory
+from pykraft.replay.recorded import RecordedLog
+
+LOG_HELP = (
+    "a segment, a snapshot, a directory with one metadata log in or below it, or an archive of these; - for stdin"
+)
 
 
 @cache  # A pipe can be read only once.
@@ -17,9 +22,7 @@ def log_path(text: str) -> Path:
     path = Path("stdin" if text == "-" else text)
     if text != "-" and not path.is_fifo():
         return path
-    directory = Path(tempfile.mkdtemp(prefix="pykraft-"))
-    atexit.register(shutil.rmtree, directory, ignore_errors=True)
-    copy = directory / path.name
+    copy = private_directory() / path.name
     with sys.stdin.buffer if text == "-" else path.open("rb") as source, copy.open("xb") as target:
         shutil.copyfileobj(source, target)
     return copy
@@ -27,10 +30,20 @@ def log_path(text: str) -> Path:
 
 def log_argument(parser: argparse.ArgumentParser) -> None:
     """Add LOG."""
+    parser.add_argument("log", type=log_path, metavar="LOG", help=LOG_HELP)
+
+
+def skip_unknown_option(parser: argparse.ArgumentParser) -> None:
+    """Add --skip-unknown."""
     parser.add_argument(
-        "log", type=log_path, metavar="LOG",
-        help="a metadata log directory, its __cluster_metadata-0, a segment or a snapshot; - for a segment on stdin",
+        "--skip-unknown", action="store_true",
+        help="leave out and count record types that Apache Kafka does not define, such as a vendor's",
     )  # fmt: skip
+
+
+def opened(options: argparse.Namespace, path: Path | None = None) -> RecordedLog:
+    """Open `path` or LOG, with --skip-unknown if the command has that option. Raises NotALogError, OSError."""
+    return RecordedLog.at(path or options.log, skip_unknown=getattr(options, "skip_unknown", False))
 
 
 def until_option(parser: argparse.ArgumentParser) -> None:

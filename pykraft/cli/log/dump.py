@@ -4,17 +4,19 @@ from __future__ import annotations
 
 import argparse
 import sys
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Final
 
 from pykraft.cli.common import CHECK_FAILED, DONE, alias, json_option, say
-from pykraft.cli.log.common import log_path
+from pykraft.cli.log.common import LOG_HELP, log_path
 from pykraft.cli.progress import Bar
 from pykraft.replay.batch_walk import UnreadableError
 from pykraft.replay.dump import Dump
+from pykraft.replay.errors import NotALogError
 from pykraft.replay.json_dump import JsonDump
 from pykraft.replay.kafka_dump import KafkaDump
+from pykraft.replay.locate import checkpoint_of
 from pykraft.replay.lookup import files_at, is_log_file
 from pykraft.replay.record_text import release_named
 from pykraft.terminal import unguarded
@@ -32,10 +34,7 @@ def add_dump(parser: argparse.ArgumentParser) -> None:
         " as by Java 19 and later. Secrets are not redacted. On a terminal, control characters are escaped.\n"
         "Exit code: 0 success, 1 a file is corrupt (Kafka's tool stops with an exception), 2 error."
     )
-    parser.add_argument(
-        "files", nargs="+", type=log_path, metavar="FILE",
-        help="a segment, a snapshot, a metadata log directory or its __cluster_metadata-0; - for a segment on stdin",
-    )  # fmt: skip
+    parser.add_argument("files", nargs="+", type=log_path, metavar="FILE", help=LOG_HELP)
     json_option(parser, "print one JSON object per record")
     parser.add_argument(
         "--skip-record-metadata", action="store_true", help="omit the offset, timestamp and sizes of each record"
@@ -50,11 +49,14 @@ def run_dump(options: argparse.Namespace) -> int:
     """Print the files, and stop at the first corrupt file."""
     release = release_named(options.release)
     gaps: dict[Path, list[str]] = {}
-    code = DONE
+    code = None
     with Bar("dump") as bar:
         for path in (file for given in options.files for file in files_at(given)):
             dump: Dump
             if options.json:
+                if not is_log_file(path):
+                    say(f"Ignoring unknown file {path}")
+                    continue
                 dump = JsonDump(path, release, progress=bar)
             else:
                 print(f"Dumping {path}")
@@ -68,12 +70,27 @@ def run_dump(options: argparse.Namespace) -> int:
                 say(f"pykraft log: {path}: {error}")
                 code = CHECK_FAILED
                 break
+            code = DONE
+            for warning in _incompleteness(dump):
+                say(f"pykraft log: {path}: {warning}; run `pykraft log verify`")
             if dump.gaps:
                 # Kafka's order: the last one first.
                 gaps[path.absolute()] = [f"  {gap.offset} is followed by {gap.next_offset}" for gap in dump.gaps[::-1]]
     for path, lines in gaps.items():
         say("\n".join([f"Non-consecutive offsets in {path}", *lines]))
+    if code is None:
+        raise NotALogError("no file is a segment or a snapshot of a metadata log")
     return code
+
+
+def _incompleteness(dump: Dump) -> Iterator[str]:
+    """Yield the faults after which Kafka's tool succeeds, and which are easy to miss in its output."""
+    if dump.damaged_batches:
+        yield f"{dump.damaged_batches} batch(es) have a wrong CRC, so their records may be wrong"
+    if dump.trailing_bytes:
+        yield f"the last {dump.trailing_bytes} bytes are not a whole batch"
+    elif not dump.ends_with_control and checkpoint_of(dump.path) is not None:
+        yield "the snapshot is incomplete: it has no footer"
 
 
 def _write(pieces: Iterable[str]) -> None:

@@ -12,10 +12,9 @@ from typing import Final
 
 from pykraft.address import HostPort
 from pykraft.cli.common import DONE, UsageError, json_option, say
-from pykraft.cli.log.common import log_argument
+from pykraft.cli.log.common import log_argument, opened, skip_unknown_option
 from pykraft.cli.progress import Bar
 from pykraft.replay.edit import Edits, edit
-from pykraft.replay.recorded import RecordedLog
 
 NODE_ID_MAX: Final = 2**31 - 1
 
@@ -38,6 +37,7 @@ def add_edit(parser: argparse.ArgumentParser) -> None:
     mapping_options(parser)
     option("--anonymise", action="store_true", help="replace names and hosts with pseudonyms, and remove secrets")
     option("--renumber", action="store_true", help="remove the dropped records, and renumber offsets and broker epochs")
+    skip_unknown_option(parser)
     json_option(parser, "print the counts of records as one JSON object")
     parser.set_defaults(func=run_edit)
 
@@ -51,7 +51,7 @@ def run_edit(options: argparse.Namespace) -> int:
     except ValueError as error:
         raise UsageError(f"--drop: {error}") from None
     with Bar("edit") as bar:
-        report = edit(RecordedLog.at(options.log), options.target, edits, bar)
+        report = edit(opened(options), options.target, edits, bar)
     if options.json:
         print(json.dumps(asdict(report)))
     else:

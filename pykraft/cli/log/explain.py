@@ -34,7 +34,7 @@ def run_explain(options: argparse.Namespace) -> int:
     """Print the fields of the batch, as far as they can be decoded."""
     root, offset = _log_and_offset(options.log, options.offset)
     log = RecordedLog.at(root)
-    files = list(log.segments) if root.is_dir() else [root]
+    files = list(log.segments) if log.root.is_dir() else [log.root]
     path, position, data = batch_bytes(files, offset)
     if not options.json:
         print(f"{path}, batch at byte {position}, {len(data)} bytes")

@@ -7,10 +7,9 @@ import json
 from pathlib import Path
 
 from pykraft.cli.common import DONE, json_option, table
-from pykraft.cli.log.common import log_argument
+from pykraft.cli.log.common import log_argument, opened, skip_unknown_option
 from pykraft.cli.progress import Bar
 from pykraft.replay.export import export_parquet
-from pykraft.replay.recorded import RecordedLog
 
 
 def add_export(parser: argparse.ArgumentParser) -> None:
@@ -24,6 +23,7 @@ def add_export(parser: argparse.ArgumentParser) -> None:
     )
     log_argument(parser)
     parser.add_argument("--parquet", type=Path, required=True, metavar="DIR", help="write DIR/RECORD_TYPE.parquet")
+    skip_unknown_option(parser)
     json_option(parser, "print the row count of each table as one JSON object")
     parser.set_defaults(func=run_export)
 
@@ -31,7 +31,7 @@ def add_export(parser: argparse.ArgumentParser) -> None:
 def run_export(options: argparse.Namespace) -> int:
     """Write the tables and print their row counts."""
     with Bar("export") as bar:
-        rows = export_parquet(RecordedLog.at(options.log), options.parquet, bar)
+        rows = export_parquet(opened(options), options.parquet, bar)
     if options.json:
         print(json.dumps(rows))
     else:

@@ -4,23 +4,25 @@ from __future__ import annotations
 
 import argparse
 import json
-import sys
 from pathlib import Path
 from typing import Any, Final
 
+import msgspec
+
 from pykraft.cli.common import CHECK_FAILED, DONE, json_option
-from pykraft.cli.log.common import log_argument, log_path, until_option
+from pykraft.cli.log.common import log_argument, log_path, opened, skip_unknown_option, until_option
 from pykraft.cli.progress import Bar
 from pykraft.documents import read_json
 from pykraft.replay.difference import ABSENT, Difference, differences
 from pykraft.replay.image_json import image_to_json
 from pykraft.replay.json_text import json_text
-from pykraft.replay.recorded import RecordedLog
 from pykraft.replay.secrets import json_without_secrets
 from pykraft.terminal import one_line
 
 # Every record changes these, so they do not count as a difference.
 _MOVES_ALWAYS: Final = (("offset",), ("epoch",))
+# A snapshot has -1 for the broker that got the last block of producer ids.
+_NOT_IN_SNAPSHOTS: Final = (("producerIds", "brokerId"), ("producerIds", "brokerEpoch"))
 
 
 def add_image(parser: argparse.ArgumentParser) -> None:
@@ -32,8 +34,10 @@ def add_image(parser: argparse.ArgumentParser) -> None:
     log_argument(parser)
     until_option(parser)
     parser.add_argument(
-        "--salvage", action="store_true", help="if the log is corrupt, print the last valid state instead of failing"
-    )
+        "--salvage", action="store_true",
+        help="if the log is corrupt or its beginning is missing, print the state that can be read instead of failing",
+    )  # fmt: skip
+    skip_unknown_option(parser)
     parser.add_argument("--compact", action="store_true", help="print the JSON on one line")
     parser.add_argument("--json", action="store_true", help=argparse.SUPPRESS)
     parser.set_defaults(func=run_image)
@@ -42,11 +46,17 @@ def add_image(parser: argparse.ArgumentParser) -> None:
 def run_image(options: argparse.Namespace) -> int:
     """Print the metadata image."""
     with Bar("replay") as bar:
-        image = RecordedLog.at(options.log).image(options.until, salvage=options.salvage, progress=bar)
-    indent, separators = (None, (",", ":")) if options.compact else (1, (",", ": "))
-    json.dump(image_to_json(image), sys.stdout, indent=indent, separators=separators, ensure_ascii=False)
-    print()
+        image = opened(options).image(options.until, salvage=options.salvage, progress=bar)
+    print(_formatted(image_to_json(image), compact=options.compact))
     return DONE
+
+
+def _formatted(content: object, *, compact: bool) -> str:
+    text = json.dumps(content, separators=(",", ":"), ensure_ascii=False)
+    try:
+        return text if compact else msgspec.json.format(text, indent=1)  # json indents in Python, ten times slower.
+    except msgspec.DecodeError:  # A quota is Infinity or NaN.
+        return json.dumps(content, indent=1, ensure_ascii=False)
 
 
 def add_diff(parser: argparse.ArgumentParser) -> None:
@@ -61,6 +71,7 @@ def add_diff(parser: argparse.ArgumentParser) -> None:
     where = "LOG, LOG@OFFSET, LOG@TIME, or a .json file written by `pykraft log image`"
     parser.add_argument("left", type=Path, metavar="LEFT", help=where)
     parser.add_argument("right", type=Path, metavar="RIGHT", help="same forms as LEFT")
+    skip_unknown_option(parser)
     json_option(parser, 'print {"path", "left", "right"} for each difference')
     parser.set_defaults(func=run_diff)
 
@@ -68,22 +79,22 @@ def add_diff(parser: argparse.ArgumentParser) -> None:
 def run_diff(options: argparse.Namespace) -> int:
     """Print the differences between two metadata images."""
     code = DONE
-    for path, left, right in differences(_image(str(options.left)), _image(str(options.right))):
-        if path not in _MOVES_ALWAYS:
+    for path, left, right in differences(_image(options, str(options.left)), _image(options, str(options.right))):
+        if path not in _MOVES_ALWAYS and not (path in _NOT_IN_SNAPSHOTS and -1 in (left, right)):
             code = CHECK_FAILED
             shown = Difference(path, json_without_secrets(path, left), json_without_secrets(path, right))
             print(_as_json(shown) if options.json else _as_text(shown))
     return code
 
 
-def _image(text: str) -> dict[str, Any]:
+def _image(options: argparse.Namespace, text: str) -> dict[str, Any]:
     path, _, point = text.rpartition("@")
     if not path or Path(text).exists():
         path, point = text, ""
     if path.lower().endswith((".json", ".json.gz")):
         return read_json(Path(path), "an image from `pykraft log image`", _decode_image)
     with Bar("replay") as bar:
-        return image_to_json(RecordedLog.at(log_path(path)).image(point or None, progress=bar))
+        return image_to_json(opened(options, log_path(path)).image(point or None, progress=bar))
 
 
 def _decode_image(data: bytes) -> dict[str, Any]:

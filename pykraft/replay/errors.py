@@ -1,0 +1,49 @@
+"""Errors and warnings about recorded logs."""
+
+from __future__ import annotations
+
+import logging
+from functools import lru_cache
+from pathlib import Path
+
+from pykraft.log.errors import CorruptLogError, LogError
+
+log = logging.getLogger(__name__)
+
+
+class NotALogError(LogError):
+    """A path holds no metadata log, or not the requested part of the log. The message says what to do."""
+
+
+class DamagedLogError(CorruptLogError):
+    """Damage in the middle of a recorded log; `later` is a checkpoint of the cluster after it, if there is one."""
+
+    def __init__(self, damage: CorruptLogError, start_offset: int, later: Path | None) -> None:
+        super().__init__(damage.path, damage.offset, damage.position, damage.reason)
+        last = damage.offset - 1
+        remedy = "there is nothing before it"
+        if last >= start_offset:
+            remedy = f"up to offset {last} it can be read (`pykraft log image --until {last}`, or --salvage)"
+        elif damage.reason.startswith("base offset"):
+            remedy += "; `pykraft log image --salvage` reads a log that begins later than its name says"
+        if later is not None:
+            remedy += f"; {later.name} has a later state of the cluster"
+        self.args = (f"{self.path} is corrupt at byte {self.position}, offset {self.offset}: {self.reason}; {remedy}",)
+
+
+class PointError(LogError, ValueError):
+    """A text or number is neither an offset nor a time."""
+
+
+class RecordError(LogError):
+    """A record cannot be decoded, or contradicts earlier records. The message names the file, offset and batch."""
+
+    def __init__(self, path: Path, offset: int, position: int, reason: str) -> None:
+        self.path, self.offset, self.position, self.reason = path, offset, position, reason
+        super().__init__(f"{path}: offset {offset}, batch at byte {position}: {reason}")
+
+
+@lru_cache(1024)
+def warn_once(text: str) -> None:
+    """Log a warning, unless it was logged before: a command may read a log several times."""
+    log.warning("%s", text)
