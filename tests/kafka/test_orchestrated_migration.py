@@ -31,6 +31,8 @@ def test_from_zookeeper_to_kraft_as_documented(tmp_path: Path, monkeypatch: pyte
         workload = cluster.start_clients()
         monkeypatch.chdir(tmp_path)
         check, plan, dry, rehearse, dual_write, kraft, finalize, *_ = migration_commands()
+        assert plan.pop() == "brokers/*.properties"
+        plan += [str(node.folder / "server.properties") for node in cluster.brokers]
         for command in (check, plan):
             assert main([word.replace("zk:2181", cluster.zookeeper.address) for word in command]) == 0
         assert parse_plan(Path("PLAN.toml").read_text()).brokers.hosts == {0: HOST, 1: HOST}
