@@ -144,8 +144,9 @@ def operator(tmp_path: Path, zookeeper: FakeZooKeeper, capfd: pytest.CaptureFixt
 def test_a_dry_run_shows_every_change_and_makes_none(operator: Operator) -> None:
     code, printed = operator("run", "--until", "finalized", "--dry-run")
     assert code == 0, printed
-    *shown, warning = [line for line in printed.splitlines() if not line.startswith(" ")]
+    *shown, warning, unreachable = [line for line in printed.splitlines() if not line.startswith(" ")]
     assert warning.startswith("WARNING: a quorum of 1 has no majority while a controller restarts")
+    assert unreachable.startswith("WARNING not-compared: behaviour is not compared: the brokers cannot be queried")
     assert shown == [
         "quorum: restart controller 3000 in migration mode",
         "dual-write: restart broker 1 in migration mode",
@@ -400,7 +401,9 @@ def test_json_has_the_changes_of_a_dry_run_and_the_outcome_of_a_run(operator: Op
     code, printed = operator("run", "--until", "quorum", "--dry-run", "--json")
     settings = ["+ zookeeper.connect=zk:2181", "+ zookeeper.metadata.migration.enable=true"]
     change = {"stage": "quorum", "node_id": 3000, "kind": "controller", "mode": "migration", "settings": settings}
-    assert (code, json.loads(printed)) == (0, {"changes": [change], "waiting_for": [], "warnings": []})
+    found = json.loads(printed)
+    assert [warning.split()[-1] for warning in found.pop("warnings")] == ["not-compared:behaviour"]
+    assert (code, found) == (0, {"changes": [change], "waiting_for": []})
     (operator.directory / "PLAN.toml").write_text(PLAN.replace("touch up", "echo output of a command; touch up"))
     code, printed = operator("run", "--approve", "never", "--json")
     assert "output of a command" in printed

@@ -69,7 +69,7 @@ def add_run(parser: argparse.ArgumentParser) -> None:
     )
     parser.epilog = (
         "example: pykraft migration run PLAN.toml --until dual-write --approve stage\n"
-        "Exit code: 0 the stage is reached, 1 timed out or not approved, 2 error or interrupted."
+        "Exit code: 0 the stage is reached, 1 timed out, not approved or behaviour differs, 2 error or interrupted."
     )
     _add_shared(parser, LAST_REVERSIBLE)
 

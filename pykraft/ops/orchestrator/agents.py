@@ -24,7 +24,7 @@ from pykraft.ops.orchestrator.cluster import PlannedCluster
 from pykraft.ops.orchestrator.lock import read_state, update_state
 from pykraft.ops.orchestrator.managed_node import ChangeError, CommandError, ManagedNode
 from pykraft.ops.orchestrator.node_properties import Kind, Mode, NodeProperties, SettingsError
-from pykraft.ops.orchestrator.runner import Reporter, Runner, approve_all
+from pykraft.ops.orchestrator.runner import Outcome, Reporter, Runner, approve_all
 from pykraft.ops.orchestrator.state import NodeState
 from pykraft.ops.orchestrator.steps import GOALS, Action, Step
 from pykraft.ops.orchestrator.znodes import REPORTS, REVISION, AgentReport, SharedState, report_path
@@ -208,6 +208,10 @@ async def _follow_goal(cluster: AgentsCluster, port: ZooKeeperPort, reporter: Re
         runner = Runner(cluster, GOALS[state.goal], reporter=reporter, approver=approve_all, timeout_s=math.inf)
         try:
             result = await runner.run()
+            if result.outcome is Outcome.DIFFERS:
+                result = None
+                reporter(f"comparing again in {RETRY_S:g} s; restart the agents if you change `accept` in their plans")
+                await trio.sleep(RETRY_S)
         except (ChangeError, SettingsError) as error:
             reporter(f"{error}; retrying in {RETRY_S:g} s")
             await trio.sleep(RETRY_S)

@@ -16,8 +16,10 @@ from pykraft.client.quorum import NodeRequestError, RejectedError, call_election
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.image.model import ZkMigrationState
 from pykraft.ops import zk_survey as survey
-from pykraft.ops.findings import Acceptances, Severity
+from pykraft.ops.behaviour.observer import Logins
+from pykraft.ops.findings import Acceptances, Finding, Severity
 from pykraft.ops.orchestrator import checks, leaderships, partitions, placeholders
+from pykraft.ops.orchestrator.behaviour_check import BehaviourCheck, Nodes, Occasion
 from pykraft.ops.orchestrator.cluster_files import ClusterFiles
 from pykraft.ops.orchestrator.last_change import begun_change, with_last_change
 from pykraft.ops.orchestrator.lock import MigrationLock, read_state
@@ -99,6 +101,10 @@ class PlannedCluster:
         self._log: LeadersLog | None = None
         self._port: ZooKeeperPort | None = None
         self.lock, self.acceptances = MigrationLock(), Acceptances(plan.accept)
+        at_brokers = self._security
+        if plan.broker_command_config is not None:
+            at_brokers = ClientSecurity.of_client(KafkaConfig.read(directory / plan.broker_command_config))
+        self.behaviour = BehaviourCheck(Logins(at_brokers, self._security), self.acceptances)
         self._release = Release()
         self._partitions: list[partitions.Partition] = []
         self._warnings: list[str] = []
@@ -292,6 +298,12 @@ class PlannedCluster:
         """The settings with which a controller will copy ZooKeeper, if this process knows their secrets."""
         return parse(self._text_for(min(self.plan.controllers.hosts), Mode.MIGRATION))
 
+    async def review(self, occasion: Occasion) -> list[Finding]:
+        """Record or compare the cluster's behaviour as of the last poll. Raises as `BehaviourCheck.review` does."""
+        assert self.state is not None
+        nodes = Nodes(self._brokers[min(self.plan.brokers.hosts)], controller_addresses(self._controller))
+        return await self.behaviour.review(self._port if self.state.zookeeper else None, self.state, nodes, occasion)
+
     # -- executing steps -------------------------------------------------------------------------------------------
 
     def changes(self, state: ClusterState, phases: Sequence[Phase]) -> list[NodeChange]:
@@ -412,6 +424,7 @@ class PlannedCluster:
         """Delete the orchestrator's znodes after a rollback."""
         if self._port is not None:
             with suppress(ZooKeeperError):  # Leftover znodes do no harm.
+                await self.behaviour.forget(self._port)
                 await self.lock.delete(self._port)
 
 

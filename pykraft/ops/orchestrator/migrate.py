@@ -11,7 +11,9 @@ from typing import Final
 import trio
 
 from pykraft.client.quorum import NodeRequestError
+from pykraft.ops.findings import Finding, blockers
 from pykraft.ops.orchestrator.agents import POLL_INTERVAL_S, AgentsCluster
+from pykraft.ops.orchestrator.behaviour_check import Occasion
 from pykraft.ops.orchestrator.cluster import PlannedCluster
 from pykraft.ops.orchestrator.lock import read_state, update_state
 from pykraft.ops.orchestrator.node_properties import SettingsError
@@ -27,6 +29,7 @@ from pykraft.ops.orchestrator.runner import (
     Reporter,
     Runner,
     RunResult,
+    describe_differences,
     dry_run,
 )
 from pykraft.ops.orchestrator.steps import (
@@ -112,6 +115,10 @@ async def _delegate(cluster: AgentsCluster, goal: str, progress: Progress, timeo
                 progress.report(f"{step.reasons[0]}: the agents finalize after that, unless you set another goal")
                 return Outcome.TIMED_OUT
             is_late = looked_s - since_s >= NORMAL_RESTART_S
+            is_held = is_late and state.node_id is None and phases is not ROLLBACK
+            if is_held and step.action in (Action.CHANGE, Action.DONE) and (found := await _differences(cluster)):
+                progress.report(describe_differences(found))
+                return Outcome.DIFFERS
             if state.node_id is not None:
                 changing = f"the agent of node {state.node_id} is changing it to {state.mode.label} mode"
                 progress.wait(cluster.failures() or [changing])
@@ -135,6 +142,14 @@ async def _look(cluster: AgentsCluster, phases: Sequence[Phase], progress: Progr
     progress.total = max(progress.total, left)
     progress.phase, progress.number = step.phase, progress.total - left + (step.node is not None)
     return step
+
+
+async def _differences(cluster: AgentsCluster) -> list[Finding]:
+    """Return the differences in behaviour that hold the agents back, as far as this host can query the brokers."""
+    try:
+        return blockers(await cluster.review(Occasion.DRY_RUN))
+    except (NodeRequestError, ZooKeeperError):
+        return []
 
 
 def _reasons(step: Step, *, is_late: bool) -> Sequence[str]:

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from typing import Final, TypeAlias
 
 import trio
@@ -42,6 +43,15 @@ class Progress:
     def begin(self, *reasons: str) -> None:
         """Start the clock of a new wait, which is reported only if it lasts. Without reasons nothing is reported."""
         self._reasons, self._since_s = reasons, trio.current_time()
+
+    @contextmanager
+    def meanwhile(self, reason: str) -> Iterator[None]:
+        """Give the current wait another reason during the block, which is reported only if it lasts."""
+        former, self._reasons = self._reasons, (reason,)
+        try:
+            yield
+        finally:
+            self._reasons = former
 
     def wait(self, reasons: Sequence[str]) -> None:
         """Continue the wait with these reasons."""

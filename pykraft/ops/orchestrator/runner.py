@@ -15,6 +15,8 @@ import trio
 from pykraft.client.quorum import NodeRequestError
 from pykraft.errors import is_expected
 from pykraft.formats import FormatVersionError
+from pykraft.ops.findings import Finding, Severity, blockers
+from pykraft.ops.orchestrator.behaviour_check import Occasion
 from pykraft.ops.orchestrator.cluster import NodeChange, PlannedCluster
 from pykraft.ops.orchestrator.managed_node import CommandError
 from pykraft.ops.orchestrator.node_properties import Mode
@@ -45,6 +47,8 @@ NORMAL_RESTART_S: Final = 120.0
 """How long after its command a restart may show no effect, and a wait needs no advice."""
 TRIES_MAX: Final = 2
 """How often one run makes a restart that has no effect."""
+REVIEW_FRESH_S: Final = 60.0
+"""After an approval that took longer, the cluster's behaviour is compared again."""
 _TEXTS: Final = {
     Action.ELECT: "trigger a controller election, as the active controller does not begin the copy",
     Action.RELEASE: "delete /controller and /migration, so that a broker becomes the controller",
@@ -77,12 +81,14 @@ async def approve_all(_request: ApprovalRequest) -> bool:
 
 
 class Outcome(StrEnum):
-    """How a run ended. REFUSED means that a finalized migration cannot be rolled back."""
+    """How a run ended. REFUSED means that a finalized migration cannot be rolled back, and DIFFERS that the cluster
+    does not behave as before the migration."""
 
     REACHED = "reached"
     TIMED_OUT = "timed-out"
     NOT_APPROVED = "not-approved"
     REFUSED = "refused"
+    DIFFERS = "differs"
 
 
 @dataclass
@@ -123,9 +129,34 @@ async def dry_run(cluster: PlannedCluster, phases: Sequence[Phase]) -> DryRun:
     step, found = next_step(state, phases), warnings(state, phases)
     if step.no_effect is not None:
         found.append(step.no_effect)
-    if phases is not ROLLBACK and all(node.mode is Mode.ZOOKEEPER for node in state.nodes):  # The preflight has run.
+    reasons = [*step.reasons, *step.advice]
+    is_first = phases is not ROLLBACK and all(node.mode is Mode.ZOOKEEPER for node in state.nodes)
+    if is_first or (phases is not ROLLBACK and _occasion(step, phases) is not None):
+        try:
+            findings = await cluster.review(Occasion.DRY_RUN)
+            reasons += map(str, blockers(findings))
+            found += _warnings(findings)
+        except NodeRequestError as error:
+            reasons.append(str(error))
+    if is_first:  # The preflight has run.
         found += map(str, cluster.acceptances.unmatched())
-    return DryRun(cluster.changes(state, phases), (*step.reasons, *step.advice), found)
+    return DryRun(cluster.changes(state, phases), reasons, found)
+
+
+def _occasion(step: Step, phases: Sequence[Phase]) -> Occasion | None:
+    """Return why the cluster's behaviour is compared before a step, if it is."""
+    if step.action is Action.DONE:
+        return Occasion.ROLLED_BACK if phases is ROLLBACK else Occasion.REACHED
+    return Occasion.CHANGE if step.action is Action.CHANGE and not step.is_urgent and phases is not ROLLBACK else None
+
+
+def describe_differences(found: Sequence[Finding]) -> str:
+    """Return the report of the blockers that a comparison of the cluster's behaviour has found."""
+    return "\n".join(["stopping, so that a rollback stays possible", *map(str, found)])
+
+
+def _warnings(findings: Sequence[Finding]) -> list[str]:
+    return [str(finding) for finding in findings if finding.severity is Severity.WARNING]
 
 
 class Runner:
@@ -151,6 +182,7 @@ class Runner:
         self._executed_s = trio.current_time()
         self._stalled_since_s = math.inf
         self._remedies = 0
+        self._is_reviewed = False
         self._progress.phase = phases[0].name
         self._totals = {phase.name: PhaseTotals() for phase in phases}
 
@@ -177,7 +209,7 @@ class Runner:
                 self._progress.report("; ".join(step.reasons))
                 return Outcome.REFUSED
             if step.action is Action.WAIT:
-                ready_s, is_fetched = None, False
+                ready_s, is_fetched, self._is_reviewed = None, False, False
                 if not await self._wait(step, now_s - progress_s):
                     return Outcome.TIMED_OUT
                 await trio.sleep(pause_s)
@@ -187,6 +219,9 @@ class Runner:
                 # Registrations and ISRs may still be those from before the last restart.
                 self._progress.wait([f"the cluster is ready and has to stay so for {settle_s:g} s"])
                 await trio.sleep(pause_s)
+            elif not self._is_reviewed and (occasion := _occasion(step, self._phases)) is not None:
+                if (outcome := await self._review(occasion, now_s - progress_s)) is not None:
+                    return outcome  # Otherwise poll again: the comparison may have taken a long time.
             elif step.action is Action.DONE:
                 if self._phases is ROLLBACK:
                     await self._cluster.clean_up()
@@ -195,6 +230,7 @@ class Runner:
                 if not await self._get_approval(step):
                     return Outcome.NOT_APPROVED
                 progress_s = trio.current_time()  # The approval may have taken a long time: poll again.
+                self._is_reviewed &= progress_s - now_s < REVIEW_FRESH_S
             elif not is_fetched and not await self._cluster.prepare(step):
                 is_fetched = True  # The node's file has changed: check it in another poll.
             else:
@@ -222,6 +258,25 @@ class Runner:
             if not is_expected(error) or isinstance(error, FormatVersionError):
                 raise
             return Step(Action.WAIT, progress.phase, reasons=(str(error),))
+
+    async def _review(self, occasion: Occasion, waited_s: float) -> Outcome | None:
+        """Compare the cluster's behaviour with the baseline, and return an outcome if the run ends there."""
+        begun_s, phase = trio.current_time(), self._progress.phase
+        try:
+            with self._progress.meanwhile("the cluster's behaviour is being read"):
+                findings = await self._cluster.review(occasion)
+        except (NodeRequestError, ZooKeeperError) as error:
+            if not await self._wait(Step(Action.WAIT, phase, reasons=(str(error),)), waited_s):
+                return Outcome.TIMED_OUT
+            await trio.sleep(max(POLL_INTERVAL_S, trio.current_time() - begun_s))
+            return None
+        self._progress.warn(_warnings(findings))
+        if found := blockers(findings):
+            self._progress.report(text := describe_differences(found))
+            await self._notify(f"{phase}: {text}")
+            return Outcome.DIFFERS
+        self._is_reviewed = True
+        return None
 
     def _or_patience(self, step: Step) -> Step:
         """Return the step, or a WAIT if it repeats a change of this run that may only be slow, or that a repetition
@@ -264,7 +319,7 @@ class Runner:
         if self._stalled_since_s < math.inf:
             self._stalled_since_s, self._remedies = math.inf, self._remedies + 1
         self._announce(step)
-        self._notified = ""
+        self._notified, self._is_reviewed = "", False
         self._progress.begin(
             "the step is being made" if step.node is None else f"the command for {step.node} is running"
         )

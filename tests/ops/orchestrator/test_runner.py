@@ -34,6 +34,9 @@ class TimedCluster:
         self.cluster.execute(step)
         self.times.append(trio.current_time())
 
+    async def review(self, occasion: Any) -> list:
+        return []
+
     async def prepare(self, step: Step) -> bool:
         return True
 
