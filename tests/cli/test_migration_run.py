@@ -580,8 +580,8 @@ def test_warnings_and_partitions_that_would_stand_still_come_before_the_first_ch
     operator: Operator, zookeeper: FakeZooKeeper
 ) -> None:
     make(zookeeper, {paths.delete_topic("payments"): ""})
-    path = operator.directory / "broker-1.properties"
-    path.write_text(path.read_text() + "min.insync.replicas=2\n")
+    for path in operator.directory.glob("broker-*"):
+        path.write_text(path.read_text() + "min.insync.replicas=2\n")
     for arguments in (["--dry-run"], ["--approve", "never"]):
         code, printed = operator("run", *arguments)
         assert (code, operator.log) == (1, [])
