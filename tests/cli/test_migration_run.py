@@ -607,3 +607,16 @@ def test_fetch_makes_the_first_copy_and_keeps_an_edit_on_the_node(operator: Oper
     code, printed = operator("run", "--dry-run")
     assert (code, operator.now()["broker-1.properties"]) == (2, edited)
     assert "`fetch` has copied no settings from broker 1" in printed
+
+
+def test_a_rejection_by_the_controllers_is_not_reported_as_no_leader(
+    operator: Operator, zookeeper: FakeZooKeeper
+) -> None:
+    authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
+    with pykraft.testing.controller(node_id=3000, authorizer_class_name=authorizer) as c:
+        (operator.directory / "controller-3000.properties").write_text(CONTROLLER.replace("127.0.0.1:1", c.address))
+        code, printed = operator("run", "--approve", "never")
+    assert (code, operator.log) == (1, ["restart 3000"])
+    assert "the controllers reject pykraft" in printed
+    assert "CLUSTER_AUTHORIZATION_FAILED" in printed
+    assert "no leader" not in printed

@@ -398,6 +398,19 @@ def test_a_command_without_effect_is_reported_and_repeated(
     assert trio.run(cluster.orchestrate, phases) is Outcome.REACHED
 
 
+def test_a_broker_that_died_after_its_restart_is_started_by_the_next_run(cluster: Cluster) -> None:
+    assert trio.run(cluster.orchestrate, FORWARD[:2]) is Outcome.REACHED
+    lines = []
+
+    async def execute(command: str) -> int:
+        return await cluster.execute("stop 0" if command == "restart 0" else command)
+
+    failing = partial(cluster.orchestrate, FORWARD[:3], execute=execute, timeout_s=0, reporter=lines.append)
+    assert trio.run(failing) is Outcome.TIMED_OUT
+    assert "broker 0 is not running after its restart in KRaft mode" in "".join(lines)
+    assert trio.run(cluster.orchestrate, FORWARD[:3]) is Outcome.REACHED
+
+
 def test_a_broker_gets_back_the_leaderships_that_it_had_before_the_next_one_restarts(cluster: Cluster) -> None:
     """Broker 0 is the preferred replica of all partitions, and broker 1 leads payments-0."""
     state = znodes.PartitionState(1, 1, 4, [0, 1])

@@ -147,6 +147,8 @@ def _occasion(step: Step, phases: Sequence[Phase]) -> Occasion | None:
     """Return why the cluster's behaviour is compared before a step, if it is."""
     if step.action is Action.DONE:
         return Occasion.ROLLED_BACK if phases is ROLLBACK else Occasion.REACHED
+    if step.no_effect is not None and step.node is not None and not step.node.runs:
+        return None  # The comparison would wait for the node that this step starts.
     return Occasion.CHANGE if step.action is Action.CHANGE and not step.is_urgent and phases is not ROLLBACK else None
 
 
