@@ -26,7 +26,7 @@ ASSIGN_TOPIC_IDS: Final = (
     f"{RESTORE_TOPIC_ID}. Only if no replica has that file, set inter.broker.protocol.version to 2.8 or later on all"
     " brokers, then delete /controller; the newly elected controller gives every topic an id"
 )
-_RESTART: Final = (
+RESTART_BROKERS: Final = (
     "restart each with zookeeper.metadata.migration.enable=true, controller.listener.names and"
     " controller.quorum.voters (or controller.quorum.bootstrap.servers) naming this controller"
 )
@@ -100,10 +100,12 @@ def brokers_not_registered(image: MetadataImage, in_zookeeper: Mapping[int, str]
             " and check that this controller's zookeeper.connect names their ensemble and chroot"
         )
     if not image.brokers:
-        return f"no broker has registered with this controller, ZooKeeper has {_brokers(in_zookeeper)}: {_RESTART}"
+        return (
+            f"no broker has registered with this controller, ZooKeeper has {_brokers(in_zookeeper)}: {RESTART_BROKERS}"
+        )
     missing = {id_: text for id_, text in in_zookeeper.items() if id_ not in image.brokers}
     if missing:
-        return f"{_brokers(missing)} not registered with this controller, only in ZooKeeper: {_RESTART}"
+        return f"{_brokers(missing)} not registered with this controller, only in ZooKeeper: {RESTART_BROKERS}"
     in_kraft_mode = {id_: text for id_, text in in_zookeeper.items() if not image.brokers[id_].is_migrating_zk_broker}
     if in_kraft_mode:
         return (
@@ -146,7 +148,7 @@ def replicas_not_registered(image: MetadataImage, replicas: Mapping[int, str]) -
     if not missing:
         return None
     return (
-        f"{_brokers(missing)} not registered with this controller but has replicas: {_RESTART}; if a broker is"
+        f"{_brokers(missing)} not registered with this controller but has replicas: {RESTART_BROKERS}; if a broker is"
         " decommissioned, reassign its replicas (kafka-reassign-partitions) before the migration"
     )
 

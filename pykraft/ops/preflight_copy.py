@@ -114,7 +114,7 @@ def left_behind(unread: Mapping[str, object], consumer_groups: list[str]) -> Ite
             yield blocker(
                 "acl-left-behind",
                 path,
-                f"has {len(value)} ACLs that are not copied, because the resource has a / in its name or an unknown"
+                "has ACLs that are not copied, because the resource has a / in its name or an unknown"
                 f" type: clients would {'gain access that is denied' if denies else 'lose access that is allowed'}"
                 " there. A ZooKeeper-mode broker drops them too when it restarts",
                 "replace them with ACLs for a prefix without /; or accept this finding, and add them again with"

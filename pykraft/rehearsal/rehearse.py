@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import sys
 import tempfile
 from collections.abc import Iterator
@@ -16,6 +17,7 @@ import trio
 from pykraft.fakes.zookeeper.fake import FakeZooKeeper
 from pykraft.faults.plan import load_plan
 from pykraft.lab.cluster import Lab
+from pykraft.migration.preconditions import RESTART_BROKERS
 from pykraft.ops.findings import blockers
 from pykraft.ops.orchestrator.cluster import PlannedCluster
 from pykraft.ops.orchestrator.runner import Outcome, PhaseTotals, Reporter, Runner, RunResult, approve_all
@@ -26,6 +28,7 @@ from pykraft.rehearsal.local_copy import EXPLANATIONS
 from pykraft.rehearsal.real_nodes import RealNodes
 from pykraft.rehearsal.simulated_nodes import SimulatedNodes
 from pykraft.rehearsal.source import Source
+from pykraft.server.migration import runner as migration_runner
 from pykraft.testing.real_kafka import require_kafka
 from pykraft.testing.zookeeper_access import ZooKeeper, connected
 from pykraft.zookeeper import paths
@@ -79,7 +82,7 @@ def simulated_lab(source: Source, faults: Path | None = None) -> Iterator[Planne
         nodes = SimulatedNodes(zookeeper, Path(name), copy.brokers, copy.controllers, copy, source.chroot)
         if faults is not None:
             nodes.on_start = lambda controller: load_plan(faults, controller.rules)
-        with nodes:
+        with nodes, _without_advice_to_restart():
             cluster = _cluster(source, nodes, name, zookeeper)
             yield cluster
 
@@ -94,6 +97,20 @@ def real_lab(source: Source, release: str, *, pykraft: bool = False) -> Iterator
         nodes = RealNodes(lab, address + source.chroot, copy.brokers, copy.controllers, pykraft=pykraft, copy=copy)
         with closing(nodes.ports):
             yield _cluster(source, nodes, name, address + source.chroot)
+
+
+@contextmanager
+def _without_advice_to_restart() -> Iterator[None]:
+    """Drop the controllers' warnings that brokers have not restarted yet: the rehearsal is about to restart them."""
+
+    def is_news(record: logging.LogRecord) -> bool:
+        return RESTART_BROKERS not in record.getMessage()
+
+    migration_runner.log.addFilter(is_news)
+    try:
+        yield
+    finally:
+        migration_runner.log.removeFilter(is_news)
 
 
 def _cluster(source: Source, nodes: RealNodes | SimulatedNodes, directory: str, zookeeper: ZooKeeper) -> PlannedCluster:

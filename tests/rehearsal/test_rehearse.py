@@ -41,7 +41,7 @@ def rehearse(tmp_path, capsys, monkeypatch):
 
 
 @pytest.mark.integration
-def test_secured_cluster_is_migrated_with_its_own_settings(tmp_path, real_nodes, rehearse):
+def test_secured_cluster_is_migrated_with_its_own_settings(tmp_path, real_nodes, rehearse, caplog):
     code, result, log = rehearse(write_cluster(tmp_path, real_nodes), "--timeout", "60")
     assert (code, [stage["restarts"] for stage in result["stages"]]) == (0, [1, 2, 2, 1]), log
     assert "+ num.partitions=5" in log
@@ -49,6 +49,7 @@ def test_secured_cluster_is_migrated_with_its_own_settings(tmp_path, real_nodes,
     assert result["replaced"]["jars"] == ["create.topic.policy.class.name", "metric.reporters"]
     assert "advertised.listeners in /config/brokers" in result["replaced"]["addresses"]
     assert "anonymous-super-user" not in log, "a finding about the lab's own files"
+    assert "restart each with" not in caplog.text
     assert "site-secret" not in log + json.dumps(result)
 
 
