@@ -23,6 +23,7 @@ from pykraft.ops.orchestrator.cluster import PlannedCluster
 from pykraft.ops.orchestrator.runner import Outcome, PhaseTotals, Reporter, Runner, RunResult, approve_all
 from pykraft.ops.orchestrator.steps import GOALS
 from pykraft.ops.status import StatusFacts
+from pykraft.rehearsal import simulated_behaviour
 from pykraft.rehearsal.commands import execute
 from pykraft.rehearsal.local_copy import EXPLANATIONS
 from pykraft.rehearsal.real_nodes import RealNodes
@@ -84,6 +85,7 @@ def simulated_lab(source: Source, faults: Path | None = None) -> Iterator[Planne
             nodes.on_start = lambda controller: load_plan(faults, controller.rules)
         with nodes, _without_advice_to_restart():
             cluster = _cluster(source, nodes, name, zookeeper)
+            cluster.behaviour.observe = partial(simulated_behaviour.observe, zookeeper, nodes)
             yield cluster
 
 

@@ -8,7 +8,8 @@ import pytest
 
 from pykraft.cli.main import main
 from pykraft.config.properties import Properties
-from pykraft.ops.orchestrator import runner
+from pykraft.migration import zk_records
+from pykraft.ops.orchestrator import behaviour_check, runner
 from pykraft.rehearsal.local_copy import LocalCopy
 from pykraft.rehearsal.ports import Ports
 
@@ -50,7 +51,17 @@ def test_secured_cluster_is_migrated_with_its_own_settings(tmp_path, real_nodes,
     assert "advertised.listeners in /config/brokers" in result["replaced"]["addresses"]
     assert "anonymous-super-user" not in log, "a finding about the lab's own files"
     assert "restart each with" not in caplog.text
+    assert "not-compared" not in log
     assert "site-secret" not in log + json.dumps(result)
+
+
+@pytest.mark.integration
+def test_comparison_stops_a_rehearsal_whose_copy_loses_an_acl(tmp_path, real_nodes, rehearse, monkeypatch):
+    monkeypatch.setattr(zk_records, "_acl_records", lambda *_: [])
+    monkeypatch.setattr(behaviour_check, "CONFIRM_S", 0)
+    code, result, log = rehearse(write_cluster(tmp_path, real_nodes), "--timeout", "60")
+    assert (code, result["stages"][2]["restarts"]) == (1, 0), log
+    assert "changed:acl:TOPIC:LITERAL:clicks" in log
 
 
 def test_fault_in_a_replaced_setting_is_found_in_the_real_file(tmp_path, real_nodes, rehearse):
