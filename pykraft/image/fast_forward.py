@@ -10,10 +10,12 @@ import struct
 from collections.abc import Sequence
 from typing import Any, Final
 
+from msgspec.structs import replace
+
 from pykraft.image.errors import ReplayError
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import PartitionRegistration, TopicImage
-from pykraft.image.partition_merge import SHARED_MAX, change_partition
+from pykraft.image.partition_merge import SHARED_MAX, change_partition, only_isr
 from pykraft.image.replay import apply_values
 from pykraft.protocol.record_frame import FRAME_VERSION, decode_record
 from pykraft.protocol.records.broker_registration_change_record import BrokerRegistrationChangeRecord
@@ -45,11 +47,15 @@ class FastForward:
     def __init__(self, image: MetadataImage) -> None:
         self._image = image
         self._pending: dict[Uuid, tuple[TopicImage, dict[int, PartitionRegistration]]] = {}
-        self._changes: dict[bytes, Any] = {}  # By the bytes around the ids: many partitions get the same ISR.
+        # A record and its `only_isr`, by the bytes around the ids: many partitions get the same ISR.
+        self._changes: dict[bytes, tuple[PartitionChangeRecord, tuple[int, ...] | None]] = {}
 
     def apply(self, values: Sequence[bytes], offsets: Sequence[int], epoch: int) -> None:
         """Apply records as they stand in a batch. Raises ReplayError and ProtocolError as `apply_values` does."""
         image, done = self._image, 0
+        if len(values) == 1 and values[0][:3] in CHANGE_FRAMES and self._change(values[0]):
+            image.offset, image.epoch = offsets[0], epoch
+            return
         for at, value in enumerate(values):
             if value[:3] in CHANGE_FRAMES:
                 if done < at:
@@ -83,14 +89,19 @@ class FastForward:
                 return False
             pending = self._pending[topic_id] = self._image.topics_by_id[topic_id], {}
         key = frame + value[CHANGE_HEAD.size :]
-        record: Any = self._changes.get(key)
-        if record is None:
+        change = self._changes.get(key)
+        if change is None:
             if len(self._changes) >= SHARED_MAX:
                 self._changes.clear()
-            record = self._changes[key] = decode_record(value).message
+            record: Any = decode_record(value).message
+            change = self._changes[key] = record, only_isr(record)
         topic, states = pending
+        before = states.get(number) or topic.partitions.get(number)
+        if before is not None and change[1] is not None:
+            states[number] = replace(before, isr=change[1], partition_epoch=before.partition_epoch + 1)
+            return True
         try:
-            states[number] = change_partition(topic, states.get(number) or topic.partitions.get(number), record, 0)
+            states[number] = change_partition(topic, before, change[0], 0)
         except ReplayError:
             return False
         return True

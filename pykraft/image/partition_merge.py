@@ -66,6 +66,12 @@ def change_partition(
     return merge_partition(before, record)
 
 
+def only_isr(record: PartitionChangeRecord) -> tuple[int, ...] | None:
+    """Return the new ISR of a record that changes nothing else, apart from the partition epoch."""
+    is_only = record == PartitionChangeRecord(record.partition_id, record.topic_id, record.isr)
+    return _shared(record.isr) if is_only and record.isr is not None else None
+
+
 def merge_partition(before: PartitionRegistration, record: PartitionChangeRecord) -> PartitionRegistration:
     """The partition after the record; a record that names a leader, even the same one, starts a new leader epoch."""
     names_leader = record.leader != NO_LEADER_CHANGE
