@@ -19,11 +19,12 @@ __all__ = [
 
 TYPE_CHECKING = False  # Type checkers take it for True, and `typing` need not be imported.
 if TYPE_CHECKING:
+    from pykraft.answers.log import RecordedLog, open_log
     from pykraft.image.metadata_image import MetadataImage
     from pykraft.log.errors import LogError
     from pykraft.protocol.errors import ProtocolError
     from pykraft.protocol.frame import Frame, decode_frame
-    from pykraft.replay.recorded import LogRecord, RecordedLog, open_log
+    from pykraft.replay.recorded import LogRecord
 else:
     _MODULES = {
         "Frame": "pykraft.protocol.frame",
@@ -31,9 +32,9 @@ else:
         "LogRecord": "pykraft.replay.recorded",
         "MetadataImage": "pykraft.image.metadata_image",
         "ProtocolError": "pykraft.protocol.errors",
-        "RecordedLog": "pykraft.replay.recorded",
+        "RecordedLog": "pykraft.answers.log",
         "decode_frame": "pykraft.protocol.frame",
-        "open_log": "pykraft.replay.recorded",
+        "open_log": "pykraft.answers.log",
     }
 
     def __getattr__(name):

@@ -81,10 +81,9 @@ class History:
 
         Gives None at its end, and after that what is new. Raises LogError, OSError.
         """
-        earliest = next((end.offset - 1 for end, _ in log.checkpoints if end.offset >= log.start_offset), None)
         self._log = log
         begin = Place(log.segments[0], 0, log.start_offset) if log.segments else None
-        self._keyframes = [_Keyframe(-1, Replay.starting(log, earliest).image, begin)]
+        self._keyframes = [_Keyframe(-1, Replay.starting(log, earliest_offset(log)).image, begin)]
         player = _Player(self._keyframes[0])
         while True:
             for step in player.play(self._log, progress, is_live=True):
@@ -151,7 +150,7 @@ class _Player:
             header = logged.batch.header
             if header.next_offset <= image.offset + 1:
                 continue
-            delta, election = self._replay.apply(logged), _election(logged)
+            delta, election = self._replay.apply(logged), election_of(logged)
             if delta is not None or election is not None:
                 yield self._step(header.next_offset - 1, header.max_timestamp_ms, delta or MetadataDelta(), election)
 
@@ -160,8 +159,13 @@ class _Player:
         return Step(self._number, offset, time_ms, delta, election, self._replay.image)
 
 
-def _election(logged: LoggedBatch) -> LeaderChangeMessage | None:
-    """That of the leader whose epoch the batch begins."""
+def earliest_offset(log: RecordedLog) -> int | None:
+    """Return the last offset of the oldest snapshot that the segments continue, or None."""
+    return next((end.offset - 1 for end, _ in log.checkpoints if end.offset >= log.start_offset), None)
+
+
+def election_of(logged: LoggedBatch) -> LeaderChangeMessage | None:
+    """Return the election of the leader whose epoch the batch begins, if it begins one."""
     for kind, value in zip(logged.batch.control_types, logged.batch.values, strict=False):
         if kind == ControlRecordType.LEADER_CHANGE:
             return LeaderChangeMessage.decode(value, int.from_bytes(value[:2], "big"))

@@ -9,15 +9,15 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from pykraft.answers.changes import changes, count
+from pykraft.answers.words import BAD, WARN, clock
 from pykraft.image.model import ZkMigrationState
 from pykraft.replay.history import History, Step
 from pykraft.replay.recorded import Progress, RecordedLog
 from pykraft.ui.address import ClusterAddress
-from pykraft.ui.changes import BAD, WARN, changes, count
 from pykraft.ui.comparison import comparison, end, start
 from pykraft.ui.elements import Element, Node, e, shortened
 from pykraft.ui.grid import grid, legend
-from pykraft.ui.lanes import clock
 from pykraft.ui.migration_view import migration
 from pykraft.ui.page import Reading, View, hidden, time_line
 from pykraft.ui.present import Present

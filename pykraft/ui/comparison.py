@@ -6,11 +6,11 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import Final
 
+from pykraft.answers.changes import SUBJECTS, Subject
+from pykraft.answers.words import clock
 from pykraft.replay.history import Step
 from pykraft.ui.address import ClusterAddress
-from pykraft.ui.changes import SUBJECTS, Subject
 from pykraft.ui.elements import Element, Node, e, shortened
-from pykraft.ui.lanes import clock
 
 CHANGES_MAX: Final = 100
 """Of a subject."""

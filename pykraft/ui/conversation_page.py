@@ -9,6 +9,7 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
+from pykraft.answers.words import clock
 from pykraft.faults.options import description
 from pykraft.journal.request import Request
 from pykraft.journal.text import outcome, sender
@@ -16,7 +17,7 @@ from pykraft.protocol.errors import ErrorCode, ProtocolError
 from pykraft.ui.address import ClusterAddress, ConversationAddress, LinkError
 from pykraft.ui.elements import Element, Node, e
 from pykraft.ui.frame_table import frame_tables
-from pykraft.ui.lanes import Span, axis, clock, lane
+from pykraft.ui.lanes import Span, axis, lane
 from pykraft.ui.page import Reading, View, hidden, time_line
 
 AROUND: Final = 100

@@ -8,11 +8,11 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Final, NamedTuple
 
+from pykraft.answers.words import TONES
 from pykraft.image.delta import MetadataDelta
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import NO_LEADER, PartitionRegistration, TopicImage
 from pykraft.ui.address import ClusterAddress as Address
-from pykraft.ui.changes import TONES
 from pykraft.ui.elements import Element, Node, e
 from pykraft.ui.tracks import is_behind
 

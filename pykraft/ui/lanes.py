@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from datetime import UTC, datetime
 from typing import Final, NamedTuple
 
+from pykraft.answers.words import clock
 from pykraft.ui.elements import Element, e
 
 COLUMNS_MAX: Final = 400
@@ -22,13 +22,6 @@ class Span(NamedTuple):
 
     start: int
     text: str
-
-
-def clock(time_ms: int, *, with_day: bool = False, with_ms: bool = False) -> str:
-    """A time of day in UTC."""
-    moment = datetime.fromtimestamp(time_ms / 1000, UTC)
-    day = f"{moment:%Y-%m-%d} " if with_day else ""
-    return f"{day}{moment:%H:%M:%S}" + (f".{time_ms % 1000:03}" if with_ms else "")
 
 
 def lane(label: str, spans: Sequence[Span], size: int, tones: Mapping[str, str] | None = None) -> Element:

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from pykraft.answers.words import clock
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.ops.status import StageName, StageState, StageStatus, StatusFacts, stages, verdict
 from pykraft.ui.elements import Element, Node, e, shortened
-from pykraft.ui.lanes import clock
 from pykraft.ui.present import Lag, Present, ZooKeeperView
 from pykraft.ui.tracks import Election
 

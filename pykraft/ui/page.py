@@ -9,11 +9,12 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from types import MappingProxyType
 from typing import Final, NamedTuple, Protocol
 
+from pykraft.answers.words import clock
 from pykraft.journal.file import JournalError
 from pykraft.log.errors import LogError
 from pykraft.ui.address import Address
 from pykraft.ui.elements import Element, Node, e
-from pykraft.ui.lanes import clock, percent
+from pykraft.ui.lanes import percent
 
 log = logging.getLogger(__name__)
 

@@ -6,13 +6,12 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import islice
 from typing import Final, NamedTuple
 
+from pykraft.answers.words import clock, code_text, entity_text, feature_text, mechanism_text, quota_text, resource_text
 from pykraft.controller.authorizer import AclOperation, AclPermission, AclResourceType, PatternType
 from pykraft.controller.secrets import is_secret_config
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import Endpoint
-from pykraft.ui.changes import code_text, entity_text, feature_text, mechanism_text, quota_text, resource_text
 from pykraft.ui.elements import Element, e
-from pykraft.ui.lanes import clock
 from pykraft.ui.tracks import Election
 
 ROWS_MAX: Final = 500

@@ -8,6 +8,10 @@ from typing import Final
 from pykraft.cli.common import add_subcommands
 
 SUBCOMMANDS: Final = {
+    "diagnose": ("log.diagnose", "say what is wrong with the cluster, since when, why, and what would repair it"),
+    "history": ("log.history", "print what changed, for the cluster or one topic, partition, broker or config"),
+    "stats": ("log.stats", "count records and bytes by type, topic, broker and hour"),
+    "compare": ("log.compare", "find the most advanced of several nodes' copies of a log, and where they diverge"),
     "dump": ("log.dump", "print the records like kafka-dump-log, or as JSON"),
     "verify": ("log.verify", "check every CRC, offset, epoch and record"),
     "explain": ("log.explain", "print a record batch field by field, with its bytes"),

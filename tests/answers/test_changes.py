@@ -6,9 +6,10 @@ import itertools
 
 import pytest
 
+from pykraft.answers.changes import changes, count
+from pykraft.answers.words import BAD, WARN
 from pykraft.replay.history import History
 from pykraft.replay.recorded import RecordedLog
-from pykraft.ui.changes import BAD, WARN, changes, count
 from pykraft.ui.tracks import STARTING, Tracks
 from tests.replay.samples import CONTROLLER_DATA, DATA, RELEASES
 
@@ -16,7 +17,7 @@ from tests.replay.samples import CONTROLLER_DATA, DATA, RELEASES
 def texts(path: str) -> dict[int, list[tuple[str, str]]]:
     """The changes of each step, by its offset."""
     steps = itertools.takewhile(lambda step: step is not None, History().read(RecordedLog.at(DATA / path)))
-    return {step.offset: [*changes(step)] for step in steps if step is not None}
+    return {step.offset: [(each.text, each.tone) for each in changes(step)] for step in steps if step is not None}
 
 
 def test_a_broker_that_shuts_down() -> None:

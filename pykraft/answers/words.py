@@ -1,0 +1,124 @@
+"""Words for the values of a metadata log, shared by all answers."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from datetime import UTC, datetime
+from enum import IntEnum
+from functools import lru_cache
+from typing import Final
+
+from pykraft.controller.authorizer import AclOperation, AclPermission, AclResourceType
+from pykraft.controller.scram import ScramMechanism
+from pykraft.image.metadata_version import FEATURE_NAME, MetadataVersion
+from pykraft.image.model import Acl, BrokerRegistration, ConfigResource, QuotaEntity, ResourceType
+
+BAD: Final = "bad"
+WARN: Final = "warn"
+TONES: Final = {"fenced": BAD, "controlled shutdown": WARN, "not registered": BAD}
+"""By the state of a broker."""
+HOUR_MS: Final = 3_600_000
+DAY_MS: Final = 24 * HOUR_MS
+
+
+def clock(time_ms: int, *, with_day: bool = False, with_ms: bool = False) -> str:
+    """Return a time of day in UTC. A timestamp that is no date is returned as a number."""
+    day, time = _second(time_ms // 1000)
+    text = f"{day} {time}" if with_day else time
+    return f"{text}.{time_ms % 1000:03}" if with_ms else text
+
+
+@lru_cache(256)
+def _second(time_s: int) -> tuple[str, str]:
+    try:
+        moment = datetime.fromtimestamp(time_s, UTC)
+    except (ValueError, OverflowError, OSError):
+        return "timestamp", str(time_s)
+    return f"{moment:%Y-%m-%d}", f"{moment:%H:%M:%S}"
+
+
+def duration(span_ms: int) -> str:
+    """Return a duration in the largest unit that it has twice, such as `90 s` or `3 h`."""
+    unit_ms, unit = next(
+        (each for each in ((DAY_MS, "days"), (HOUR_MS, "h"), (60_000, "min")) if span_ms >= 2 * each[0]), (1000, "s")
+    )
+    return f"{max(0, span_ms) // unit_ms} {unit}"
+
+
+def counted(number: int, noun: str) -> str:
+    """Return `1 partition` or `1,200 partitions`."""
+    return f"{number:,} {noun}{'s'[: number != 1]}"
+
+
+def listed(ids: Sequence[int]) -> str:
+    """Return `1`, `1 and 2` or `1, 2 and 3`."""
+    *others, last = map(str, ids)
+    return f"{', '.join(others)} and {last}" if others else last
+
+
+def brokers_text(ids: Sequence[int]) -> str:
+    """Return `broker 1` or `brokers 1 and 2`."""
+    return f"broker{'s'[: len(ids) != 1]} {listed(ids)}"
+
+
+def broker_state(broker: BrokerRegistration | None) -> str:
+    """Kafka's word for the state that the log gives a broker."""
+    if broker is None:
+        return "not registered"
+    if broker.fenced:
+        return "fenced"
+    return "controlled shutdown" if broker.in_controlled_shutdown else "unfenced"
+
+
+def feature_text(name: str, level: int | None) -> str | None:
+    """The level of a feature as people write it."""
+    if level is None:
+        return None
+    try:
+        return MetadataVersion(level).text if name == FEATURE_NAME else str(level)
+    except ValueError:
+        return str(level)
+
+
+def resource_text(resource: ConfigResource) -> str:
+    """What a config belongs to, such as `topic orders`."""
+    kind = code_text(ResourceType, resource.type).replace("_", " ")
+    return f"{kind} {resource.name}" if resource.name else f"all {kind}s"
+
+
+def quota_text(value: float | None) -> str | None:
+    """A limit, without a fraction that is zero."""
+    return None if value is None else f"{value:,.12g}"
+
+
+def entity_text(entity: QuotaEntity) -> str:
+    """Whom a quota concerns, such as `user alice`."""
+    return ", ".join(f"{kind} {'(default)' if name is None else name}" for kind, name in entity)
+
+
+def acl_text(acl: Acl) -> str:
+    """An ACL in words, such as `User:alice allow read, topic orders`."""
+    resource = f"{code_text(AclResourceType, acl.resource_type)} {acl.resource_name}"
+    what = f"{code_text(AclPermission, acl.permission_type)} {code_text(AclOperation, acl.operation)}"
+    host = "" if acl.host == "*" else f" from {acl.host}"
+    return f"{acl.principal} {what}, {resource}{host}"
+
+
+def code_text(names: type[IntEnum], code: int) -> str:
+    """The name of a code in lower case, or its number where a newer release has one that is not known here."""
+    try:
+        return names(code).name.lower()
+    except ValueError:
+        return str(code)
+
+
+def mechanism_text(code: int) -> str:
+    """Such as `SCRAM-SHA-256`."""
+    return code_text(ScramMechanism, code).upper().replace("_", "-")
+
+
+def changed(before: str | None, after: str | None) -> str:
+    """`1 → 2`, or the one that is there."""
+    if before is None:
+        return str(after)
+    return f"{before} → {'removed' if after is None else after}"

@@ -1,0 +1,32 @@
+"""The options --from and --until of the commands that answer questions about a log."""
+
+from __future__ import annotations
+
+import argparse
+import re
+
+from pykraft.replay.points import BEFORE_END, Window
+from pykraft.replay.recorded import RecordedLog
+
+
+def points_in(parser: argparse.ArgumentParser) -> None:
+    """Let a parser take `-10m` as a value, as it takes a negative number."""
+    parser._negative_number_matcher = re.compile(rf"(-[0-9]+|{BEFORE_END.pattern})$")
+
+
+def window_options(parser: argparse.ArgumentParser, start: str = "begin at") -> None:
+    """Add --from and --until. `start` is the beginning of the help of --from."""
+    points_in(parser)
+    parser.add_argument(
+        "--from", dest="start", metavar="OFFSET|TIME",
+        help=f"{start} this offset or UTC time: 1200, 2024-05-01T12:00:00Z, 12:00:00, or -10m for ten minutes before"
+        " the end of the log (units: s, m, h, d)",
+    )  # fmt: skip
+    parser.add_argument(
+        "--until", metavar="OFFSET|TIME", help="stop after this offset or time (default: the end of the log)"
+    )
+
+
+def window_of(log: RecordedLog, options: argparse.Namespace) -> Window:
+    """Return the window of --from and --until. Raises PointError, LogError, OSError."""
+    return Window.of(log, options.start, options.until)

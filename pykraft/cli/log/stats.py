@@ -1,0 +1,62 @@
+"""`pykraft log stats`."""
+
+from __future__ import annotations
+
+import argparse
+from itertools import groupby
+from typing import Final
+
+import msgspec
+
+from pykraft.answers.stats import Share, stats
+from pykraft.answers.words import counted
+from pykraft.cli.colour import Painter
+from pykraft.cli.common import DONE, json_option, table
+from pykraft.cli.log.common import log_argument, opened
+from pykraft.cli.log.points import window_of, window_options
+from pykraft.cli.progress import Bar
+
+TOPICS_SHOWN_MAX: Final = 20
+
+
+def add_stats(parser: argparse.ArgumentParser) -> None:
+    """Arguments of `stats`."""
+    parser.epilog = (
+        "example: pykraft log stats /var/kafka/metadata --from -1h\n"
+        "Bytes include batch headers. A broker's records are its registrations, state changes, configs and producer"
+        " ids. A broker that was fenced more often than it shut down has crashed or lost its session. Hours are UTC."
+    )
+    log_argument(parser)
+    window_options(parser)
+    json_option(parser, 'print {"by", "name", "records", "bytes"} for the total and each type, topic, broker and hour')
+    parser.set_defaults(func=run_stats)
+
+
+def run_stats(options: argparse.Namespace) -> int:
+    """Print the tables."""
+    log = opened(options)
+    with Bar("read") as bar:
+        total, *shares = stats(log, window_of(log, options), bar)
+    if options.json:
+        for share in (total, *shares):
+            print(msgspec.json.encode(share).decode())
+        return DONE
+    paint = Painter()
+    paint.line((f"{counted(total.records, 'record')}, {counted(total.bytes, 'byte')}", "title"))
+    for by, group in groupby(shares, lambda share: share.by):
+        found = [*group]
+        shown = found[:TOPICS_SHOWN_MAX] if by == "topic" else found
+        titles = (by, "records", "bytes", "share", *(("fenced", "shutdowns") if by == "broker" else ()))
+        head, *rows = table([titles, *(_row(each, total) for each in shown)], right=range(1, 6)).split("\n")
+        paint.line()
+        paint.line((head, "title"))
+        for share, row in zip(shown, rows, strict=True):
+            paint.line((row, "warn" if (share.fenced or 0) > (share.shutdowns or 0) else ""))
+        if len(found) > len(shown):
+            paint.line((f"and {counted(len(found) - len(shown), 'more topic')} (--json lists all)", "quiet"))
+    return DONE
+
+
+def _row(share: Share, total: Share) -> tuple[object, ...]:
+    stops = () if share.fenced is None else (share.fenced, share.shutdowns)
+    return share.name, f"{share.records:,}", f"{share.bytes:,}", f"{share.bytes / total.bytes:.1%}", *stops
