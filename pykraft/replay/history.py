@@ -76,6 +76,15 @@ class History:
         """The last step up to an offset, 0 for an earlier one."""
         return max(0, bisect_right(self._offsets, offset, hi=len(self)) - 1)
 
+    def keyframe_numbers(self) -> list[int]:
+        """Return the steps after which a replay can begin."""
+        return [each.number for each in self._keyframes]
+
+    @property
+    def last_keyframe_number(self) -> int:
+        """The last of `keyframe_numbers`."""
+        return self._keyframes[-1].number
+
     def read(self, log: RecordedLog, progress: Progress | None = None) -> Iterator[Step | None]:
         """Read a log, also while a controller writes it; each step can be gone back to once it was taken.
 
@@ -83,7 +92,7 @@ class History:
         """
         self._log = log
         begin = Place(log.segments[0], 0, log.start_offset) if log.segments else None
-        self._keyframes = [_Keyframe(-1, Replay.starting(log, earliest_offset(log)).image, begin)]
+        self._keyframes = [_Keyframe(-1, Replay.starting(log, _earliest_offset(log)).image, begin)]
         player = _Player(self._keyframes[0])
         while True:
             for step in player.play(self._log, progress, is_live=True):
@@ -94,7 +103,7 @@ class History:
                 if step.offset - last >= self._interval and not step.image.in_transaction:
                     self._keep(step, player.place)
             yield None
-            self._log = RecordedLog.at(log.root)  # it may have another segment
+            self._log = log.reopened()  # it may have another segment
 
     def _keep(self, step: Step, place: Place | None) -> None:
         """Add a copy of the image, and make room when that is too much."""
@@ -145,7 +154,7 @@ class _Player:
         if self._number < 0 and not image.is_blank:
             # What a checkpoint has was there before the first record.
             yield self._step(image.offset, 0, MetadataDelta(), None)
-        for logged in log.batches(progress, start=self.place, is_live=is_live):
+        for logged in log.batches(progress, start=self.place, is_live=is_live, no_ops="last"):
             self.place = logged.end
             header = logged.batch.header
             if header.next_offset <= image.offset + 1:
@@ -159,7 +168,7 @@ class _Player:
         return Step(self._number, offset, time_ms, delta, election, self._replay.image)
 
 
-def earliest_offset(log: RecordedLog) -> int | None:
+def _earliest_offset(log: RecordedLog) -> int | None:
     """Return the last offset of the oldest snapshot that the segments continue, or None."""
     return next((end.offset - 1 for end, _ in log.checkpoints if end.offset >= log.start_offset), None)
 

@@ -49,7 +49,8 @@ class Address(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fi
 
 class ClusterAddress(Address, frozen=True):
     """`at` is an offset, `since` that of the moment to compare it with, `topic` a part of the names to show, `opened`
-    the topic whose partitions are listed."""
+    the topic whose partitions are listed. The history shows the changes that contain `find`, and only those of
+    `broker`, or of the topic `story` and its `partition`."""
 
     tab: Literal["partitions", "configs", "quotas", "acls", "users", "nodes", "quorum", "migration"] = "partitions"
     since: int | None = None
@@ -57,6 +58,18 @@ class ClusterAddress(Address, frozen=True):
     only: Literal["", "behind", "leaderless"] = ""
     opened: str = ""
     skip: int = 0
+    find: str = ""
+    story: str = ""
+    partition: int | None = None
+    broker: int | None = None
+
+    def of_broker(self, key: int) -> str:
+        """Return the link to the story of a broker."""
+        return self.link(story="", partition=None, broker=key, find="", since=None)
+
+    def of_topic(self, name: str, partition: int | None = None) -> str:
+        """Return the link to the story of a topic or of one of its partitions."""
+        return self.link(story=name, partition=partition, broker=None, find="", since=None)
 
 
 class ConversationAddress(Address, frozen=True):

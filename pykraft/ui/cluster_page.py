@@ -2,38 +2,43 @@
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from itertools import islice, takewhile
+from contextlib import suppress
+from functools import cache, partial
+from itertools import takewhile
 from pathlib import Path
 from typing import Final
 
 from msgspec.structs import replace
 
-from pykraft.answers.changes import changes, count
-from pykraft.answers.words import BAD, WARN, clock
+from pykraft.answers.diagnosis import problems
+from pykraft.answers.witness import Witness
+from pykraft.answers.words import BAD, WARN
+from pykraft.image.delta import MetadataDelta
+from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ZkMigrationState
+from pykraft.log.errors import LogError
 from pykraft.replay.history import History, Step
+from pykraft.replay.points import end_of
 from pykraft.replay.recorded import Progress, RecordedLog
 from pykraft.ui.address import ClusterAddress
+from pykraft.ui.chronicle import Chronicle
 from pykraft.ui.comparison import comparison, end, start
-from pykraft.ui.elements import Element, Node, e, shortened
-from pykraft.ui.grid import grid, legend
+from pykraft.ui.elements import Element, Node, e
+from pykraft.ui.grid import Cluster, Kept, grid
+from pykraft.ui.happened import AROUND, Happened
 from pykraft.ui.migration_view import migration
 from pykraft.ui.page import Reading, View, hidden, time_line
 from pykraft.ui.present import Present
+from pykraft.ui.problems import diagnosis
 from pykraft.ui.replicas import replicas
 from pykraft.ui.tables import TABLES, Moment, table
 from pykraft.ui.timeline import timeline
-from pykraft.ui.tracks import Tracks
+from pykraft.ui.tracks import Tracks, is_behind
 
-BEFORE: Final = 8
-AFTER: Final = 16
-"""How many steps around the chosen one are listed."""
-CHANGES_MAX: Final = 30
-TEXT_MAX: Final = 300
-"""Characters of a change of the chosen step."""
-SHORT_MAX: Final = 90
-"""Of another step."""
+PREVIEW_BYTES_MIN: Final = 4 << 20
+"""A log of this size that has a snapshot shows its newest state before its history is read."""
 
 
 class ClusterPage:
@@ -51,9 +56,13 @@ class ClusterPage:
     ) -> None:
         self._history = History()
         self._tracks = Tracks()
+        self._chronicle = Chronicle()
+        self._happened = Happened(self._history, self._chronicle, cause)
+        self._witnesses: list[tuple[int, Witness]] = []
+        """What was known after some steps, by their numbers."""
+        self._preview: tuple[Step, Witness] | None = None
         self._timeline: tuple[int, Element] | None = None
         self._reading = reading
-        self._cause = cause
         self._present = present
         self._size = 0
 
@@ -69,20 +78,55 @@ class ClusterPage:
         """How many steps can be shown."""
         return self._size
 
-    def read(self, path: Path, on_more: Callable[[], None]) -> None:
-        """Read the log at a path, then what is new in it; `on_more` is called after each step. It ends at damage."""
-        self._reading.run(self._steps(path), on_more)
+    def read(self, source: Path | RecordedLog, on_more: Callable[[], None]) -> None:
+        """Read a log, then what is new in it; `on_more` is called after each step. It ends at damage."""
+        self._reading.run(self._with_preview(source), on_more)
 
-    def read_once(self, path: Path, progress: Progress) -> None:
+    def read_once(self, log: RecordedLog, progress: Progress) -> None:
         """Read what is in the log now. It ends at damage."""
-        self._reading.run(takewhile(lambda step: step is not None, self._steps(path, progress)), lambda: None)
+        self._reading.run(takewhile(lambda step: step is not None, self._steps(log, progress)), lambda: None)
 
-    def _steps(self, path: Path, progress: Progress | None = None) -> Iterator[Step | None]:
-        for step in self._history.read(RecordedLog.at(path), progress):
+    def _with_preview(self, source: Path | RecordedLog) -> Iterator[Step | None]:
+        log = RecordedLog.at(source) if isinstance(source, Path) else source
+        if log.size >= PREVIEW_BYTES_MIN and log.starting_points():
+            with suppress(LogError):  # The history reports damage, and shows all that is before it.
+                image = log.image()
+                newest = Step(0, image.offset, end_of(log).timestamp_ms, MetadataDelta(), None, image)
+                self._preview = newest, Witness(image)
+                yield newest
+        for step in self._steps(log):
+            if step is None:
+                self._preview = None
+            yield step
+
+    def _steps(self, log: RecordedLog, progress: Progress | None = None) -> Iterator[Step | None]:
+        history, witness = self._history, None
+        for step in history.read(log, progress):
             if step is not None:
+                if witness is None:
+                    witness = _first_witness(step)
+                    self._witnesses = [(0, witness.copy())]
+                else:
+                    if history.last_keyframe_number > self._witnesses[-1][0]:
+                        numbers = {0, *history.keyframe_numbers()}
+                        kept = [each for each in self._witnesses if each[0] in numbers]
+                        self._witnesses = [*kept, (step.number - 1, witness.copy())]
+                    witness.add(step)
                 self._tracks.add(step)
+                self._chronicle.add(step)
                 self._size = step.number + 1
             yield step
+
+    def _witnessed(self, first: int, last: int) -> Iterator[tuple[Step, Witness]]:
+        """Play the steps from `first` to `last`, each with what is known after it."""
+        witnesses = self._witnesses
+        known, witness = witnesses[max(0, bisect_left(witnesses, first, key=lambda each: each[0]) - 1)]
+        witness = witness.copy()
+        for step in self._history.steps(min(first, known + 1), last):
+            if step.number > known:
+                witness.add(step)
+            if step.number >= first:
+                yield step, witness
 
     def opening(self, query: Mapping[str, str]) -> View:
         """While the log is read. Raises LinkError."""
@@ -91,6 +135,9 @@ class ClusterPage:
     def show(self, query: Mapping[str, str]) -> View:
         """What a link asks for. Raises LinkError, LogError, OSError."""
         address, version, size = ClusterAddress.of(query), self.version, self._size
+        preview = None if self.is_read or address.at is not None or address.step is not None else self._preview
+        if preview is not None:
+            return View(self._reading.name, address.link(), version, self._previewed(*preview, size, address))
         if not size:
             return self._reading.nothing(address, version)
         number = size if address.step is None else min(address.step, size)
@@ -99,7 +146,7 @@ class ClusterPage:
         is_newest, number = number >= size, min(number, size - 1)
         # An offset stays right while the log grows.
         address = replace(address, at=None if is_newest else self._history.offset(number), step=None)
-        [nodes] = self._views(number, size, [address], size if is_newest else number)
+        nodes = self._view(number, size, address, size if is_newest else number)
         return View(self._reading.name, address.link(), version, nodes)
 
     def addresses(self, steps_max: int) -> dict[int, list[ClusterAddress]]:
@@ -113,92 +160,127 @@ class ClusterPage:
             ]
         return found
 
-    def views(self, number: int, addresses: Sequence[ClusterAddress]) -> Iterator[View]:
-        """Those of one step. Raises LogError, OSError."""
-        found = self._views(number, self._size, addresses, number)
-        for address, nodes in zip(addresses, found, strict=True):
-            yield View(self._reading.name, address.link(), self.version, nodes)
+    def views(self, steps: Mapping[int, Sequence[ClusterAddress]]) -> Iterator[list[View]]:
+        """Yield the views of consecutive steps. The log is played once, and an element is built again only when its
+        part of the cluster has changed. Raises LogError, OSError."""
+        size, kept, tabs = self._size, Kept(), dict[str, tuple[object, list[Node]]]()
+        item = cache(partial(self._happened.item, address=ClusterAddress(), is_chosen=False))
+        for step, witness in self._witnessed(min(steps), max(steps)):
+            number, first = step.number, steps[step.number][0]
+            for key in step.delta.topics:
+                kept.pop(key, None)
+            items = [
+                self._happened.item(each, first, is_chosen=True) if each == number else item(each)
+                for each in range(max(0, number - AROUND), min(size, number + AROUND + 1))
+            ]
+            title = e("div", e("h2", "What happened"), class_="top")
+            side = e("section", title, e("ol", *items), class_="side moments")
+            head, found, views = self._head(step, size, first), self._diagnosis(step, witness, first), []
+            moment = Moment(step.image, self._tracks.elections_until(number))
+            for address in steps[number]:
+                if address.tab in TABLES:
+                    facts = step.image.structure_offset, len(moment.elections)
+                    if tabs.get(address.tab, (None,))[0] != facts:
+                        tabs[address.tab] = facts, [*table(TABLES[address.tab], moment)]
+                    content = tabs[address.tab][1]
+                else:
+                    content = [*self._content(step, witness, step.delta, address, kept)]
+                main = e("section", found, _tabs(moment, address), *content, class_="main")
+                nodes: list[Node] = [head, main, side, time_line(self._lanes(size), address, number, size)]
+                views.append(View(self._reading.name, address.link(), self.version, nodes))
+            yield views
 
-    def _views(self, number: int, size: int, addresses: Sequence[ClusterAddress], place: int) -> Iterator[list[Node]]:
-        """The views of a step for each of some addresses; the log is played once for all of them."""
-        moments: list[list[Node]] = [[] for _ in addresses]
-        clusters: list[list[Node]] = []
-        for step in self._history.steps(max(0, number - BEFORE), min(number + AFTER, size - 1)):
-            for address, listed in zip(addresses, moments, strict=True):
-                listed.append(self._moment(step, address.link(at=step.offset), is_chosen=step.number == number))
-            if step.number == number:
-                where = f"Change {number + 1:,} of {size:,}, offset {step.offset:,}, epoch {step.image.epoch}"
-                compared = [self._compared(step, address) for address in addresses]
-                clusters = [
-                    [
-                        self._reading.head(address, step.time_ms, where),
-                        e("section", *self._cluster(step, each, address, is_newest=place == size), class_="main"),
-                    ]
-                    for address, each in zip(addresses, compared, strict=True)
-                ]
-        if self._timeline is None or self._timeline[0] != size:
-            self._timeline = size, timeline(self._history, self._tracks, size)
-        for address, cluster, listed, each in zip(addresses, clusters, moments, compared, strict=True):
-            second = None if address.since is None else self._history.number_at(address.since)
-            side = self._side(number, second, each, address, listed)
-            yield [*cluster, side, time_line(self._timeline[1], address, place, size, second)]
-
-    def _side(
-        self, number: int, second: int | None, compared: Step | None, address: ClusterAddress, listed: Sequence[Node]
-    ) -> Element:
-        """What happened around the moment or, with a second one, between the two."""
+    def _view(self, number: int, size: int, address: ClusterAddress, place: int) -> list[Node]:
+        [(step, witness)] = self._witnessed(number, number)
+        second = None if address.since is None else self._history.number_at(address.since)
+        compared = None if second in (None, number) else self._history.between(*sorted((number, second or 0)))
         if second is None:
-            title = e("h2", "What happened ", start(address, self._history.offset(number)))
-        elif compared is None:
-            title = e("h2", "Choose the point to compare with ", end(address))
+            title = e("h2", "What happened ", start(address, step.offset))
         else:
-            return comparison(compared, self._history.time_ms(min(number, second)), address)
-        return e("section", title, e("ol", *listed), class_="side moments")
+            title = e("h2", "Choose the point to compare with ", end(address))
+        if compared is None:
+            side = self._happened.section(title, number, size, address)
+        else:
+            side = comparison(compared, self._history.time_ms(min(number, second or 0)), address)
+        present = self._present() if place == size and address.tab in _LIVE else None
+        content = self._content(step, witness, (compared or step).delta, address, {}, present)
+        tabs = _tabs(Moment(step.image, self._tracks.elections_until(number)), address)
+        main = e("section", self._diagnosis(step, witness, address), tabs, *content, class_="main")
+        return [self._head(step, size, address), main, side, time_line(self._lanes(size), address, place, size, second)]
 
-    def _compared(self, step: Step, address: ClusterAddress) -> Step | None:
-        """What changed between a step and the one of `since`, None without another one."""
-        second = step.number if address.since is None else self._history.number_at(address.since)
-        return None if second == step.number else self._history.between(*sorted((step.number, second)))
+    def _previewed(self, step: Step, witness: Witness, size: int, address: ClusterAddress) -> list[Node]:
+        """Show the newest state above the part of the time line that was read."""
+        moment = Moment(step.image, ())
+        content = table(TABLES[address.tab], moment) if address.tab in TABLES else _partitions(
+            Cluster(step.image, step.delta, {}, witness), address, {}
+        )  # fmt: skip
+        waiting = e("p", f"Reading the history: {size:,} changes so far …", class_="empty")
+        return [
+            self._reading.head(
+                address, step.time_ms, f"Newest state, offset {step.offset:,}, epoch {step.image.epoch}"
+            ),
+            e("section", self._diagnosis(step, witness, address), _tabs(moment, address), *content, class_="main"),
+            e("section", e("h2", "What happened"), waiting, class_="side moments"),
+            *([time_line(self._lanes(size), address, size, size)] if size else []),
+        ]
 
-    def _moment(self, step: Step, link: str, *, is_chosen: bool) -> Element:
-        found = [*islice(changes(step), CHANGES_MAX if is_chosen else 1)]
-        left = count(step) - len(found)
-        most = TEXT_MAX if is_chosen else SHORT_MAX
-        texts = [e("span", e("bdi", shortened(each.text, most)), class_=each.tone or None) for each in found]
-        more = e("small", f"and {left:,} more") if left > 0 else None
-        time = e("time", clock(step.time_ms, with_ms=True) if step.time_ms else "")
-        moment = e("a", time, e("div", *texts, more), href=link, aria_current="true" if is_chosen else None)
-        return e("li", moment, self._cause(step.offset))
+    def _head(self, step: Step, size: int, address: ClusterAddress) -> Element:
+        where = f"Change {step.number + 1:,} of {size:,}, offset {step.offset:,}, epoch {step.image.epoch}"
+        return self._reading.head(address, step.time_ms, where)
 
-    def _cluster(
-        self, step: Step, compared: Step | None, address: ClusterAddress, *, is_newest: bool
+    def _lanes(self, size: int) -> Element:
+        found = self._timeline
+        if found is None or found[0] != size:
+            found = self._timeline = size, timeline(self._history, self._tracks, size)
+        return found[1]
+
+    def _diagnosis(self, step: Step, witness: Witness, address: ClusterAddress) -> Element:
+        part = address.topic.lower()
+        is_chosen = (lambda name: part in name.lower()) if part else None
+        return diagnosis(problems(witness, step.image, step.time_ms, is_chosen), address)
+
+    def _content(
+        self,
+        step: Step,
+        witness: Witness,
+        delta: MetadataDelta,
+        address: ClusterAddress,
+        kept: Kept,
+        present: Present | None = None,
     ) -> Iterator[Node]:
+        """Yield what a tab shows."""
         moment = Moment(step.image, self._tracks.elections_until(step.number))
-        present = self._present() if is_newest and address.tab in _LIVE else None
-        yield _tabs(moment, address)
         if address.tab == "migration":
             yield from migration(*moment, present)
-            return
-        if address.tab in TABLES:
+        elif address.tab in TABLES:
             if present is not None:
                 yield from replicas(present.quorum)
             yield from table(TABLES[address.tab], moment)
-            return
-        yield self._filters(step.number, address)
-        delta = step.delta if compared is None else compared.delta
-        yield from grid(step.image, delta, self._tracks.states(step.number), address)
-        yield legend()
+        else:
+            yield from _partitions(Cluster(step.image, delta, self._tracks.states(step.number), witness), address, kept)
 
-    def _filters(self, number: int, address: ClusterAddress) -> Element:
-        counts = {"behind": self._tracks.behind[number], "leaderless": self._tracks.leaderless[number]}
-        links = [
-            e("a", text, e("span", f" {counts[only]:,}", class_=_FILTER_TONES[only] if counts[only] else None)
-              if only else None, href=address.link(only=only, skip=0),
-              aria_current="true" if address.only == only else None)
-            for only, text in _FILTERS.items()
-        ]  # fmt: skip
-        name = e("input", type="search", name="topic", value=address.topic, placeholder="Topic", aria_label="Topic")
-        return e("form", name, *hidden(address, "topic", "skip"), *links, class_="filters", role="search")
+
+def _first_witness(step: Step) -> Witness:
+    """Begin with the snapshot that a log begins with, or with nothing and its first step."""
+    if not step.time_ms:
+        return Witness(step.image)
+    witness = Witness(MetadataImage())
+    witness.add(step)
+    return witness
+
+
+def _partitions(cluster: Cluster, address: ClusterAddress, kept: Kept) -> Iterator[Node]:
+    behind = sum(is_behind(each.state) for each in cluster.witness.troubles.values())
+    counts = {"behind": behind, "leaderless": len(cluster.image.leaderless)}
+    links = [
+        e("a", text, e("span", f" {counts[only]:,}", class_=_FILTER_TONES[only] if counts[only] else None)
+          if only else None, href=address.link(only=only, skip=0),
+          aria_current="true" if address.only == only else None)
+        for only, text in _FILTERS.items()
+    ]  # fmt: skip
+    name = e("input", type="search", name="topic", value=address.topic, placeholder="Topic", aria_label="Topic")
+    yield e("form", name, *hidden(address, "topic", "skip"), *links, class_="filters", role="search")
+    yield from grid(cluster, address, kept)
 
 
 _LIVE: Final = ("quorum", "migration")

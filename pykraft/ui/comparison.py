@@ -15,6 +15,8 @@ from pykraft.ui.elements import Element, Node, e, shortened
 CHANGES_MAX: Final = 100
 """Of a subject."""
 TEXT_MAX: Final = 300
+_ORDER: Final = sorted(SUBJECTS, key=lambda subject: subject.field == "topics")
+"""Partitions come last, as their number would bury a changed config."""
 
 
 def start(address: ClusterAddress, offset: int) -> Element:
@@ -32,7 +34,7 @@ def comparison(step: Step, earlier_ms: int, address: ClusterAddress) -> Element:
     first, last = (
         clock(time_ms, with_ms=True) if time_ms else "the beginning" for time_ms in (earlier_ms, step.time_ms)
     )
-    found = [part for subject in SUBJECTS for part in _subject(subject, step)]
+    found = [part for subject in _ORDER for part in _subject(subject, step)]
     nothing = e("p", "No differences.", class_="empty")
     title = e("h2", f"From {first} to {last} ", end(address))
     return e("section", title, *(found or [nothing]), class_="side between")

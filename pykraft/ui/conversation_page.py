@@ -5,6 +5,7 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from functools import cache, partial
 from typing import Any, Final, NamedTuple
 
 import msgspec
@@ -52,6 +53,14 @@ class _Summary(NamedTuple):
     apis: Counter[str]
     choices: Counter[str]
     timeline: Element
+
+
+class _Parts(NamedTuple):
+    """Builds the places that match (who, api, only), the row at a place, and the fields of the request there."""
+
+    matching: Callable[[str, str, str], list[int]]
+    row: Callable[[int], Element]
+    side: Callable[[int], Element]
 
 
 class ConversationPage:
@@ -136,23 +145,36 @@ class ConversationPage:
             for place in range(max(0, size - requests_max), size)
         }
 
-    def views(self, place: int, addresses: Sequence[ConversationAddress]) -> Iterator[View]:
-        """Those of one request."""
-        for address in addresses:
-            yield self._view(address, place, len(self._kept[1]), self.version)
+    def views(self, places: Mapping[int, Sequence[ConversationAddress]]) -> Iterator[list[View]]:
+        """Yield the views of each request. They share their rows, whose links get the filter from the script."""
+        first, lines = self._kept
+        size, plain = len(lines), ConversationAddress()
+        shared = _Parts(
+            cache(partial(_matching, lines)),
+            cache(lambda number: _row(lines[number], plain.link(at=first + number), is_chosen=False)),
+            cache(partial(self._side, first, lines)),
+        )
+        for place, addresses in places.items():
+            yield [self._view(address, place, size, self.version, shared) for address in addresses]
 
-    def _view(self, address: ConversationAddress, place: int, size: int, version: int) -> View:
+    def _side(self, first: int, lines: Sequence[Line], place: int) -> Element:
+        return e("section", *self._exchange(lines[place], first + place), class_="side exchange")
+
+    def _view(
+        self, address: ConversationAddress, place: int, size: int, version: int, parts: _Parts | None = None
+    ) -> View:
         """What stands at a place among the first `size` requests."""
         first, lines = self._kept
-        found = [
-            number
-            for number, line in enumerate(lines[:size])
-            if address.who in ("", line.who) and address.api in ("", line.api) and _is_chosen(line, address.only)
-        ]
+        matching, row, side = parts or _Parts(
+            partial(_matching, lines[:size]),
+            lambda number: _row(lines[number], address.link(at=first + number), is_chosen=False),
+            partial(self._side, first, lines),
+        )
+        found = matching(address.who, address.api, address.only)
         around = max(0, bisect_right(found, place) - 1)
         chosen = found[around] if found else min(place, size - 1)
         rows = [
-            _row(lines[number], address.link(at=first + number), is_chosen=number == chosen)
+            _row(lines[number], address.link(at=first + number), is_chosen=True) if number == chosen else row(number)
             for number in found[max(0, around - AROUND) : around + AROUND + 1]
         ]
         shown = e("ol", *rows, class_="lines") if rows else e("p", "No request matches the filter.", class_="empty")
@@ -160,11 +182,10 @@ class ConversationPage:
         summary = self._summary
         if summary is None or summary.lines != first + size:
             summary = self._summary = _summary(first, lines[:size])
-        exchange = self._exchange(lines[chosen], first + chosen) if found else ()
         nodes: list[Node] = [
             self._reading.head(address, lines[chosen].request.time_ms, where),
             e("section", _filters(summary, address), shown, class_="main"),
-            e("section", *exchange, class_="side exchange"),
+            side(chosen) if found else e("section", class_="side exchange"),
             time_line(summary.timeline, address, place, size),
         ]
         return View(self._reading.name, address.link(), version, nodes)
@@ -199,6 +220,14 @@ class ConversationPage:
         if not first <= number < first + len(lines):
             raise LinkError("this request is no longer in memory")
         return lines[number - first].request.sent.frame
+
+
+def _matching(lines: Sequence[Line], who: str, api: str, only: str) -> list[int]:
+    return [
+        number
+        for number, line in enumerate(lines)
+        if who in ("", line.who) and api in ("", line.api) and _is_chosen(line, only)
+    ]
 
 
 def _size(request: Request) -> int:

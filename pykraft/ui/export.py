@@ -28,8 +28,8 @@ class Exportable(Protocol[AddressT]):
         """All that can be shown of each of the latest steps, by their places on the time line."""
         ...
 
-    def views(self, number: int, addresses: Sequence[AddressT]) -> Iterator[View]:
-        """Those of one step. Raises LogError, OSError."""
+    def views(self, steps: Mapping[int, Sequence[AddressT]]) -> Iterator[list[View]]:
+        """Yield the views of each step. Views share the elements that they have in common. Raises LogError, OSError."""
         ...
 
 
@@ -44,11 +44,11 @@ def exported(page: Exportable[AddressT], progress: Progress) -> str:
         raise NothingToShowError("the input is empty, so there is nothing to export")
     nodes = _Nodes({address.link() for addresses in steps.values() for address in addresses})
     views: dict[str, list[int]] = {}
-    for number, addresses in steps.items():
-        for view in page.views(number, addresses):
+    for done, found in enumerate(page.views(steps), 1):
+        for view in found:
             views[view.link] = [nodes.add(node) for node in view.nodes]
-        progress(number - min(steps) + 1, len(steps))
-    [newest, *_] = page.views(number, addresses[:1])
+        progress(done, len(steps))
+    newest = found[0]
     content = {
         "nodes": nodes.found,
         "views": views,
@@ -77,14 +77,20 @@ class _Nodes:
         self.found: list[Any] = []
         self._links = links
         self._numbers: dict[object, int] = {}
+        self._seen: dict[int, tuple[Element, int]] = {}
+        """The numbers of elements by identity. Each element is kept, so that no other gets its id."""
 
     def add(self, node: Node) -> int:
         """The number of a node."""
         if isinstance(node, str):
             return self._number(node, node)
+        if seen := self._seen.get(id(node)):
+            return seen[1]
         attributes = {name: value for name, value in node.attributes.items() if name != "href" or value in self._links}
         children = [self.add(child) for child in node.children if not _needs_pykraft(child)]
-        return self._number((node.tag, *attributes.items(), *children), (node.tag, attributes, children))
+        number = self._number((node.tag, *attributes.items(), *children), (node.tag, attributes, children))
+        self._seen[id(node)] = node, number
+        return number
 
     def _number(self, key: object, entry: object) -> int:
         number = self._numbers.setdefault(key, len(self.found))

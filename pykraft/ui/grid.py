@@ -5,13 +5,18 @@ A partition has the same place in every cell of its row. So a broker that lost t
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Mapping
-from typing import Final, NamedTuple
+from collections import Counter
+from collections.abc import Collection, Hashable, Iterable, Iterator, Mapping
+from functools import cache, lru_cache
+from itertools import islice
+from typing import Final, NamedTuple, TypeAlias
 
-from pykraft.answers.words import TONES
+from pykraft.answers.changes import target_replicas
+from pykraft.answers.witness import Witness
+from pykraft.answers.words import TONES, broker_state, counted
 from pykraft.image.delta import MetadataDelta
 from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import NO_LEADER, PartitionRegistration, TopicImage
+from pykraft.image.model import NO_LEADER, BrokerRegistration, PartitionRegistration, TopicImage
 from pykraft.ui.address import ClusterAddress as Address
 from pykraft.ui.elements import Element, Node, e
 from pykraft.ui.tracks import is_behind
@@ -24,51 +29,87 @@ LISTED_MAX: Final = 200
 
 
 class _Size(NamedTuple):
-    """How squares are laid out in a cell: their distance in pixels, their width, how many stand side by side, and how
-    thick the line is under what changed."""
+    """How squares are laid out in a cell: their distance in pixels, their width, and how thick the line is under what
+    changed."""
 
     pitch: int
     side: int
-    columns: int
     mark: int
 
 
-_SIZES: Final = {50: _Size(14, 10, 8, 3), 500: _Size(7, 5, 16, 2), 5_000: _Size(3, 2, 37, 1)}
-_SMALLEST: Final = _Size(1, 1, 112, 0)
+_SIZES: Final = {50: _Size(14, 10, 3), 500: _Size(7, 5, 2), 5_000: _Size(3, 2, 1)}
+_SMALLEST: Final = _Size(1, 1, 0)
 _LARGEST: Final = _SIZES[50]
-CELL_WIDTH: Final = 112
+COLUMNS_WIDTH: Final = 630
+"""Pixels for all brokers in a window of 1280."""
+CELL_WIDTH_MAX: Final = 112
+CELL_WIDTH_MIN: Final = 15
+SQUARES_BROKERS_MAX: Final = 8
+"""With more brokers, a cell is one bar whose parts show the shares of its replicas."""
+BAR_HEIGHT: Final = 24
 LARGE: Final = 1_000
 """Partitions of a cluster from which on the largest squares are not used."""
 
 
-def grid(image: MetadataImage, delta: MetadataDelta, states: Mapping[int, str], address: Address) -> Iterator[Node]:
-    """The brokers with their states, and the topics that the address asks for; underlined what the delta changed."""
-    brokers = sorted({*image.brokers, *image.isr_counts, *image.leader_counts} - {NO_LEADER})
-    chosen = sorted((topic for topic in image.topics_by_name.values() if _is_chosen(topic, address)), key=_name)
+class Cluster(NamedTuple):
+    """What a grid shows: the changes of `delta` are underlined, and `states` are those of the brokers."""
+
+    image: MetadataImage
+    delta: MetadataDelta
+    states: Mapping[int, str]
+    witness: Witness
+
+
+Kept: TypeAlias = dict[Hashable, tuple[Hashable, list[Element]]]
+"""Elements by topic id or broker id, with what else they depend on. The caller removes the topics that change."""
+
+
+def grid(cluster: Cluster, address: Address, kept: Kept) -> Iterator[Node]:
+    """The brokers with their states, those in trouble first, and the topics that the address asks for."""
+    image, delta, states, witness = cluster
+    state = {
+        key: states.get(key) or broker_state(image.brokers.get(key)) for key in {*image.brokers, *+image.isr_counts}
+    }
+    brokers = tuple(sorted(state, key=lambda key: (state[key] == "unfenced", key not in witness.flapping, key)))
+    is_narrow = len(brokers) > SQUARES_BROKERS_MAX
+    width = max(CELL_WIDTH_MIN, min(CELL_WIDTH_MAX, COLUMNS_WIDTH // max(1, len(brokers)) - (3 if is_narrow else 12)))
+
+    def made(key: Hashable, facts: Hashable, make: Iterator[Element]) -> list[Element]:
+        if key not in kept or kept[key][0] != facts:
+            kept[key] = facts, [*make]
+        return kept[key][1]
+
+    chosen = _chosen(cluster, address)
     shown = _page(chosen[address.skip :])
-    rows = [row for topic in shown for row in _rows(topic, _size_of(topic, image), delta, brokers, address)]
-    head = e(
-        "tr",
-        e("th", "Topic", scope="col"),
-        *(_broker(key, image, delta, states.get(key) or "not registered") for key in brokers),
-    )
-    yield e("div", e("table", e("thead", head), e("tbody", *rows), class_="grid"), class_="wide")
+    rows, heads = [], []
+    for topic in shown:
+        size = _size_of(topic, image)
+        facts = brokers, size, topic.id in delta.topics
+        rows += made(topic.id, facts, _rows(topic, None if is_narrow else size, width, delta, brokers, address))
+    for key in brokers:
+        counts = image.leader_counts.get(key, 0), image.isr_counts.get(key, 0)
+        head = _Head(key, image.brokers.get(key), state[key], *counts, key in delta.brokers, is_narrow)
+        heads += made(key, head, _broker(head, address))
+    table = e(
+        "table", e("thead", e("tr", e("th", "Topic", scope="col"), *heads)), e("tbody", *rows),
+        class_="grid narrow" if is_narrow else "grid",
+    )  # fmt: skip
+    yield legend()
+    yield e("div", table, class_="wide")
     if not chosen:
         nothing = "No topic matches the filter at this point." if image.topics_by_name else "There are no topics yet."
         yield e("p", nothing, class_="empty")
     yield from _more(address, len(chosen), len(shown))
 
 
-def _name(topic: TopicImage) -> str:
-    return topic.name
-
-
-def _is_chosen(topic: TopicImage, address: Address) -> bool:
-    if address.topic.lower() not in topic.name.lower():
-        return False
-    if address.only == "behind":
-        return any(map(is_behind, topic.partitions.values()))
-    return not address.only or any(state.leader == NO_LEADER for state in topic.partitions.values())
+def _chosen(cluster: Cluster, address: Address) -> list[TopicImage]:
+    topics, troubles, part = cluster.image.topics_by_name, cluster.witness.troubles.values(), address.topic.lower()
+    names: Iterable[str] = topics
+    if address.only:
+        names = {
+            each.topic for each in troubles if (is_behind(each.state) if address.only == "behind" else each.offline)
+        }
+    return [topics[name] for name in sorted(names) if not part or part in name.lower()]
 
 
 def _page(topics: Iterable[TopicImage]) -> list[TopicImage]:
@@ -76,7 +117,7 @@ def _page(topics: Iterable[TopicImage]) -> list[TopicImage]:
     shown: list[TopicImage] = []
     squares = 0
     for topic in topics:
-        squares += sum(len(state.replicas) for state in topic.partitions.values())
+        squares += len(topic.partitions) * sum(len(each.replicas) for each in islice(topic.partitions.values(), 1))
         if shown and (squares > SQUARES_MAX or len(shown) == TOPICS_MAX):
             break
         shown.append(topic)
@@ -94,43 +135,86 @@ def _more(address: Address, chosen: int, shown: int) -> Iterator[Element]:
         yield e("p", *links, class_="more")
 
 
-def _broker(key: int, image: MetadataImage, delta: MetadataDelta, state: str) -> Element:
-    broker = image.brokers.get(key)
-    leads, in_sync = image.leader_counts.get(key, 0), image.isr_counts.get(key, 0)
-    where = "" if broker is None or not broker.listeners else f"{broker.listeners[0].host}:{broker.listeners[0].port}"
-    return e(
-        "th",
-        e("b", f"Broker {key}"),
-        e("span", state, class_=TONES.get(state)),
-        e("small", f"leads {leads:,}"),
-        e("small", f"in sync {in_sync:,}"),
-        e("small", e("bdi", where), title=where),
-        scope="col", class_="changed" if key in delta.brokers else None,
-    )  # fmt: skip
+class _Head(NamedTuple):
+    key: int
+    broker: BrokerRegistration | None
+    state: str
+    leads: int
+    in_sync: int
+    is_changed: bool
+    is_narrow: bool
+
+
+def _broker(head: _Head, address: Address) -> Iterator[Element]:
+    key, broker, state = head.key, head.broker, head.state
+    # A fenced broker stays in an ISR only as its last member.
+    is_serving = broker is not None and not broker.fenced
+    facts = [f"leads {head.leads:,}", f"{'in sync' if is_serving else 'last in ISR'} {head.in_sync:,}"]
+    if broker is not None:
+        facts += [f"rack {broker.rack}"] if broker.rack else []
+        facts += [f"{each.host}:{each.port}" for each in broker.listeners[:1]]
+    title, link = f"Broker {key}: {', '.join((state, *facts))}", address.of_broker(key)
+    parts = [e("b", e("a", f"Broker {key}", href=link)), e("span", state, class_=TONES.get(state))]
+    parts += [e("small", e("bdi", fact)) for fact in facts]
+    if head.is_narrow:
+        parts = [e("a", str(key), href=link, aria_label=title, class_=TONES.get(state, "warn" * (state != "unfenced")))]
+    yield e("th", *parts, scope="col", title=title, class_="changed" if head.is_changed else None)
 
 
 def _rows(
-    topic: TopicImage, size: _Size, delta: MetadataDelta, brokers: Collection[int], address: Address
+    topic: TopicImage, size: _Size | None, width: int, delta: MetadataDelta, brokers: Collection[int], address: Address
 ) -> Iterator[Element]:
+    """Yield the row of a topic, with bars if there is no size, and its partitions if it is opened."""
     is_open = topic.name == address.opened
     link = address.link(opened="" if is_open else topic.name)
-    count = len(topic.partitions)
     name = e("a", e("bdi", topic.name), href=link, aria_expanded="true" if is_open else "false", title=topic.name)
     change = delta.topics.get(topic.id)
     changed: Collection[int] = () if change is None else change.partitions
-    found = _cells(topic, size, changed)
-    cells = [e("td", _drawing(topic, size, found.get(key, {}))) for key in brokers]
-    yield e("tr", e("th", name, e("small", f"{count:,} partition{'s'[: count != 1]}"), scope="row"), *cells)
+    if size is None:
+        cells = [*_bars(topic, width, changed, brokers)]
+    else:
+        found = _cells(topic, size, width // size.pitch, changed)
+        cells = [e("td", _drawing(topic, size, width, found.get(key, {}))) for key in brokers]
+    yield e("tr", e("th", name, e("small", counted(len(topic.partitions), "partition")), scope="row"), *cells)
     if is_open:
-        yield e("tr", e("td", _listed(topic.partitions, changed), colspan=len(brokers) + 1, class_="opened"))
+        yield e("tr", e("td", _listed(topic, changed, address), colspan=len(brokers) + 1, class_="opened"))
 
 
-def _cells(topic: TopicImage, size: _Size, changed: Collection[int]) -> dict[int, dict[str, list[str]]]:
+def _bars(topic: TopicImage, width: int, changed: Collection[int], brokers: Collection[int]) -> Iterator[Element]:
+    states = topic.partitions
+    counts = Counter([(broker, _kind(state, broker)) for state in states.values() for broker in state.replicas])
+    touched = {broker for number in changed for broker in states[number].replicas}
+    for key in brokers:
+        yield _bar(tuple(counts.get((key, kind), 0) for kind in _WORDS), width, key in touched)
+
+
+@lru_cache(4096)
+def _bar(counts: tuple[int, ...], width: int, is_changed: bool) -> Element:
+    """Draw the replicas of a topic on one broker as shares of a bar. A single replica in trouble stays visible."""
+    found = {kind: count for kind, count in zip(_WORDS, counts, strict=True) if count}
+    label = ", ".join(f"{count:,} {_WORDS[kind]}" for kind, count in found.items())
+    least, y, drawn = 4, 0.0, []
+    for kind, count in found.items():
+        height = least + (BAR_HEIGHT - least * len(found)) * count / sum(counts)
+        if kind == "behind":
+            drawn.append(e("path", d=f"M1 {y + 1:.1f}h{width - 2}v{height - 2:.1f}h-{width - 2}z", class_=kind))
+        else:
+            drawn.append(e("path", d=f"M{width / 2:g} {y:.1f}v{height:.1f}", class_=kind, stroke_width=width))
+        y += height
+    if is_changed:
+        drawn.append(e("path", d=f"M0 {BAR_HEIGHT + 3}h{width}", class_="changed", stroke_width=3))
+    title = e("title", label) if label else None
+    return e(
+        "td", e("svg", title, *drawn, width=width, height=BAR_HEIGHT, role="img", aria_label=label or "no replicas")
+    )
+
+
+def _cells(topic: TopicImage, size: _Size, columns: int, changed: Collection[int]) -> dict[int, dict[str, list[str]]]:
     """The shapes of a topic's replicas, by broker and kind."""
     cells: dict[int, dict[str, list[str]]] = {}
     for place, number in enumerate(sorted(topic.partitions)):
         state = topic.partitions[number]
-        x, y = place % size.columns * size.pitch, place // size.columns * size.pitch
+        x, y = place % columns * size.pitch, place // columns * size.pitch
         filled = f"M{x} {y + size.side / 2:g}h{size.side}"
         hollow = f"M{x} {y}h{size.side}v{size.side}h-{size.side}z"
         for broker in state.replicas:
@@ -146,7 +230,7 @@ def _size_of(topic: TopicImage, image: MetadataImage) -> _Size:
     return sizes[1] if image.partition_count >= LARGE and sizes[0] is _LARGEST else sizes[0]
 
 
-def _drawing(topic: TopicImage, size: _Size, cell: Mapping[str, list[str]]) -> Element:
+def _drawing(topic: TopicImage, size: _Size, width: int, cell: Mapping[str, list[str]]) -> Element:
     """The replicas of a topic on one broker."""
     label = ", ".join(f"{len(cell[kind]):,} {text}" for kind, text in _WORDS.items() if kind in cell)
     drawn = [
@@ -154,9 +238,9 @@ def _drawing(topic: TopicImage, size: _Size, cell: Mapping[str, list[str]]) -> E
         for kind in (*_WORDS, "changed")
         if kind in cell
     ]
-    height = -(-len(topic.partitions) // size.columns) * size.pitch
+    height = -(-len(topic.partitions) // (width // size.pitch)) * size.pitch
     return e(
-        "svg", e("title", label) if label else None, *drawn, width=CELL_WIDTH, height=height,
+        "svg", e("title", label) if label else None, *drawn, width=width, height=height,
         role="img", aria_label=label or "no replicas", class_="small" if size is not _LARGEST else None,
     )  # fmt: skip
 
@@ -174,6 +258,7 @@ def _kind(state: PartitionRegistration, broker: int) -> str:
     return "follower" if broker in state.isr else "behind"
 
 
+@cache
 def legend() -> Element:
     """What the squares mean."""
     items = []
@@ -185,8 +270,9 @@ def legend() -> Element:
     return e("p", *items, class_="legend")
 
 
-def _listed(partitions: Mapping[int, PartitionRegistration], changed: Collection[int]) -> Element:
+def _listed(topic: TopicImage, changed: Collection[int], address: Address) -> Element:
     """The partitions in numbers; those in trouble first where there are too many."""
+    partitions = topic.partitions
     order = sorted(partitions)
     if len(order) > LISTED_MAX:
         order.sort(key=lambda number: not is_behind(partitions[number]))
@@ -195,11 +281,13 @@ def _listed(partitions: Mapping[int, PartitionRegistration], changed: Collection
         state = partitions[number]
         leader = "none" if state.leader == NO_LEADER else str(state.leader)
         missing = [replica for replica in state.replicas if replica not in state.isr]
+        moving = e("span", f" reassigning to {_ids(target_replicas(state))}", class_="warn")
         rows.append(e(
             "tr",
-            e("th", str(number), scope="row"),
+            e("th", e("a", str(number), href=address.of_topic(topic.name, number)), scope="row"),
             e("td", leader, class_="bad" if state.leader == NO_LEADER else None),
-            e("td", _ids(state.replicas)), e("td", _ids(state.isr)), e("td", _ids(missing), class_="warn"),
+            e("td", _ids(state.replicas), moving if state.is_reassigning else None),
+            e("td", _ids(state.isr)), e("td", _ids(missing), class_="warn"),
             e("td", str(state.leader_epoch)),
             class_="changed" if number in changed else None,
         ))  # fmt: skip

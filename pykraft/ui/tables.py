@@ -3,10 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import lru_cache
 from itertools import islice
 from typing import Final, NamedTuple
 
-from pykraft.answers.words import clock, code_text, entity_text, feature_text, mechanism_text, quota_text, resource_text
+from pykraft.answers.words import (
+    broker_state,
+    clock,
+    code_text,
+    entity_text,
+    feature_text,
+    mechanism_text,
+    quota_text,
+    resource_text,
+)
 from pykraft.controller.authorizer import AclOperation, AclPermission, AclResourceType, PatternType
 from pykraft.controller.secrets import is_secret_config
 from pykraft.image.metadata_image import MetadataImage
@@ -42,10 +52,15 @@ def table(found: Table, moment: Moment) -> Iterator[Element]:
         yield e("p", f"No {found.title} at this moment.", class_="empty")
         return
     head = e("thead", e("tr", *(e("th", title, scope="col") for title in found.columns)))
-    body = e("tbody", *(e("tr", *(e("td", e("bdi", text)) for text in row)) for row in rows[:ROWS_MAX]))
+    body = e("tbody", *map(_row, rows[:ROWS_MAX]))
     yield e("div", e("table", head, body, class_="list"), class_="wide")
     if len(rows) > ROWS_MAX:
         yield e("p", f"Only the first {ROWS_MAX} rows are shown; `pykraft log image` prints all.", class_="more")
+
+
+@lru_cache(4 * ROWS_MAX)
+def _row(row: Row) -> Element:
+    return e("tr", *(e("td", e("bdi", text)) for text in row))
 
 
 def _configs(moment: Moment) -> Iterator[Row]:
@@ -81,7 +96,8 @@ def _users(moment: Moment) -> Iterator[Row]:
 
 def _nodes(moment: Moment) -> Iterator[Row]:
     for key, broker in sorted(moment.image.brokers.items()):
-        yield f"broker {key}", _addresses(broker.listeners), f"epoch {broker.epoch}, rack {broker.rack or 'none'}"
+        details = f"{broker_state(broker)}, epoch {broker.epoch}, rack {broker.rack or 'none'}"
+        yield f"broker {key}", _addresses(broker.listeners), details
     for key, controller in sorted(moment.image.controllers.items()):
         yield f"controller {key}", _addresses(controller.listeners), ""
     for name, level in sorted(moment.image.features.items()):

@@ -10,8 +10,8 @@ from pykraft.ui.elements import Element, e
 from pykraft.ui.lanes import Span, axis, lane, percent
 from pykraft.ui.tracks import STARTING, Tracks, peaks
 
-LANES_MAX: Final = 12
-"""How many brokers have a lane of their own."""
+LANES_MAX: Final = 6
+"""How many brokers have a lane of their own: those that are in trouble now, then those that changed most often."""
 CHART_HEIGHT: Final = 20
 _TONES: Final = {"fenced": "bad", "controlled shutdown": "warn", STARTING: "pale", "unfenced": "calm"}
 """By the state of a broker, the worst first."""
@@ -22,8 +22,12 @@ def timeline(history: History, tracks: Tracks, size: int) -> Element:
     lanes = [lane("Controller", tracks.leaders, size)]
     if tracks.migration:
         lanes.append(lane("Migration", tracks.migration, size))
-    brokers = sorted(tracks.brokers.items())
-    for key, spans in brokers[:LANES_MAX]:
+    states = tracks.states(size - 1)
+    brokers = sorted(
+        ((key, tracks.brokers[key]) for key in states),
+        key=lambda pair: (states[pair[0]] in ("unfenced", ""), -len(pair[1]), pair[0]),
+    )
+    for key, spans in sorted(brokers[:LANES_MAX]):
         lanes.append(lane(f"Broker {key}", spans, size, _TONES))
     if len(brokers) > LANES_MAX:
         lanes.append(lane(f"{len(brokers) - LANES_MAX} more", _worst(brokers[LANES_MAX:]), size, _TONES))

@@ -82,7 +82,7 @@ class Tracks:
     def states(self, number: int) -> dict[int, str]:
         """The state of each broker after a step."""
         found = {}
-        for key, track in self.brokers.items():
+        for key, track in [*self.brokers.items()]:  # Another thread may add one.
             place = bisect_right(track, number, key=lambda span: span.start)
             if place:
                 found[key] = track[place - 1].text

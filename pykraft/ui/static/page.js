@@ -4,7 +4,7 @@
 const view = document.getElementById("view");
 const SVG = new Set(["svg", "path", "rect", "text", "title"]);
 const RETRY_MS = 2000;
-const LIST_MARGIN = 40;
+const LIST_MARGIN = 48;
 let asking = null, wanted = null;
 
 const notice = document.createElement("output");
@@ -129,6 +129,12 @@ async function act(form) {
 
 const formQuery = (form) => `?${new URLSearchParams(new FormData(form))}`;
 
+function withChoices(query) {
+  const words = new URLSearchParams(place());
+  words.delete("at");
+  return `?at=${new URLSearchParams(query).get("at")}${words.size ? `&${words}` : ""}`;
+}
+
 view.addEventListener("input", (event) => show(formQuery(event.target.form), "same"));
 view.addEventListener("submit", (event) => {
   event.preventDefault();
@@ -139,7 +145,9 @@ view.addEventListener("click", (event) => {
   const link = event.target.closest("a");
   if (!link?.hasAttribute("href") || event.ctrlKey || event.metaKey || event.shiftKey) return;
   event.preventDefault();
-  show(link.getAttribute("href"), "new");
+  const query = link.getAttribute("href");
+  // The views of a file share their list, so its links lack the tab and the filter.
+  show(exported && link.closest("ol") ? withChoices(query) : query, "new");
 });
 addEventListener("keydown", (event) => {
   const steps = { ArrowLeft: -1, ArrowRight: 1 }[event.key];

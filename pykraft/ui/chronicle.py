@@ -1,0 +1,99 @@
+"""The sentences of all steps of a log, for listing and searching without a replay.
+
+They are kept in an unnamed temporary file, one JSON array a line, as a week of a large cluster has a million.
+"""
+
+from __future__ import annotations
+
+import os
+import tempfile
+import weakref
+from array import array
+from bisect import bisect_left, bisect_right
+from collections.abc import Callable, Iterator
+from itertools import groupby
+from typing import Final
+
+import msgspec
+
+from pykraft.answers.changes import Change, changes, consequences
+from pykraft.replay.history import Step
+from pykraft.ui.elements import shortened
+
+TEXT_MAX: Final = 300
+"""Characters of a sentence."""
+BLOCK_BYTES: Final = 1 << 18
+"""How much is searched at a time."""
+HEAD_BYTES: Final = 1 << 12
+"""How much is read for the first lines of a step, and for each further line."""
+
+
+class Line(msgspec.Struct, array_like=True, gc=False):
+    """A change in step `number`. A line that `is_sum` sums up the changes of partitions."""
+
+    number: int
+    text: str
+    tone: str
+    topic: str | None
+    partition: int | None
+    broker: int | None
+    is_sum: bool = False
+
+
+_ENCODER, _DECODER = msgspec.json.Encoder(), msgspec.json.Decoder(Line)
+
+
+class Chronicle:
+    """One thread may `add` while others read the steps that were added."""
+
+    def __init__(self) -> None:
+        self._file = tempfile.TemporaryFile(prefix="pykraft-")  # noqa: SIM115 - open as long as the page
+        weakref.finalize(self, self._file.close)
+        self._positions = array("q", [0])
+        self.counts = array("i")
+        """The number of changes, by step."""
+
+    def add(self, step: Step) -> None:
+        """Append the next step. Its sums follow its first change. Raises OSError."""
+        lines = [_line(step.number, change) for change in changes(step)]
+        self.counts.append(len(lines))
+        if len(lines) > 1:
+            lines[1:1] = [
+                Line(step.number, each.text, each.tone, None, None, None, True) for each in consequences(step)
+            ]
+        self._positions.append(self._positions[-1] + self._file.write(_ENCODER.encode_lines(lines)))
+
+    def lines(self, number: int, most: int) -> list[Line]:
+        """Return the first `most` changes of a step, and its sums. Raises OSError."""
+        begin = self._positions[number]
+        data = self._read(begin, min(self._positions[number + 1], begin + (most + 1) * HEAD_BYTES))
+        found = _DECODER.decode_lines(b"\n".join(data.split(b"\n", most + 3)[:-1]))
+        return found[: most + sum(line.is_sum for line in found)]
+
+    def search(self, steps: range, text: str, matches: Callable[[Line], bool]) -> Iterator[list[Line]]:
+        """Yield the matching lines of each step in a range, which may run backwards.
+
+        Only lines that contain `text`, in upper or lower case, are looked at. Raises OSError.
+        """
+        needle, positions = _ENCODER.encode(text)[1:-1].lower(), self._positions
+        while steps:
+            if steps.step > 0:
+                size = bisect_left(positions, positions[steps[0]] + BLOCK_BYTES) - steps[0]
+            else:
+                size = steps[0] + 2 - bisect_right(positions, positions[steps[0] + 1] - BLOCK_BYTES)
+            some, steps = steps[:size], steps[size:]
+            first, last = sorted((some[0], some[-1]))
+            data = self._read(positions[first], positions[last + 1])
+            if needle in data.lower():
+                lines = (_DECODER.decode(each) for each in data.splitlines() if needle in each.lower())
+                found = [[*group] for _, group in groupby(filter(matches, lines), lambda line: line.number)]
+                yield from found[:: some.step]
+
+    def _read(self, begin: int, end: int) -> bytes:
+        self._file.flush()
+        return os.pread(self._file.fileno(), end - begin, begin)
+
+
+def _line(number: int, change: Change) -> Line:
+    topic = change.topic and change.topic[:TEXT_MAX]
+    return Line(number, shortened(change.text, TEXT_MAX), change.tone, topic, change.partition, change.broker)

@@ -1,0 +1,115 @@
+"""The list of what happened: all steps around the chosen one, those that match a search, or one subject's story."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from itertools import islice
+from typing import Final
+
+from pykraft.answers.words import clock
+from pykraft.replay.history import History
+from pykraft.ui.address import ClusterAddress
+from pykraft.ui.chronicle import Chronicle, Line
+from pykraft.ui.elements import Element, Node, e, shortened
+from pykraft.ui.page import hidden
+
+AROUND: Final = 100
+"""How many steps are listed before the chosen one, and how many after it."""
+CHANGES_MAX: Final = 30
+"""Of the chosen step."""
+MATCHES_MAX: Final = 3
+"""Of another step that matches a search."""
+SHORT_MAX: Final = 120
+"""Characters of a change in another step than the chosen one."""
+
+
+class Happened:
+    """Builds the list. `cause` finds what led to the record at an offset."""
+
+    def __init__(self, history: History, chronicle: Chronicle, cause: Callable[[int], Node | None]) -> None:
+        self._history, self._chronicle, self._cause = history, chronicle, cause
+
+    def section(self, title: Element, number: int, size: int, address: ClusterAddress) -> Element:
+        """Return the list around step `number`, among the first `size` steps. Raises OSError."""
+        is_story = address.broker is not None or bool(address.story)
+        if is_story:
+            name = f"broker {address.broker}" if address.broker is not None else address.story
+            name += "" if address.partition is None or not address.story else f"-{address.partition}"
+            close = address.link(story="", partition=None, broker=None)
+            title = e("h2", "Story of ", e("bdi", name), e("a", "Close", href=close, class_="compare"))
+        field = e("input", type="search", name="find", value=address.find, placeholder="Search", aria_label="Search")
+        form = e("form", field, *hidden(address, "find"), role="search", aria_label="History")
+        if is_story or address.topic or address.find:
+            items = self._matching(number, size, address)
+        else:
+            numbers = range(max(0, number - AROUND), min(size, number + AROUND + 1))
+            items = [self.item(each, address, is_chosen=each == number) for each in numbers]
+            items = self._with_ends(items, numbers[0] - 1, numbers[-1] + 1, size, address)
+        listed = e("ol", *items) if items else e("p", "No change matches.", class_="empty")
+        return e("section", e("div", title, form, class_="top"), listed, class_="side moments")
+
+    def item(self, number: int, address: ClusterAddress, *, is_chosen: bool) -> Element:
+        """Return a step with its first changes."""
+        lines = self._chronicle.lines(number, CHANGES_MAX if is_chosen else 1)
+        left = self._chronicle.counts[number] - sum(not line.is_sum for line in lines)
+        return self._item(number, lines, left, address, is_chosen=is_chosen)
+
+    def _matching(self, number: int, size: int, address: ClusterAddress) -> list[Element]:
+        topic, text = address.topic.lower(), address.find.lower()
+        needle = address.story or address.find or address.topic
+        if address.broker is not None:
+            needle = f"broker {address.broker}"
+
+        def matches(line: Line) -> bool:
+            if text not in line.text.lower():
+                return False
+            if address.broker is not None:
+                return line.broker == address.broker
+            if address.story:
+                is_partition = address.partition is None or line.partition in (None, address.partition)
+                return line.topic == address.story and is_partition
+            return topic in (line.topic or "").lower()
+
+        before, after = (
+            [*islice(self._chronicle.search(steps, needle, matches), AROUND + 1)]
+            for steps in (range(number, -1, -1), range(number + 1, size))
+        )
+        items = []
+        for lines in (*reversed(before[:AROUND]), *after[:AROUND]):
+            own = lines[0].number
+            shown = lines[: CHANGES_MAX if own == number else MATCHES_MAX]
+            left = len(lines) - len(shown)
+            if address.broker is not None:
+                shown += [line for line in self._chronicle.lines(own, 1) if line.is_sum]
+            is_latest = bool(before) and lines is before[0]
+            items.append(self._item(own, shown, left, address, is_chosen=is_latest))
+        earlier = before[AROUND][0].number if len(before) > AROUND else -1
+        later = after[AROUND][0].number if len(after) > AROUND else size
+        return self._with_ends(items, earlier, later, size, address)
+
+    def _with_ends(
+        self, items: list[Element], earlier: int, later: int, size: int, address: ClusterAddress
+    ) -> list[Element]:
+        """Add links to the steps just outside the list, where there are any."""
+        first, last = (
+            [e("li", e("a", text, href=address.link(at=self._history.offset(each))), class_="further")]
+            if 0 <= each < size
+            else []
+            for text, each in (("Earlier changes", earlier), ("Later changes", later))
+        )
+        return first + items + last
+
+    def _item(
+        self, number: int, lines: Sequence[Line], left: int, address: ClusterAddress, *, is_chosen: bool
+    ) -> Element:
+        offset, time_ms = self._history.offset(number), self._history.time_ms(number)
+        texts = [
+            e("span", e("bdi", each.text if is_chosen else shortened(each.text, SHORT_MAX)), class_=each.tone or None)
+            for each in lines
+        ]
+        more = e("small", f"and {left:,} more") if left > 0 else None
+        day = clock(time_ms, with_day=True)
+        time = e("time", clock(time_ms, with_ms=True), title=f"{day} UTC") if time_ms else e("time")
+        link = address.link(at=offset)
+        moment = e("a", time, e("div", *texts, more), href=link, aria_current="true" if is_chosen else None)
+        return e("li", moment, self._cause(offset))
