@@ -1,0 +1,77 @@
+"""Small logs for the tests of the answers, written batch by batch."""
+
+import json
+from pathlib import Path
+
+from pykraft.cli.main import main
+from pykraft.log.batch import encode_batches
+from pykraft.protocol.record_frame import encode_record
+from pykraft.protocol.records.broker_registration_change_record import BrokerRegistrationChangeRecord
+from pykraft.protocol.records.config_record import ConfigRecord
+from pykraft.protocol.records.no_op_record import NoOpRecord
+from pykraft.protocol.records.partition_change_record import PartitionChangeRecord
+from pykraft.protocol.records.partition_record import PartitionRecord
+from pykraft.protocol.records.register_broker_record import RegisterBrokerRecord
+from pykraft.protocol.records.topic_record import TopicRecord
+
+INCIDENT = Path(__file__).parents[1] / "data/incident"
+NOON_MS = 1_714_564_800_000
+"""2024-05-01T12:00:00Z"""
+
+
+def topic_id(name):
+    return name.encode().ljust(16, b"-")[:16]
+
+
+def topic(name, *assignment):
+    partitions = [
+        PartitionRecord(partition_id=number, topic_id=topic_id(name), replicas=ids, isr=ids, leader=ids[0],
+                        leader_epoch=0, partition_epoch=0)
+        for number, ids in enumerate(assignment)
+    ]  # fmt: skip
+    return [TopicRecord(name=name, topic_id=topic_id(name)), *partitions]
+
+
+def change(name, number, **fields):
+    return PartitionChangeRecord(partition_id=number, topic_id=topic_id(name), **fields)
+
+
+def register(key, *, fenced=False, epoch=0):
+    return RegisterBrokerRecord(broker_id=key, broker_epoch=epoch, fenced=fenced)
+
+
+def broker(key, **fields):
+    return BrokerRegistrationChangeRecord(broker_id=key, broker_epoch=0, **fields)
+
+
+def config(kind, resource, name, value):
+    return ConfigRecord(resource_type=kind, resource_name=resource, name=name, value=value)
+
+
+class Log:
+    """A log in a directory that begins at noon with some unfenced brokers. Each batch is a second after the last."""
+
+    def __init__(self, path, brokers=(1, 2, 3)):
+        path.mkdir(exist_ok=True)
+        self.path, self.offset, self.epoch, self.time_ms = path, -1, 1, NOON_MS - 1000
+        self.add(*map(register, brokers))
+
+    def add(self, *records, after_s=1):
+        """Append a batch and return its last offset."""
+        self.time_ms += int(after_s * 1000)
+        values = [encode_record(each, int(isinstance(each, BrokerRegistrationChangeRecord))) for each in records]
+        made = encode_batches(values, base_offset=self.offset + 1, leader_epoch=self.epoch, timestamp_ms=self.time_ms)
+        with (self.path / f"{0:020}.log").open("ab") as file:
+            file.writelines(made)
+        self.offset += len(values)
+        return self.offset
+
+    def idle(self, batches):
+        for _ in range(batches):
+            self.add(NoOpRecord())
+
+
+def objects(capsys, *words, code=0):
+    """Run a log command with --json and return its objects."""
+    assert main(["log", *map(str, words), "--json"]) == code
+    return [json.loads(line) for line in capsys.readouterr().out.splitlines()]

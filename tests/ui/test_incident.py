@@ -1,0 +1,107 @@
+"""The cluster's page in an incident."""
+
+import re
+
+import pytest
+from playwright.sync_api import expect
+
+from pykraft.replay import history
+from pykraft.replay.recorded import RecordedLog
+from pykraft.ui import chronicle, cluster_page, export, grid, happened
+from pykraft.ui.cluster_page import ClusterPage
+from pykraft.ui.elements import to_html
+from pykraft.ui.page import Reading
+from tests.answers.logs import INCIDENT, Log, broker, change, topic
+from tests.replay.samples import DATA
+from tests.ui.readable import check_readable
+
+LAPTOP = {"width": 1280, "height": 720}
+
+
+def read(path):
+    page = ClusterPage(Reading("log"))
+    page.read_once(RecordedLog.at(path), lambda done, total: None)
+    return page
+
+
+def html(page, **query):
+    return to_html(page.show(query).nodes)
+
+
+@pytest.mark.integration
+def test_the_cause_is_on_top_and_a_click_gives_the_story(serve, open_page):
+    page = open_page(serve("log", "view", INCIDENT / "follower"), viewport=LAPTOP)
+    cause = page.locator(".problems li").first
+    expect(cause).to_contain_text(re.compile("orders-7 has been offline since .*broker 15 was the last in-sync"))
+    expect(cause).to_be_in_viewport(ratio=1)
+    check_readable(page)
+    cause.get_by_role("link", name="orders-7").click()
+    listed = page.locator(".moments")
+    expect(listed).to_contain_text("Story of orders-7")
+    expect(listed).to_contain_text("orders-7: leader 15 → none")
+    expect(listed).not_to_contain_text("orders-6")
+    page.locator(".grid").get_by_role("link", name="Broker 15").click()
+    expect(listed.locator("li").last).to_contain_text(re.compile("Broker 15 fenced.*2 partitions went offline"))
+    page.get_by_role("link", name="Close").click()
+    page.get_by_label("Search").press_sequentially("UNCLEAN")
+    expect(listed.locator("li")).to_have_text([re.compile("audit.log-0: unclean election")])
+
+
+@pytest.mark.integration
+def test_30_brokers_fit_a_laptop_with_the_troubled_one_first(tmp_path, serve, open_page):
+    log = Log(tmp_path, range(101, 131))
+    log.add(*topic("a-topic-with-a-rather-long-name", *([key, 101 + key % 30] for key in range(101, 131))))
+    log.add(broker(123, fenced=1))
+    page = open_page(serve("log", "view", tmp_path), viewport=LAPTOP)
+    heads = page.locator(".grid thead th")
+    expect(heads).to_have_count(31)
+    expect(heads.nth(1)).to_have_text("123")
+    expect(heads.last).to_be_in_viewport(ratio=1)
+
+
+@pytest.mark.parametrize("block_bytes", [1, 300, 1 << 18])
+def test_a_search_pages_through_the_whole_history(block_bytes, tmp_path, monkeypatch):
+    monkeypatch.setattr(chronicle, "BLOCK_BYTES", block_bytes)
+    monkeypatch.setattr(happened, "AROUND", 3)
+    log = Log(tmp_path)
+    log.add(*topic("one", [1]), *topic("two", [1]))
+    offsets = [log.add(change("two", 0, leader=1), change("one", 0, leader=1)) for _ in range(20)]
+    shown = html(read(tmp_path), topic="ON", at=str(offsets[10])).partition("<ol>")[2].partition("</ol>")[0]
+    assert [int(each) for each in re.findall(r"at=(\d+)", shown)] == offsets[7:15]
+    assert ("Earlier changes" in shown, "Later changes" in shown, "two-0" in shown) == (True, True, False)
+
+
+@pytest.mark.integration
+def test_keyframes_do_not_change_the_diagnosis(monkeypatch):
+    whole = read(INCIDENT / "follower")
+    monkeypatch.setattr(history, "KEYFRAME_RECORDS", 7)
+    monkeypatch.setattr(history, "KEPT_PARTITIONS_MAX", 100)
+    cut = read(INCIDENT / "follower")
+    for step in map(str, range(len(whole))):
+        assert html(cut, step=step) == html(whole, step=step)
+
+
+def test_the_newest_state_is_shown_before_the_history_is_read(monkeypatch):
+    monkeypatch.setattr(cluster_page, "PREVIEW_BYTES_MIN", 0)
+    page, shown = ClusterPage(Reading("log")), []
+
+    def look():
+        shown.append(html(page))
+        if page.is_read:
+            raise KeyboardInterrupt
+
+    with pytest.raises(KeyboardInterrupt):
+        page.read(DATA / "replay/4.4.0", look)
+    assert all("topic-3" in each for each in shown)
+    assert ("Newest state" in shown[0], "Change 33 of 33" in shown[-1]) == (True, True)
+
+
+@pytest.mark.integration
+def test_an_export_draws_only_the_topics_that_a_step_changed(tmp_path, monkeypatch):
+    log, drawn, cells = Log(tmp_path), [], grid._cells
+    log.add(*topic("calm", [1, 2]), *topic("busy", [1, 2]))
+    for number in range(20):
+        log.add(change("busy", 0, isr=[1, 2][: 1 + number % 2]))
+    monkeypatch.setattr(grid, "_cells", lambda *given: drawn.append(given[0].name) or cells(*given))
+    export.exported(read(tmp_path), lambda done, total: None)
+    assert (drawn.count("calm"), drawn.count("busy")) == (2, 21)
