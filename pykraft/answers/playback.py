@@ -114,7 +114,7 @@ class Playback:
         if kind == _TOPIC:
             for at in range(end, len(values)):
                 if values[at][KIND] == _PARTITION:
-                    end = at + 1
+                    self._offsets[values[at][PARTITION]], end = base + at, at + 1
                 elif values[at][KIND] != _CONFIG or end > begin + 1:
                     break
         elif kind in (_PARTITION, _CHANGE):

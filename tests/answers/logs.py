@@ -15,6 +15,7 @@ from pykraft.protocol.records.register_broker_record import RegisterBrokerRecord
 from pykraft.protocol.records.topic_record import TopicRecord
 
 INCIDENT = Path(__file__).parents[1] / "data/incident"
+VERSIONS = {BrokerRegistrationChangeRecord: 1, PartitionChangeRecord: 2}
 NOON_MS = 1_714_564_800_000
 """2024-05-01T12:00:00Z"""
 
@@ -40,8 +41,8 @@ def register(key, *, fenced=False, epoch=0):
     return RegisterBrokerRecord(broker_id=key, broker_epoch=epoch, fenced=fenced)
 
 
-def broker(key, **fields):
-    return BrokerRegistrationChangeRecord(broker_id=key, broker_epoch=0, **fields)
+def broker(key, epoch=0, **fields):
+    return BrokerRegistrationChangeRecord(broker_id=key, broker_epoch=epoch, **fields)
 
 
 def config(kind, resource, name, value):
@@ -59,7 +60,7 @@ class Log:
     def add(self, *records, after_s=1):
         """Append a batch and return its last offset."""
         self.time_ms += int(after_s * 1000)
-        values = [encode_record(each, int(isinstance(each, BrokerRegistrationChangeRecord))) for each in records]
+        values = [encode_record(each, VERSIONS.get(type(each), 0)) for each in records]
         made = encode_batches(values, base_offset=self.offset + 1, leader_epoch=self.epoch, timestamp_ms=self.time_ms)
         with (self.path / f"{0:020}.log").open("ab") as file:
             file.writelines(made)

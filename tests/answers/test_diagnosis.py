@@ -94,11 +94,11 @@ def test_flapping_is_three_fencings_in_a_row(times, gap_s, flaps, log):
 
 
 def test_restarts_are_not_flapping(log):
-    for _ in range(3):
-        log.add(broker(1, in_controlled_shutdown=1))
-        stopped = log.add(broker(1, fenced=1))
-        started = log.add(register(1, fenced=True))
-        log.add(broker(1, fenced=-1))
+    for epoch in range(3):
+        log.add(broker(1, epoch, in_controlled_shutdown=1))
+        stopped = log.add(broker(1, epoch, fenced=1))
+        started = log.add(register(1, fenced=True, epoch=epoch + 1))
+        log.add(broker(1, epoch + 1, fenced=-1))
     assert found(log) == []
     for until, cause in ((stopped, "shut down in a controlled way"), (started, "has not finished starting")):
         [finding] = pykraft.open_log(log.path).diagnose(until=until)
