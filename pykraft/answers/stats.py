@@ -14,7 +14,7 @@ from pykraft.answers.playback import KIND
 from pykraft.answers.words import HOUR_MS, clock
 from pykraft.image.model import ConfigResource, ResourceType
 from pykraft.log.batch import Batch, ControlRecordType
-from pykraft.log.checkpoint import iter_checkpoint, last_contained_timestamp_ms
+from pykraft.log.checkpoint import last_contained_timestamp_ms
 from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.record_frame import decode_record
 from pykraft.protocol.records.no_op_record import NoOpRecord
@@ -25,6 +25,7 @@ from pykraft.protocol.uuids import Uuid, uuid_to_text
 from pykraft.replay.points import NEVER, Window
 from pykraft.replay.record_text import UnreadableRecordError, frame_of, type_name
 from pykraft.replay.recorded import NotALogError, Progress, RecordedLog
+from pykraft.replay.unknown_types import SKIPPED
 
 _TOPIC_ID: Final = slice(7, 23)
 """In the bytes of a PartitionRecord or PartitionChangeRecord."""
@@ -60,7 +61,7 @@ def stats(log: RecordedLog, window: Window, progress: Progress | None = None) ->
             raise NotALogError(f"{log.root} is only a snapshot, whose records have no offsets or times to select")
         path = log.checkpoints[-1].path
         time_ms = last_contained_timestamp_ms(path)
-        for batch in iter_checkpoint(path):
+        for batch in log.snapshot_batches(path):
             counter.add(batch, 0, NEVER, 1, time_ms)
         return [*counter.shares()]
     first, last, first_ms, _ = window
@@ -75,7 +76,7 @@ def stats(log: RecordedLog, window: Window, progress: Progress | None = None) ->
     window.require_reached(log, offset)
     for checkpoint in log.checkpoints:
         if counter.lacks_names():
-            for batch in iter_checkpoint(checkpoint.path):
+            for batch in log.snapshot_batches(checkpoint.path):
                 counter.learn_names(batch.values)
     return [*counter.shares()]
 
@@ -105,7 +106,7 @@ class _Counter:
             elif kind in _OF_PARTITIONS:
                 tallies = [self._types[_OF_PARTITIONS[kind]], self._topics[value[_TOPIC_ID]]]
             elif kind == _NO_OP:
-                tallies = [self._types["NO_OP_RECORD"]]
+                tallies = [self._types["skipped record" if value is SKIPPED else "NO_OP_RECORD"]]
             else:
                 tallies = [*self._tallies(value)]
             for tally in (hour, *tallies):

@@ -94,6 +94,7 @@ READERS = [
         for line in (
             "image LOG", "dump LOG", "verify LOG", "explain LOG 0", "bisect LOG true", "edit LOG copy",
             "view LOG --export page.html", "serve LOG", "export LOG --parquet tables",
+            "history LOG", "diagnose LOG", "stats LOG", "compare LOG LOG",
         )
     ),
     Reader("lab", "lab down --data BAD", "BAD/lab.json"),

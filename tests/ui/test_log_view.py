@@ -122,7 +122,7 @@ def test_two_moments_can_be_compared(link: str, open_page: Open) -> None:
 
 def test_the_stages_of_a_migration_are_those_of_the_moment(serve: Serve, open_page: Open) -> None:
     page = open_page(serve("log", "view", CONTROLLER_DATA) + "?tab=migration")
-    copy = page.locator(".stages li", has_text="copy").first
+    copy = page.locator(".stages li", has_text=re.compile("^copy")).first
     expect(copy).to_contain_text("partitions are in the metadata log")
     slide(page, 5)
     expect(copy).to_contain_text("waiting")

@@ -13,6 +13,7 @@ import trio
 from pykraft.faults.requests import request_rule
 from pykraft.faults.rule import Rules
 from pykraft.journal.file import read_journal
+from pykraft.replay.recorded import RecordedLog
 from pykraft.server.control.runs import Changes
 from pykraft.server.http import HttpError, HttpRequest
 from pykraft.ui.cluster_page import ClusterPage
@@ -32,7 +33,7 @@ def log(tmp_path: Path) -> Path:
 async def site(log: Path) -> Site:
     """A log that was read once."""
     page = ClusterPage(Reading("log"))
-    page.read_once(log, lambda done, total: None)
+    page.read_once(RecordedLog.at(log), lambda done, total: None)
     return Site(page, Changes())
 
 
