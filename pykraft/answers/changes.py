@@ -174,6 +174,17 @@ def partition_change(
         new = {"leader": after.leader, "isr": after.isr, "replicas": after.replicas}
         text = f"created, leader {_ids(after.leader)}, in sync {_ids(after.isr)}, replicas {_ids(after.replicas)}"
         return Change("partition-created", f"{topic}-{number}: {text}", tone, topic, number, new=new)
+    if _OTHER_FIELDS(before) == _OTHER_FIELDS(after) and (after.leader in before.isr or tone):
+        # Nearly all changes of a real log are elections from the ISR and changes of the ISR.
+        if before.leader != after.leader:
+            old["leader"], new["leader"] = before.leader, after.leader
+        if before.isr != after.isr:
+            old["isr"], new["isr"] = before.isr, after.isr
+        if new:
+            text = _leader_and_isr(before.leader, after.leader, before.isr, after.isr)
+            return Change(
+                _outcome(before, after), f"{topic}-{number}: {text}", tone, topic, number, None, None, old, new
+            )
     parts = []
     for field, word in _PARTITION_FIELDS:
         was, now = getattr(before, field), getattr(after, field)
@@ -193,6 +204,13 @@ def partition_change(
     return Change(kind, f"{topic}-{number}: {text}", tone, topic, number, None, None, old, new)
 
 
+@lru_cache(65_536)
+def _leader_and_isr(led: int, leader: int, was: tuple[int, ...], isr: tuple[int, ...]) -> str:
+    fields = ("leader", led, leader), ("in sync", was, isr)
+    return ", ".join(f"{word} {_ids(old)} → {_ids(new)}" for word, old, new in fields if old != new)
+
+
+_OTHER_FIELDS: Final = attrgetter("replicas", "elr", "adding_replicas", "removing_replicas", "leader_recovery_state")
 _NEW_EPOCH: Final = "same leader, new epoch"
 _PARTITION_FIELDS: Final = (
     ("leader", "leader"), ("isr", "in sync"), ("replicas", "replicas"), ("elr", "ELR"), ("adding_replicas", ""),

@@ -8,7 +8,7 @@ from difflib import get_close_matches
 from typing import NamedTuple
 
 from pykraft.answers.changes import Change, changes, partition_change
-from pykraft.answers.playback import Playback
+from pykraft.answers.playback import PartitionStep, Playback
 from pykraft.image.model import PartitionRegistration
 from pykraft.log.errors import LogError
 from pykraft.replay.history import Step
@@ -54,7 +54,7 @@ def history(
     source: RecordedLog, selection: Selection, window: Window, progress: Progress | None = None
 ) -> Iterator[Change]:
     """Yield the selected changes in a window, oldest first. Raises SubjectError, LogError, OSError."""
-    topic, partition, broker, _ = selection
+    topic, partition, broker, config = selection
     if partition is not None and topic is None:
         raise SubjectError(f"partition {partition} of which topic? Name the topic too")
     playback = Playback(source, window, progress, is_whole=False)
@@ -64,7 +64,17 @@ def history(
     has_broker = broker is None or broker in image.brokers
     found = image.topics_by_name.get(topic or "")
     partitions = None if found is None else found.partitions
-    for step in playback:
+    first, _, first_ms, _ = window
+    is_all = topic is None and config is None
+    for step in playback.steps(None if is_all else lambda name: name == topic and config is None):
+        if isinstance(step, PartitionStep):
+            offset, time_ms, of_topic, number, before, after = step
+            is_selected = partition in (None, number) and (broker is None or _concerns(broker, before, after))
+            if is_selected and offset >= first and time_ms >= first_ms:
+                change = partition_change(of_topic.name, number, before, after)
+                change.offset, change.timestamp_ms = offset, time_ms
+                yield change
+            continue
         if topic is not None and (found := image.topics_by_name.get(topic)) is not None:
             partitions = found.partitions if partitions is None or partition not in partitions else partitions
         has_broker = has_broker or broker in step.delta.brokers
@@ -83,17 +93,14 @@ def history(
 
 
 def _selected(step: Step, selection: Selection, playback: Playback) -> Iterator[Change]:
-    topics = step.delta.topics
-    # Nearly all steps of a real log change only partitions. Their sentences are made only if they are selected.
-    if not topics or step.image.structure_offset >= step.offset:
-        for change in changes(step):
-            if change.partition is None and selection.has(change):
-                change.offset = step.offset
-                yield change
+    for change in changes(step):
+        if change.partition is None and selection.has(change):
+            change.offset = step.offset
+            yield change
     topic, partition, broker, config = selection
     if config is not None:
         return
-    for key, delta in topics.items():
+    for key, delta in step.delta.topics.items():
         # The partitions of a new topic are listed only on request.
         is_listed = delta.existed or partition is not None or broker is not None
         if delta.removed is not None or not is_listed or (topic is not None and topic != delta.name):

@@ -131,7 +131,7 @@ class Witness:
             topic = image.topics_by_id[topic_id]
             for number, before in change.partitions.items():
                 own = mark if offset_of is None else Mark(offset_of(topic_id, number), step.time_ms)
-                self._add_partition(topic, number, before, image, own)
+                self.add_partition(topic, number, before, image, own)
         if any(resource.type == ResourceType.BROKER for resource in changed):
             self._review(image.topics_by_id.values(), image, mark)
         elif changed:
@@ -159,11 +159,12 @@ class Witness:
     def _review(self, topics: Iterable[TopicImage], image: MetadataImage, mark: Mark) -> None:
         for topic in topics:
             for number, state in topic.partitions.items():
-                self._add_partition(topic, number, state, image, mark)
+                self.add_partition(topic, number, state, image, mark)
 
-    def _add_partition(
+    def add_partition(
         self, topic: TopicImage, number: int, before: PartitionRegistration | None, image: MetadataImage, mark: Mark
     ) -> None:
+        """Follow the change of one partition, whose new state is in `topic`."""
         key, state = (topic.id, number), topic.partitions[number]
         leader, in_sync = state.leader, len(state.isr)
         if before is not None and before.leader != leader and is_unclean(before, state):

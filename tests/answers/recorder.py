@@ -117,6 +117,8 @@ class Incident:
             self.wait(lambda image: 16 in image.topics_by_name["payments"].partitions[1].isr)
         with self.action("elect audit.log-0"):
             self.admin.call("elect_leaders", type="unclean", partitions=[["audit.log", 0]])
+            # The leader reports that it has recovered only with its next ISR change.
+            self.admin.call("reassign", partitions=[{"topic": "audit.log", "partition": 0, "replicas": [16, 11]}])
             self.wait(lambda image: not image.topics_by_name["audit.log"].partitions[0].leader_recovery_state)
 
     def ask_kafka(self):

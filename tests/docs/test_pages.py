@@ -1,7 +1,8 @@
 """The examples of README, CONTRIBUTING and docs/ run exactly as printed, and whatever the pages name exists.
 
 - `python`: the blocks of a page form one test module, which pytest runs without a conftest.py.
-- `console`: the commands run in a shell and print what is shown. /var/kafka/metadata is a recorded log.
+- `console`: the commands run in a shell and print what is shown. /var/kafka/metadata is a recorded log, and
+  incident/ has the logs of tests/data/incident.
 - `sh`: the commands and options exist. They need a cluster, as their first line says, or would change the checkout.
   Those that need a controller with the control interface run against one, as do `java` blocks.
 - `toml`: a file of fault rules.
@@ -127,6 +128,7 @@ def test_a_broker_starts_with_the_settings_shown(version: str, tmp_path: Path, k
 @with_blocks("console")
 def test_commands_print_what_is_shown(page: str, tmp_path: Path) -> None:
     shutil.copytree(DATA, tmp_path / "metadata")
+    shutil.copytree(ROOT / "tests/data/incident", tmp_path / "incident")
     environment = {**os.environ, "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
     for block in blocks(PAGES[page], "console"):
         for example in block.removeprefix("$ ").split("\n$ "):

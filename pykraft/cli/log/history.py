@@ -4,9 +4,13 @@ from __future__ import annotations
 
 import argparse
 import sys
+from collections.abc import Iterable, Iterator
+from functools import lru_cache
+from typing import Final
 
 import msgspec
 
+from pykraft.answers.changes import Change
 from pykraft.answers.history import Selection, history
 from pykraft.answers.words import clock
 from pykraft.cli.colour import Painter
@@ -14,6 +18,12 @@ from pykraft.cli.common import DONE, json_option, say
 from pykraft.cli.log.common import log_argument, opened, skip_unknown_option
 from pykraft.cli.log.points import window_of, window_options
 from pykraft.cli.progress import Bar
+from pykraft.log.errors import LogError
+from pykraft.terminal import one_line
+
+BLOCK_LINES: Final = 500
+"""How many lines go to a pipe in one write."""
+_ENCODER: Final = msgspec.json.Encoder()
 
 
 def add_history(parser: argparse.ArgumentParser) -> None:
@@ -39,17 +49,45 @@ def add_history(parser: argparse.ArgumentParser) -> None:
 
 def run_history(options: argparse.Namespace) -> int:
     """Print the selected changes."""
-    log, paint, encode = opened(options), Painter(), msgspec.json.Encoder().encode
+    log, paint = opened(options), Painter()
     selection = Selection(options.topic, options.partition, options.broker, options.config)
-    change = None
+    is_terminal, has_changes = sys.stdout.isatty(), False
     with Bar("replay") as bar:
         # On a terminal the bar would stand between the lines.
-        for change in history(log, selection, window_of(log, options), None if sys.stdout.isatty() else bar):
+        found = history(log, selection, window_of(log, options), None if is_terminal else bar)
+        for some in _blocks(found, 1 if is_terminal else BLOCK_LINES):
+            has_changes = True
             if options.json:
-                sys.stdout.write(encode(change).decode() + "\n")
+                sys.stdout.write(_ENCODER.encode_lines(some).decode())
+            elif is_terminal:
+                paint.line(
+                    (f"{_when(some[0].timestamp_ms)} {some[0].offset:>8}  ", "quiet"), (some[0].text, some[0].tone)
+                )
             else:
-                when = clock(change.timestamp_ms, with_day=True, with_ms=True)
-                paint.line((f"{when} {change.offset:>8}  ", "quiet"), (change.text, change.tone))
-    if change is None:
+                lines = [f"{_when(each.timestamp_ms)} {each.offset:>8}  {one_line(each.text)}\n" for each in some]
+                sys.stdout.write("".join(lines))
+    if not has_changes:
         say("No change matches.")
     return DONE
+
+
+@lru_cache(1)
+def _when(time_ms: int) -> str:
+    return clock(time_ms, with_day=True, with_ms=True)
+
+
+def _blocks(changes: Iterable[Change], size: int) -> Iterator[list[Change]]:
+    """Yield lists of `size` changes. The changes before an error are yielded before it is raised."""
+    block: list[Change] = []
+    try:
+        for change in changes:
+            block.append(change)
+            if len(block) == size:
+                yield block
+                block = []
+    except (LogError, OSError):
+        if block:
+            yield block
+        raise
+    if block:
+        yield block
