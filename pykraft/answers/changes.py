@@ -185,7 +185,7 @@ def partition_change(
             return Change(
                 _outcome(before, after), f"{topic}-{number}: {text}", tone, topic, number, None, None, old, new
             )
-    parts = []
+    parts: list[str] = []
     for field, word in _PARTITION_FIELDS:
         was, now = getattr(before, field), getattr(after, field)
         if was != now:

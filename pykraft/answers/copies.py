@@ -60,7 +60,9 @@ def compare(logs: Sequence[RecordedLog], names: Sequence[str], progress: Progres
             first, difference = _overlap(logs[at], logs[other], progress)
             if difference is not None:
                 state = "diverged"
-                text = f"diverges from {names[other]} at offset {difference}{' or earlier' * (difference == first > 0)}"
+                text = (
+                    f"diverges from {names[other]} at offset {difference}{' or earlier' * (difference == first != 0)}"
+                )
                 break
             if first is not None:
                 state, text, _ = _state(end, best, is_compared=True)

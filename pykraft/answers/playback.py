@@ -77,6 +77,7 @@ class Playback:
         self.image = self._replay.image
         self._offsets: dict[bytes, int] = {}
         self._first = 0
+        self._records: dict[bytes, Any] = {}
 
     def steps(self, is_wanted: Callable[[str], bool] | None = None) -> Iterator[Step | PartitionStep]:
         """Yield the steps. Most records of a real log change one partition, so they bypass the image's deltas and its
@@ -87,7 +88,7 @@ class Playback:
         replay, image, last = self._replay, self.image, self._window.last
         if self.time_ms > self._window.last_ms:
             raise self._too_early(self.time_ms)
-        topics, records, new = image.topics_by_id, dict[bytes, Any](), tuple.__new__
+        topics, records, new = image.topics_by_id, self._records, tuple.__new__
         is_read = replay.place is None or image.offset >= last
         for logged in () if is_read else self._window.batches(self._log, self._progress, replay.place):
             header, values, control_types = logged.batch
@@ -108,10 +109,7 @@ class Playback:
                             image.offset = offset
                             continue
                         key = frame + value[CHANGE_HEAD.size :]  # Many partitions get the same change.
-                        if (record := records.get(key)) is None:
-                            if len(records) >= SHARED_MAX:
-                                records.clear()
-                            record = records[key] = decoded(value, logged.path, offset, logged.position)
+                        record = records.get(key) or self._decode(key, value, logged, offset)
                         try:
                             after = topic.partitions[number] = change_partition(topic, before, record, offset)
                         except ReplayError:
@@ -128,6 +126,12 @@ class Playback:
         if image.in_transaction:
             start = image.transaction_start_offset
             log.warning("the transaction that begins at offset %s has not ended, so its changes are left out", start)
+
+    def _decode(self, key: bytes, value: bytes, logged: LoggedBatch, offset: int) -> Any:
+        if len(self._records) >= SHARED_MAX:
+            self._records.clear()
+        record = self._records[key] = decoded(value, logged.path, offset, logged.position)
+        return record
 
     def _too_early(self, begin_ms: int) -> NotALogError:
         begin = clock(begin_ms, with_day=True, with_ms=True)

@@ -94,7 +94,7 @@ class Window(NamedTuple):
     @classmethod
     def of(cls, log: RecordedLog, start: Point | None, until: Point | None) -> Self:
         """Return the window between two points; None is that end of the log. Raises PointError, LogError, OSError."""
-        end, edges = cache(partial(end_of, log)), {}
+        end, edges = cache(partial(end_of, log)), dict[str, int]()
         for name, point in (("first", start), ("last", until)):
             if point is not None:
                 found = _resolved(point, end)

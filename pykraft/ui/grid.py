@@ -70,7 +70,9 @@ def grid(cluster: Cluster, address: Address, kept: Kept) -> Iterator[Node]:
     state = {
         key: states.get(key) or broker_state(image.brokers.get(key)) for key in {*image.brokers, *+image.isr_counts}
     }
-    brokers = tuple(sorted(state, key=lambda key: (state[key] == "unfenced", key not in witness.flapping, key)))
+    lagging = {key for each in witness.troubles.values() for key in each.state.replicas if key not in each.state.isr}
+    calm = state.keys() - lagging - witness.flapping.keys()
+    brokers = tuple(sorted(state, key=lambda key: (state[key] == "unfenced", key in calm, key)))
     is_narrow = len(brokers) > SQUARES_BROKERS_MAX
     width = max(CELL_WIDTH_MIN, min(CELL_WIDTH_MAX, COLUMNS_WIDTH // max(1, len(brokers)) - (3 if is_narrow else 12)))
 

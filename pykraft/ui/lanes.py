@@ -13,6 +13,8 @@ COLUMNS_MAX: Final = 400
 LABELS: Final = 6
 NAME_PERCENT_MIN: Final = 9.0
 """How wide a span is that has its text in it."""
+BAD_PERCENT_MIN: Final = 0.2
+"""How wide a bad span is at least, so that a short outage in a long log can be seen."""
 DAY: Final = len("2024-05-01")
 MINUTE: Final = len("2024-05-01 12:00")
 
@@ -41,9 +43,11 @@ def lane(label: str, spans: Sequence[Span], size: int, tones: Mapping[str, str] 
             continue
         drawn_to = column
         x, width = 100 * start / size, 100 * (end - start) / size
+        width = max(width, BAD_PERCENT_MIN) if tone == "bad" else width
         shapes.append(e("rect", e("title", text), x=percent(x), width=percent(width), height="100%", class_=tone))
         if tones is None and width >= NAME_PERCENT_MIN:
             shapes.append(e("text", text, x=percent(x), dx=4, y="50%", dy="0.35em"))
+    shapes.sort(key=lambda shape: shape.attributes.get("class") == "bad")  # They stand in front of their neighbours.
     return e("div", e("span", e("bdi", label), class_="label", title=label), e("svg", *shapes), class_="lane")
 
 

@@ -1,6 +1,5 @@
 """`log compare`."""
 
-
 import pykraft
 from tests.answers.logs import Log, broker, objects
 from tests.replay.samples import recorded
