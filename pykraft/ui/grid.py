@@ -84,10 +84,13 @@ def grid(cluster: Cluster, address: Address, kept: Kept) -> Iterator[Node]:
     chosen = _chosen(cluster, address)
     shown = _page(chosen[address.skip :])
     rows, heads = [], []
+    by_id = tuple(sorted(brokers))  # The order of the cells that are kept, as the order of the columns often changes.
+    order = [by_id.index(key) + 1 for key in brokers]
     for topic in shown:
         size = _size_of(topic, image)
-        facts = brokers, size, topic.id in delta.topics
-        rows += made(topic.id, facts, _rows(topic, None if is_narrow else size, width, delta, brokers, address))
+        facts = by_id, size, topic.id in delta.topics
+        row, *opened = made(topic.id, facts, _rows(topic, None if is_narrow else size, width, delta, by_id, address))
+        rows += [e("tr", row.children[0], *(row.children[at] for at in order)), *opened]
     for key in brokers:
         counts = image.leader_counts.get(key, 0), image.isr_counts.get(key, 0)
         head = _Head(key, image.brokers.get(key), state[key], *counts, key in delta.brokers, is_narrow)
