@@ -9,7 +9,7 @@ from typing import Any, Final
 
 import msgspec
 
-from pykraft.cli.common import CHECK_FAILED, DONE, json_option
+from pykraft.cli.common import CHECK_FAILED, DONE, alias, json_option
 from pykraft.cli.log.common import log_argument, log_path, opened, skip_unknown_option, until_option
 from pykraft.cli.progress import Bar
 from pykraft.documents import read_json
@@ -37,6 +37,7 @@ def add_image(parser: argparse.ArgumentParser) -> None:
         "--salvage", action="store_true",
         help="if the log is corrupt or its beginning is missing, print the state that can be read instead of failing",
     )  # fmt: skip
+    alias(parser, "--salvage", "--s")  # An abbreviation from before --skip-unknown.
     skip_unknown_option(parser)
     parser.add_argument("--compact", action="store_true", help="print the JSON on one line")
     parser.add_argument("--json", action="store_true", help=argparse.SUPPRESS)
