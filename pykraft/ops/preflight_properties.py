@@ -31,9 +31,14 @@ from pykraft.ops.controller_settings import BrokerSettings, check_dynamic_config
 from pykraft.ops.findings import Finding, blocker, warning
 from pykraft.ops.preflight import MIN_ISR, SurveyedCluster, stalled_topics
 from pykraft.ops.preflight_access import check_access
-from pykraft.ops.setting_readers import ACL_AUTHORIZER, MIGRATION_FLAG, RESERVED_BROKER_MAX_ID, STANDARD_AUTHORIZER
-from pykraft.ops.setting_readers import IBP as IBP
-from pykraft.ops.setting_readers import SECRET as SECRET
+from pykraft.ops.setting_readers import (
+    ACL_AUTHORIZER,
+    IBP,
+    MIGRATION_FLAG,
+    RESERVED_BROKER_MAX_ID,
+    SECRET,
+    STANDARD_AUTHORIZER,
+)
 
 T = TypeVar("T")
 

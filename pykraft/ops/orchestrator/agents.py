@@ -28,7 +28,7 @@ from pykraft.ops.orchestrator.runner import Outcome, Reporter, Runner, approve_a
 from pykraft.ops.orchestrator.state import NodeState
 from pykraft.ops.orchestrator.steps import GOALS, Action, Step
 from pykraft.ops.orchestrator.znodes import REPORTS, REVISION, AgentReport, SharedState, report_path
-from pykraft.ops.preflight_properties import SECRET
+from pykraft.ops.setting_readers import SECRET
 from pykraft.ops.tasks import background_tasks
 from pykraft.zookeeper.errors import ZooKeeperError
 from pykraft.zookeeper.ops import ensure_paths, get_data, get_data_many, require_applied

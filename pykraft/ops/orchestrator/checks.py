@@ -12,7 +12,8 @@ from pykraft.migration.passwords import password_encoder
 from pykraft.migration.preconditions import has_metadata
 from pykraft.migration.zk_contents import PlainPasswords
 from pykraft.ops import zk_survey as survey
-from pykraft.ops.preflight_properties import IBP, SECRET, other_version
+from pykraft.ops.preflight_properties import other_version
+from pykraft.ops.setting_readers import IBP, SECRET
 from pykraft.ops.status_facts import LeadersLog
 from pykraft.zookeeper.port import ZooKeeperPort
 
