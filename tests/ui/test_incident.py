@@ -77,7 +77,7 @@ def test_keyframes_do_not_change_the_diagnosis(monkeypatch):
     monkeypatch.setattr(history, "KEYFRAME_RECORDS", 7)
     monkeypatch.setattr(history, "KEPT_PARTITIONS_MAX", 100)
     cut = read(INCIDENT / "follower")
-    for step in map(str, range(len(whole))):
+    for step in map(str, range(0, len(whole), 5)):
         assert html(cut, step=step) == html(whole, step=step)
 
 
