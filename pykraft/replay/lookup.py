@@ -10,6 +10,7 @@ from pykraft.log.checkpoint import BOOTSTRAP_NAME
 from pykraft.log.meta_properties import read_meta_properties
 from pykraft.protocol.messages.leader_change_message import LeaderChangeMessage
 from pykraft.replay.locate import base_offset, log_root
+from pykraft.replay.points import resolve
 from pykraft.replay.recorded import NotALogError, RecordedLog
 
 SUFFIXES: Final = (".log", ".checkpoint")
@@ -37,10 +38,8 @@ def offset_at(log: RecordedLog, point: str | None) -> int | None:
     """Return the offset that `point` names, or the last offset at that time. Raises like `RecordedLog.image`."""
     if point is None:
         return None
-    try:
-        return int(point)
-    except ValueError:
-        return log.image(point).offset
+    found = resolve(log, point)
+    return found if isinstance(found, int) else log.image(found).offset
 
 
 def cluster_id(log: RecordedLog) -> str | None:

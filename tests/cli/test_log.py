@@ -174,6 +174,17 @@ def test_bisect_takes_times(capsys) -> None:
     assert f"fails at the first offset, {offset}," in err
 
 
+def test_times_of_day_and_before_the_end(capsys) -> None:
+    log = RecordedLog.at(CONTROLLER_DATA)
+    *_, last = log
+    offset = max(each.offset for each in log if each.timestamp_ms <= last.timestamp_ms - 10_000)
+    assert main(["log", "image", "--until", "-10s", str(CONTROLLER_DATA)]) == 0
+    assert json.loads(capsys.readouterr().out)["offset"] == offset
+    assert main(["log", "bisect", str(CONTROLLER_DATA), "--until", "-10s", "--", "true"]) == 1
+    assert f"the last offset, {offset}:" in capsys.readouterr().err
+    assert main(["log", "diff", f"{CONTROLLER_DATA}@{MIDWAY}", f"{CONTROLLER_DATA}@{MIDWAY.partition('T')[2]}"]) == 0
+
+
 def test_image_and_diff(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     for point in ("67", MIDWAY):
         assert main(["log", "image", "--until", point, str(CONTROLLER_DATA)]) == 0

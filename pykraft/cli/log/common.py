@@ -8,6 +8,7 @@ import sys
 from functools import cache
 from pathlib import Path
 
+from pykraft.cli.log.points import points_in
 from pykraft.replay.archives import private_directory
 from pykraft.replay.recorded import RecordedLog
 
@@ -48,7 +49,9 @@ def opened(options: argparse.Namespace, path: Path | None = None) -> RecordedLog
 
 def until_option(parser: argparse.ArgumentParser) -> None:
     """Add --until."""
+    points_in(parser)
     parser.add_argument(
         "--until", metavar="OFFSET|TIME",
-        help="stop after this offset or time, such as 1200 or 2024-05-01T12:00:00Z (default: the end of the log)",
+        help="stop after this offset or time, such as 1200, 2024-05-01T12:00:00Z, 12:00:00, or -10m for ten minutes"
+        " before the end of the log (default: the end)",
     )  # fmt: skip

@@ -9,6 +9,7 @@ from typing import Any, Final
 
 import msgspec
 
+from pykraft.cli.colour import Painter
 from pykraft.cli.common import CHECK_FAILED, DONE, alias, json_option
 from pykraft.cli.log.common import log_argument, log_path, opened, skip_unknown_option, until_option
 from pykraft.cli.progress import Bar
@@ -16,8 +17,8 @@ from pykraft.documents import read_json
 from pykraft.replay.difference import ABSENT, Difference, differences
 from pykraft.replay.image_json import image_to_json
 from pykraft.replay.json_text import json_text
+from pykraft.replay.points import resolve
 from pykraft.replay.secrets import json_without_secrets
-from pykraft.terminal import one_line
 
 # Every record changes these, so they do not count as a difference.
 _MOVES_ALWAYS: Final = (("offset",), ("epoch",))
@@ -47,7 +48,9 @@ def add_image(parser: argparse.ArgumentParser) -> None:
 def run_image(options: argparse.Namespace) -> int:
     """Print the metadata image."""
     with Bar("replay") as bar:
-        image = opened(options).image(options.until, salvage=options.salvage, progress=bar)
+        log = opened(options)
+        until = None if options.until is None else resolve(log, options.until)
+        image = log.image(until, salvage=options.salvage, progress=bar)
     print(_formatted(image_to_json(image), compact=options.compact))
     return DONE
 
@@ -69,7 +72,7 @@ def add_diff(parser: argparse.ArgumentParser) -> None:
         "Secrets are compared, and printed as [hidden].\n"
         "Exit code: 0 equal, 1 different, 2 error."
     )
-    where = "LOG, LOG@OFFSET, LOG@TIME, or a .json file written by `pykraft log image`"
+    where = "LOG, LOG@OFFSET, LOG@TIME (as for --until of image), or a .json file written by `pykraft log image`"
     parser.add_argument("left", type=Path, metavar="LEFT", help=where)
     parser.add_argument("right", type=Path, metavar="RIGHT", help="same forms as LEFT")
     skip_unknown_option(parser)
@@ -79,12 +82,15 @@ def add_diff(parser: argparse.ArgumentParser) -> None:
 
 def run_diff(options: argparse.Namespace) -> int:
     """Print the differences between two metadata images."""
-    code = DONE
+    code, paint = DONE, Painter()
     for path, left, right in differences(_image(options, str(options.left)), _image(options, str(options.right))):
         if path not in _MOVES_ALWAYS and not (path in _NOT_IN_SNAPSHOTS and -1 in (left, right)):
             code = CHECK_FAILED
             shown = Difference(path, json_without_secrets(path, left), json_without_secrets(path, right))
-            print(_as_json(shown) if options.json else _as_text(shown))
+            if options.json:
+                print(_as_json(shown))
+            else:
+                _print_text(shown, paint)
     return code
 
 
@@ -95,7 +101,8 @@ def _image(options: argparse.Namespace, text: str) -> dict[str, Any]:
     if path.lower().endswith((".json", ".json.gz")):
         return read_json(Path(path), "an image from `pykraft log image`", _decode_image)
     with Bar("replay") as bar:
-        return image_to_json(opened(options, log_path(path)).image(point or None, progress=bar))
+        log = opened(options, log_path(path))
+        return image_to_json(log.image(resolve(log, point) if point else None, progress=bar))
 
 
 def _decode_image(data: bytes) -> dict[str, Any]:
@@ -107,9 +114,10 @@ def _decode_image(data: bytes) -> dict[str, Any]:
     return found
 
 
-def _as_text(difference: Difference) -> str:
-    sides, path = (("-", difference.left), ("+", difference.right)), one_line(".".join(difference.path))
-    return "\n".join(f"{sign} {path}: {json_text(value)}" for sign, value in sides if value is not ABSENT)
+def _print_text(difference: Difference, paint: Painter) -> None:
+    for sign, value, tone in (("-", difference.left, "bad"), ("+", difference.right, "good")):
+        if value is not ABSENT:
+            paint.line((f"{sign} {'.'.join(difference.path)}: {json_text(value)}", tone))
 
 
 def _as_json(difference: Difference) -> str:
