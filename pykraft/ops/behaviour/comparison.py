@@ -86,13 +86,19 @@ def differences(before: Observation, now: Observation) -> list[Difference]:
     A new topic or broker is no difference, and neither is an end offset that has risen.
     """
     found = [*_fallen(before.end_offsets, now.end_offsets), *_topics(before, now)]
-    brokers = before.facts.get(Aspect.BROKER_CONFIG, {})
-    found += _controller(brokers, now.facts.get(Aspect.CONTROLLER_CONFIG, {}))
-    found += _brokers(brokers, now.facts.get(Aspect.BROKER_CONFIG, {}))
+    known = set_before(before, now)
+    found += (each for each in _controller(before, now) if each not in known)
+    found += _brokers(before.facts.get(Aspect.BROKER_CONFIG, {}), now.facts.get(Aspect.BROKER_CONFIG, {}))
     for aspect in _PLAIN_ASPECTS:
         if aspect in before.facts and aspect in now.facts:
             found += _compared(aspect, before.facts[aspect], now.facts[aspect])
     return found
+
+
+def set_before(before: Observation, now: Observation) -> list[Difference]:
+    """Return the controller's settings that differ from the brokers', and did so in a baseline from after the copy."""
+    known = set(_controller(before, before))
+    return [each for each in _controller(before, now) if each in known]
 
 
 def latest_offsets(before: Observation, now: Observation) -> dict[str, EndOffsets]:
@@ -148,9 +154,10 @@ def _brokers(before: Facts, now: Facts) -> Iterator[Difference]:
                 yield Difference(Aspect.BROKER_CONFIG, key, broker, value, new.get(key))
 
 
-def _controller(brokers: Facts, controllers: Facts) -> Iterator[Difference]:
+def _controller(before: Observation, now: Observation) -> Iterator[Difference]:
     """Compare a KRaft controller's settings with the brokers', any of which could be the ZooKeeper controller."""
-    for config in controllers.values():
+    brokers = before.facts.get(Aspect.BROKER_CONFIG, {})
+    for config in now.facts.get(Aspect.CONTROLLER_CONFIG, {}).values():
         for key, value in sorted(config.items()):
             values = sorted({each[key] for each in brokers.values() if key in each})
             if not values or HIDDEN in (value, *values) or readers.group_of(key) not in _CONTROLLER_GROUPS:

@@ -35,11 +35,7 @@ def difference_findings(differences: Sequence[Difference], baseline: Baseline, *
         if counts[difference.aspect] > LISTED_MAX:
             continue
         is_offset = difference.aspect == Aspect.END_OFFSET
-        cause = (
-            "messages may be lost: check the logs of its replicas"
-            if is_offset
-            else f"check what changed it since {since}"
-        )
+        cause = "messages may be lost: check the logs of its replicas" if is_offset else f"the baseline is from {since}"
         remedy = f"{cause}. Fix it, roll back, or add its id to `accept` in the plan" if can_stop else cause
         findings.append(
             Finding(CODE, severity, one_line(difference.name), one_line(difference.change), remedy, difference.id)

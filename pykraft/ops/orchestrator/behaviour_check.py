@@ -20,7 +20,7 @@ from pykraft.config.listeners import SecurityProtocol, parse_protocol
 from pykraft.formats import FormatVersionError
 from pykraft.ops.behaviour import review
 from pykraft.ops.behaviour.baseline import Baseline, delete_baseline, read_baseline, write_baseline
-from pykraft.ops.behaviour.comparison import Difference, differences, latest_offsets
+from pykraft.ops.behaviour.comparison import Difference, differences, latest_offsets, set_before
 from pykraft.ops.behaviour.observation import Aspect, Observation
 from pykraft.ops.behaviour.observer import Listener, Logins, Target, observe
 from pykraft.ops.findings import Acceptances, Finding, Severity
@@ -128,6 +128,8 @@ class BehaviourCheck:
             found += review.wrong_id_findings(now)
         if baseline.is_late and now.listener:
             found.append(review.late_finding())
+            inherited = review.unaccepted(set_before(baseline.observation, now), self._acceptances)
+            found += review.difference_findings(inherited, baseline, can_stop=False)
         return found + review.gap_findings(now)
 
     async def _compare(self, baseline: Baseline, target: Target) -> tuple[Observation, list[Difference]]:

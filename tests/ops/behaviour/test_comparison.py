@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from pykraft.ops.behaviour.baseline import Baseline
-from pykraft.ops.behaviour.comparison import EXPECTED_BROKER_CONFIGS, differences, latest_offsets
+from pykraft.ops.behaviour.comparison import EXPECTED_BROKER_CONFIGS, differences, latest_offsets, set_before
 from pykraft.ops.behaviour.observation import Aspect, Observation
 from pykraft.ops.behaviour.review import LISTED_MAX, difference_findings, unaccepted
 from pykraft.ops.findings import Acceptances
@@ -58,6 +58,16 @@ def test_a_changed_value_is_one_difference_with_a_stable_id(change, id_):
 ])  # fmt: skip
 def test_what_every_migration_or_normal_use_changes_is_no_difference(change):
     assert ids(observation(change)) == []
+
+
+def test_a_controller_that_differed_in_a_late_baseline_is_told_apart_from_a_new_difference():
+    deletes, single = (
+        ("controller-config", "", "delete.topic.enable", "true"),
+        ("controller-config", "", "num.partitions", "1"),
+    )
+    late, now = observation(deletes), observation(deletes, single)
+    assert ids(now, before=late) == ["changed:controller-config:num.partitions"]
+    assert [each.id for each in set_before(late, now)] == ["changed:controller-config:delete.topic.enable"]
 
 
 def test_an_aspect_that_one_observation_lacks_is_not_compared():
