@@ -304,11 +304,10 @@ class _Observer:
                 f"a {observed.MUTATION_RATE} quota may apply, and KRaft controllers charge it for `validateOnly` too"
             )
             return
-        retention = [create.CreatableTopicConfig("retention.ms", PROBE_RETENTION_MS)]
+        # Without configs: only a KRaft controller passes those of a new topic to the alter config policy.
         probes = {
             "CreateTopics with defaults": create.CreatableTopic(PROBE_TOPIC, -1, -1),
             "CreateTopics with one replica": create.CreatableTopic(PROBE_TOPIC, 1, 1),
-            "CreateTopics with long retention": create.CreatableTopic(PROBE_TOPIC, -1, -1, configs=retention),
         }
         for name, topic in probes.items():
             request = create.CreateTopicsRequestData([topic], validate_only=True)
