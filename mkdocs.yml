@@ -79,6 +79,7 @@ nav:
   - Debug:
       - Troubleshooting: troubleshooting.md
       - Metadata logs: recorded-logs.md
+      - Incidents: incidents.md
       - Request journal: journal.md
       - Web UI: ui.md
   - Library:

@@ -17,6 +17,7 @@ NOT_COMPARED: Final = "not-compared"
 LISTED_MAX: Final = 10
 """The differences that are listed for each aspect. One more finding counts the rest."""
 
+_ALTER_POLICY: Final = "alter.config.policy.class.name"
 _LOGIN: Final = "give the plan an administrator's login as `broker_command_config`, on a host that reaches the brokers"
 
 
@@ -60,6 +61,14 @@ def wrong_id_findings(observation: Observation) -> list[Finding]:
         )
         for name, place in sorted(observation.wrong_ids.items())
     ]
+
+
+def policy_findings(observation: Observation) -> list[Finding]:
+    """Return a warning if the brokers have an alter config policy, which a KRaft controller calls more often."""
+    if not any(config.get(_ALTER_POLICY) for config in observation.facts.get(Aspect.BROKER_CONFIG, {}).values()):
+        return []
+    problem = "will also judge the configs of every new topic, which it does not in ZooKeeper mode"
+    return [warning("wider-policy", _ALTER_POLICY, problem, "check that it accepts the topics that clients create")]
 
 
 def gap_findings(observation: Observation) -> list[Finding]:

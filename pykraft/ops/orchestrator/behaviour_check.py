@@ -110,7 +110,7 @@ class BehaviourCheck:
         if can_stop and not (is_begun and has_baseline):
             now = await self.observe(target)
             baseline = Baseline(observation=now, recorded_s=time.time(), is_late=is_begun)
-            found = []
+            found = review.policy_findings(now)
         else:
             assert baseline is not None
             now, changed = await self._compare(baseline, target._replace(baseline=baseline.observation))

@@ -129,6 +129,12 @@ async def test_a_difference_after_the_point_of_no_return_is_a_warning(autojump_c
     assert "WARNING changed: the ACL" in cluster.output
 
 
+async def test_an_alter_config_policy_is_a_warning_before_the_first_restart(autojump_clock, cluster):
+    cluster.behave = lambda _: observation(("broker-config", "1", "alter.config.policy.class.name", "my.Policy"))
+    assert await cluster.run(DUAL_WRITE) is Outcome.REACHED
+    assert cluster.output.startswith("WARNING wider-policy: alter.config.policy.class.name will also judge")
+
+
 async def test_a_wrong_topic_id_stops_the_run_before_any_restart(autojump_clock, cluster):
     cluster.behave = lambda _: Observation(listener="A", wrong_ids={"orders": "the log orders-0 on broker 1"})
     assert await cluster.run(FORWARD) is Outcome.DIFFERS
