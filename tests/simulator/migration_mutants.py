@@ -26,7 +26,7 @@ from tests.simulator import mutants
 mutant: Final = partial(mutants.mutant, scenario="migration")
 
 
-@mutant(64)
+@mutant(6)
 def a_replaced_controller_still_writes(patch: pytest.MonkeyPatch) -> None:
     usual = operations.fenced
 
@@ -96,7 +96,7 @@ def changes_during_a_write_are_forgotten(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(MigrationDriver, "_remember", remember)
 
 
-@mutant(2)
+@mutant(4)
 def a_write_that_failed_is_not_made_up_for(patch: pytest.MonkeyPatch) -> None:
     usual = MigrationDriver._on_failed
 
@@ -127,7 +127,7 @@ def zookeeper_is_said_to_have_more_than_it_has(patch: pytest.MonkeyPatch) -> Non
     patch.setattr(ZkMigrationLeadershipState, "with_offset", lambda self, offset, epoch: usual(self, offset + 1, epoch))
 
 
-@mutant(4)
+@mutant(2)
 def a_version_is_used_again_after_a_lost_connection(patch: pytest.MonkeyPatch) -> None:
     usual = MigrationDriver._on_failed
 
@@ -139,7 +139,7 @@ def a_version_is_used_again_after_a_lost_connection(patch: pytest.MonkeyPatch) -
     patch.setitem(driver._HANDLERS, JobFailed, on_failed)
 
 
-@mutant(20)
+@mutant(15)
 def what_comes_and_goes_during_a_comparison_stays(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(MigrationDriver, "_remember_removed", lambda *_: None)
 
