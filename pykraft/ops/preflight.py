@@ -20,7 +20,6 @@ from pykraft.migration.passwords import password_encoder
 from pykraft.migration.preconditions import ASSIGN_TOPIC_IDS, RESTORE_TOPIC_ID, some
 from pykraft.migration.zk_contents import PasswordEncoder, PlainPasswords, is_password_config
 from pykraft.ops.findings import Finding, blocker, warning
-from pykraft.ops.findings import Severity as Severity
 from pykraft.ops.preflight_copy import Fate, copy_failures, fate, left_behind
 from pykraft.protocol.uuids import ZERO_UUID, uuid_from_text
 from pykraft.security.zookeeper import IN_PLAINTEXT, ZooKeeperSecurity

@@ -32,7 +32,7 @@ METAVARS = {
     "--timeout": {"SECONDS"},
     "--to": {"HOST:PORT"},
     "--until": {"OFFSET|TIME", "TIME", "STAGE"},
-    "--voters": {"ID@HOST:PORT,…", "ID@HOST,…"},
+    "--voters": {"ID@HOST:PORT,…", "ID@HOST[:PORT],…"},
 }
 """The values that a flag takes in every command that has the flag."""
 RETIRED = {"--apply", "--controller", "--folder", "--kafka", "--like-kafka", "--node", "--patience", "--run"}

@@ -165,8 +165,8 @@ def test_no_file_is_overwritten(zookeeper, tmp_path, capsys):
     (None, (*FILES, "--log-dir", "/var"), "`format` would empty '/var'"),
     (None, (*FILES, "--log-dir", "/var/.."), "`format` would empty"),
     (None, (*FILES, "--quorum", "dynamic"), "a dynamic quorum needs version 3.9"),
-    (None, (*FILES, "--release-version", "3.9"), "register only at that version"),
-    (None, ("--release-version", "3.9;x"), "is no version of Kafka"),
+    (None, (*FILES, "--release", "3.9"), "register only at that version"),
+    (None, ("--release", "3.9;x"), "is no version of Kafka"),
 ])  # fmt: skip
 def test_bad_input_is_refused_and_nothing_is_written(zookeeper, tmp_path, capsys, prepare, arguments, message):
     if prepare is not None:

@@ -6,6 +6,7 @@ import copy
 from collections.abc import Callable
 from typing import Any
 
+import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
@@ -349,4 +350,4 @@ class Machine(RuleBasedStateMachine):
 
 
 Machine.TestCase.settings = settings(max_examples=100, stateful_step_count=50, deadline=None, derandomize=True)
-TestMachine = Machine.TestCase
+TestMachine = pytest.mark.integration(Machine.TestCase)

@@ -13,7 +13,7 @@ from ruamel.yaml import YAML
 from pykraft.cli.controller_settings import configure
 from pykraft.cli.main import parse
 from pykraft.config.properties import Properties
-from pykraft.ops.preflight import Severity
+from pykraft.ops.findings import Severity
 from pykraft.ops.preflight_properties import check_properties
 
 FILE: Final = Path(__file__).parents[2] / "docs/examples/compose.yaml"

@@ -44,7 +44,17 @@ NEEDS_CONTROL: Final = f"# needs a controller with --control {CONTROL}\n"
 LOCAL: Final = ("tools/", "pip ", "python -m codegen")
 """How a command begins that changes the checkout, or takes minutes."""
 
-FOREIGN_OPTIONS: Final = {"--no-initial-controllers", "--release-version", "--add-scram", "--all", "--mixed", "--quick"}
+FOREIGN_OPTIONS: Final = {
+    "--no-initial-controllers",
+    "--release-version",
+    "--add-scram",
+    "--all",
+    "--mixed",
+    "--quick",
+    "--part",
+    "--weeks",
+    "--no-snapshots",
+}
 """Options of Kafka's tools and of tools/ that the pages name by themselves."""
 
 ALL: Final = {

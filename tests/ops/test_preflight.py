@@ -9,7 +9,8 @@ from typing import Any
 import msgspec
 import pytest
 
-from pykraft.ops.preflight import Finding, Severity, Survey, SurveyedCluster, check_zookeeper
+from pykraft.ops.findings import Finding, Severity
+from pykraft.ops.preflight import Survey, SurveyedCluster, check_zookeeper
 from pykraft.ops.preflight_properties import check_properties
 from pykraft.ops.setting_readers import STANDARD_AUTHORIZER
 from pykraft.security.zookeeper import ZooKeeperLogin, ZooKeeperSecurity

@@ -25,6 +25,7 @@ def test_every_seed_ends_well(scenario: str, part: int) -> None:
         simulation(scenario, seed).run()
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("name", MUTANTS)
 def test_a_mistake_is_found(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     mutant = MUTANTS[name]

@@ -61,7 +61,7 @@ def add_plan(parser: argparse.ArgumentParser) -> None:
         help="the controllers' data directory, which `format` empties; {id} is replaced (default: %(default)s)",
     )  # fmt: skip
     parser.add_argument(
-        "--release-version", metavar="VERSION",
+        "--release", metavar="RELEASE",
         help=f"the brokers' release, if their files have no inter.broker.protocol.version (default: {LAST_RELEASE})",
     )  # fmt: skip
     json_option(parser)
@@ -93,7 +93,7 @@ async def _plan(options: argparse.Namespace) -> int:
             {id_: each.address for id_, each in voters.items()}, options.quorum == "dynamic", options.log_dir
         ),
         broker_files=broker_files,
-        release=options.release_version,
+        release=options.release,
         zk_tls_config_file=None if options.zk_tls_config_file is None else str(options.zk_tls_config_file.absolute()),
     )
     files, notes = write_plan(options.plan, request, facts)

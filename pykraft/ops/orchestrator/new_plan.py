@@ -84,7 +84,7 @@ def write_plan(path: Path, request: PlanRequest, facts: SurveyedCluster) -> tupl
 def _release(brokers: Mapping[str, KafkaConfig], request: PlanRequest) -> tuple[str, list[str]]:
     known = brokers_release(brokers)
     if known and request.release and parse_version(known) is not parse_version(request.release):
-        raise PlanError(f"the brokers have {IBP}={known}, and register only at that version: omit --release-version")
+        raise PlanError(f"the brokers have {IBP}={known}, and register only at that version: omit --release")
     release = known or request.release or LAST_RELEASE
     version = parse_version(release)
     if request.quorum.is_dynamic and version is not None and version < MetadataVersion.IBP_3_9_IV0:
