@@ -24,6 +24,7 @@ def answer(monkeypatch: pytest.MonkeyPatch, *words: str) -> None:
     monkeypatch.setattr("sys.stdin", io.StringIO("".join(f"{word}\n" for word in words)))
 
 
+@pytest.mark.skipif(not NIGHTLY, reason="test_operators_migration.py migrates in every build: PYKRAFT_PROFILE=nightly")
 def test_from_zookeeper_to_kraft_as_documented(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """With the commands of docs/migration-automated.md and a controller of Apache Kafka's."""
     path = tmp_path / "written.toml"
