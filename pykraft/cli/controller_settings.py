@@ -59,7 +59,7 @@ def configure(options: argparse.Namespace, environment: Mapping[str, str]) -> tu
         settings = replace(settings, data_directory=data_directory(root, config.properties.metadata_log_directory))
     elif options.data is None and image is None:
         check_earlier_directory({**(file.as_kafka_reads() if file else {}), **overrides}, settings.data_directory)
-    listeners = {f"listener {each.name}": (each.host, each.port) for each in settings.further}
+    listeners = {f"listener {each.name}": (each.host, each.port) for each in settings.additional_listeners}
     flags = {"--control": options.control, "--ui": options.ui, "--metrics": options.metrics}
     check_distinct_ports({"the controller listener": (settings.host, settings.port), **listeners, **flags})
     return config, replace(

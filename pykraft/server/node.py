@@ -48,7 +48,7 @@ from pykraft.server.quorum.statistics import QuorumStatistics
 from pykraft.server.refusals import Refusals
 from pykraft.server.registry import handler
 from pykraft.server.services import Services
-from pykraft.server.settings import WILDCARD_HOSTS, FurtherListener, NodeSettings
+from pykraft.server.settings import WILDCARD_HOSTS, AdditionalListener, NodeSettings
 from pykraft.server.snapshots import Snapshots
 from pykraft.server.storage import GrownImage, Storage, replay
 from pykraft.server.unsent import UnsentResponses
@@ -254,10 +254,13 @@ async def run_node(
         storage = membership.storage
         storage.log.disk = gated_disk(gate)
         with closing(storage.log), ExitStack() as sockets:
-            own = FurtherListener(
+            own = AdditionalListener(
                 config.controller_listener_names[0], settings.host, settings.port, settings.advertised
             )
-            bound = [await _listen(config, each, securities[each.name], sockets) for each in (own, *settings.further)]
+            bound = [
+                await _listen(config, each, securities[each.name], sockets)
+                for each in (own, *settings.additional_listeners)
+            ]
             metrics_sockets = await _bind_metrics(settings, sockets)
             if metrics_sockets and settings.metrics is not None:
                 settings = replace(settings, metrics=HostPort(settings.metrics[0], _port(metrics_sockets)))
@@ -283,8 +286,10 @@ async def run_node(
                 directory_id=storage.directory_id,
             )
             ports = [_port(each.sockets) for each in bound]
-            further = tuple(replace(each, port=port) for each, port in zip(settings.further, ports[1:], strict=True))
-            node.bound_settings = replace(settings, port=ports[0], further=further)
+            additional = tuple(
+                replace(each, port=port) for each, port in zip(settings.additional_listeners, ports[1:], strict=True)
+            )
+            node.bound_settings = replace(settings, port=ports[0], additional_listeners=additional)
             watch = partial(_watch_leader, quorum, raft, emit)
             await _serve(node, quorum, watch, leader_changes, bound, metrics_sockets, task_status)
 
@@ -418,7 +423,7 @@ async def _bind_metrics(settings: NodeSettings, stack: ExitStack) -> list[trio.S
 
 
 async def _listen(
-    config: ControllerConfig, wanted: FurtherListener, security: ListenerSecurity | None, stack: ExitStack
+    config: ControllerConfig, wanted: AdditionalListener, security: ListenerSecurity | None, stack: ExitStack
 ) -> BoundListener:
     """Raises ListenError."""
     sockets = await _bind(wanted.host, wanted.port, stack)

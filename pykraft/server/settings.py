@@ -31,7 +31,7 @@ WILDCARD_HOSTS: Final = ("", "0.0.0.0", "::")
 log = logging.getLogger(__name__)
 
 
-class FurtherListener(msgspec.Struct, frozen=True):
+class AdditionalListener(msgspec.Struct, frozen=True):
     """A listener of `controller.listener.names` after the first. `advertised` is as in NodeSettings."""
 
     name: str
@@ -69,7 +69,7 @@ class NodeSettings(msgspec.Struct, frozen=True):
     `cluster_id` None takes the id of the data directory, or a random one. `advertised` is the address for brokers; None
     takes the bound address, with this machine's name for a wildcard. With `truncate_damaged`, a damaged log ends before
     the damage. `zookeeper` creates the client of a migrating node; None connects to `zookeeper.connect`. `metrics` is
-    the address for Prometheus. `further` are the listeners besides the one that brokers and other controllers use.
+    the address for Prometheus. `additional_listeners` are those besides the listener for brokers and controllers.
     """
 
     data_directory: Path
@@ -81,7 +81,7 @@ class NodeSettings(msgspec.Struct, frozen=True):
     truncate_damaged: bool = False
     zookeeper: Callable[[], ZooKeeperClient] | None = None
     metrics: tuple[str, int] | None = None
-    further: tuple[FurtherListener, ...] = ()
+    additional_listeners: tuple[AdditionalListener, ...] = ()
     formation: Formation = Formation()
     metrics_are_optional: bool = False
     """Whether the node runs without metrics if their address is in use."""
@@ -128,8 +128,8 @@ def settings_from_config(
         host=host,
         port=port,
         advertised=advertised.get(first),
-        further=tuple(
-            FurtherListener(name, *listeners[name], advertised.get(name)) for name in others if name in listeners
+        additional_listeners=tuple(
+            AdditionalListener(name, *listeners[name], advertised.get(name)) for name in others if name in listeners
         ),
     )
 

@@ -16,7 +16,7 @@ from pykraft.security.client import ClientSecurity
 from pykraft.server.proxy.relay import Route, run_proxy
 from pykraft.testing import Controller, controller
 from tests.security.certificates import key_file, trust_file
-from tests.security.test_sasl_listener import ADMINS, PLAIN, sasl
+from tests.security.sasl_listeners import ADMINS, PLAIN, sasl
 from tests.server.client import connected, create
 
 COMMANDS = {

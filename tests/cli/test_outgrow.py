@@ -17,7 +17,7 @@ from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.broker_registration_request import Feature
 from pykraft.raft import voter_changes
 from pykraft.testing import Controller, controller, serve_controller, simulated_brokers
-from tests.security.test_sasl_listener import ADMIN, sasl
+from tests.security.sasl_listeners import ADMIN, sasl
 from tests.server.client import connected, register
 
 CLUSTER_ID = "MkU3OEVBNTcwNTJENDM2Qg"

@@ -26,7 +26,7 @@ from pykraft.testing.simulated_group import simulated_brokers
 from pykraft.testing.zookeeper_access import ZooKeeper, copy_tree, differences
 from pykraft.transport import BlockingConnection
 from tests.migration.migrating_controller import make
-from tests.migration.test_failures import zookeeper as tree
+from tests.migration.small_tree import zookeeper as tree
 
 CLUSTER_ID: Final = "X-9PC9aZTaKjyjLnbX3gmA"
 DEADLINE_S: Final = 60.0

@@ -25,8 +25,7 @@ from pykraft.protocol.messages.fetch_response import FetchResponseData
 from pykraft.protocol.uuids import METADATA_TOPIC_ID
 from pykraft.testing import Controller
 from pykraft.transport import BlockingConnection
-
-from .test_requests import REFUSED, TIMEOUT_S, USUAL, c, connect, heartbeat
+from tests.faults.heartbeats import REFUSED, TIMEOUT_S, USUAL, c, connect, heartbeat
 
 __all__ = ["c"]
 

@@ -6,7 +6,6 @@ import socket
 import struct
 import threading
 from collections import Counter
-from collections.abc import Iterator
 from contextlib import ExitStack
 from typing import Any
 
@@ -28,28 +27,9 @@ from pykraft.protocol.messages.fetch_response import FetchResponseData
 from pykraft.protocol.messages.request_header import RequestHeaderData
 from pykraft.protocol.uuids import METADATA_TOPIC_ID
 from pykraft.testing import Controller, ControllerError
-from pykraft.transport import BlockingConnection
+from tests.faults.heartbeats import REFUSED, TIMEOUT_S, USUAL, c, connect, heartbeat
 
-TIMEOUT_S = 5.0
-
-
-@pytest.fixture
-def c() -> Iterator[Controller]:
-    with pykraft.testing.controller(seed=1) as handle:
-        yield handle
-
-
-def connect(c: Controller, broker: int = 2) -> BlockingConnection:
-    host, _, port = c.address.rpartition(":")
-    return BlockingConnection(host, int(port), str(broker), TIMEOUT_S)
-
-
-def heartbeat(connection: BlockingConnection, broker: int = 2) -> ErrorCode:
-    """The answer to a heartbeat of a broker that is not registered: STALE_BROKER_EPOCH as usual."""
-    return ErrorCode(connection.ask(Heartbeat(broker_id=broker, broker_epoch=9), 1, HeartbeatResponse).error_code)
-
-
-USUAL, REFUSED = ErrorCode.STALE_BROKER_EPOCH, ErrorCode.NOT_CONTROLLER
+__all__ = ["c"]
 
 
 def test_once_and_as_usual_afterwards(c: Controller) -> None:

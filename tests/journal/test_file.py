@@ -18,7 +18,7 @@ from pykraft.journal import file as module
 from pykraft.journal.file import TIME_MS_MAX, JournalError, JournalFile, read_journal
 from pykraft.journal.request import Request
 from pykraft.journal.text import one_line
-from tests.journal.test_journal import ANSWER, HEARTBEAT
+from tests.journal.frames import ANSWER, HEARTBEAT
 
 
 def request(number: int, *, answered: bool = True) -> Request:

@@ -9,15 +9,11 @@ import trio.testing
 from pykraft.gate import Gate, NoResponseError
 from pykraft.journal import journal as module
 from pykraft.journal.journal import Journal
-from pykraft.protocol.frame import encode_request, encode_response
 from pykraft.protocol.messages.broker_heartbeat_request import BrokerHeartbeatRequestData
-from pykraft.protocol.messages.broker_heartbeat_response import BrokerHeartbeatResponseData
 from pykraft.server.node import Node
 from pykraft.transport import KafkaRequest
-from tests.server.client import connected, create, envelope, header, register
-
-HEARTBEAT = KafkaRequest(encode_request(header(63, 1), BrokerHeartbeatRequestData(broker_id=1)), "10.0.0.1:5", True)
-ANSWER = encode_response(63, 1, 1, BrokerHeartbeatResponseData())
+from tests.journal.frames import ANSWER, HEARTBEAT
+from tests.server.client import connected, create, envelope, register
 
 
 async def answer(request: KafkaRequest) -> bytes:

@@ -19,8 +19,8 @@ from pykraft.testing.real_kafka import kafka_cluster, require_kafka
 from tests.kafka.own_process import NIGHTLY
 from tests.security.certificates import key_file, pkcs12_file, trust_file
 from tests.security.identity_provider import IdentityProvider
-from tests.security.test_sasl_listener import PLAIN, SCRAM
-from tests.security.test_tls_listener import AUTHORIZER
+from tests.security.sasl_listeners import PLAIN, SCRAM
+from tests.security.tls_listeners import AUTHORIZER
 
 PASSWORD: Final = "secret-of-broker"
 CONTROLLER_ID: Final = 1

@@ -15,9 +15,9 @@ from pykraft.protocol.records.remove_access_control_entry_record import RemoveAc
 from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
 from pykraft.protocol.records.topic_record import TopicRecord
 from pykraft.zookeeper import paths
+from tests.migration.small_tree import NEW, partition, zookeeper
 
 from .migrating_controller import DUAL_WRITE, content, migrating_controller
-from .test_failures import NEW, partition, zookeeper
 
 ACL = bytes(15) + b"\x41"
 STEP_S = 10

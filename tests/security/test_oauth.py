@@ -25,7 +25,7 @@ from tests.security import bearer_cases
 from tests.security.bearer_cases import AUDIENCE, ISSUER, OWN, URL, message, principal_of, public_key, token
 from tests.security.certificates import HOST, authority, trust_file
 from tests.security.identity_provider import ALGORITHM, KEY_ID, IdentityProvider
-from tests.security.test_tls_listener import reported
+from tests.security.tls_listeners import reported
 
 
 @pytest.mark.parametrize(

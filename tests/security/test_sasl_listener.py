@@ -9,7 +9,6 @@ import time
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from pathlib import Path
-from typing import Any
 
 import pytest
 import trio
@@ -37,39 +36,12 @@ from pykraft.testing import serve_controller
 from pykraft.transport import Connection, connect
 from tests.security.certificates import HOST, key_file, trust_file
 from tests.security.identity_provider import IdentityProvider
-from tests.security.test_tls_listener import AUTHORIZER, logged
+from tests.security.sasl_listeners import ADMIN, ADMINS, ALICES, PLAIN, login, sasl
+from tests.security.tls_listeners import logged
 from tests.server.client import connected, create
 
-PLAIN = "org.apache.kafka.common.security.plain.PlainLoginModule"
 VALIDATOR = "org.apache.kafka.common.security.oauthbearer.OAuthBearerValidatorCallbackHandler"
-SCRAM = "org.apache.kafka.common.security.scram.ScramLoginModule"
-ADMINS, ALICES = "secret-of-admin", "secret of alice, ü"
 ITERATIONS = 4_096
-
-
-def sasl(protocol: str = "SASL_PLAINTEXT", **settings: Any) -> dict[str, Any]:
-    """The settings of a listener that admin can log in to."""
-    return {
-        "listener_security_protocol_map": f"CONTROLLER:{protocol}",
-        "sasl_enabled_mechanisms": "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512",
-        "listener_name_controller_plain_sasl_jaas_config": f'{PLAIN} required user_admin="{ADMINS}";',
-        "authorizer_class_name": AUTHORIZER,
-        "super_users": "User:admin",
-        **settings,
-    }
-
-
-def login(mechanism: str, user: str, password: str) -> dict[str, str]:
-    """A client's settings, as in the file for --command-config."""
-    module = PLAIN if mechanism == "PLAIN" else SCRAM
-    return {
-        "security.protocol": "SASL_PLAINTEXT",
-        "sasl.mechanism": mechanism,
-        "sasl.jaas.config": f'{module} required username="{user}" password="{password}";',
-    }
-
-
-ADMIN = login("PLAIN", "admin", ADMINS)
 
 
 @asynccontextmanager

@@ -10,7 +10,7 @@ import pytest
 from pykraft.testing import quorum
 from pykraft.testing.errors import ControllerError
 from tests.security.certificates import key_file, trust_file
-from tests.security.test_sasl_listener import PLAIN
+from tests.security.sasl_listeners import PLAIN
 
 OWN = f'{PLAIN} required username="controller" password="secret" user_controller="secret";'
 KEYS: dict[str, Any] = {"ssl_keystore_type": "PEM", "ssl_truststore_type": "PEM"}

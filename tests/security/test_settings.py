@@ -11,7 +11,7 @@ from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.security.settings import SecurityError, SecuritySettings
 from pykraft.server.network.listener_security import ListenerSecurity, _versions
 from tests.security.certificates import key_file, pkcs12_file, trust_file
-from tests.security.test_sasl_listener import PLAIN
+from tests.security.sasl_listeners import PLAIN
 
 SECRET = "do-not-show"
 JAAS = "listener.name.controller.plain.sasl.jaas.config"

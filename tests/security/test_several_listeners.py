@@ -14,7 +14,7 @@ from pykraft.protocol.messages.describe_cluster_response import DescribeClusterR
 from pykraft.security.client import ClientSecurity
 from pykraft.server.network.connection_limits import ListenError
 from pykraft.server.network.listener import bind
-from pykraft.server.node import FurtherListener, Node, NodeSettings, run_node
+from pykraft.server.node import AdditionalListener, Node, NodeSettings, run_node
 from pykraft.transport import connect
 from tests.security.certificates import HOST, key_file, trust_file
 
@@ -31,7 +31,7 @@ async def test_each_listener_has_its_own_protocol(nursery: trio.Nursery, tmp_pat
             "ssl.keystore.location": str(key_file(tmp_path)),
         }
     )
-    settings = NodeSettings(tmp_path / "data", port=0, further=(FurtherListener("LOCAL", HOST, 0),))
+    settings = NodeSettings(tmp_path / "data", port=0, additional_listeners=(AdditionalListener("LOCAL", HOST, 0),))
     node: Node = await nursery.start(run_node, config, settings, lambda *_, **__: None)
     own = await node.writer.read(lambda image: image.controllers[node.services.config.node_id])
     ports = {each.name: each.port for each in own.listeners}
@@ -54,10 +54,12 @@ async def test_a_start_that_fails_leaves_no_port_in_use(tmp_path: Path) -> None:
     port = free.socket.getsockname()[1]
     await free.aclose()
     async with taken:
-        further = (FurtherListener("LOCAL", HOST, taken.socket.getsockname()[1]),)
+        further = (AdditionalListener("LOCAL", HOST, taken.socket.getsockname()[1]),)
         config = ControllerConfig.from_properties({"controller.listener.names": "CONTROLLER,LOCAL"})
         with pytest.raises(ListenError) as refused:
-            await run_node(config, NodeSettings(tmp_path, port=port, further=further), lambda *_, **__: None)
+            await run_node(
+                config, NodeSettings(tmp_path, port=port, additional_listeners=further), lambda *_, **__: None
+            )
         (again,) = await bind(HOST, port)
         await again.aclose()
         assert str(taken.socket.getsockname()[1]) in str(refused.value)

@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from pykraft.controller.configs.controller_config import ControllerConfig
-from pykraft.server.node import FurtherListener, Node, NodeSettings, run_node
+from pykraft.server.node import AdditionalListener, Node, NodeSettings, run_node
 from tests.security import strangers
 from tests.security.certificates import HOST
 
@@ -16,8 +16,8 @@ from tests.security.certificates import HOST
 @pytest.mark.integration
 async def test_what_a_stranger_can_do(nursery: trio.Nursery, tmp_path: Path) -> None:
     properties = {key: str(value) for key, value in strangers.settings(tmp_path).items()}
-    further = tuple(FurtherListener(name, HOST, 0) for name in list(strangers.LISTENERS)[1:])
-    settings = NodeSettings(tmp_path / "data", port=0, further=further)
+    further = tuple(AdditionalListener(name, HOST, 0) for name in list(strangers.LISTENERS)[1:])
+    settings = NodeSettings(tmp_path / "data", port=0, additional_listeners=further)
     config = ControllerConfig.from_properties(properties)
     node: Node = await nursery.start(run_node, config, settings, lambda *_, **__: None)
     own = await node.writer.read(lambda image: image.controllers[config.node_id])

@@ -25,11 +25,10 @@ from pykraft.server.network.listener_security import CHECK_INTERVAL_S
 from pykraft.server.node import Node
 from pykraft.testing import serve_controller
 from tests.security.certificates import HOST, authority, client_certificate, key_file, pkcs12_file, trust_file
+from tests.security.tls_listeners import AUTHORIZER, logged, reported
 from tests.server.client import Client, connected, create, heartbeat, register
 
 HELLO = ApiVersionsRequestData(client_software_name="a", client_software_version="1")
-AUTHORIZER = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
-DEADLINE_S = 10.0
 UNFINISHED = 1_000
 
 
@@ -57,17 +56,6 @@ async def secured(node: Node, context: ssl.SSLContext) -> AsyncIterator[Client]:
     """A connection with TLS to a node. Raises HandshakeError."""
     async with await trio.open_tcp_stream(HOST, node.services.endpoint.port) as stream:
         yield Client(await connect_tls(stream, context, HOST), node.services.apis)
-
-
-async def logged(caplog: pytest.LogCaptureFixture, text: str) -> str:
-    """The one line about a closed connection that has `text`."""
-    with trio.fail_after(DEADLINE_S):
-        while not (found := [line for line in caplog.messages if "connection closed" in line]):  # noqa: ASYNC110  a log gives no event
-            await trio.sleep(0.01)
-    assert len(found) == 1
-    assert text in found[0]
-    assert found[0].startswith("127.0.0.1:")
-    return found[0]
 
 
 async def test_a_broker_registers(nursery: trio.Nursery, tmp_path: Path) -> None:
@@ -166,14 +154,6 @@ async def test_a_client_that_refuses_the_controllers_certificate(
         async with secured(node, context):
             pass
     await logged(caplog, "the peer rejected pykraft's certificate")
-
-
-async def reported(caplog: pytest.LogCaptureFixture, text: str) -> None:
-    """Wait until the log has a text, and forget it."""
-    with trio.fail_after(DEADLINE_S):
-        while text not in caplog.text:
-            await trio.testing.wait_all_tasks_blocked(0.01)
-    caplog.clear()
 
 
 async def served_certificate(node: Node) -> bytes:

@@ -16,7 +16,7 @@ from pykraft.protocol.frame import decode_request_header, decode_response, encod
 from pykraft.server.node import Node
 from pykraft.transport import KafkaRequest
 from tests.server.client import connected, register
-from tests.server.test_voter_changes import join, start
+from tests.server.voters import join, start
 
 
 class Spoiled:

@@ -29,8 +29,10 @@ async def first_other_server(servers: Sequence[HostPort], settings: NodeSettings
 
 
 async def _is_own(server: HostPort, settings: NodeSettings, stand_in: int | None) -> bool:
-    listeners = [(settings.host, settings.port), *((each.host, each.port) for each in settings.further)]
-    advertised = [each for each in (settings.advertised, *(each.advertised for each in settings.further)) if each]
+    listeners = [(settings.host, settings.port), *((each.host, each.port) for each in settings.additional_listeners)]
+    advertised = [
+        each for each in (settings.advertised, *(each.advertised for each in settings.additional_listeners)) if each
+    ]
     if (server.host.lower(), server.port) in [(host.lower(), port) for host, port in (*listeners, *advertised)]:
         return True
     ports = {port or stand_in for _, port in (*listeners, *advertised)}

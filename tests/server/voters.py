@@ -1,0 +1,53 @@
+"""Starts controllers and joins them to a dynamic quorum."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any, Final
+
+import trio
+
+from pykraft.log.meta_properties import MetaProperties, write_meta_properties
+from pykraft.server.node import Node
+from pykraft.server.quorum.driver import QuorumDriver
+from pykraft.testing import serve_controller
+
+CLUSTER: Final = "MkU3OEVBNTcwNTJENDM2Qg"
+DEADLINE_S: Final = 20
+QUICK: Final[dict[str, Any]] = {
+    "cluster_id": CLUSTER,
+    "controller_quorum_election_timeout_ms": 150,
+    "controller_quorum_fetch_timeout_ms": 1000,
+}
+DIRECTORIES: Final = {node_id: bytes([node_id]) * 16 for node_id in range(1, 8)}
+
+
+async def start(nursery: trio.Nursery, folder: Path, node_id: int, **options: Any) -> Node:
+    directory = folder / str(node_id)
+    directory.mkdir(exist_ok=True)
+    write_meta_properties(directory, MetaProperties(CLUSTER, node_id, DIRECTORIES[node_id], version=1))
+    return await serve_controller(nursery, node_id=node_id, data_directory=directory, **QUICK | options)
+
+
+async def join(nursery: trio.Nursery, folder: Path, node_id: int, known: Node) -> Node:
+    """Start a controller that knows only the address of another one, until it is a voter."""
+    options = {
+        "controller_quorum_bootstrap_servers": known.address,
+        "controller_quorum_auto_join_enable": True,
+    }
+    node = await start(nursery, folder, node_id, **options)
+    await until(lambda: is_voter(node))
+    return node
+
+
+def is_voter(node: Node) -> bool:
+    quorum = node.services.quorum
+    assert isinstance(quorum, QuorumDriver)
+    return quorum.is_voter
+
+
+async def until(condition: Callable[[], bool]) -> None:
+    with trio.fail_after(DEADLINE_S):
+        while not condition():  # noqa: ASYNC110  many things can make it true
+            await trio.sleep(0.01)
