@@ -34,9 +34,9 @@ def effective_values(path, release, environment):
     settings = settings_from_config(config)
     first = config.controller_listener_names[0]
     listeners = {first: (settings.host, settings.port)} | {
-        each.name: (each.host, each.port) for each in settings.further
+        each.name: (each.host, each.port) for each in settings.additional_listeners
     }
-    advertised = {first: settings.advertised} | {each.name: each.advertised for each in settings.further}
+    advertised = {first: settings.advertised} | {each.name: each.advertised for each in settings.additional_listeners}
     of_listener = {key: given.key_for(key, first, "PLAIN") for key in OF_LISTENERS}
     values = {
         **{key: getattr(config, SETTINGS[key]) for key in FIELDS if key in given or key not in OWN_DEFAULTS},
