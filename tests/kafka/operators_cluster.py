@@ -10,13 +10,11 @@ from pathlib import Path
 from pykraft.config.properties import Properties
 from pykraft.lab import jars, tools
 from pykraft.lab.cluster import HOST, Lab, Node, free_port
-from pykraft.lab.facts import read_tree
 from pykraft.lab.jvm import jvm_command
 from pykraft.lab.process import Process
 from pykraft.ops.orchestrator.plan import read_plan
 
 CONTROLLER_ID = 3000
-CHROOT = "/kafka/prod"
 START_TIMEOUT_S = 180.0
 PLAIN = "org.apache.kafka.common.security.plain.PlainLoginModule"
 BROKER_FILE = """\
@@ -86,7 +84,7 @@ class OperatorsCluster:
             f"{libraries}:{jars.compile_sources(lab.version, Path(__file__).with_name('policies'), libraries)}"
         )
         self.zookeeper = lab.zookeeper()
-        self.connect = f"{self.zookeeper.address}{CHROOT}"
+        self.connect = f"{self.zookeeper.address}/kafka/prod"
         self.controller = self._node("controller")
         self.restarts = 0
         started = [self._start_broker(number) for number in (1, 2, 3)]
@@ -135,26 +133,12 @@ class OperatorsCluster:
         )
         path.write_text(re.sub(r"(?m)^(settle_s|reversible_days) = .*$", r"\1 = 0", text))
 
-    def _wait_for_zookeeper_controller(self, node: Node) -> None:
-        """Stand in for the plan's `settle_s`, which is 0 here. Until a broker has heard from the ZooKeeper controller
-        of a rollback, its controlled shutdown waits for the stopped KRaft controller."""
-        holder = json.loads(self._znode("/controller"))["brokerid"]
-        if holder != CONTROLLER_ID:
-            epoch = int(self._znode("/controller_epoch"))
-            line = f"UpdateMetadata request sent by controller {holder} epoch {epoch} "
-            node.process.wait_for(lambda: node.process.has_logged(line), "heard from the controller", START_TIMEOUT_S)
-
-    def _znode(self, path: str) -> bytes:
-        return read_tree(self.zookeeper.address, CHROOT + path)[CHROOT + path].data
-
     def operate(self, action: str, node_id: int) -> bool:
         node = self.brokers.get(node_id, self.controller)
         if action == "check":
             node.restart_if_lost()
             return node.is_running
         if node.is_running:
-            if node is not self.controller:
-                self._wait_for_zookeeper_controller(node)
             node.stop()
         if action != "stop":
             nodes = self._plan.controllers if node is self.controller else self._plan.brokers

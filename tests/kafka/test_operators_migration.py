@@ -16,10 +16,15 @@ from pykraft.lab.clients import Workload, require_whole
 from pykraft.lab.cluster import Lab
 from pykraft.lab.facts import read_tree
 from pykraft.ops.behaviour.baseline import read_baseline
+from pykraft.ops.orchestrator.behaviour_check import advertised_listeners
+from pykraft.ops.orchestrator.failover import brokers_behind
+from pykraft.ops.orchestrator.state import ClusterState
 from pykraft.ops.zk_survey import zookeeper
+from pykraft.security.client import ClientSecurity
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.ops import get_data, set_data
 from pykraft.zookeeper.port import ANY_VERSION, Delete
+from pykraft.zookeeper.znodes import decode_controller
 from tests import operating, waiting
 
 from .operators_cluster import OperatorsCluster, java_login
@@ -53,6 +58,19 @@ def in_zookeeper(cluster: OperatorsCluster, use):
     return trio.run(connected)
 
 
+def behind(cluster: OperatorsCluster) -> list[int]:
+    """Return the brokers that do not follow the broker in /controller, or the first broker if KRaft holds it."""
+
+    async def query(port):
+        listeners = await advertised_listeners(port, ClusterState(nodes=()), {})
+        holder = decode_controller((await get_data(port, paths.CONTROLLER)).data)
+        login = ClientSecurity.of_client(java_login("admin"))
+        external = {broker_id: {"EXTERNAL": each["EXTERNAL"]} for broker_id, each in listeners.items()}
+        return await brokers_behind(external, min(listeners) if holder.is_kraft else holder.broker_id, login)
+
+    return in_zookeeper(cluster, query)
+
+
 @pytest.mark.timeout(1800)
 def test_the_cluster_responds_alike_at_dual_write_after_a_rollback_and_after_finalizing(cluster, monkeypatch, capfd):
     questions, files = Questions(cluster), [path.read_bytes() for path in cluster.files]
@@ -61,9 +79,11 @@ def test_the_cluster_responds_alike_at_dual_write_after_a_rollback_and_after_fin
     workload.start()
     assert questions.ask() == questions.expected()
     assert run("finalized", "--dry-run") == 0
+    assert behind(cluster) == []
 
     assert run("dual-write") == 0
     assert questions.ask() == questions.expected()
+    assert behind(cluster) == sorted(cluster.brokers)
     baseline = in_zookeeper(cluster, read_baseline)
     assert baseline.observation.end_offsets["audit"].offsets == [3]
     assert "secret-of" not in repr(baseline)

@@ -164,7 +164,7 @@ async def _target(port: ZooKeeperPort | None, state: ClusterState, nodes: Nodes)
     """Return what to observe. A broker that is ahead of the others describes the cluster, so that a difference shows
     after the first restart of a stage. The configs of all topics are read only between stages."""
     modes = _broker_modes(state)
-    listeners = await _listeners(port, state, modes)
+    listeners = await advertised_listeners(port, state, modes)
     control_plane, inter_broker = nodes.broker.known.get(CONTROL_PLANE_LISTENER, "").upper(), ""
     with suppress(ConfigError):
         inter_broker = nodes.broker.inter_broker_listener_name
@@ -182,7 +182,7 @@ async def _target(port: ZooKeeperPort | None, state: ClusterState, nodes: Nodes)
     )
 
 
-async def _listeners(
+async def advertised_listeners(
     port: ZooKeeperPort | None, state: ClusterState, modes: Mapping[int, Mode]
 ) -> dict[int, dict[str, Listener]]:
     """Return the listeners that each broker advertises: in ZooKeeper, or in KRaft mode in the metadata log."""

@@ -19,8 +19,9 @@ from pykraft.ops import zk_survey as survey
 from pykraft.ops.behaviour.observer import Logins
 from pykraft.ops.findings import Acceptances, Finding, Severity
 from pykraft.ops.orchestrator import checks, leaderships, partitions, placeholders
-from pykraft.ops.orchestrator.behaviour_check import BehaviourCheck, Nodes, Occasion
+from pykraft.ops.orchestrator.behaviour_check import BehaviourCheck, Nodes, Occasion, advertised_listeners
 from pykraft.ops.orchestrator.cluster_files import ClusterFiles
+from pykraft.ops.orchestrator.failover import brokers_behind
 from pykraft.ops.orchestrator.last_change import begun_change, with_last_change
 from pykraft.ops.orchestrator.lock import MigrationLock, read_state
 from pykraft.ops.orchestrator.managed_node import CommandError, Execute, ManagedNode
@@ -101,10 +102,10 @@ class PlannedCluster:
         self._log: LeadersLog | None = None
         self._port: ZooKeeperPort | None = None
         self.lock, self.acceptances = MigrationLock(), Acceptances(plan.accept)
-        at_brokers = self._security
+        self._broker_login = self._security
         if plan.broker_command_config is not None:
-            at_brokers = ClientSecurity.of_client(KafkaConfig.read(directory / plan.broker_command_config))
-        self.behaviour = BehaviourCheck(Logins(at_brokers, self._security), self.acceptances)
+            self._broker_login = ClientSecurity.of_client(KafkaConfig.read(directory / plan.broker_command_config))
+        self.behaviour = BehaviourCheck(Logins(self._broker_login, self._security), self.acceptances)
         self._release = Release()
         self._partitions: list[partitions.Partition] = []
         self._warnings: list[str] = []
@@ -196,7 +197,16 @@ class PlannedCluster:
         state, last = await with_last_change(port, state, self.lock.state.last, self._partitions)
         if acquire_lock and last is not None and last != self.lock.state.last:
             await self.lock.record_seen(port, last)
-        return state
+        return state if forward else msgspec.structs.replace(state, behind=await self._brokers_behind(port, state))
+
+    async def _brokers_behind(self, port: ZooKeeperPort, state: ClusterState) -> list[int]:
+        """Query the brokers between the release of ZooKeeper and the first restart in ZooKeeper mode."""
+        holder = None if state.zookeeper is None else state.zookeeper.controller
+        modes = {node.node_id: node.mode for node in state.nodes if node.kind is Kind.BROKER}
+        if holder is None or holder.is_kraft or set(modes.values()) != {Mode.MIGRATION}:
+            return []
+        listeners = await advertised_listeners(port, state, modes)
+        return await brokers_behind(listeners, holder.broker_id, self._broker_login)
 
     async def connected(self) -> ZooKeeperPort:
         """Return the connection to ZooKeeper. Raises ZooKeeperError if the first connection fails."""

@@ -25,7 +25,7 @@ def stop_problems(state: ClusterState, node: NodeState, mode: Mode) -> tuple[str
     excused = node.node_id if node.is_due or node.is_starting else None
     reasons = health_problems(state, excused)
     if node.kind is Kind.BROKER:
-        return (*reasons, *spare_replica_problems(state, [node.node_id]))
+        return (*reasons, *spare_replica_problems(state, [node.node_id]), *_failover_problems(state))
     return tuple(dict.fromkeys((*reasons, *_quorum_problems(state, node, mode))))
 
 
@@ -61,6 +61,12 @@ def spare_replica_problems(state: ClusterState, brokers: Collection[int]) -> tup
             f' accept = ["{acceptance_id(state.without_spare)}"]'
         ),
     )
+
+
+def _failover_problems(state: ClusterState) -> Iterator[str]:
+    if state.behind:
+        brokers = some(list(map(str, state.behind)))
+        yield f"broker {brokers} has not received metadata from the ZooKeeper-mode controller yet"
 
 
 def _quorum_problems(state: ClusterState, node: NodeState, mode: Mode) -> Iterator[str]:

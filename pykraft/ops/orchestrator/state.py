@@ -38,9 +38,10 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     `status` is None while the quorum has no leader or `is_rejected` pykraft, for the reason in `no_leader`. `zookeeper`
     is None once the migration is finalized. `under_replicated` maps partitions to their replicas outside the ISR, plus
     NO_LEADER for an offline partition. `without_spare` are the partitions that cannot lose a replica and that the plan
-    has not accepted. `displaced` are the partitions that the last restarted broker has not got back yet. `missing`
-    counts the writes that ZooKeeper lacks in dual-write mode. `blockers` prevent every change, and `warnings` do not.
-    `reversible_until` is the time before which the migration is not finalized, as text, `reversible_s` the time left.
+    has not accepted. `displaced` are the partitions that the last restarted broker has not got back yet. `behind` are
+    the brokers that do not follow the ZooKeeper-mode controller of a rollback yet. `missing` counts the writes that
+    ZooKeeper lacks in dual-write mode. `blockers` prevent every change, and `warnings` do not. `reversible_until` is
+    the time before which the migration is not finalized, as text, `reversible_s` the time left.
     """
 
     nodes: Sequence[NodeState]
@@ -52,6 +53,7 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     under_replicated: Mapping[str, Collection[int]] = {}
     without_spare: Sequence[Partition] = ()
     displaced: Sequence[Partition] = ()
+    behind: Sequence[int] = ()
     missing: int = 0
     blockers: Sequence[str] = ()
     warnings: Sequence[str] = ()

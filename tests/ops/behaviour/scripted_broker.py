@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 from contextlib import suppress
 
 import trio
@@ -30,6 +31,7 @@ class ScriptedBroker:
     def __init__(self) -> None:
         self.requests = []
         self.quota, self.is_denied, self.offset_errors = "producer_byte_rate", False, 0
+        self.controller_ids = itertools.repeat(-1)
         self.fetch_error = ErrorCode.UNKNOWN_LEADER_EPOCH
 
     async def start(self, nursery: trio.Nursery) -> Target:
@@ -59,6 +61,7 @@ class ScriptedBroker:
             response.api_keys = [versions.ApiVersion(each, spec.min_version, spec.max_version) for each, spec in apis]
         elif key is ApiKey.METADATA:
             partition = metadata.MetadataResponsePartition(0, 0, 1, 0, [1], [1])
+            response.controller_id = next(self.controller_ids)
             response.brokers = [metadata.MetadataResponseBroker(1, "not-registered", 1, "rack-a")]
             response.topics = [metadata.MetadataResponseTopic(0, "orders", TOPIC_ID, partitions=[partition])]
         elif key is ApiKey.DESCRIBE_CLIENT_QUOTAS:
