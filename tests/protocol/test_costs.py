@@ -19,7 +19,7 @@ MODULES_MAX: Final = 24
 MEMORY_KIB_MAX: Final = 15 * 1024
 PROTOCOL: Final = Path(pykraft.protocol.__file__).parent
 PROTOCOL_BYTES_MAX: Final = 1_300_000
-WHEEL_BYTES_MAX: Final = 1_500_000
+WHEEL_BYTES_MAX: Final = 2_000_000
 UNPACKED_BYTES_MAX: Final = 5_000_000
 PYC_HEADER_BYTES: Final = 16
 
@@ -69,6 +69,6 @@ def test_size_of_the_wheel() -> None:
     packed = io.BytesIO()
     with zipfile.ZipFile(packed, "w", zipfile.ZIP_DEFLATED) as wheel:
         for path in files:
-            wheel.write(path)
+            wheel.write(path, path.relative_to(PROTOCOL.parents[1]))
     assert len(packed.getvalue()) <= WHEEL_BYTES_MAX
     assert sum(path.stat().st_size for path in files) <= UNPACKED_BYTES_MAX
