@@ -278,7 +278,7 @@ _shared_client: Final = lru_cache(maxsize=16)(KerberosClient)
 def _load_library(source: str) -> None:
     require_extra("gssapi", "kerberos", f"Kerberos in {source}")
     try:
-        import gssapi  # noqa: F401
+        import gssapi  # noqa: F401 - shows whether its shared libraries load
     except ImportError as error:
         raise SecurityError(
             f"the package gssapi cannot be loaded ({error}): install MIT Kerberos (Debian: libgssapi-krb5-2)"

@@ -117,7 +117,7 @@ def _seconds(claims: dict[str, Any], name: str) -> int | None:
         return None
     if type(value) not in (int, float) or not abs(value) <= _SECONDS_MAX:
         raise ValueError(f"{name} is not a time")
-    return math.trunc(value)  # type: ignore[no-any-return]
+    return math.trunc(value)  # type: ignore[no-any-return]  # the type is checked above
 
 
 class BearerServer:

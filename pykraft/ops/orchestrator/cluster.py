@@ -371,7 +371,9 @@ class PlannedCluster:
 
     async def _execute_change(self, port: ZooKeeperPort, step: Step) -> None:
         node, state, log = step.node, self.state, self._log
-        assert node is not None and state is not None and log is not None  # noqa: PT018
+        assert node is not None
+        assert state is not None
+        assert log is not None
         last = await begun_change(port, step, self.lock.state.last, self._partitions)
         follows_log = last.is_stop(node.kind) and state.is_claimed and state.status is not None
         if follows_log and await self._release.prepare(port, log):
@@ -393,7 +395,9 @@ class PlannedCluster:
 
     async def _restore_leaders(self, port: ZooKeeperPort) -> None:
         last, state, log = self.lock.state.last, self.state, self._log
-        assert last is not None and state is not None and log is not None  # noqa: PT018
+        assert last is not None
+        assert state is not None
+        assert log is not None
         holder = None if state.zookeeper is None else state.zookeeper.controller
         if holder is not None and not holder.is_kraft:
             read = partial(partitions.partitions_in_zookeeper, port, self._brokers)

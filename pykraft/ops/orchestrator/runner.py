@@ -282,7 +282,7 @@ class Runner:
 
     def _or_patience(self, step: Step) -> Step:
         """Return the step, or a WAIT if it repeats a change of this run that may only be slow, or that a repetition
-        will not mend. A node that is not running may be recovering its logs, so only the next run restarts it."""
+        will not repair. A node that is not running may be recovering its logs, so only the next run restarts it."""
         if step.no_effect is None or step.node is None:
             return step
         tries = self._tries[step.node.node_id, step.mode]
