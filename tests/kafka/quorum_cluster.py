@@ -13,6 +13,7 @@ from typing import Final
 import trio
 
 from pykraft.client.quorum import NodeRequestError
+from pykraft.image.model import ZkMigrationState
 from pykraft.lab.cluster import HOST, Lab, Node, new_cluster_id
 from pykraft.lab.facts import read_tree
 from pykraft.lab.quorum import Quorum
@@ -60,6 +61,10 @@ def facts_when(controllers: list[str], what: str, holds: Callable[[ClusterFacts]
     return seen[0]
 
 
+def is_in_dual_write(facts: ClusterFacts) -> bool:
+    return facts.image.zk_migration_state is ZkMigrationState.MIGRATION
+
+
 class Cluster:
     """Controllers with the `makes` of a `pykraft.lab.quorum`, and a broker; with `zookeeper` they migrate it."""
 
@@ -72,6 +77,8 @@ class Cluster:
         else:
             self.broker = lab.zk_broker(BROKER_ID, zookeeper, controllers=self.quorum.voters)
             self.quorum.start(read_tree(zookeeper)["/cluster/id"].json()["id"])
+            # Until then the ZooKeeper-mode controller creates topics, and the broker need not have registered.
+            facts_when(self.controllers, "the quorum is in dual write", is_in_dual_write)
 
     @property
     def controllers(self) -> list[str]:
