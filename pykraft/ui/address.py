@@ -73,8 +73,10 @@ class ClusterAddress(Address, frozen=True):
 
 
 class ConversationAddress(Address, frozen=True):
-    """`at` is the place of a request among all; `who` the other side, `api` Kafka's name of an API."""
+    """`at` is the place of a request among all; `who` the other side, `api` Kafka's name of an API.
+    `find` has words that a request's row must contain."""
 
     who: str = ""
     api: str = ""
     only: Literal["", "errors", "rare", "records"] = ""
+    find: str = ""

@@ -12,7 +12,7 @@ from pykraft.replay.recorded import Progress
 from pykraft.ui.address import Address
 from pykraft.ui.elements import Element, Node, e
 from pykraft.ui.page import View
-from pykraft.ui.site import document, policy_hash, static
+from pykraft.ui.site import document, policy_hash, static, style
 
 STEPS_MAX: Final = 500
 """How many steps are in a file, the latest ones."""
@@ -56,12 +56,12 @@ def exported(page: Exportable[AddressT], progress: Progress) -> str:
         "links": [addresses[0].link() for addresses in steps.values()],
     }
     data = msgspec.json.encode(content).decode().replace("<", r"\u003c")
-    style, script = static("page.css"), static("page.js")
-    policy = f"default-src 'none'; script-src {policy_hash(script)}; style-src {policy_hash(style)}; img-src data:"
+    sheet, script = style(), static("page.js")
+    policy = f"default-src 'none'; script-src {policy_hash(script)}; style-src {policy_hash(sheet)}; img-src data:"
     return document(
         newest,
         e("meta", http_equiv="Content-Security-Policy", content=policy),
-        e("style", style),
+        e("style", sheet),
         e("script", data, type="application/json", id="exported"),
         e("script", script, type="module"),
     )

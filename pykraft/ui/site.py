@@ -107,7 +107,7 @@ def _json(view: View) -> Content:
 
 
 def _html(view: View) -> Content:
-    text = document(view, e("style", static("page.css")), e("script", type="module", src="page.js"))
+    text = document(view, e("style", style()), e("script", type="module", src="page.js"))
     return Content("text/html; charset=utf-8", text.encode(), _HEADERS | {"Content-Security-Policy": _policy()})
 
 
@@ -117,11 +117,16 @@ def static(name: str) -> str:
     return (STATIC / name).read_text("utf-8")
 
 
+def style() -> str:
+    """Return the style sheet of all pages."""
+    return static("page.css") + static("requests.css")
+
+
 @cache
 def _policy() -> str:
     """Only what this server sends is run, even if text of a log became markup."""
     return (
-        f"default-src 'none'; script-src 'self'; style-src {policy_hash(static('page.css'))}; connect-src 'self';"
+        f"default-src 'none'; script-src 'self'; style-src {policy_hash(style())}; connect-src 'self';"
         " img-src data:; form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
     )
 
