@@ -32,21 +32,32 @@ def outcome(request: Request) -> str:
         return f"a response that cannot be decoded: {error}"
 
 
+def record_offsets(request: Request) -> str:
+    """The offsets of the records that a request wrote, such as `9, 12-15`."""
+    return ", ".join(f"{first}" if first == last else f"{first}-{last}" for first, last in request.records)
+
+
+def line_parts(request: Request) -> list[tuple[str, str]]:
+    """Return the parts of `one_line`, each with its tone on a terminal: bad, good, warn, quiet, title or none."""
+    arrow = "→" if request.sent.is_incoming else "←"
+    parts = [(utc(request.time_ms), "quiet")]
+    try:
+        who, api, result = sender(request), request.api, outcome(request)
+        tone = "warn" if request.answer is None else "good" if result == "ok" else "bad"
+        parts += [(f" {who:10} {arrow} ", ""), (api, "title"), (f" v{request.version}: ", ""), (result, tone)]
+    except ProtocolError as error:
+        problem = f"{len(request.sent.frame)} bytes that are not a request: {error}"
+        parts += [(f" {request.sent.peer:10} {arrow} ", ""), (problem, "bad")]
+    if request.duration_s is not None:
+        parts.append((f", {request.duration_s * 1000:.1f} ms", "quiet"))
+    if request.records:
+        parts.append((f", records {record_offsets(request)}", ""))
+    return parts + [(f", {fault}", "warn") for fault in request.faults]
+
+
 def one_line(request: Request) -> str:
     """Time, other side, direction (→ to the controller, ← from it), API, outcome, time taken, records, faults."""
-    arrow = "→" if request.sent.is_incoming else "←"
-    try:
-        what = f"{sender(request):10} {arrow} {request.api} v{request.version}: {outcome(request)}"
-    except ProtocolError as error:
-        what = f"{request.sent.peer:10} {arrow} {len(request.sent.frame)} bytes that are not a request: {error}"
-    parts = [f"{utc(request.time_ms)} {what}"]
-    if request.duration_s is not None:
-        parts.append(f"{request.duration_s * 1000:.1f} ms")
-    if request.records:
-        runs = ", ".join(f"{first}" if first == last else f"{first}-{last}" for first, last in request.records)
-        parts.append(f"records {runs}")
-    parts += request.faults
-    return ", ".join(parts)
+    return "".join([text for text, _ in line_parts(request)])
 
 
 def as_json(request: Request) -> dict[str, Any]:
@@ -72,7 +83,7 @@ def as_json(request: Request) -> dict[str, Any]:
 
 
 def response_json(request: Request) -> dict[str, Any] | None:
-    """The decoded answer, None while there is none. Raises ProtocolError."""
+    """The decoded response, None while there is none. Raises ProtocolError."""
     response: Message | None = request.response
     if response is None:
         return None

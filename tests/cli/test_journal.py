@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import signal
 import subprocess
 import sys
@@ -16,6 +17,7 @@ import pytest
 import pykraft.testing
 from pykraft.cli.main import main
 from pykraft.fakes.broker.broker import SimulatedBroker, running
+from tests.replay.samples import DATA
 from tests.waiting import until
 
 PYKRAFT: Final = (sys.executable, "-m", "pykraft")
@@ -153,3 +155,17 @@ def test_mistakes(words: str, message: str, capsys: pytest.CaptureFixture[str]) 
         code = ended.code
     assert code == 2
     assert message in capsys.readouterr().err
+
+
+def test_a_terminal_gets_errors_in_red(capsys, monkeypatch):
+    monkeypatch.setattr("pykraft.terminal.GuardedBytes.isatty", lambda _: True)
+    monkeypatch.setenv("TERM", "xterm")
+    monkeypatch.delenv("NO_COLOR", raising=False)
+    command = ["journal", "show", "--api", "CreateTopics", str(DATA / "journal/kafka-3.9.1.journal")]
+    assert main(command) == 0
+    coloured = capsys.readouterr().out
+    assert "\x1b[32mok\x1b[0m" in coloured
+    assert "\x1b[31mTOPIC_ALREADY_EXISTS\x1b[0m" in coloured
+    monkeypatch.setenv("NO_COLOR", "1")
+    assert main(command) == 0
+    assert capsys.readouterr().out == re.sub("\x1b\\[\\d+m", "", coloured)

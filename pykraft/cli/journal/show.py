@@ -7,10 +7,11 @@ import sys
 
 import msgspec
 
+from pykraft.cli.colour import Painter
 from pykraft.cli.common import DONE, json_option, table
 from pykraft.cli.journal.common import filter_options, journal_argument, requests
 from pykraft.journal.stats import tally
-from pykraft.journal.text import as_json, one_line
+from pykraft.journal.text import as_json, line_parts
 
 
 def add_show(parser: argparse.ArgumentParser) -> None:
@@ -38,9 +39,12 @@ def _arguments(parser: argparse.ArgumentParser) -> None:
 
 def run_show(options: argparse.Namespace) -> int:
     """Print the requests."""
-    encode = msgspec.json.Encoder().encode
+    encode, painter = msgspec.json.Encoder().encode, Painter()
     for request in requests(options.file, options, follow=options.follow):
-        print(encode(as_json(request)).decode() if options.json else one_line(request))
+        if options.json:
+            print(encode(as_json(request)).decode())
+        else:
+            painter.line(*line_parts(request))
         if options.follow:
             sys.stdout.flush()
     return DONE
