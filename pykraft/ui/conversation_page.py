@@ -1,7 +1,8 @@
-"""The page of a journal: who said what, a line for each request, and the bytes of the chosen one."""
+"""The requests panel: a row for each request of a journal, the fields of the chosen one, and a lane for each node."""
 
 from __future__ import annotations
 
+import re
 from bisect import bisect_right
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -10,39 +11,38 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from pykraft.answers.words import clock
 from pykraft.faults.options import description
 from pykraft.journal.request import Request
-from pykraft.journal.text import outcome, sender
-from pykraft.protocol.errors import ErrorCode, ProtocolError
+from pykraft.journal.text import record_offsets
+from pykraft.protocol.errors import ErrorCode
 from pykraft.ui.address import ClusterAddress, ConversationAddress, LinkError
-from pykraft.ui.elements import Element, Node, e
+from pykraft.ui.elements import Element, Node, e, shortened
 from pykraft.ui.frame_table import frame_tables
 from pykraft.ui.lanes import Span, axis, lane
 from pykraft.ui.page import Reading, View, hidden, time_line
+from pykraft.ui.request_list import (
+    FENCED,
+    NO_RESPONSE,
+    SUBJECT_LENGTH,
+    TEXT_CLASSES,
+    Envelopes,
+    Line,
+    LineReader,
+    row,
+    searcher,
+    table,
+    took,
+)
 
 AROUND: Final = 100
 """How many requests are listed before and after the chosen one."""
-LANES_MAX: Final = 12
+LANES_MAX: Final = 8
+"""With more nodes, the least busy ones share the last lane."""
 KEPT_BYTES_MAX: Final = 512 * 1024 * 1024
 """Of memory. When there is more, the older half goes."""
 LINE_BYTES: Final = 1_500
 """What a line takes beside its frames: those of most requests are far smaller."""
-NO_ANSWER: Final = "no response"
-UNREADABLE: Final = "invalid request"
-FENCED: Final = "fenced"
-"""A broker that wants to serve is told to wait: when it goes on, it does not read the log."""
-_TONES: Final = {"error": "bad", NO_ANSWER: "warn", FENCED: "warn", "ok": "calm"}
-
-
-class Line(NamedTuple):
-    """A request in the list. `result` is one of _TONES."""
-
-    request: Request
-    who: str
-    api: str
-    text: str
-    result: str
+_TONES: Final = {"error": "bad", NO_RESPONSE: "warn", FENCED: "warn", "ok": "calm"}
 
 
 class _Summary(NamedTuple):
@@ -56,10 +56,10 @@ class _Summary(NamedTuple):
 
 
 class _Parts(NamedTuple):
-    """Builds the places that match (who, api, only), the row at a place, and the fields of the request there."""
+    """Builds the places that match an address, the row at a place, and the fields of the request there."""
 
-    matching: Callable[[str, str, str], list[int]]
-    row: Callable[[int], Element]
+    matching: Callable[[ConversationAddress], list[int]]
+    row: Callable[[int, bool], Element]
     side: Callable[[int], Element]
 
 
@@ -74,6 +74,7 @@ class ConversationPage:
         """The number of the first line, and the lines."""
         self._by_record: dict[int, int] = {}
         """The numbers of requests by the last records that they led to."""
+        self._envelopes = Envelopes()
         self._summary: _Summary | None = None
 
     @property
@@ -93,21 +94,24 @@ class ConversationPage:
         self._reading.run(self._take(requests), on_more)
 
     def _take(self, requests: Iterable[Request | None]) -> Iterator[Line | None]:
-        kept_bytes = 0
+        kept_bytes, reader = 0, LineReader()
         for request in requests:
             if request is None:
                 yield None
                 continue
             first, lines = self._kept
-            kept_bytes += _size(request)
+            line = reader.read(request)
+            kept_bytes += _size(line)
             if kept_bytes > KEPT_BYTES_MAX:
                 half = len(lines) // 2
                 first, lines = self._kept = first + half, lines[half:]
                 self._by_record = {record: number for record, number in self._by_record.items() if number >= first}
-                kept_bytes = sum(_size(line.request) for line in lines) + _size(request)
+                self._envelopes.forget(first)
+                kept_bytes = sum(map(_size, lines)) + _size(line)
             self._by_record.update((last, first + len(lines)) for _, last in request.records)
-            lines.append(read_line(request))
-            yield lines[-1]
+            self._envelopes.add(first + len(lines), line)
+            lines.append(line)
+            yield line
 
     def cause(self, offset: int) -> Node | None:
         """A link to the request whose last record has this offset."""
@@ -148,10 +152,11 @@ class ConversationPage:
     def views(self, places: Mapping[int, Sequence[ConversationAddress]]) -> Iterator[list[View]]:
         """Yield the views of each request. They share their rows, whose links get the filter from the script."""
         first, lines = self._kept
-        size, plain = len(lines), ConversationAddress()
+        size = len(lines)
+        matching = cache(partial(_matching, lines))
         shared = _Parts(
-            cache(partial(_matching, lines)),
-            cache(lambda number: _row(lines[number], plain.link(at=first + number), is_chosen=False)),
+            lambda address: matching(ConversationAddress(only=address.only)),
+            cache(partial(_row, first, lines, ConversationAddress())),
             cache(partial(self._side, first, lines)),
         )
         for place, addresses in places.items():
@@ -165,44 +170,47 @@ class ConversationPage:
     ) -> View:
         """What stands at a place among the first `size` requests."""
         first, lines = self._kept
-        matching, row, side = parts or _Parts(
-            partial(_matching, lines[:size]),
-            lambda number: _row(lines[number], address.link(at=first + number), is_chosen=False),
-            partial(self._side, first, lines),
+        matching, plain_row, side = parts or _Parts(
+            partial(_matching, lines[:size]), partial(_row, first, lines, address), partial(self._side, first, lines)
         )
-        found = matching(address.who, address.api, address.only)
+        found = matching(address)
         around = max(0, bisect_right(found, place) - 1)
         chosen = found[around] if found else min(place, size - 1)
+        listed = [first + each for each in found[max(0, around - AROUND) : around + AROUND + 1]]
         rows = [
-            _row(lines[number], address.link(at=first + number), is_chosen=True) if number == chosen else row(number)
-            for number in found[max(0, around - AROUND) : around + AROUND + 1]
+            _row(first, lines, address, chosen, is_nested, is_chosen=True)
+            if number - first == chosen
+            else plain_row(number - first, is_nested)
+            for number, is_nested in self._envelopes.arranged(listed)
         ]
-        shown = e("ol", *rows, class_="lines") if rows else e("p", "No request matches the filter.", class_="empty")
+        shown = table(rows) if rows else e("p", "No request matches the filter.", class_="empty")
         where = f"Request {first + chosen + 1:,} of {first + size:,}"
         summary = self._summary
         if summary is None or summary.lines != first + size:
             summary = self._summary = _summary(first, lines[:size])
         nodes: list[Node] = [
             self._reading.head(address, lines[chosen].request.time_ms, where),
-            e("section", _filters(summary, address), shown, class_="main"),
+            e("div", _filters(summary, address), e("section", shown), class_="main panel"),
             side(chosen) if found else e("section", class_="side exchange"),
             time_line(summary.timeline, address, place, size),
         ]
         return View(self._reading.name, address.link(), version, nodes)
 
     def _exchange(self, line: Line, number: int) -> Iterator[Node]:
-        """All of a request and its answer; beside the page of the cluster with links to what it changed."""
+        """All of a request and its response; beside the page of the cluster with links to what it changed."""
         request = line.request
-        records: Node = _records(request)
+        records: Node = record_offsets(request)
         if self._reading.others and request.records:
             records = e("a", records, href=ClusterAddress(at=request.records[-1][1]).link())
         is_asked = request.sent.is_incoming and request.is_readable
         parties = dict.fromkeys((line.who, request.sent.peer))  # Some have no other name than their address.
         facts: dict[str, Node] = {
-            "Answer": e("bdi", line.text, class_=_CLASSES[line.result]),
+            "Result": e("bdi", line.text, class_=TEXT_CLASSES[line.result]),
+            "Subject": line.subject and e("bdi", shortened(line.subject, SUBJECT_LENGTH)),
             "From" if request.sent.is_incoming else "To": e("bdi", ", ".join(parties)),
+            "Forwarded": "in an Envelope" if number in self._envelopes.of else "",
             "Records": records,
-            "Took": _took(request),
+            "Duration": took(request),
             "Fault rules": "; ".join(request.faults),
             "As a rule": e("code", rule_text(line)) if is_asked else "",
         }
@@ -222,36 +230,61 @@ class ConversationPage:
         return lines[number - first].request.sent.frame
 
 
-def _matching(lines: Sequence[Line], who: str, api: str, only: str) -> list[int]:
+def _matching(lines: Sequence[Line], address: ConversationAddress) -> list[int]:
+    who, api, only, has_words = address.who, address.api, address.only, searcher(address.find)
     return [
         number
         for number, line in enumerate(lines)
-        if who in ("", line.who) and api in ("", line.api) and _is_chosen(line, only)
+        if who in ("", line.who) and api in ("", line.api) and _is_chosen(line, only) and has_words(line)
     ]
 
 
-def _size(request: Request) -> int:
-    return LINE_BYTES + len(request.sent.frame) + len(request.answer or b"")
+def _row(
+    first: int,
+    lines: Sequence[Line],
+    address: ConversationAddress,
+    place: int,
+    is_nested: bool,
+    is_chosen: bool = False,
+) -> Element:
+    return row(lines[place], address.link(at=first + place), is_nested=is_nested, is_chosen=is_chosen)
+
+
+def _size(line: Line) -> int:
+    return LINE_BYTES + len(line.subject) + len(line.request.sent.frame) + len(line.request.answer or b"")
 
 
 def _summary(first: int, lines: Sequence[Line]) -> _Summary:
-    senders, lanes = Counter(line.who for line in lines), dict[str, list[Span]]()
+    senders = Counter(line.who for line in lines)
+    busiest = sorted(senders, key=lambda name: (_is_client(name), -senders[name]))
+    named = sorted(busiest if len(busiest) <= LANES_MAX else busiest[: LANES_MAX - 1], key=_by_numbers)
+    lanes: dict[str, list[Span]] = {name: [] for name in named}
+    others: list[Span] = []
     for number, line in enumerate(lines):
-        track = lanes.setdefault(line.who, [])
+        track = lanes.get(line.who, others)
         if track and track[-1].start == number:
             track.pop()  # the lane goes on
         if not track or track[-1].text != line.result:
             track.append(Span(number, line.result))
         track.append(Span(number + 1, ""))
-    names = sorted(name for name, _ in senders.most_common(LANES_MAX))
+    labelled = [*lanes.items(), *([(f"{len(senders) - len(named):,} others", others)] if others else [])]
     times = axis(lambda number: lines[number].request.time_ms, len(lines))
     return _Summary(
         lines=first + len(lines),
         senders=senders,
         apis=Counter(line.api for line in lines),
         choices=Counter(only for line in lines for only in _CHOICES if _is_chosen(line, only)),
-        timeline=e("div", *(lane(name, lanes[name], len(lines), _TONES) for name in names), times),
+        timeline=e("div", *(lane(name, spans, len(lines), _TONES) for name, spans in labelled), times),
     )
+
+
+def _is_client(name: str) -> bool:
+    return not name.startswith(("broker ", "controller "))
+
+
+def _by_numbers(name: str) -> tuple[bool, str]:
+    """Sort nodes before clients, and `broker 2` before `broker 10`."""
+    return _is_client(name), re.sub(r"\d+", lambda number: number[0].zfill(10), name)
 
 
 def _filters(summary: _Summary, address: ConversationAddress) -> Element:
@@ -261,78 +294,42 @@ def _filters(summary: _Summary, address: ConversationAddress) -> Element:
         for only, text in _CHOICES.items()
         if only in ("", "errors", address.only) or summary.choices[only]
     ]  # fmt: skip
-    chosen = (
-        _select("who", "Everybody", summary.senders, address.who),
+    fields = (
+        e("input", type="search", name="find", value=address.find, placeholder="Search", aria_label="Search",
+          title="Words in any column; -word leaves requests out"),
+        _select("who", "All nodes", summary.senders, address.who),
         _select("api", "All APIs", summary.apis, address.api),
-    )
-    button = e("button", "Show")
-    return e("form", *chosen, *hidden(address, "who", "api"), button, *links, class_="filters", role="search")
+    )  # fmt: skip
+    rest = hidden(address, "who", "api", "find")
+    return e("form", *fields, *rest, e("button", "Show"), *links, class_="filters", role="search")
 
 
 def _number(count: int, only: str) -> Node:
     return e("span", f" {count:,}", class_="bad" if count and only == "errors" else None)
 
 
-def read_line(request: Request) -> Line:
-    """What the list says of a request, whatever its bytes are."""
-    try:
-        who, api, text = sender(request), request.api, outcome(request)
-    except ProtocolError as error:
-        return Line(request, request.sent.peer, UNREADABLE, str(error), "error")
-    if request.answer is None:
-        return Line(request, who, api, text, NO_ANSWER)
-    if text == "ok" and api == "BrokerHeartbeat" and request.response.is_fenced and not request.message.want_fence:
-        return Line(request, who, api, "ok, stays fenced", FENCED)
-    return Line(request, who, api, text, "ok" if text == "ok" else "error")
-
-
 _CHOICES: Final = {"": "All", "errors": "Errors", "rare": "Without routine traffic", "records": "Changes"}
-_ROUTINE: Final = frozenset({"Fetch", "BrokerHeartbeat"})
+_ROUTINE: Final = frozenset({"Fetch", "BrokerHeartbeat", "Produce", "Heartbeat"})
 
 
 def _is_chosen(line: Line, only: str) -> bool:
     """Whether a request belongs to one of _CHOICES."""
     if only == "errors":
-        return line.result in ("error", NO_ANSWER)
+        return line.result in ("error", NO_RESPONSE)
     if only == "rare":
         return line.api not in _ROUTINE or line.result != "ok"
     return not only or bool(line.request.records)
 
 
 def _select(name: str, all_of_them: str, counts: Counter[str], chosen: str) -> Element:
-    texts = {"": all_of_them} | {key: f"{key} ({count:,})" for key, count in sorted(counts.items())}
+    texts = {"": all_of_them} | {
+        key: f"{key} ({count:,})" for key, count in sorted(counts.items(), key=lambda each: _by_numbers(each[0]))
+    }
     options = [e("option", text, value=value, selected=value == chosen) for value, text in texts.items()]
     return e("select", *options, name=name, aria_label=all_of_them)
 
 
-def _row(line: Line, link: str, *, is_chosen: bool) -> Element:
-    request = line.request
-    arrow = "→" if request.sent.is_incoming else "←"
-    return e("li", e(
-        "a",
-        e("time", clock(request.time_ms, with_ms=True)),
-        e("span", e("bdi", line.who), title=line.who),
-        e("span", f"{arrow} {line.api}"),
-        e("span", ", ".join((line.text, *request.faults)), class_=_CLASSES[line.result], title=line.text),
-        e("span", _took(request)),
-        e("span", _records(request)),
-        href=link, aria_current="true" if is_chosen else None,
-    ))  # fmt: skip
-
-
-_CLASSES: Final = {"error": "bad", NO_ANSWER: "warn", FENCED: "warn", "ok": "quiet"}
-
-
-def _took(request: Request) -> str:
-    return "" if request.duration_s is None else f"{request.duration_s * 1000:,.1f} ms"
-
-
-def _records(request: Request) -> str:
-    """The offsets of the records that a request led to."""
-    return ", ".join(str(first) if first == last else f"{first}-{last}" for first, last in request.records)
-
-
 def rule_text(line: Line) -> str:
-    """The rule that has the controller of a test answer such a request with the same error; without one, hold it."""
+    """Return the rule that rejects such a request with the same error; without an error, the rule holds it."""
     error = next((each for each in line.text.split(", ") if each in ErrorCode.__members__), None)
     return f"c.{description('on', line.api, broker=line.request.broker, error=error, hold=error is None)}"

@@ -1,4 +1,4 @@
-"""A request and its answer, field by field: name, value and bytes side by side."""
+"""A request and its response, field by field: name, value and bytes side by side."""
 
 from __future__ import annotations
 
@@ -20,13 +20,13 @@ DEPTH_MAX: Final = 6
 
 
 def frame_tables(request: Request) -> Iterator[Element]:
-    """The request, and its answer if there is one."""
+    """The request, and its response if there is one."""
     frame, answer = request.sent.frame, request.answer
     yield e("h2", "Request ", e("small", f"{len(frame):,} bytes"))
     try:
         yield from _table(request_fields(frame), frame)
         if answer is not None:
-            yield e("h2", "Answer ", e("small", f"{len(answer):,} bytes"))
+            yield e("h2", "Response ", e("small", f"{len(answer):,} bytes"))
             yield from _table(response_fields(answer, request.header.request_api_key, _answer_version(request)), answer)
     except ProtocolError as error:
         yield e("p", str(error), class_="bad")

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import base64
+import re
 import tracemalloc
 
 import pytest
@@ -17,6 +19,7 @@ from pykraft.ui.beside import dealt_with
 from pykraft.ui.conversation_page import ConversationPage
 from pykraft.ui.elements import to_html
 from pykraft.ui.page import Reading
+from tests.journal.frames import exchange
 from tests.replay.samples import DATA
 
 JOURNAL = DATA / "journal/kafka-3.9.1.journal"
@@ -68,3 +71,53 @@ def test_a_request_comes_once_it_is_dealt_with() -> None:
     assert next(found) == [third]
     second.duration_s = took_s
     assert [next(found), next(found)] == [[second], []]
+
+
+def shown(requests, **query):
+    page = ConversationPage(Reading("journal"))
+    page.read(requests, lambda: None)
+    return to_html(page.show(query).nodes)
+
+
+def rows(html):
+    """The mark and the API of each row."""
+    return re.findall(r'class="api" title="\w+"><span class="quiet">(.)</span> (\w+)', html)
+
+
+@pytest.mark.parametrize("is_envelope_first", [True, False])
+def test_a_forwarded_request_stands_under_its_envelope(is_envelope_first):
+    inner = exchange("CreateTopics", 7, {"topics": [{"name": "orders"}]}, correlation_id=8, broker_id=2)
+    envelope = exchange("Envelope", 0, {"request_data": base64.b64encode(inner.sent.frame).decode()}, client_id="2")
+    other = exchange("DeleteTopics", 4, {}, correlation_id=8, broker_id=2)
+    requests = [envelope, other, inner] if is_envelope_first else [inner, envelope, other]
+    assert rows(shown(requests)) == [("→", "Envelope"), ("└", "CreateTopics"), ("→", "DeleteTopics")]
+    assert rows(shown(requests, api="CreateTopics")) == [("→", "CreateTopics")]
+
+
+@pytest.mark.parametrize(
+    ("words", "found"),
+    [
+        ("ORDERS", ["CreateTopics", "DeleteTopics"]),
+        ("orders -delete", ["CreateTopics"]),
+        ("broker 2", ["DeleteTopics"]),
+        ("topic-499", ["CreateTopics"]),
+        ("billing-app", ["DeleteTopics"]),
+        ("unknown_topic", ["DeleteTopics"]),
+        ("( [ \\", []),
+    ],
+)
+def test_the_search_looks_at_every_column(words, found):
+    topics = [{"name": name} for name in ("orders", *(f"topic-{number}" for number in range(500)))]
+    rejected = {"responses": [{"name": "orders", "error_code": 3}]}
+    requests = [
+        exchange("CreateTopics", 7, {"topics": topics}, broker_id=21),
+        exchange("DeleteTopics", 4, {"topic_names": ["orders"]}, rejected, client_id="billing-app", broker_id=2),
+    ]
+    assert [api for _, api in rows(shown(requests, find=words))] == found
+
+
+def test_every_request_has_a_lane():
+    clients = [exchange("Metadata", 12, {}, client_id=f"app-{number}") for number in range(20) for _ in range(3)]
+    brokers = [exchange("BrokerHeartbeat", 1, {"broker_id": number}) for number in (10, 9)]
+    labels = re.findall(r'class="label" title="([^"]*)"', shown(clients + brokers))
+    assert labels == ["broker 9", "broker 10", *(f"app-{number}" for number in range(5)), "15 others"]

@@ -56,6 +56,21 @@ def test_who_and_what_can_be_chosen(link: str, open_page: Open) -> None:
     expect(page.locator(".lines li")).to_have_count(1)
 
 
+def test_a_search_finds_the_requests_of_a_user(link, open_page):
+    page = open_page(link)
+    page.get_by_label("Search").fill("alice -acls")
+    expect(page.locator(".lines .api")).to_have_text(["→ AlterClientQuotas", "→ AlterUserScramCredentials"])
+    expect(page).to_have_url(re.compile("find=alice"))
+
+
+@pytest.mark.parametrize("width", [390, 1280])
+def test_no_error_is_cut(width, link, open_page):
+    page = open_page(link, viewport={"width": width, "height": 720})
+    errors = page.locator(".lines .bad")
+    expect(errors).to_have_count(2)
+    assert errors.evaluate_all("all => all.map(each => each.scrollWidth <= each.clientWidth)") == [True, True]
+
+
 def test_it_works_without_scripts(link: str, open_page: Open) -> None:
     page = open_page(link, java_script_enabled=False)
     page.get_by_label("All APIs").select_option("CreateAcls")

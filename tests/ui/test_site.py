@@ -17,8 +17,9 @@ from pykraft.replay.recorded import RecordedLog
 from pykraft.server.control.runs import Changes
 from pykraft.server.http import HttpError, HttpRequest
 from pykraft.ui.cluster_page import ClusterPage
-from pykraft.ui.conversation_page import read_line, rule_text
+from pykraft.ui.conversation_page import rule_text
 from pykraft.ui.page import Reading
+from pykraft.ui.request_list import LineReader
 from pykraft.ui.site import MORE_WAIT_S_MAX, Site
 from tests.replay.samples import DATA, SEGMENT, recorded
 
@@ -77,6 +78,6 @@ def test_each_request_can_be_made_a_rule() -> None:
     rules = Rules()
     with path.open("rb") as stream:
         for request in read_journal(stream, str(path)):
-            text = rule_text(read_line(request))
+            text = rule_text(LineReader().read(request))
             rule = eval(text, {"c": SimpleNamespace(on=partial(request_rule, rules))})
             assert rule.match(request), text

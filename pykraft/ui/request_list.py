@@ -1,0 +1,180 @@
+"""The list of the requests panel: what is known of each request, its row, and the search."""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from typing import Final, NamedTuple
+
+from pykraft.answers.words import clock
+from pykraft.journal.parties import Parties
+from pykraft.journal.request import Request
+from pykraft.journal.subjects import Subjects
+from pykraft.journal.text import outcome, record_offsets
+from pykraft.protocol.errors import ProtocolError
+from pykraft.protocol.frame import decode_request_header
+from pykraft.protocol.messages.request_header import RequestHeaderData
+from pykraft.ui.elements import Element, e, shortened
+from pykraft.ui.lanes import percent
+
+NO_RESPONSE: Final = "no response"
+UNREADABLE: Final = "invalid request"
+FENCED: Final = "fenced"
+"""A broker that wants to serve is told to wait: when it goes on, it does not read the log."""
+TEXT_CLASSES: Final = {"error": "bad", NO_RESPONSE: "warn", FENCED: "warn", "ok": "quiet"}
+"""The style of each result."""
+SUBJECT_LENGTH: Final = 200
+BAR_FROM_S: Final = 0.0001
+BAR_DECADES: Final = 5
+"""The bar of a duration is logarithmic and the same in every list: empty at 0.1 ms, full at 10 s."""
+UNPAIRED_KEPT: Final = 1_000
+_TERM: Final = re.compile(r"(-?)((?:broker|controller|group|user) \S+|\S+)")
+
+
+class Line(NamedTuple):
+    """A request in the list. `subject` has all its subjects, `result` is a key of TEXT_CLASSES."""
+
+    request: Request
+    who: str
+    api: str
+    subject: str
+    text: str
+    result: str
+
+
+class LineReader:
+    """Turns the requests of a journal into lines, whatever their bytes are."""
+
+    def __init__(self) -> None:
+        self._parties, self._subjects = Parties(), Subjects()
+
+    def read(self, request: Request) -> Line:
+        """Return the line of the next request."""
+        who = self._parties.of(request)
+        try:
+            api, text = request.api, outcome(request)
+        except ProtocolError as error:
+            return Line(request, who, UNREADABLE, "", str(error), "error")
+        result = NO_RESPONSE if request.answer is None else "ok" if text == "ok" else "error"
+        if result == "ok" and api == "BrokerHeartbeat":
+            with suppress(ProtocolError):
+                if request.response.is_fenced and not request.message.want_fence:
+                    text, result = "ok, stays fenced", FENCED
+        return Line(request, who, api, ", ".join(self._subjects.of(request)), text, result)
+
+
+class Envelopes:
+    """Pairs each forwarded request with its Envelope. A running controller reports either of them first."""
+
+    def __init__(self) -> None:
+        self.of: dict[int, int] = {}
+        """The number of the Envelope by the number of the request in it."""
+        self._unpaired: dict[tuple[object, ...], int] = {}
+
+    def add(self, number: int, line: Line) -> None:
+        """Take the next line."""
+        sent, is_envelope = line.request.sent, line.api == "Envelope"
+        if not sent.is_incoming or not (is_envelope or sent.broker_id is not None):
+            return
+        try:
+            header: RequestHeaderData = line.request.header
+            if is_envelope:
+                header = decode_request_header(line.request.message.request_data)[0]
+        except ProtocolError:
+            return
+        key = sent.peer, header.request_api_key, header.client_id, header.correlation_id
+        other = self._unpaired.pop((*key, not is_envelope), None)
+        if other is None:
+            self._unpaired[*key, is_envelope] = number
+            if len(self._unpaired) > UNPAIRED_KEPT:
+                del self._unpaired[next(iter(self._unpaired))]
+        elif is_envelope:
+            self.of[other] = number
+        else:
+            self.of[number] = other
+
+    def forget(self, before: int) -> None:
+        """Drop the pairs of the requests before this number."""
+        self.of = {inner: outer for inner, outer in self.of.items() if inner >= before}
+
+    def arranged(self, numbers: Sequence[int]) -> Iterator[tuple[int, bool]]:
+        """Yield each number, a forwarded request right after its Envelope, and whether it stands under that."""
+        listed, envelope_of = set(numbers), self.of.get
+        inside = {outer: number for number in numbers if (outer := envelope_of(number)) in listed}
+        for number in numbers:
+            if envelope_of(number) not in listed:
+                yield number, False
+            if number in inside:
+                yield inside[number], True
+
+
+def searcher(words: str) -> Callable[[Line], bool]:
+    """Return a test for lines that contain every word, in any case, and no word that begins with `-`.
+
+    `broker 2` is one word, and a word that ends in a digit does not match a longer number.
+    """
+    terms = [
+        (not minus, re.compile(re.escape(term) + r"(?!\d)" * term[-1].isdecimal()).search)
+        for minus, term in _TERM.findall(words.lower())
+    ]
+
+    def matches(line: Line) -> bool:
+        request = line.request
+        client = (request.client_id or "") if line.api != UNREADABLE else ""
+        text = "\n".join((line.who, line.api, line.subject, line.text, client, *request.faults)).lower()
+        return all(is_wanted == bool(search(text)) for is_wanted, search in terms)
+
+    return matches if terms else lambda line: True
+
+
+def table(rows: Sequence[Element]) -> Element:
+    """Return the rows under their column heads."""
+    heads = e(
+        "div",
+        e("span", "Time"),
+        e("span", "Node"),
+        e("span", "Request", title="→ is received, ← is sent to the node"),
+        e("span", e("span", "Subject"), e("span", "Result"), class_="about"),
+        e("span", "Duration", class_="took", title="The bars are logarithmic, from 0.1 ms to 10 s"),
+        e("span", "Records", class_="records", title="The offsets of the records that the request wrote"),
+        class_="heads",
+    )
+    return e("div", heads, e("ol", *rows, class_="lines"), class_="requests")
+
+
+def row(line: Line, link: str, *, is_nested: bool, is_chosen: bool = False) -> Element:
+    """Return the row of a request; one that `is_nested` stands under its Envelope, and names the client."""
+    request, subject = line.request, shortened(line.subject, SUBJECT_LENGTH)
+    who = (is_nested and request.client_id) or line.who
+    mark = "└" if is_nested else "→" if request.sent.is_incoming else "←"
+    fault = e("span", "fault", class_="fault", title="; ".join(request.faults)) if request.faults else None
+    return e("li", e(
+        "a",
+        e("time", clock(request.time_ms, with_ms=True)),
+        e("span", e("bdi", who), class_="who", title=who),
+        e("span", e("span", mark, class_="quiet"), f" {line.api}", fault, class_="api", title=line.api),
+        e(
+            "span",
+            e("bdi", subject, title=subject or None),
+            e("span", line.text, class_=f"result {TEXT_CLASSES[line.result]}", title=line.text),
+            class_="about",
+        ),
+        e("span", took(request), _bar(request.duration_s), class_="took"),
+        e("span", record_offsets(request), class_="records"),
+        href=link, aria_current="true" if is_chosen else None, class_="nested" if is_nested else None,
+    ))  # fmt: skip
+
+
+def took(request: Request) -> str:
+    """Return the response time of a request, or nothing while it is not completed."""
+    if request.duration_s is None:
+        return ""
+    return f"{request.duration_s * 1000:.1f} ms" if request.duration_s < 1 else f"{request.duration_s:,.2f} s"
+
+
+def _bar(duration_s: float | None) -> Element:
+    decades = math.log10(max(duration_s or 0, BAR_FROM_S) / BAR_FROM_S)
+    width = percent(round(100 * min(1, decades / BAR_DECADES)))
+    return e("svg", e("rect", width=width, height="100%"), aria_hidden="true")
