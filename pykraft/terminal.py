@@ -17,11 +17,14 @@ from typing import Any, Final, TextIO
 # C0 controls except tab and line feed, DEL, C1 controls, and the characters that reverse the direction of text.
 _CONTROL: Final = re.compile(rb"[\x00-\x08\x0b-\x1f\x7f]|\xc2[\x80-\x9f]|\xe2\x80[\xaa-\xae]|\xe2\x81[\xa6-\xa9]")
 _BEGINS_NO_CONTROL: Final = bytes({*b"\t\n", *range(0x20, 0x100)} - {0x7F, 0xC2, 0xE2})
+_DIRECTION_BLOCK: Final = re.compile(rb"\xe2[\x80\x81]")
+"""Arrows begin with the same byte. A pattern that begins with a literal is searched many times as fast."""
 
 
 def escaped(data: bytes) -> bytes:
     """Return UTF-8 text with its control characters escaped. Tabs and line feeds stay."""
-    if not data.translate(None, _BEGINS_NO_CONTROL):
+    beginnings = data.translate(None, _BEGINS_NO_CONTROL)
+    if not beginnings or (not beginnings.strip(b"\xe2") and _DIRECTION_BLOCK.search(data) is None):
         return data
     return _CONTROL.sub(lambda found: b"\\u%04x" % ord(found[0].decode()), data)
 

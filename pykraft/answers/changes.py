@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
-from functools import lru_cache
 from itertools import compress
 from operator import attrgetter
 from typing import Any, Final, NamedTuple
@@ -26,8 +25,10 @@ from pykraft.answers.words import (
 )
 from pykraft.controller.secrets import HIDDEN, is_secret_config
 from pykraft.image.delta import MetadataDelta
+from pykraft.image.fast_forward import PartitionStep
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import NO_LEADER, ConfigResource, LeaderRecoveryState, PartitionRegistration, ResourceType
+from pykraft.replay.compiled_json import Cached
 from pykraft.replay.history import Step
 
 
@@ -174,17 +175,12 @@ def partition_change(
         new = {"leader": after.leader, "isr": after.isr, "replicas": after.replicas}
         text = f"created, leader {_ids(after.leader)}, in sync {_ids(after.isr)}, replicas {_ids(after.replicas)}"
         return Change("partition-created", f"{topic}-{number}: {text}", tone, topic, number, new=new)
-    if _OTHER_FIELDS(before) == _OTHER_FIELDS(after) and (after.leader in before.isr or tone):
-        # Nearly all changes of a real log are elections from the ISR and changes of the ISR.
+    if _OTHER_FIELDS(before) == _OTHER_FIELDS(after) and (text := _leader_and_isr(before, after)):
         if before.leader != after.leader:
             old["leader"], new["leader"] = before.leader, after.leader
         if before.isr != after.isr:
             old["isr"], new["isr"] = before.isr, after.isr
-        if new:
-            text = _leader_and_isr(before.leader, after.leader, before.isr, after.isr)
-            return Change(
-                _outcome(before, after), f"{topic}-{number}: {text}", tone, topic, number, None, None, old, new
-            )
+        return Change(_outcome(before, after), f"{topic}-{number}: {text}", tone, topic, number, None, None, old, new)
     parts: list[str] = []
     for field, word in _PARTITION_FIELDS:
         was, now = getattr(before, field), getattr(after, field)
@@ -204,10 +200,25 @@ def partition_change(
     return Change(kind, f"{topic}-{number}: {text}", tone, topic, number, None, None, old, new)
 
 
-@lru_cache(65_536)
-def _leader_and_isr(led: int, leader: int, was: tuple[int, ...], isr: tuple[int, ...]) -> str:
-    fields = ("leader", led, leader), ("in sync", was, isr)
-    return ", ".join(f"{word} {_ids(old)} → {_ids(new)}" for word, old, new in fields if old != new)
+def partition_texts(steps: Iterable[PartitionStep]) -> list[str]:
+    """Return only the texts of `partition_change`, in a third of its time."""
+    return [
+        f"{topic.name}-{number}: {text}"
+        if is_leader_or_isr and (text := _leader_and_isr(before, after))
+        else partition_change(topic.name, number, before, after).text
+        for _, _, topic, number, before, after, is_leader_or_isr in steps
+    ]
+
+
+def _leader_and_isr(before: PartitionRegistration, after: PartitionRegistration) -> str:
+    """Describe an election from the ISR or a change of the ISR, as nearly all changes of a real log are; else ""."""
+    was, isr, leader = before.isr, after.isr, after.leader
+    if before.leader == leader:
+        return "" if was == isr else f"in sync {_IDS[was]} → {_IDS[isr]}"
+    if leader not in was and leader != NO_LEADER:
+        return ""
+    text = f"leader {_IDS[before.leader]} → {_IDS[leader]}"
+    return text if was == isr else f"{text}, in sync {_IDS[was]} → {_IDS[isr]}"
 
 
 _OTHER_FIELDS: Final = attrgetter("replicas", "elr", "adding_replicas", "removing_replicas", "leader_recovery_state")
@@ -229,11 +240,13 @@ def target_replicas(state: PartitionRegistration) -> tuple[int, ...]:
     return tuple(each for each in state.replicas if each not in state.removing_replicas)
 
 
-@lru_cache(65_536)
 def _ids(found: int | tuple[int, ...]) -> str:
     if isinstance(found, tuple):
         return " ".join(map(str, found)) or "none"
     return "none" if found == NO_LEADER else str(found)
+
+
+_IDS: Final = Cached(_ids)
 
 
 def _configs(delta: MetadataDelta, image: MetadataImage) -> Iterator[Change]:

@@ -9,7 +9,7 @@ import msgspec
 
 from pykraft.answers.changes import target_replicas
 from pykraft.answers.history import unknown_topic
-from pykraft.answers.playback import PartitionStep, Playback
+from pykraft.answers.playback import Playback
 from pykraft.answers.witness import MIN_ISR, Mark, MinIsr, Trouble, Witness
 from pykraft.answers.words import BAD, DAY_MS, WARN, broker_state, brokers_text, clock, counted, duration, listed
 from pykraft.image.metadata_image import MetadataImage
@@ -120,14 +120,24 @@ def diagnose(
     playback = Playback(log, window, progress, is_whole=True)
     image = playback.image
     witness, is_inside = Witness(image, static_min_isr), False
-    for step in playback.steps(None if topic is None else topic.__eq__):
-        if not is_inside and image.offset >= window.first and step.time_ms >= window.first_ms:
+
+    def reach(offset: int, time_ms: int) -> None:
+        nonlocal is_inside
+        if offset >= window.first and time_ms >= window.first_ms:
             witness.forget_events()
             is_inside = True
-        if isinstance(step, PartitionStep):
-            witness.add_partition(step.topic, step.number, step.before, image, Mark(step.offset, step.time_ms))
-        else:
+
+    for step in playback.steps():
+        if not isinstance(step, list):
+            if not is_inside:
+                reach(image.offset, step.time_ms)
             witness.add(step, playback.offset_of)
+            continue
+        for offset, time_ms, of_topic, number, before, after, _ in step:
+            if topic in (None, of_topic.name):
+                if not is_inside:
+                    reach(offset, time_ms)
+                witness.add_partition(of_topic, number, before, after, image, Mark(offset, time_ms))
     if not is_inside:
         witness.forget_events()
     if topic is not None and topic not in image.topics_by_name:

@@ -8,7 +8,8 @@ from difflib import get_close_matches
 from typing import NamedTuple
 
 from pykraft.answers.changes import Change, changes, partition_change
-from pykraft.answers.playback import PartitionStep, Playback
+from pykraft.answers.playback import Batches, Playback
+from pykraft.image.fast_forward import PartitionStep
 from pykraft.image.model import PartitionRegistration
 from pykraft.log.errors import LogError
 from pykraft.replay.history import Step
@@ -51,29 +52,59 @@ class Selection(NamedTuple):
 
 
 def history(
-    source: RecordedLog, selection: Selection, window: Window, progress: Progress | None = None
+    source: RecordedLog,
+    selection: Selection,
+    window: Window,
+    progress: Progress | None = None,
+    *,
+    batches: Batches | None = None,
 ) -> Iterator[Change]:
-    """Yield the selected changes in a window, oldest first. Raises SubjectError, LogError, OSError."""
-    topic, partition, broker, config = selection
+    """Yield the selected changes in a window, oldest first; `batches` replaces the reading of the log.
+
+    Raises SubjectError, LogError, OSError.
+    """
+    for entry in entries(source, selection, window, progress, batches=batches):
+        yield from changes_of(entry)
+
+
+def changes_of(entry: Change | list[PartitionStep]) -> list[Change]:
+    """Return the changes in an item of `entries`."""
+    if isinstance(entry, Change):
+        return [entry]
+    found = []
+    for offset, time_ms, topic, number, before, after, _ in entry:
+        change = partition_change(topic.name, number, before, after)
+        change.offset, change.timestamp_ms = offset, time_ms
+        found.append(change)
+    return found
+
+
+def entries(
+    source: RecordedLog,
+    selection: Selection,
+    window: Window,
+    progress: Progress | None = None,
+    *,
+    batches: Batches | None = None,
+) -> Iterator[Change | list[PartitionStep]]:
+    """Yield what `history` does, but consecutive PartitionChangeRecords as a list that is not yet put into words."""
+    topic, partition, broker, _ = selection
     if partition is not None and topic is None:
         raise SubjectError(f"partition {partition} of which topic? Name the topic too")
     playback = Playback(source, window, progress, is_whole=False)
     image = playback.image
-    if image.offset >= window.first and playback.time_ms >= window.first_ms:
+    if not image.is_blank and image.offset >= window.first and playback.time_ms >= window.first_ms:
         log.warning("the history begins after offset %d: the log has only a snapshot of earlier changes", image.offset)
     has_broker = broker is None or broker in image.brokers
     found = image.topics_by_name.get(topic or "")
     partitions = None if found is None else found.partitions
     first, _, first_ms, _ = window
-    is_all = topic is None and config is None
-    for step in playback.steps(None if is_all else lambda name: name == topic and config is None):
-        if isinstance(step, PartitionStep):
-            offset, time_ms, of_topic, number, before, after = step
-            is_selected = partition in (None, number) and (broker is None or _concerns(broker, before, after))
-            if is_selected and offset >= first and time_ms >= first_ms:
-                change = partition_change(of_topic.name, number, before, after)
-                change.offset, change.timestamp_ms = offset, time_ms
-                yield change
+    is_all = selection == Selection() and first == 0 and first_ms == Window().first_ms
+    for step in playback.steps(batches):
+        if isinstance(step, list):
+            chosen = step if is_all else _selected_steps(step, selection, first, first_ms)
+            if chosen:
+                yield chosen
             continue
         if topic is not None and (found := image.topics_by_name.get(topic)) is not None:
             partitions = found.partitions if partitions is None or partition not in partitions else partitions
@@ -90,6 +121,19 @@ def history(
     if not has_broker and broker not in image.isr_counts:
         known = ", ".join(map(str, sorted(image.brokers))) or "none"
         raise SubjectError(f"there is no broker {broker} in this part of the log; the brokers are {known}")
+
+
+def _selected_steps(steps: list[PartitionStep], selection: Selection, first: int, first_ms: int) -> list[PartitionStep]:
+    topic, partition, broker, config = selection
+    if config is not None:
+        return []
+    return [
+        step
+        for step in (steps if topic is None else [each for each in steps if each[2].name == topic])
+        for offset, time_ms, _, number, before, after, _ in [step]
+        if offset >= first and time_ms >= first_ms and partition in (None, number)
+        if broker is None or _concerns(broker, before, after)
+    ]
 
 
 def _selected(step: Step, selection: Selection, playback: Playback) -> Iterator[Change]:

@@ -7,25 +7,23 @@ regained its leader in it, so each record is a step. Only a new topic and a tran
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterator
-from typing import Any, Final, NamedTuple
+from collections.abc import Callable, Iterable, Iterator
+from functools import partial
+from itertools import islice
+from typing import Final, TypeAlias
 
 from pykraft.answers.words import clock
 from pykraft.image.delta import MetadataDelta
-from pykraft.image.errors import ReplayError
-from pykraft.image.fast_forward import CACHED_VALUE_BYTES_MAX, CHANGE_FRAMES, CHANGE_HEAD
-from pykraft.image.model import PartitionRegistration, TopicImage
-from pykraft.image.partition_merge import SHARED_MAX, change_partition
+from pykraft.image.fast_forward import FastForward, PartitionStep
 from pykraft.log.checkpoint import last_contained_timestamp_ms
-from pykraft.protocol.record_frame import encode_record
+from pykraft.log.joined import Joined
 from pykraft.protocol.records.config_record import ConfigRecord
-from pykraft.protocol.records.no_op_record import NoOpRecord
 from pykraft.protocol.records.partition_record import PartitionRecord
 from pykraft.protocol.records.topic_record import TopicRecord
 from pykraft.protocol.uuids import Uuid
 from pykraft.replay.history import Step, election_of
 from pykraft.replay.points import NEVER, Window
-from pykraft.replay.recorded import LoggedBatch, NotALogError, Progress, RecordedLog, Replay, decoded
+from pykraft.replay.recorded import LoggedBatch, NotALogError, Place, Progress, RecordedLog, Replay
 
 log = logging.getLogger(__name__)
 
@@ -34,18 +32,9 @@ KIND: Final = slice(1, 2)
 PARTITION: Final = slice(3, 23)
 """The partition id and the topic id in the bytes of a PartitionRecord."""
 _TOPIC, _PARTITION, _CONFIG = (bytes([each.API_KEY]) for each in (TopicRecord, PartitionRecord, ConfigRecord))
-_NO_OP: Final = encode_record(NoOpRecord(), 0)
 
-
-class PartitionStep(NamedTuple):
-    """A PartitionChangeRecord outside a transaction."""
-
-    offset: int
-    time_ms: int
-    topic: TopicImage
-    number: int
-    before: PartitionRegistration
-    after: PartitionRegistration
+Batches: TypeAlias = Callable[[Place], Iterable[LoggedBatch]]
+"""Gives the batches of a log from a place on, such as those of a log that still grows."""
 
 
 class Playback:
@@ -77,49 +66,21 @@ class Playback:
         self.image = self._replay.image
         self._offsets: dict[bytes, int] = {}
         self._first = 0
-        self._records: dict[bytes, Any] = {}
+        self._fast = FastForward(self.image)
 
-    def steps(self, is_wanted: Callable[[str], bool] | None = None) -> Iterator[Step | PartitionStep]:
-        """Yield the steps. Most records of a real log change one partition, so they bypass the image's deltas and its
-        counts of leaders and replicas, which go stale. So do the partitions of topics that are not wanted.
+    def steps(self, batches: Batches | None = None) -> Iterator[Step | list[PartitionStep]]:
+        """Yield the steps. Most records of a real log change one partition. Outside transactions they come as lists,
+        with their times, and bypass the image's deltas and its counts of leaders and replicas, which go stale.
 
-        Raises LogError, OSError.
+        The steps of a batch are yielded before the next batch is taken from `batches`. Raises LogError, OSError.
         """
         replay, image, last = self._replay, self.image, self._window.last
         if self.time_ms > self._window.last_ms:
             raise self._too_early(self.time_ms)
-        topics, records, new = image.topics_by_id, self._records, tuple.__new__
-        is_read = replay.place is None or image.offset >= last
-        for logged in () if is_read else self._window.batches(self._log, self._progress, replay.place):
-            header, values, control_types = logged.batch
-            base = header.base_offset
-            for offset, value in enumerate(values, base):
-                if not image.offset < offset <= last:
-                    continue
-                self.time_ms = time_ms = header.max_timestamp_ms
-                if value == _NO_OP and not control_types:
-                    image.offset = offset
-                    continue
-                is_change = value[:3] in CHANGE_FRAMES and CHANGE_HEAD.size < len(value) <= CACHED_VALUE_BYTES_MAX
-                if is_change and image.transaction_start_offset is None and not control_types:
-                    frame, number, topic_id = CHANGE_HEAD.unpack_from(value)
-                    topic = topics.get(topic_id)
-                    if topic is not None and (before := topic.partitions.get(number)) is not None:
-                        if is_wanted is not None and not is_wanted(topic.name):
-                            image.offset = offset
-                            continue
-                        key = frame + value[CHANGE_HEAD.size :]  # Many partitions get the same change.
-                        record = records.get(key) or self._decode(key, value, logged, offset)
-                        try:
-                            after = topic.partitions[number] = change_partition(topic, before, record, offset)
-                        except ReplayError:
-                            pass  # The replay below words the error.
-                        else:
-                            image.offset = offset
-                            yield new(PartitionStep, (offset, time_ms, topic, number, before, after))
-                            continue
-                if (step := self._apply(logged, offset, last)) is not None:
-                    yield step
+        if replay.place is not None and image.offset < last:
+            read = batches or partial(self._window.batches, self._log, self._progress, joined=True)
+            for logged in read(replay.place):
+                yield from self._batch(logged, last)
         self._window.require_reached(self._log, image.offset)
         if image.offset < 0 and self._window.last_ms != NEVER and (first := next(self._log.batches(), None)):
             raise self._too_early(first.batch.header.max_timestamp_ms)
@@ -127,11 +88,30 @@ class Playback:
             start = image.transaction_start_offset
             log.warning("the transaction that begins at offset %s has not ended, so its changes are left out", start)
 
-    def _decode(self, key: bytes, value: bytes, logged: LoggedBatch, offset: int) -> Any:
-        if len(self._records) >= SHARED_MAX:
-            self._records.clear()
-        record = self._records[key] = decoded(value, logged.path, offset, logged.position)
-        return record
+    def _batch(self, logged: LoggedBatch, last: int) -> Iterator[Step | list[PartitionStep]]:
+        header, values, control_types = logged.batch
+        image, base = self.image, header.base_offset
+        end = min(base + len(values), last + 1)
+        times = header.times if isinstance(header, Joined) else [header.max_timestamp_ms] * len(values)
+        rows, unread = zip(range(base, end), times, values, strict=False), base
+        while image.offset + 1 < end and unread < end:
+            if (applied := image.offset + 1 - unread) > 0:
+                next(islice(rows, applied, applied), None)
+            found: list[PartitionStep] = []
+            left = next(rows) if control_types or image.in_transaction else self._fast.change(rows, found)
+            offset = end if left is None else left[0]
+            if offset > max(unread, image.offset + 1):
+                image.offset, self.time_ms = offset - 1, times[offset - 1 - base]
+            if found:
+                yield found
+            unread = offset + 1
+            if left is not None:
+                self.time_ms = left[1]
+                step = self._apply(logged, offset, last)
+                if step is None or step.delta.topics:
+                    self._fast.forget()
+                if step is not None:
+                    yield step
 
     def _too_early(self, begin_ms: int) -> NotALogError:
         begin = clock(begin_ms, with_day=True, with_ms=True)

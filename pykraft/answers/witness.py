@@ -131,7 +131,7 @@ class Witness:
             topic = image.topics_by_id[topic_id]
             for number, before in change.partitions.items():
                 own = mark if offset_of is None else Mark(offset_of(topic_id, number), step.time_ms)
-                self.add_partition(topic, number, before, image, own)
+                self.add_partition(topic, number, before, topic.partitions[number], image, own)
         if any(resource.type == ResourceType.BROKER for resource in changed):
             self._review(image.topics_by_id.values(), image, mark)
         elif changed:
@@ -159,13 +159,19 @@ class Witness:
     def _review(self, topics: Iterable[TopicImage], image: MetadataImage, mark: Mark) -> None:
         for topic in topics:
             for number, state in topic.partitions.items():
-                self.add_partition(topic, number, state, image, mark)
+                self.add_partition(topic, number, state, state, image, mark)
 
     def add_partition(
-        self, topic: TopicImage, number: int, before: PartitionRegistration | None, image: MetadataImage, mark: Mark
+        self,
+        topic: TopicImage,
+        number: int,
+        before: PartitionRegistration | None,
+        state: PartitionRegistration,
+        image: MetadataImage,
+        mark: Mark,
     ) -> None:
-        """Follow the change of one partition, whose new state is in `topic`."""
-        key, state = (topic.id, number), topic.partitions[number]
+        """Follow the change of one partition from `before` to `state`."""
+        key = topic.id, number
         leader, in_sync = state.leader, len(state.isr)
         if before is not None and before.leader != leader and is_unclean(before, state):
             elections = self.unclean[key].elections + 1 if key in self.unclean else 1

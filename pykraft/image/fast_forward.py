@@ -1,23 +1,25 @@
 """Replays a long stretch of a log whose intermediate states nobody reads.
 
-A partition changes many times in such a stretch. Its states are kept aside here, so that the image updates its counts
-and its delta once for each partition instead of once for each record.
+A partition changes many times in such a stretch. Its states go straight into its topic here, and the image updates its
+counts and its delta once for each partition instead of once for each record.
 """
 
 from __future__ import annotations
 
 import struct
-from collections.abc import Sequence
-from typing import Any, Final
+from collections.abc import Iterator, Sequence
+from itertools import islice
+from typing import Any, Final, TypeAlias
 
 from msgspec.structs import replace
 
 from pykraft.image.errors import ReplayError
 from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import PartitionRegistration, TopicImage
-from pykraft.image.partition_merge import SHARED_MAX, change_partition, only_isr
+from pykraft.image.model import NO_LEADER_CHANGE, PartitionRegistration, TopicImage
+from pykraft.image.partition_merge import SHARED_MAX, change_partition, shared
 from pykraft.image.replay import apply_values
-from pykraft.protocol.record_frame import FRAME_VERSION, decode_record
+from pykraft.protocol.errors import ProtocolError
+from pykraft.protocol.record_frame import FRAME_VERSION, decode_record, encode_record
 from pykraft.protocol.records.broker_registration_change_record import BrokerRegistrationChangeRecord
 from pykraft.protocol.records.config_record import ConfigRecord
 from pykraft.protocol.records.no_op_record import NoOpRecord
@@ -40,68 +42,125 @@ _WITHOUT_PARTITIONS: Final = frozenset(
 )
 """The frames of frequent records whose replay neither reads nor changes a partition."""
 
+_NO_OP: Final = encode_record(NoOpRecord(), 0)
+_PLACES_MAX: Final = 2 * SHARED_MAX
+
+Row: TypeAlias = tuple[int, int, bytes]
+"""The offset of a record, a number of the caller's such as its time, and its value."""
+PartitionStep: TypeAlias = tuple[int, int, TopicImage, int, PartitionRegistration, PartitionRegistration, bool]
+"""The two numbers of a PartitionChangeRecord's row, its topic and partition, the states before and after it, and
+whether it has no fields but the ISR and the leader."""
+_Place: TypeAlias = tuple[TopicImage, dict[int, PartitionRegistration], int]
+
 
 class FastForward:
-    """Applies records as `apply_values` does. The partitions of the image are up to date only after `flush`."""
+    """Applies records as `apply_values` does. The counts and the delta of the image are right only after `flush`."""
 
     def __init__(self, image: MetadataImage) -> None:
         self._image = image
-        self._pending: dict[Uuid, tuple[TopicImage, dict[int, PartitionRegistration]]] = {}
-        # A record and its `only_isr`, by the bytes around the ids: many partitions get the same ISR.
-        self._changes: dict[bytes, tuple[PartitionChangeRecord, tuple[int, ...] | None]] = {}
+        self._before: dict[Uuid, tuple[TopicImage, dict[int, PartitionRegistration]]] = {}
+        """The states that the image has counted."""
+        self._places: dict[bytes, _Place] = {}
+        """By the head of a record."""
+        # Many partitions get the same change. Both are by the bytes after the head, the second with the frame.
+        self._isr_and_leader: dict[bytes, tuple[tuple[int, ...] | None, int]] = {}
+        self._records: dict[bytes, PartitionChangeRecord] = {}
 
     def apply(self, values: Sequence[bytes], offsets: Sequence[int], epoch: int) -> None:
         """Apply records as they stand in a batch. Raises ReplayError and ProtocolError as `apply_values` does."""
-        image, done = self._image, 0
-        if len(values) == 1 and values[0][:3] in CHANGE_FRAMES and self._change(values[0]):
-            image.offset, image.epoch = offsets[0], epoch
-            return
-        for at, value in enumerate(values):
-            if value[:3] in CHANGE_FRAMES:
-                if done < at:
-                    self._apply_others(values[done:at], offsets[done:at], epoch)
-                    done = at
-                if self._change(value):
-                    image.offset, image.epoch, done = offsets[at], epoch, at + 1
-        if done < len(values):
-            self._apply_others(values[done:], offsets[done:], epoch)
+        image, count = self._image, len(values)
+        rows = zip(offsets, range(count), values, strict=False)
+        while (left := self.change(rows)) is not None:
+            first = left[1]
+            if first:
+                image.offset, image.epoch = offsets[first - 1], epoch
+            end = next((at for at in range(first + 1, count) if values[at][:3] in CHANGE_FRAMES), count)
+            others = values[first:end]
+            if self._before and not _WITHOUT_PARTITIONS.issuperset([value[:2] for value in others]):
+                self.flush()
+            apply_values(image, others, offsets[first:end], epoch)
+            if end == count:
+                return
+            next(islice(rows, end - first - 1, end - first - 1), None)
+        if count:
+            image.offset, image.epoch = offsets[-1], epoch
+
+    def change(self, rows: Iterator[Row], steps: list[PartitionStep] | None = None) -> Row | None:
+        """Apply PartitionChangeRecords and NoOpRecords, and add the former to `steps`; the image's offset stays.
+
+        Returns the first row with another record, or with one that does not fit: the image words the errors.
+        """
+        place_of, known, size = self._places.get, self._isr_and_leader.get, CHANGE_HEAD.size
+        for offset, mark, value in rows:
+            place = place_of(value[:size])
+            if place is None:
+                if value == _NO_OP:
+                    continue
+                if (place := self._place(value)) is None:
+                    return offset, mark, value
+            topic, partitions, number = place
+            before = partitions[number]
+            change = known(value[size:])
+            if change is None:
+                try:
+                    after = change_partition(topic, before, self._record(value), offset)
+                except (ReplayError, ProtocolError):
+                    return offset, mark, value
+            else:
+                isr, leader = change
+                if isr is None:
+                    isr = before.isr
+                if leader == NO_LEADER_CHANGE:
+                    after = replace(before, isr=isr, partition_epoch=before.partition_epoch + 1)
+                else:
+                    after = replace(before, isr=isr, leader=leader, leader_epoch=before.leader_epoch + 1,
+                                    partition_epoch=before.partition_epoch + 1)  # fmt: skip
+            partitions[number] = after
+            if steps is not None:
+                steps.append((offset, mark, topic, number, before, after, change is not None))
+        return None
 
     def flush(self) -> None:
-        """Give the image the states that were kept aside."""
-        for topic, states in self._pending.values():
+        """Bring the counts and the delta of the image up to date."""
+        for topic, before in self._before.values():
+            states = {number: topic.partitions[number] for number in before}
+            topic.partitions.update(before)
             self._image.set_partitions(topic, states)
-        self._pending.clear()
+        self.forget()
 
-    def _apply_others(self, values: Sequence[bytes], offsets: Sequence[int], epoch: int) -> None:
-        if self._pending and not _WITHOUT_PARTITIONS.issuperset([value[:2] for value in values]):
-            self.flush()
-        apply_values(self._image, values, offsets, epoch)
+    def forget(self) -> None:
+        """Leave the changes so far out of the counts and the delta. This or `flush` must follow each change of topics
+        that bypasses `apply`."""
+        self._before.clear()
+        self._places.clear()
 
-    def _change(self, value: bytes) -> bool:
-        """Keep the state after a PartitionChangeRecord aside. Return False to leave the record to the image, which
-        words the errors."""
-        if not CHANGE_HEAD.size < len(value) <= CACHED_VALUE_BYTES_MAX:
-            return False
-        frame, number, topic_id = CHANGE_HEAD.unpack_from(value)
-        pending = self._pending.get(topic_id)
-        if pending is None:
-            if topic_id not in self._image.topics_by_id:
-                return False
-            pending = self._pending[topic_id] = self._image.topics_by_id[topic_id], {}
-        key = frame + value[CHANGE_HEAD.size :]
-        change = self._changes.get(key)
-        if change is None:
-            if len(self._changes) >= SHARED_MAX:
-                self._changes.clear()
-            record: Any = decode_record(value).message
-            change = self._changes[key] = record, only_isr(record)
-        topic, states = pending
-        before = states.get(number) or topic.partitions.get(number)
-        if before is not None and change[1] is not None:
-            states[number] = replace(before, isr=change[1], partition_epoch=before.partition_epoch + 1)
-            return True
-        try:
-            states[number] = change_partition(topic, before, change[0], 0)
-        except ReplayError:
-            return False
-        return True
+    def _place(self, value: bytes) -> _Place | None:
+        if value[:3] not in CHANGE_FRAMES or len(value) <= CHANGE_HEAD.size:
+            return None
+        _, number, topic_id = CHANGE_HEAD.unpack_from(value)
+        topic = self._image.topics_by_id.get(topic_id)
+        if topic is None or number not in topic.partitions:
+            return None
+        self._before.setdefault(topic_id, (topic, {}))[1].setdefault(number, topic.partitions[number])
+        if len(self._places) >= _PLACES_MAX:
+            self._places.clear()
+        place = self._places[value[: CHANGE_HEAD.size]] = topic, topic.partitions, number
+        return place
+
+    def _record(self, value: bytes) -> PartitionChangeRecord:
+        """Return a record with the changes of `value`, perhaps that of another partition. Raises ProtocolError."""
+        tail = value[CHANGE_HEAD.size :]
+        record: Any = self._records.get(value[:3] + tail)
+        if record is None:
+            record = decode_record(value).message
+            if len(self._records) + len(self._isr_and_leader) >= SHARED_MAX:
+                self._records.clear()
+                self._isr_and_leader.clear()
+            # The size shows that there is no other field, not even one that only a later version knows.
+            isr, leader = record.isr, record.leader
+            if len(tail) == 1 + (0 if isr is None else 3 + 4 * len(isr)) + (0 if leader == NO_LEADER_CHANGE else 6):
+                self._isr_and_leader[tail] = None if isr is None else shared(isr), leader
+            elif len(value) <= CACHED_VALUE_BYTES_MAX:
+                self._records[value[:3] + tail] = record
+        found: PartitionChangeRecord = record
+        return found

@@ -21,7 +21,7 @@ T = TypeVar("T")
 _lists: Final[dict[tuple[Any, ...], tuple[Any, ...]]] = {}
 
 
-def _shared(items: Iterable[T]) -> tuple[T, ...]:
+def shared(items: Iterable[T]) -> tuple[T, ...]:
     """One object for equal lists, which would otherwise take more memory than all the rest of a partition."""
     if len(_lists) >= SHARED_MAX:
         _lists.clear()
@@ -37,15 +37,15 @@ def new_partition(topic: TopicImage, record: PartitionRecord, offset: int) -> Pa
             f" replicas and {len(record.directories)} directories"
         )
     return PartitionRegistration(
-        _shared(record.replicas),
-        _shared(record.isr),
+        shared(record.replicas),
+        shared(record.isr),
         record.leader,
         record.leader_epoch,
         record.partition_epoch,
         record.leader_recovery_state,
         tuple(record.removing_replicas),
         tuple(record.adding_replicas),
-        _shared(record.directories),
+        shared(record.directories),
         tuple(record.eligible_leader_replicas or ()),
         tuple(record.last_known_elr or ()),
     )
@@ -66,18 +66,12 @@ def change_partition(
     return merge_partition(before, record)
 
 
-def only_isr(record: PartitionChangeRecord) -> tuple[int, ...] | None:
-    """Return the new ISR of a record that changes nothing else, apart from the partition epoch."""
-    is_only = record == PartitionChangeRecord(record.partition_id, record.topic_id, record.isr)
-    return _shared(record.isr) if is_only and record.isr is not None else None
-
-
 def merge_partition(before: PartitionRegistration, record: PartitionChangeRecord) -> PartitionRegistration:
     """The partition after the record; a record that names a leader, even the same one, starts a new leader epoch."""
     names_leader = record.leader != NO_LEADER_CHANGE
-    replicas = before.replicas if record.replicas is None else _shared(record.replicas)
+    replicas = before.replicas if record.replicas is None else shared(record.replicas)
     if record.directories is not None:
-        directories = _shared(record.directories)
+        directories = shared(record.directories)
     elif record.replicas is None or not before.directories:
         directories = before.directories
     else:
@@ -85,7 +79,7 @@ def merge_partition(before: PartitionRegistration, record: PartitionChangeRecord
         directories = tuple(known.get(replica, DIRECTORY_MIGRATING) for replica in replicas)
     return PartitionRegistration(
         replicas,
-        before.isr if record.isr is None else _shared(record.isr),
+        before.isr if record.isr is None else shared(record.isr),
         record.leader if names_leader else before.leader,
         before.leader_epoch + 1 if names_leader else before.leader_epoch,
         before.partition_epoch + 1,

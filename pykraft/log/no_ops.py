@@ -1,7 +1,8 @@
 """Checks runs of batches that hold one NoOpRecord each.
 
 A controller appends such a batch twice a second, so they are most of a real log. They differ only in offset, time and
-CRC: a regular expression checks all other bytes of a run, and those three fields are compared as columns.
+CRC. So the run that the first batch and the times call for is built, one column of bytes at a time, and compared with
+the file. A CRC is linear: each byte of the time changes it by a value that depends on that byte alone.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ import re
 import struct
 from bisect import bisect_left
 from collections.abc import Iterator
+from functools import cache
 from mmap import mmap
 from typing import Final
 
@@ -21,12 +23,10 @@ RUN_BATCHES_MAX: Final = 512
 """A segment's index has no entry inside a run, so a lookup walks at most this many batches."""
 
 _HOUR_MS: Final = 3_600_000
-_AFTER_EPOCH: Final = rb"\x02.{4}\0{6}.{16}\xff{14}\0\0\0\x01\x14\0\0\0\x01\x08\x01\x14\0\0\0"
-_RUN: Final = re.compile(
-    rb".{8}(\0\0\0\x3c.{4})%s(?:.{8}\1%s){2,%d}" % (_AFTER_EPOCH, _AFTER_EPOCH, RUN_BATCHES_MAX - 1), re.DOTALL
-)
-_OFFSET_CRC_COVERED: Final = struct.Struct(">q9xI51s")
-_TIMES: Final = struct.Struct(">27xqq29x")
+_OFFSET_MAX: Final = 2**63 - 1
+_LENGTH_AT, _CRC_AT, _COVERED_AT, _BASE_TIME_AT, _TIME_AT = 11, 17, 21, 27, 35
+_AFTER_EPOCH: Final = rb"\x02.{4}\0{6}(.{8})\%d\xff{14}\0\0\0\x01\x14\0\0\0\x01\x08\x01\x14\0\0\0"
+_THREE: Final = re.compile(b"".join(rb".{8}\0\0\0\x3c.{4}" + _AFTER_EPOCH % group for group in (1, 2, 3)), re.DOTALL)
 _ROW: Final = struct.Struct(">q9xI14xq29x")
 
 
@@ -36,23 +36,55 @@ def run_length(data: bytes | mmap, position: int) -> int:
     The batches of a run have one leader epoch, consecutive offsets, correct CRCs, and ascending times within one hour
     of UTC. The caller checks the offset and epoch of the first batch.
     """
-    match = _RUN.match(data, position)
-    if match is None:
+    size = NO_OP_BATCH_BYTES
+    if _THREE.match(data, position) is None:
         return 0
-    run = match[0]
-    offsets, crcs, covered = zip(*_OFFSET_CRC_COVERED.iter_unpack(run), strict=True)
-    base_times, times = zip(*_TIMES.iter_unpack(run), strict=True)
-    consecutive, actual = tuple(range(offsets[0], offsets[0] + len(offsets))), tuple(map(crc32c, covered))
-    count = len(offsets)
-    if offsets != consecutive or crcs != actual or base_times != times or times != tuple(sorted(times)):
-        count = next(
-            at
-            for at in range(count)
-            if (offsets[at], crcs[at], base_times[at]) != (consecutive[at], actual[at], times[at])
-            or (at and times[at] < times[at - 1])
-        )
-    count = bisect_left(times, (times[0] // _HOUR_MS + 1) * _HOUR_MS, hi=count)
+    offset, crc, time_ms = _ROW.unpack_from(data, position)
+    if crc32c(data[position + _COVERED_AT : position + size]) != crc:
+        return 0
+    lengths = data[position + _LENGTH_AT : position + RUN_BATCHES_MAX * size : size]
+    count = min(len(lengths) - len(lengths.lstrip(lengths[:1])), (len(data) - position) // size, _OFFSET_MAX - offset)
+    run = data[position : position + count * size]
+    expected, packed_times = _expected(run, offset, count)
+    if expected != run:
+        bytes_after = ((int.from_bytes(expected) ^ int.from_bytes(run)).bit_length() - 1) // 8
+        count -= bytes_after // size + 1
+    times = [*struct.unpack_from(f">{count}q", packed_times)]
+    if times != sorted(times):
+        count = next(at for at in range(1, count) if times[at] < times[at - 1])
+    count = bisect_left(times, (time_ms // _HOUR_MS + 1) * _HOUR_MS, hi=count)
     return count if count > 2 else 0
+
+
+def _expected(run: bytes, offset: int, count: int) -> tuple[bytearray, bytearray]:
+    """Return the intact run that has the first batch and the times of `run`, and those times."""
+    size = NO_OP_BATCH_BYTES
+    expected, times = bytearray(run[:size]) * count, bytearray(run[_TIME_AT : _TIME_AT + 8]) * count
+    offsets = struct.pack(f">{count}q", *range(offset, offset + count))
+    crc, changes = bytearray(run[_CRC_AT:_COVERED_AT]), [0] * 4
+    for at in range(8):
+        expected[at::size] = offsets[at::8]
+        column = run[_TIME_AT + at :: size]
+        if column != column[:1] * count:
+            expected[_BASE_TIME_AT + at :: size] = expected[_TIME_AT + at :: size] = times[at::8] = column
+            for place, table in enumerate(_crc_changes(at)):
+                crc[place] ^= table[column[0]]
+                changes[place] ^= int.from_bytes(column.translate(table))
+    for place, change in enumerate(changes):
+        column = (change ^ int.from_bytes(crc[place : place + 1] * count)).to_bytes(count)
+        expected[_CRC_AT + place :: size] = column
+    return expected, times
+
+
+@cache
+def _crc_changes(at: int) -> list[bytes]:
+    """Return a table for each byte of the CRC: how a value of byte `at` of the time changes it, compared with 0."""
+    covered, crcs = bytearray(NO_OP_BATCH_BYTES - _COVERED_AT), []
+    for value in range(256):
+        covered[_BASE_TIME_AT - _COVERED_AT + at] = covered[_TIME_AT - _COVERED_AT + at] = value
+        crcs.append(crc32c(bytes(covered)))
+    packed = struct.pack(">256I", *(each ^ crcs[0] for each in crcs))
+    return [packed[place::4] for place in range(4)]
 
 
 def run_rows(run: bytes) -> Iterator[tuple[int, int, int]]:

@@ -21,6 +21,7 @@ from pykraft.log.batch import (
 )
 from pykraft.log.errors import CorruptBatchError
 from pykraft.log.files import open_private
+from pykraft.log.joined import join
 from pykraft.log.no_ops import NO_OP_BATCH_BYTES, run_length
 
 SUFFIX = ".log"
@@ -42,7 +43,7 @@ def segment_name(base_offset: int) -> str:
 
 
 def read_chunks(
-    fd: int, position: int, end: int, *, skip_no_ops: bool = False
+    fd: int, position: int, end: int, *, skip_no_ops: bool = False, joined: bool = False
 ) -> Iterator[tuple[bytes, int, BatchHeader, int, int]]:
     """(chunk, position in it, checked header, position in the file, skipped) of each batch in [position, end).
 
@@ -50,7 +51,8 @@ def read_chunks(
     batch is not whole or its header is impossible; CRC and records are left to the caller.
 
     With `skip_no_ops` only the first and last batch of a run of NoOp batches are yielded. The batches between them are
-    fully checked here, and `skipped` is their number for the last one.
+    fully checked here, and `skipped` is their number for the last one. With `joined` a series of batches of one record
+    is yielded once, fully checked, with a `Joined` header.
     """
     wanted = READ_CHUNK_BYTES
     while position < end:
@@ -65,6 +67,8 @@ def read_chunks(
             size = header.batch_length + LENGTH_OVERHEAD
             if at + size > asked:
                 break
+            if joined and header.record_count == 1 and not skipped and (series := join(chunk, at)):
+                header, size = series, series.size
             yield chunk, at, header, position + at, skipped
             if size == NO_OP_BATCH_BYTES and skip_no_ops and not skipped and (run := run_length(chunk, at)):
                 at, header, skipped = at + (run - 1) * size, None, run - 2

@@ -9,6 +9,7 @@ from typing import Any, Final, NamedTuple
 
 from pykraft.log.batch import HEADER_SIZE, LENGTH_OVERHEAD, BatchHeader, batch_crc, check_header, decode_body
 from pykraft.log.errors import CorruptBatchError
+from pykraft.log.joined import Joined, join
 from pykraft.log.no_ops import NO_OP_BATCH_BYTES, NO_OP_VALUE, run_length, run_rows
 from pykraft.replay.batch_walk import Buffer, RawRecord, UnreadableError, file_bytes, header_at, records, release
 from pykraft.replay.record_runs import RUN_MIN, Finder, RecordShape, Run
@@ -53,6 +54,7 @@ class Dump(ABC):
         self._payloads = Payloads(release)
         self._progress = progress
         self._last_offset = -1
+        self._one_by_one_until = 0
 
     @abstractmethod
     def begin(self) -> str:
@@ -79,6 +81,10 @@ class Dump(ABC):
         """A run of NoOp batches, each given as (offset, CRC, time in ms)."""
 
     @abstractmethod
+    def joined(self, series: Joined, payloads: list[str]) -> str:
+        """A series of batches of one record, with the JSON of each record after its opening brace."""
+
+    @abstractmethod
     def end(self, position: int, trailing: int) -> str:
         """What is said of `trailing` bytes at the end that are no batch."""
 
@@ -90,7 +96,7 @@ class Dump(ABC):
             valid, released, name, last = 0, 0, str(self.path), None
             while (header := header_at(data, valid, name)) is not None:
                 size = header.batch_length + LENGTH_OVERHEAD
-                if size == NO_OP_BATCH_BYTES and (run := self._no_ops(data, valid, header)):
+                if header.record_count == 1 and (run := self._joined(data, valid) or self._no_ops(data, valid, header)):
                     text, size = run
                     yield text
                 elif (plain := self._plain_batch(data[valid : valid + size], valid, header)) is not None:
@@ -107,6 +113,18 @@ class Dump(ABC):
             self.trailing_bytes = len(data) - valid
             if valid < len(data):
                 yield self.end(valid, len(data) - valid)
+
+    def _joined(self, data: Buffer, position: int) -> tuple[str, int] | None:
+        """The text and the size in bytes of the series of batches of one record at `position`, if there is one."""
+        series = join(data, position) if position >= self._one_by_one_until else None
+        if series is None:
+            return None
+        payloads: list[Any] = [*map(self._payloads.of, series.values)]
+        if None in payloads:
+            self._one_by_one_until = position + series.size
+            return None
+        self._follow(series.base_offset, series.next_offset - 1)
+        return self.joined(series, payloads), series.size
 
     def _no_ops(self, data: Buffer, position: int, header: BatchHeader) -> tuple[str, int] | None:
         """The text and the size in bytes of the run of NoOp batches at `position`, if there is one."""

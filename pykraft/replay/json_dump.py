@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from pykraft.log.batch import BatchHeader, ControlRecordType
+from pykraft.log.joined import Joined
 from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.jsonconv import to_json
 from pykraft.replay.batch_walk import RawRecord
@@ -31,6 +32,11 @@ class JsonDump(Dump):
     def no_ops(self, epoch: int, position: int, rows: Iterable[tuple[int, int, int]], payload: str) -> str:
         about = f',"epoch":{epoch},"timestamp":'
         return "".join([f'{{"offset":{offset}{about}{time_ms},{payload}\n' for offset, _, time_ms in rows])
+
+    def joined(self, series: Joined, payloads: list[str]) -> str:
+        about = f',"epoch":{series.leader_epoch},"timestamp":'
+        rows = zip(range(series.base_offset, series.next_offset), series.times, payloads, strict=True)
+        return "".join([f'{{"offset":{at}{about}{time_ms},{each}\n' for at, time_ms, each in rows])
 
     def end(self, position: int, trailing: int) -> str:
         return f'{{"position":{position},"error":"{trailing} bytes that are no batch"}}\n'

@@ -12,6 +12,7 @@ from typing import Final
 
 from pykraft.log.batch import HEADER_SIZE, LENGTH_OVERHEAD, BatchHeader, ControlRecordType, batch_crc
 from pykraft.log.checkpoint import BOOTSTRAP_NAME
+from pykraft.log.joined import Joined
 from pykraft.log.no_ops import NO_OP_BATCH_BYTES, NO_OP_VALUE
 from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.jsonconv import to_json
@@ -88,6 +89,22 @@ class KafkaDump(Dump):
             )
             lines.append(record if self._skip else f"| offset: {offset}{time}{after_time}")
             position += NO_OP_BATCH_BYTES
+        return "".join(lines)
+
+    def joined(self, series: Joined, payloads: list[str]) -> str:
+        before_position = f" count: 1{_NO_PRODUCER}{series.leader_epoch}{_NO_ATTRIBUTES}"
+        starts, lines = series.starts, []
+        ends, offsets = [*starts[1:], starts[0] + series.size], map(str, range(series.base_offset, series.next_offset))
+        rows = zip(offsets, starts, ends, map(str, series.times), series.crcs, series.values, payloads, strict=True)
+        about = ""
+        for offset, start, end, time, crc, value, each in rows:
+            if not self._skip:
+                about = f"| offset: {offset} CreateTime: {time} keySize: -1 valueSize: {len(value)}{_NO_HEADERS}"
+            lines.append(
+                f"baseOffset: {offset} lastOffset: {offset}{before_position}{start} CreateTime: {time}"
+                f" size: {end - start} magic: 2 compresscodec: none crc: {crc} isvalid: true\n"
+                f"{about} payload: {{{each}\n"
+            )
         return "".join(lines)
 
     def end(self, position: int, trailing: int) -> str:

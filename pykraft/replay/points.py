@@ -10,6 +10,7 @@ from itertools import islice
 from typing import Final, NamedTuple, Self
 
 from pykraft.log.checkpoint import last_contained_timestamp_ms
+from pykraft.log.joined import Joined
 from pykraft.replay.recorded import (
     LoggedBatch,
     NotALogError,
@@ -104,11 +105,13 @@ class Window(NamedTuple):
             raise PointError(f"the range is empty: {start} is after {until}")
         return window
 
-    def batches(self, log: RecordedLog, progress: Progress | None, start: Place | None) -> Iterator[LoggedBatch]:
+    def batches(
+        self, log: RecordedLog, progress: Progress | None, start: Place | None, *, joined: bool = False
+    ) -> Iterator[LoggedBatch]:
         """Yield the batches from `start` to the end of the window. Of a run of NoOpRecords only the last is yielded,
-        unless an edge of the window is in the run. Raises LogError, OSError."""
+        unless an edge of the window is in the run. `joined` is as for the log's `batches`. Raises LogError, OSError."""
         first, last, first_ms, last_ms = self
-        found = log.batches(progress, start=start, no_ops="last")
+        found = log.batches(progress, start=start, no_ops="last", joined=joined)
         if self == Window():
             yield from found
             return
@@ -117,8 +120,9 @@ class Window(NamedTuple):
             header = logged.batch.header
             was_inside, is_inside = is_inside, header.next_offset > first and header.max_timestamp_ms >= first_ms
             is_past = header.base_offset > last or header.max_timestamp_ms > last_ms
-            has_edge = logged.skipped and (is_past or is_inside != was_inside)
-            for each in islice(log.batches(start=logged.begin), logged.skipped + 1) if has_edge else (logged,):
+            count = header.record_count if isinstance(header, Joined) else logged.skipped + 1
+            has_edge = count > 1 and (is_past or is_inside != was_inside)
+            for each in islice(log.batches(start=logged.begin), count) if has_edge else (logged,):
                 if each.batch.header.max_timestamp_ms > last_ms:
                     return
                 yield each

@@ -16,9 +16,10 @@ from pykraft.image.errors import ReplayError
 from pykraft.image.fast_forward import FastForward
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.replay import apply_values
-from pykraft.log.batch import Batch, decode_body
+from pykraft.log.batch import Batch
 from pykraft.log.checkpoint import iter_checkpoint, last_contained_timestamp_ms
 from pykraft.log.errors import CorruptBatchError, CorruptLogError
+from pykraft.log.joined import Joined, batch_of
 from pykraft.log.no_ops import NO_OP_BATCH_BYTES
 from pykraft.log.recovery import not_torn_because
 from pykraft.log.segment import read_chunks
@@ -86,6 +87,11 @@ class LoggedBatch(_BatchInFile):
         """The position of the first skipped batch, or of this one."""
         position = self.position - self.skipped * NO_OP_BATCH_BYTES
         return Place(self.path, position, self.batch.header.base_offset - self.skipped)
+
+    def position_of(self, offset: int) -> int:
+        """Return the byte position of the batch in the file that holds an offset of this one."""
+        header = self.batch.header
+        return self.position + (header.distance(offset) if isinstance(header, Joined) else 0)
 
 
 def open_log(path: str | os.PathLike[str], *, skip_unknown: bool = False) -> RecordedLog:
@@ -160,13 +166,15 @@ class RecordedLog:
         start: Place | None = None,
         is_live: bool = False,
         no_ops: Literal["each", "last"] = "each",
+        joined: bool = False,
     ) -> Iterator[LoggedBatch]:
         """Yield the validated batches of all segments, up to an incomplete append at the end.
 
         `start` is the position of the first batch to read. With `is_live` an incomplete append logs no warning. With
         `no_ops="last"` the inner batches of a run of NoOpRecords are only counted, in `skipped` of the run's last one;
-        a run ends at each full hour. Raises DamagedLogError at any other damage, NotALogError if `start` was deleted
-        from the log, and OSError.
+        a run ends at each full hour. With `joined` a series of batches of one record is one batch with a `Joined`
+        header. Raises DamagedLogError at any other damage, NotALogError if `start` was deleted from the log, and
+        OSError.
         """
         if start is not None and start.path not in self.segments:
             raise NotALogError(f"{start.path} was removed: {self.root} begins at offset {self.start_offset} now")
@@ -182,8 +190,9 @@ class RecordedLog:
             fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
             try:
                 size = os.fstat(fd).st_size
-                for chunk, at, header, position, skipped in read_chunks(fd, begin, size, skip_no_ops=no_ops == "last"):
-                    batch = decode_body(chunk, at, header, position)
+                chunks = read_chunks(fd, begin, size, skip_no_ops=no_ops == "last", joined=joined)
+                for chunk, at, header, position, skipped in chunks:
+                    batch = batch_of(chunk, at, header, position)
                     if header.base_offset != expected + skipped:
                         reason = f"base offset {header.base_offset}, not {expected}"
                         raise CorruptBatchError(header.base_offset, position, reason)
@@ -314,10 +323,11 @@ class RecordedLog:
         no_ops: Literal["each", "last"],
     ) -> None:
         image = replay.image
-        for logged in self.batches(progress, start=start, no_ops=no_ops):
+        for logged in self.batches(progress, start=start, no_ops=no_ops, joined=no_ops == "last"):
             header = logged.batch.header
             is_late = time_ms is not None and header.max_timestamp_ms > time_ms
-            if logged.skipped and (is_late or (offset is not None and header.base_offset > offset)):
+            is_past = is_late or (offset is not None and header.base_offset > offset)
+            if is_past and (logged.skipped or isinstance(header, Joined)):
                 self._advance(replay, logged.begin, offset, time_ms, progress, "each")  # The point is inside the run.
                 return
             if is_late:
@@ -400,7 +410,9 @@ class Replay:
         end, path = checkpoint
         for batch in log.snapshot_batches(path):
             if not batch.header.is_control:
-                replay._apply(batch.values, [end.offset - 1] * len(batch.values), end.epoch, path, 0)
+                replay._apply(
+                    batch.values, [end.offset - 1] * len(batch.values), end.epoch, LoggedBatch(path, 0, batch)
+                )
                 replay.image.take_delta()
         replay.image.offset, replay.image.epoch = end.offset - 1, end.epoch
         if (gap := log.gap_before(checkpoint)) is not None:
@@ -411,7 +423,7 @@ class Replay:
 
     @contextmanager
     def fast_forward(self) -> Iterator[None]:
-        """Make `advance` about twice as fast; the partitions of the image are up to date only after the block."""
+        """Make `advance` several times as fast; the partitions of the image are up to date only after the block."""
         fast = self._fast = FastForward(self.image) if self.orphans is None else None
         try:
             yield
@@ -429,7 +441,7 @@ class Replay:
 
     def advance(self, logged: LoggedBatch, until: int | None = None) -> None:
         """Apply the new records of a batch, up to `until`; their changes add up in the image. Raises RecordError."""
-        path, position, (header, values, control_types) = logged
+        path, _, (header, values, control_types) = logged
         image, first = self.image, header.base_offset
         end = first + header.record_count
         if control_types:
@@ -441,16 +453,16 @@ class Replay:
             first, end = max(first, image.offset + 1), end if until is None else min(end, until + 1)
             values = values[first - header.base_offset : max(end - header.base_offset, 0)]
         if self.orphans is None:
-            self._apply(values, range(first, end), header.leader_epoch, path, position)
+            self._apply(values, range(first, end), header.leader_epoch, logged)
             return
         for offset, value in enumerate(values, first):
             try:
-                image.apply(decoded(value, path, offset, position), offset, header.leader_epoch)
+                image.apply(decoded(value, path, offset, logged.position_of(offset)), offset, header.leader_epoch)
             except ReplayError:
                 self.orphans += 1
                 image.offset, image.epoch = offset, header.leader_epoch
 
-    def _apply(self, values: Sequence[bytes], offsets: Sequence[int], epoch: int, path: Path, position: int) -> None:
+    def _apply(self, values: Sequence[bytes], offsets: Sequence[int], epoch: int, logged: LoggedBatch) -> None:
         image = self.image
         try:
             if self._fast is None:
@@ -460,6 +472,7 @@ class Replay:
         except (ReplayError, ProtocolError) as error:
             # The image stands at the last record that went well.
             offset = min(max(image.offset + 1, offsets[0]), offsets[-1])
+            path, position = logged.path, logged.position_of(offset)
             if isinstance(error, ProtocolError):
                 raise _unreadable(path, offset, position, error, values) from error
             raise RecordError(path, offset, position, str(error).removeprefix(f"offset {offset}: ")) from error

@@ -13,11 +13,12 @@ from typing import Final, NamedTuple
 from pykraft.image.errors import ReplayError
 from pykraft.image.fast_forward import FastForward
 from pykraft.image.metadata_image import MetadataImage
-from pykraft.log.batch import HEADER_SIZE, Batch, ControlRecordType, decode_body
+from pykraft.log.batch import HEADER_SIZE, Batch, ControlRecordType
 from pykraft.log.epochs import FILE_NAME as EPOCHS_FILE_NAME
 from pykraft.log.epochs import EpochCache
 from pykraft.log.errors import CorruptBatchError, LogStateError
 from pykraft.log.files import read_state_file
+from pykraft.log.joined import Joined, batch_of
 from pykraft.log.quorum_state import FILE_NAME as QUORUM_STATE_NAME
 from pykraft.log.quorum_state import read_quorum_state
 from pykraft.log.segment import read_chunks
@@ -26,7 +27,7 @@ from pykraft.protocol.message import Message
 from pykraft.protocol.record_frame import decode_record
 from pykraft.replay.control import CONTROL_RECORDS
 from pykraft.replay.locate import base_offset
-from pykraft.replay.recorded import Checkpoint, Progress, RecordedLog, is_unfinished
+from pykraft.replay.recorded import Checkpoint, LoggedBatch, Progress, RecordedLog, is_unfinished
 
 UNFINISHED: Final = "an incomplete append, as when a controller is killed or still writes; nothing else is missing"
 
@@ -49,7 +50,7 @@ class Verifier:
         self._log = log
         self._progress = progress
         self._epochs = EpochCache()
-        self._done = 0
+        self._epoch = self._done = 0
         self._total = log.size + sum(found.path.stat().st_size for found in log.checkpoints)
 
     def findings(self) -> Iterator[Finding]:
@@ -64,7 +65,7 @@ class Verifier:
         log = self._log
         if not log.segments:
             return
-        expected, epoch = log.start_offset, 0
+        expected = log.start_offset
         replay = _Replay(MetadataImage())
         yield from self._beginning(replay)
         for path in log.segments:
@@ -73,7 +74,7 @@ class Verifier:
                 text = f"the file begins at offset {base}, the log before it ends at {expected}"
                 yield Finding(path, expected, 0, text)
                 expected, replay.broken = base, True
-            for item in self._batches(path, skip_no_ops=True):
+            for item in self._batches(path, is_segment=True):
                 if isinstance(item, Finding):
                     replay.broken = True
                     if path == log.segments[-1] and is_unfinished(path, item.position, expected):
@@ -86,13 +87,13 @@ class Verifier:
                     replay.broken = True
                     text = f"base offset {header.base_offset}, {expected} comes next"
                     yield Finding(path, header.base_offset, position, text)
-                if header.leader_epoch < epoch:
-                    text = f"leader epoch {header.leader_epoch} after {epoch}"
+                if header.leader_epoch < self._epoch:
+                    text = f"leader epoch {header.leader_epoch} after {self._epoch}"
                     for back in range(skipped, -1, -1):
                         yield Finding(path, header.base_offset - back, position - back * header.size, text)
-                elif header.leader_epoch > epoch or not position:
-                    epoch = header.leader_epoch
-                    self._epochs.assign(epoch, header.base_offset)
+                elif header.leader_epoch > self._epoch or not position:
+                    self._epoch = header.leader_epoch
+                    self._epochs.assign(self._epoch, header.base_offset)
                 expected = header.base_offset + header.record_count
                 applied = replay.apply_batch(batch)
                 self.records += skipped + applied
@@ -119,15 +120,19 @@ class Verifier:
             yield Finding(log.segments[0], log.start_offset, 0, text)
             replay.broken = True
 
-    def _batches(self, path: Path, *, skip_no_ops: bool = False) -> Iterator[Finding | tuple[int, Batch, int]]:
+    def _batches(self, path: Path, *, is_segment: bool = False) -> Iterator[Finding | tuple[int, Batch, int]]:
         """(position, batch, NoOp batches skipped before it) of each intact batch, and what is wrong with the others."""
         with path.open("rb") as file:
             end = os.fstat(file.fileno()).st_size
             try:
-                for chunk, at, header, position, skipped in read_chunks(file.fileno(), 0, end, skip_no_ops=skip_no_ops):
+                chunks = read_chunks(file.fileno(), 0, end, skip_no_ops=is_segment, joined=is_segment)
+                for chunk, at, header, position, skipped in chunks:
                     try:
-                        yield position, decode_body(chunk, at, header, position), skipped
-                        self.batches += 1 + skipped
+                        if isinstance(header, Joined) and header.leader_epoch < self._epoch:  # Each is a finding.
+                            yield from ((*part, 0) for part in header.parts(position))
+                        else:
+                            yield position, batch_of(chunk, at, header, position), skipped
+                        self.batches += header.record_count if isinstance(header, Joined) else 1 + skipped
                     except CorruptBatchError as bad:
                         yield Finding(path, header.base_offset, position, bad.reason)
                     if self._progress is not None and (skipped or not self.batches & 63 or header.record_count > 1):
@@ -143,7 +148,7 @@ class Verifier:
 
     def _records(self, path: Path, position: int, batch: Batch, replay: _Replay, first: int) -> Iterator[Finding]:
         """Check the records of a batch one by one, from record number `first` on."""
-        header = batch.header
+        header, logged = batch.header, LoggedBatch(path, position, batch)
         for offset, value in enumerate(batch.values[first:], header.base_offset + first):
             try:
                 if header.is_control:
@@ -156,9 +161,9 @@ class Verifier:
                 self.records += 1
             except ProtocolError as error:
                 replay.broken = True
-                yield Finding(path, offset, position, f"no readable record: {error}")
+                yield Finding(path, offset, logged.position_of(offset), f"no readable record: {error}")
             except ReplayError as error:
-                yield Finding(path, offset, position, str(error).removeprefix(f"offset {offset}: "))
+                yield Finding(path, offset, logged.position_of(offset), str(error).removeprefix(f"offset {offset}: "))
 
     def _checkpoint(self, checkpoint: Checkpoint) -> Iterator[Finding]:
         yield from self._replayed_checkpoint(checkpoint, _Replay(MetadataImage()))

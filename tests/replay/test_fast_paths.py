@@ -6,6 +6,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from pykraft import open_log
+from pykraft.cli.main import main
 from pykraft.image.errors import ReplayError
 from pykraft.image.fast_forward import FastForward
 from pykraft.image.metadata_image import MetadataImage
@@ -14,10 +15,11 @@ from pykraft.log import batch, segment
 from pykraft.log.batch import encode_batch
 from pykraft.log.errors import LogError
 from pykraft.log.metadata_log import MetadataLog
-from pykraft.log.no_ops import NO_OP_BATCH_BYTES, NO_OP_VALUE
+from pykraft.log.no_ops import NO_OP_BATCH_BYTES, NO_OP_VALUE, run_length
 from pykraft.protocol.record_frame import decode_record, encode_record
 from pykraft.protocol.records.abort_transaction_record import AbortTransactionRecord
 from pykraft.protocol.records.begin_transaction_record import BeginTransactionRecord
+from pykraft.protocol.records.end_transaction_record import EndTransactionRecord
 from pykraft.protocol.records.partition_change_record import PartitionChangeRecord
 from pykraft.protocol.records.partition_record import PartitionRecord
 from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
@@ -25,7 +27,7 @@ from pykraft.protocol.records.topic_record import TopicRecord
 from pykraft.replay import dump
 from pykraft.replay.image_json import image_to_json
 from pykraft.replay.json_dump import JsonDump
-from pykraft.replay.recorded import RecordedLog
+from pykraft.replay.recorded import RecordedLog, time_text
 from pykraft.replay.verify import Verifier
 from tests.replay.samples import SEGMENT, TIMESTAMP_MS, dump_text, leader_change
 from tools.benchmarks.log_sample import Cluster
@@ -46,7 +48,7 @@ def outcomes(path):
     log = RecordedLog(path, (path,), ())
     verifier = Verifier(log)
     found = [[*verifier.findings()], verifier.batches, verifier.records, dump_text(path, "3.9")]
-    for read in (lambda: log.image().offset, lambda: opened(path.parent)):
+    for read in (lambda: image_to_json(log.image()), lambda: opened(path.parent)):
         try:
             found.append(read())
         except LogError as error:
@@ -63,6 +65,9 @@ def opened(directory):
 def without_fast_paths(patch):
     patch.setattr(segment, "run_length", lambda *_: 0)
     patch.setattr(dump, "run_length", lambda *_: 0)
+    patch.setattr(segment, "join", lambda *_: None)
+    patch.setattr(dump, "join", lambda *_: None)
+    patch.setattr(FastForward, "change", lambda _, rows, steps=None: next(rows, None))
     patch.setattr(dump.Dump, "_plain_batch", lambda *_: None)
     patch.setattr(batch, "_SINGLE_HEADS", {})
 
@@ -73,15 +78,111 @@ def test_every_byte_of_a_run_is_checked(tmp_path, monkeypatch, with_crc):
     whole, path = leader_change() + no_ops(range(TIMESTAMP_MS, TIMESTAMP_MS + 7)), tmp_path / SEGMENT
     start = len(leader_change()) + 3 * NO_OP_BATCH_BYTES
     for at in range(NO_OP_BATCH_BYTES):
-        content = bytearray(whole)
-        content[start + at] ^= 1
-        if with_crc:
-            content[start + 17 : start + 21] = batch.batch_crc(content, start, NO_OP_BATCH_BYTES).to_bytes(4, "big")
-        path.write_bytes(content)
+        path.write_bytes(flipped(whole, start, NO_OP_BATCH_BYTES, at, with_crc))
         fast = outcomes(path)
         with monkeypatch.context() as patch:
             without_fast_paths(patch)
             assert fast == outcomes(path), at
+
+
+TOPIC_ID = bytes([7] * 16)
+CREATED = [
+    encode_record(TopicRecord("t\n", TOPIC_ID), 0),
+    *(encode_record(PartitionRecord(at, TOPIC_ID, [1, 2, 3], [1, 2], leader=1), 0) for at in range(3)),
+]
+
+
+def with_topic(batches):
+    """Return a segment with a topic, and then a batch for each (values, epoch, time in ms after the beginning)."""
+    content, offset = leader_change(), 1
+    for values, epoch, time_ms in [(CREATED, 1, 0), *batches]:
+        content += encode_batch(values, base_offset=offset, leader_epoch=epoch, timestamp_ms=TIMESTAMP_MS + time_ms)
+        offset += len(values)
+    return content
+
+
+def flipped(content, start, size, at, with_crc):
+    content = bytearray(content)
+    content[start + at] ^= 1
+    if with_crc:
+        content[start + 17 : start + 21] = batch.batch_crc(content, start, size).to_bytes(4, "big")
+    return content
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("with_crc", [False, True])
+def test_every_byte_of_a_series_is_checked(tmp_path, monkeypatch, with_crc):
+    batches = [([encode_record(PartitionChangeRecord(at % 3, TOPIC_ID, [1, at]), 0)], 1, at) for at in range(7)]
+    whole, start, path = with_topic(batches), len(with_topic(batches[:3])), tmp_path / SEGMENT
+    path.write_bytes(whole)
+    assert [len(each.batch.values) for each in open_log(path).batches(joined=True)] == [1, 4, 7]
+    size = len(with_topic(batches[:4])) - start
+    for at in range(size):
+        content = flipped(whole, start, size, at, with_crc)
+        path.write_bytes(content)
+        fast = outcomes(path)
+        with monkeypatch.context() as patch:
+            without_fast_paths(patch)
+            path.write_bytes(content)
+            assert fast == outcomes(path), at
+
+
+def random_batches(rng, is_damaged):
+    def record():
+        if rng.random() < 0.2:
+            return NO_OP_VALUE
+        isr = rng.choice([None, *(rng.sample([1, 2, 3], size) for size in (1, 2, 2, 3))])
+        number = 3 if is_damaged and rng.random() < 0.01 else rng.randrange(3)
+        change = PartitionChangeRecord(number, TOPIC_ID, isr, rng.choice([-2, -2, -1, 1, 2]))
+        if rng.random() < 0.1:
+            change.eligible_leader_replicas = rng.sample([1, 2, 3], 1)
+            return encode_record(change, 2)
+        return encode_record(change, rng.randrange(3))
+
+    begin = encode_record(BeginTransactionRecord(), 0)
+    ends = [encode_record(each(), 0) for each in (AbortTransactionRecord, EndTransactionRecord)]
+    epoch, time_ms = 1, 0
+    for _ in range(25):
+        epoch += rng.choice([0] * 8 + [1, -1 if is_damaged and epoch > 1 else 0])
+        for values in rng.choice(
+            [
+                *[[[record()] for _ in range(rng.randint(1, 9))]] * 4,
+                [[record() for _ in range(rng.randint(2, 12))]],
+                [[NO_OP_VALUE]] * rng.randint(1, 30),
+                [[record(), encode_record(RemoveTopicRecord(TOPIC_ID), 0), *CREATED, record()]],
+                [[begin], [record()], [record()], [record()], [rng.choice(ends), record()]],
+            ]
+        ):
+            time_ms += rng.choice([0, 1, 20, 500, 500, 70_000, -3])
+            yield values, epoch, time_ms
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("seed", range(12))
+def test_commands_print_the_same_without_fast_paths(tmp_path, monkeypatch, capsys, seed):
+    rng, path = random.Random(seed), tmp_path / SEGMENT
+    batches = [*random_batches(rng, is_damaged=seed % 2)]
+    content = bytearray(with_topic(batches))
+    if seed % 4 == 3:
+        content[rng.randrange(len(content) // 2, len(content))] ^= 1 << rng.randrange(8)
+    path.write_bytes(content)
+    offsets = [str(each) for each in sorted(rng.sample(range(5, len(batches)), 2))]
+    times = [time_text(TIMESTAMP_MS + each) for each in sorted(time_ms for _, _, time_ms in rng.sample(batches, 2))]
+    commands = [["dump"], ["dump", "--json"], ["dump", "--release", "3.6"], ["verify"], ["image"], ["stats"]]
+    commands += [["history", "--json"], ["history"], ["history", "--broker", "2"], ["diagnose", "--json"]]
+    for first, last in (offsets, times):
+        window = ["--from", first, "--until", last]
+        commands += [["image", "--until", last], ["history", *window], ["diagnose", *window]]
+
+    def printed(command):
+        return main(["log", *command, str(path)]), *capsys.readouterr()
+
+    for command in commands:
+        fast = printed(command)
+        with monkeypatch.context() as patch:
+            without_fast_paths(patch)
+            assert fast[:2] == (plain := printed(command))[:2], command
+            assert not fast[0] or fast[2].splitlines()[-1:] == plain[2].splitlines()[-1:], command
 
 
 def test_a_run_ends_at_the_hour_at_an_epoch_and_where_time_goes_back(tmp_path):
@@ -89,6 +190,16 @@ def test_a_run_ends_at_the_hour_at_an_epoch_and_where_time_goes_back(tmp_path):
     (tmp_path / SEGMENT).write_bytes(no_ops(times, 0) + no_ops([HOUR_MS + 9] * 4, 15, epoch=2))
     found = [(each.batch.header.base_offset, each.skipped) for each in open_log(tmp_path).batches(no_ops="last")]
     assert found == [(0, 0), (4, 3), (5, 0), (10, 4), (11, 0), (14, 2), (15, 0), (18, 2)]
+
+
+@pytest.mark.parametrize("step_ms", [0, 1, 499, 7001])
+@pytest.mark.parametrize("first_ms", [2**32 - 5000, 2**40 - 300, -HOUR_MS])
+def test_the_crcs_of_a_run_follow_each_byte_of_the_time(first_ms, step_ms):
+    times = [first_ms + at * step_ms for at in range(40)]
+    run = no_ops(times, 2**16 - 9)
+    assert run_length(run, 0) == 40
+    for at in (3, 17, 39):
+        assert run_length(flipped(run, at * NO_OP_BATCH_BYTES, NO_OP_BATCH_BYTES, 17 + at % 4, False), 0) == at
 
 
 def test_points_inside_a_run(tmp_path):

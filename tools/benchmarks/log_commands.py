@@ -15,9 +15,9 @@ from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from pykraft import open_log
 from pykraft.lab import jars, tools
 from pykraft.lab.errors import LabError
-from pykraft.replay.recorded import open_log
 from tools.benchmarks.compare import Figure, progress
 from tools.benchmarks.log_week import cached_week
 

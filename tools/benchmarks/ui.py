@@ -22,11 +22,11 @@ from urllib.request import urlopen
 
 from playwright.sync_api import Browser, Page, ViewportSize, sync_playwright
 
+from pykraft import open_log
 from pykraft.lab.cluster import HOST, Lab, free_port, new_cluster_id
 from pykraft.log.batch import encode_batch
 from pykraft.protocol.record_frame import encode_record
 from pykraft.protocol.records.partition_change_record import PartitionChangeRecord
-from pykraft.replay.recorded import open_log
 from tools.benchmarks.compare import Figure, parser, progress, report, work_folder
 from tools.benchmarks.hostile import Probe, percentile
 from tools.benchmarks.log_sample import EPOCH, TIMESTAMP_MS, Cluster, write_log

@@ -4,25 +4,24 @@ from __future__ import annotations
 
 import argparse
 import sys
-from collections.abc import Iterable, Iterator
-from functools import lru_cache
 from typing import Final
 
 import msgspec
 
-from pykraft.answers.changes import Change
-from pykraft.answers.history import Selection, history
+from pykraft.answers.changes import Change, partition_texts
+from pykraft.answers.history import Selection, changes_of, entries
 from pykraft.answers.words import clock
 from pykraft.cli.colour import Painter
 from pykraft.cli.common import DONE, json_option, say
 from pykraft.cli.log.common import log_argument, opened, skip_unknown_option
 from pykraft.cli.log.points import window_of, window_options
 from pykraft.cli.progress import Bar
-from pykraft.log.errors import LogError
+from pykraft.image.fast_forward import PartitionStep
 from pykraft.terminal import one_line
 
-BLOCK_LINES: Final = 500
+BLOCK_LINES: Final = 250
 """How many lines go to a pipe in one write."""
+_MILLISECONDS: Final = [f".{number:03}" for number in range(1000)]
 _ENCODER: Final = msgspec.json.Encoder()
 
 
@@ -54,40 +53,37 @@ def run_history(options: argparse.Namespace) -> int:
     is_terminal, has_changes = sys.stdout.isatty(), False
     with Bar("replay") as bar:
         # On a terminal the bar would stand between the lines.
-        found = history(log, selection, window_of(log, options), None if is_terminal else bar)
-        for some in _blocks(found, 1 if is_terminal else BLOCK_LINES):
+        for entry in entries(log, selection, window_of(log, options), None if is_terminal else bar):
             has_changes = True
             if options.json:
-                sys.stdout.write(_ENCODER.encode_lines(some).decode())
+                sys.stdout.write(_ENCODER.encode_lines(changes_of(entry)).decode())
             elif is_terminal:
-                paint.line(
-                    (f"{_when(some[0].timestamp_ms)} {some[0].offset:>8}  ", "quiet"), (some[0].text, some[0].tone)
-                )
+                for each in changes_of(entry):
+                    paint.line((f"{_when(each.timestamp_ms)} {each.offset:>8}  ", "quiet"), (each.text, each.tone))
+            elif isinstance(entry, Change):
+                sys.stdout.write(f"{_when(entry.timestamp_ms)} {entry.offset:>8}  {one_line(entry.text)}\n")
             else:
-                lines = [f"{_when(each.timestamp_ms)} {each.offset:>8}  {one_line(each.text)}\n" for each in some]
-                sys.stdout.write("".join(lines))
+                for first in range(0, len(entry), BLOCK_LINES):
+                    sys.stdout.write(_lines(entry[first : first + BLOCK_LINES]))
     if not has_changes:
         say("No change matches.")
     return DONE
 
 
-@lru_cache(1)
 def _when(time_ms: int) -> str:
     return clock(time_ms, with_day=True, with_ms=True)
 
 
-def _blocks(changes: Iterable[Change], size: int) -> Iterator[list[Change]]:
-    """Yield lists of `size` changes. The changes before an error are yielded before it is raised."""
-    block: list[Change] = []
-    try:
-        for change in changes:
-            block.append(change)
-            if len(block) == size:
-                yield block
-                block = []
-    except (LogError, OSError):
-        if block:
-            yield block
-        raise
-    if block:
-        yield block
+def _lines(steps: list[PartitionStep]) -> str:
+    texts = partition_texts(steps)
+    if not "".join([step[2].name for step in steps]).isprintable():
+        texts = [*map(one_line, texts)]
+    lines, second, shown_ms, when = [], None, None, ""
+    for step, text in zip(steps, texts, strict=True):
+        if step[1] != shown_ms:
+            shown_ms = step[1]
+            if shown_ms // 1000 != second:
+                second, day_and_time = shown_ms // 1000, clock(shown_ms, with_day=True)
+            when = day_and_time + _MILLISECONDS[shown_ms % 1000]
+        lines.append(f"{when} {str(step[0]).rjust(8)}  {text}\n")
+    return "".join(lines)
