@@ -91,7 +91,7 @@ class Batch(NamedTuple):
     control_types: list[int]
 
 
-def zigzag_varint(value: int) -> bytes:
+def _varint(value: int) -> bytes:
     """Zigzag varint of a non-negative number."""
     value <<= 1
     out = bytearray()
@@ -103,7 +103,7 @@ def zigzag_varint(value: int) -> bytes:
 
 
 _TABLE_SIZE = 1024
-_VARINTS = [zigzag_varint(i) for i in range(_TABLE_SIZE)]
+_VARINTS = [_varint(i) for i in range(_TABLE_SIZE)]
 _NO_KEY = b"\x01"
 
 _DELTAS: Final = bytes(range(0, 128, 2)), bytes(range(128, 256, 2))
@@ -115,7 +115,7 @@ RUN_MIN: Final = 8
 @functools.lru_cache(BATCH_RECORDS_MAX)
 def _record_head(offset_delta: int) -> bytes:
     """What follows a data record's length: attributes 0, timestampDelta 0, offsetDelta, key length -1."""
-    return b"\x00\x00" + zigzag_varint(offset_delta) + _NO_KEY
+    return b"\x00\x00" + _varint(offset_delta) + _NO_KEY
 
 
 _HEADS = [_record_head(i) for i in range(_TABLE_SIZE)]
@@ -128,9 +128,9 @@ def _encode_records(values: Sequence[bytes]) -> bytes:
         size = len(value)
         if not size:
             raise ValueError(f"record {delta} has an empty value")
-        size_varint = _VARINTS[size] if size < _TABLE_SIZE else zigzag_varint(size)
+        size_varint = _VARINTS[size] if size < _TABLE_SIZE else _varint(size)
         body = len(head) + len(size_varint) + size + 1
-        parts += (_VARINTS[body] if body < _TABLE_SIZE else zigzag_varint(body), head, size_varint, value, b"\x00")
+        parts += (_VARINTS[body] if body < _TABLE_SIZE else _varint(body), head, size_varint, value, b"\x00")
     return b"".join(parts)
 
 
@@ -144,17 +144,14 @@ def _encode_control_records(records: Sequence[tuple[int, bytes]]) -> bytes:
     parts: list[bytes] = []
     for delta, (control_type, value) in enumerate(records):
         key = _KEY.pack(0, control_type)
-        body = b"".join(
-            (b"\x00\x00", zigzag_varint(delta), zigzag_varint(len(key)), key, zigzag_varint(len(value)), value, b"\x00")
-        )
-        parts += (zigzag_varint(len(body)), body)
+        body = b"".join((b"\x00\x00", _varint(delta), _varint(len(key)), key, _varint(len(value)), value, b"\x00"))
+        parts += (_varint(len(body)), body)
     return b"".join(parts)
 
 
-def frame_batch(
+def _frame(
     records: bytes, count: int, attributes: int, base_offset: int, leader_epoch: int, timestamp_ms: int
 ) -> bytes:
-    """Put a header and a CRC before `count` encoded records. Raises as `encode_batch` does."""
     size = HEADER_SIZE + len(records)
     if not count:
         raise ValueError("a record batch holds at least one record")
@@ -173,7 +170,7 @@ def encode_batch(values: Sequence[bytes], *, base_offset: int, leader_epoch: int
 
     Raises `BatchTooLargeError` over `BATCH_BYTES_MAX` bytes, ValueError for no or empty values.
     """
-    return frame_batch(_encode_records(values), len(values), 0, base_offset, leader_epoch, timestamp_ms)
+    return _frame(_encode_records(values), len(values), 0, base_offset, leader_epoch, timestamp_ms)
 
 
 def encode_control_batch(
@@ -181,7 +178,7 @@ def encode_control_batch(
 ) -> bytes:
     """One control batch with the given (type, value) pairs; raises as `encode_batch` does."""
     body = _encode_control_records(records)
-    return frame_batch(body, len(records), CONTROL_ATTRIBUTE, base_offset, leader_epoch, timestamp_ms)
+    return _frame(body, len(records), CONTROL_ATTRIBUTE, base_offset, leader_epoch, timestamp_ms)
 
 
 def encode_batches(
@@ -480,7 +477,7 @@ def _decode_control_records(data: bytes, position: int, end: int, count: int) ->
         stop = position + length
         if length < 1 or stop > end:
             raise _BadRecordError(f"record {delta} claims {length} bytes, {end - position} are left")
-        head = b"\x00\x00" + zigzag_varint(delta) + zigzag_varint(_KEY.size)
+        head = b"\x00\x00" + _varint(delta) + _varint(_KEY.size)
         if not data.startswith(head, position):
             raise _BadRecordError(f"control record {delta} does not begin with attributes, deltas and a key")
         position += len(head)
