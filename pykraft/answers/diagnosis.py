@@ -327,7 +327,7 @@ class _Doctor:
             cause = "it has registered, but has not finished starting"
             repair = "Wait for its log recovery, and check that it can fetch the metadata log."
         elif since is None or not since.time_ms:
-            cause = "the log does not go back to the cause"
+            cause = self._witness.earlier_cause
         return _Words("fenced-broker", "{has} been fenced since {when}", cause, repair)
 
     def _flapping(self, key: int) -> _Words:

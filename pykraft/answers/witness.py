@@ -19,7 +19,7 @@ from pykraft.image.model import (
 )
 from pykraft.image.partition_tallies import PartitionKey
 from pykraft.protocol.uuids import Uuid
-from pykraft.replay.history import Step
+from pykraft.replay.history import Series, Step
 
 MIN_ISR: Final = "min.insync.replicas"
 FLAPS_MIN: Final = 3
@@ -85,6 +85,8 @@ class Witness:
     """
 
     def __init__(self, image: MetadataImage, static_min_isr: int = 1) -> None:
+        self.earlier_cause = "the log does not go back to the cause"
+        """What is said of a state that the first image has already."""
         self._static = MinIsr(static_min_isr, True)
         self._min_isr: dict[str, MinIsr | None] = {}
         self.troubles: dict[PartitionKey, Trouble] = {}
@@ -136,6 +138,11 @@ class Witness:
             self._review(image.topics_by_id.values(), image, mark)
         elif changed:
             self._review(filter(None, (image.topics_by_name.get(each.name) for each in changed)), image, mark)
+
+    def add_series(self, series: Series) -> None:
+        """Follow steps that change one partition each."""
+        for offset, time_ms, topic, number, before, after, _ in series.steps:
+            self.add_partition(topic, number, before, after, series.image, Mark(offset, time_ms))
 
     def _add_broker(
         self, key: int, before: BrokerRegistration | None, after: BrokerRegistration | None, mark: Mark

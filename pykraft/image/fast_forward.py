@@ -9,7 +9,7 @@ from __future__ import annotations
 import struct
 from collections.abc import Iterator, Sequence
 from itertools import islice
-from typing import Any, Final, TypeAlias
+from typing import Final, TypeAlias
 
 from msgspec.structs import replace
 
@@ -51,6 +51,7 @@ PartitionStep: TypeAlias = tuple[int, int, TopicImage, int, PartitionRegistratio
 """The two numbers of a PartitionChangeRecord's row, its topic and partition, the states before and after it, and
 whether it has no fields but the ISR and the leader."""
 _Place: TypeAlias = tuple[TopicImage, dict[int, PartitionRegistration], int]
+_IsrAndLeader: TypeAlias = tuple[tuple[int, ...] | None, int]
 
 
 class FastForward:
@@ -63,7 +64,7 @@ class FastForward:
         self._places: dict[bytes, _Place] = {}
         """By the head of a record."""
         # Many partitions get the same change. Both are by the bytes after the head, the second with the frame.
-        self._isr_and_leader: dict[bytes, tuple[tuple[int, ...] | None, int]] = {}
+        self._isr_and_leader: dict[bytes, _IsrAndLeader] = {}
         self._records: dict[bytes, PartitionChangeRecord] = {}
 
     def apply(self, values: Sequence[bytes], offsets: Sequence[int], epoch: int) -> None:
@@ -100,24 +101,24 @@ class FastForward:
                     return offset, mark, value
             topic, partitions, number = place
             before = partitions[number]
-            change = known(value[size:])
-            if change is None:
-                try:
-                    after = change_partition(topic, before, self._record(value), offset)
-                except (ReplayError, ProtocolError):
-                    return offset, mark, value
-            else:
-                isr, leader = change
-                if isr is None:
-                    isr = before.isr
-                if leader == NO_LEADER_CHANGE:
-                    after = replace(before, isr=isr, partition_epoch=before.partition_epoch + 1)
+            try:
+                change = known(value[size:]) or self._decoded(value)
+                if isinstance(change, tuple):
+                    isr, leader = change
+                    if isr is None:
+                        isr = before.isr
+                    if leader == NO_LEADER_CHANGE:
+                        after = replace(before, isr=isr, partition_epoch=before.partition_epoch + 1)
+                    else:
+                        after = replace(before, isr=isr, leader=leader, leader_epoch=before.leader_epoch + 1,
+                                        partition_epoch=before.partition_epoch + 1)  # fmt: skip
                 else:
-                    after = replace(before, isr=isr, leader=leader, leader_epoch=before.leader_epoch + 1,
-                                    partition_epoch=before.partition_epoch + 1)  # fmt: skip
+                    after = change_partition(topic, before, change, offset)
+            except (ReplayError, ProtocolError):
+                return offset, mark, value
             partitions[number] = after
             if steps is not None:
-                steps.append((offset, mark, topic, number, before, after, change is not None))
+                steps.append((offset, mark, topic, number, before, after, isinstance(change, tuple)))
         return None
 
     def flush(self) -> None:
@@ -147,20 +148,20 @@ class FastForward:
         place = self._places[value[: CHANGE_HEAD.size]] = topic, topic.partitions, number
         return place
 
-    def _record(self, value: bytes) -> PartitionChangeRecord:
-        """Return a record with the changes of `value`, perhaps that of another partition. Raises ProtocolError."""
+    def _decoded(self, value: bytes) -> _IsrAndLeader | PartitionChangeRecord:
+        """Return the changes of a record, perhaps as the record of another partition. Raises ProtocolError."""
         tail = value[CHANGE_HEAD.size :]
-        record: Any = self._records.get(value[:3] + tail)
-        if record is None:
-            record = decode_record(value).message
-            if len(self._records) + len(self._isr_and_leader) >= SHARED_MAX:
-                self._records.clear()
-                self._isr_and_leader.clear()
-            # The size shows that there is no other field, not even one that only a later version knows.
-            isr, leader = record.isr, record.leader
-            if len(tail) == 1 + (0 if isr is None else 3 + 4 * len(isr)) + (0 if leader == NO_LEADER_CHANGE else 6):
-                self._isr_and_leader[tail] = None if isr is None else shared(isr), leader
-            elif len(value) <= CACHED_VALUE_BYTES_MAX:
-                self._records[value[:3] + tail] = record
-        found: PartitionChangeRecord = record
-        return found
+        if (known := self._records.get(value[:3] + tail)) is not None:
+            return known
+        record = decode_record(value).message
+        assert isinstance(record, PartitionChangeRecord)
+        if len(self._records) + len(self._isr_and_leader) >= SHARED_MAX:
+            self._records.clear()
+            self._isr_and_leader.clear()
+        # The size shows that there is no other field, not even one that only a later version knows.
+        isr, leader = record.isr, record.leader
+        if len(tail) == 1 + (0 if isr is None else 3 + 4 * len(isr)) + (0 if leader == NO_LEADER_CHANGE else 6):
+            return self._isr_and_leader.setdefault(tail, (None if isr is None else shared(isr), leader))
+        if len(value) <= CACHED_VALUE_BYTES_MAX:
+            self._records[value[:3] + tail] = record
+        return record

@@ -11,13 +11,16 @@ from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator
 from copy import copy
+from itertools import count, islice
 from typing import Final, NamedTuple
 
 from pykraft.image.delta import MetadataDelta
 from pykraft.image.difference import difference
+from pykraft.image.fast_forward import FastForward, PartitionStep
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import TopicImage
 from pykraft.log.batch import ControlRecordType
+from pykraft.log.joined import Joined
 from pykraft.protocol.messages.leader_change_message import LeaderChangeMessage
 from pykraft.replay.recorded import LoggedBatch, Place, Progress, RecordedLog, Replay
 
@@ -40,6 +43,15 @@ class Step(NamedTuple):
     time_ms: int
     delta: MetadataDelta
     election: LeaderChangeMessage | None
+    image: MetadataImage
+
+
+class Series(NamedTuple):
+    """Steps from `number` on that change one partition each, with their offsets and times. The image is that after the
+    last, until the next step is taken."""
+
+    number: int
+    steps: list[PartitionStep]
     image: MetadataImage
 
 
@@ -85,31 +97,34 @@ class History:
         """The last of `keyframe_numbers`."""
         return self._keyframes[-1].number
 
-    def read(self, log: RecordedLog, progress: Progress | None = None) -> Iterator[Step | None]:
+    def read(
+        self, log: RecordedLog, progress: Progress | None = None, *, as_series: bool = False
+    ) -> Iterator[Step | Series | None]:
         """Read a log, also while a controller writes it; each step can be gone back to once it was taken.
 
-        Gives None at its end, and after that what is new. Raises LogError, OSError.
+        Gives None at its end, and after that what is new. `as_series` is faster. Raises LogError, OSError.
         """
         self._log = log
         begin = Place(log.segments[0], 0, log.start_offset) if log.segments else None
         self._keyframes = [_Keyframe(-1, Replay.starting(log, _earliest_offset(log)).image, begin)]
         player = _Player(self._keyframes[0])
         while True:
-            for step in player.play(self._log, progress, is_live=True):
-                self._offsets.append(step.offset)
-                self._times.append(step.time_ms)
+            for step in player.play(self._log, progress, is_live=True, as_series=as_series):
+                marks = step.steps if isinstance(step, Series) else [(step.offset, step.time_ms)]
+                self._offsets.extend([each[0] for each in marks])
+                self._times.extend([each[1] for each in marks])
                 yield step
                 last = self._keyframes[-1].image.offset
-                if step.offset - last >= self._interval and not step.image.in_transaction:
-                    self._keep(step, player.place)
+                if step.image.offset - last >= self._interval and not step.image.in_transaction:
+                    self._keep(step.image, player.place)
             yield None
             self._log = log.reopened()  # it may have another segment
 
-    def _keep(self, step: Step, place: Place | None) -> None:
+    def _keep(self, image: MetadataImage, place: Place | None) -> None:
         """Add a copy of the image, and make room when that is too much."""
         earlier = self._keyframes[-1].image
-        copied = _copied(step.image, earlier)
-        keyframes = [*self._keyframes, _Keyframe(step.number, copied, place)]
+        copied = _copied(image, earlier)
+        keyframes = [*self._keyframes, _Keyframe(len(self) - 1, copied, place)]
         shared = earlier.topics_by_id
         self._kept += sum(
             len(each.partitions) for key, each in copied.topics_by_id.items() if shared.get(key) is not each
@@ -128,6 +143,7 @@ class History:
         keyframes = self._keyframes
         player = _Player(keyframes[bisect_left(keyframes, first, key=lambda each: each.number) - 1])
         for step in player.play(self._log):
+            assert isinstance(step, Step)
             if step.number >= first:
                 yield step
             if step.number >= last:
@@ -144,24 +160,54 @@ class _Player:
 
     def __init__(self, start: _Keyframe) -> None:
         self._replay = Replay(_copied(start.image))
+        self._fast = FastForward(self._replay.image)
         self._number = start.number
         self.place = start.place
         """Where the log goes on."""
 
-    def play(self, log: RecordedLog, progress: Progress | None = None, *, is_live: bool = False) -> Iterator[Step]:
+    def play(
+        self, log: RecordedLog, progress: Progress | None = None, *, is_live: bool = False, as_series: bool = False
+    ) -> Iterator[Step | Series]:
         """The next steps, up to the end of the log."""
         image = self._replay.image
         if self._number < 0 and not image.is_blank:
             # What a checkpoint has was there before the first record.
             yield self._step(image.offset, 0, MetadataDelta(), None)
-        for logged in log.batches(progress, start=self.place, is_live=is_live, no_ops="last"):
-            self.place = logged.end
-            header = logged.batch.header
-            if header.next_offset <= image.offset + 1:
-                continue
-            delta, election = self._replay.apply(logged), election_of(logged)
-            if delta is not None or election is not None:
-                yield self._step(header.next_offset - 1, header.max_timestamp_ms, delta or MetadataDelta(), election)
+        for logged in log.batches(progress, start=self.place, is_live=is_live, no_ops="last", joined=as_series):
+            if isinstance(logged.batch.header, Joined):
+                yield from self._series(logged, logged.batch.header)
+            elif (step := self._batch(logged)) is not None:
+                yield step
+
+    def _batch(self, logged: LoggedBatch) -> Step | None:
+        self.place, header = logged.end, logged.batch.header
+        if header.next_offset <= self._replay.image.offset + 1:
+            return None
+        delta, election = self._replay.apply(logged), election_of(logged)
+        if delta is None and election is None:
+            return None
+        return self._step(header.next_offset - 1, header.max_timestamp_ms, delta or MetadataDelta(), election)
+
+    def _series(self, logged: LoggedBatch, header: Joined) -> Iterator[Step | Series]:
+        """Play joined batches at once, unless they are in a transaction or a snapshot, or one does not fit."""
+        image, base = self._replay.image, header.base_offset
+        end = base
+        if not image.in_transaction and image.offset < base:
+            steps: list[PartitionStep] = []
+            left = self._fast.change(zip(count(base), header.times, header.values), steps)
+            self._fast.flush()
+            image.take_delta()
+            end = header.next_offset if left is None else left[0]
+            if end > base:
+                image.offset, image.epoch = end - 1, header.leader_epoch
+                self.place = logged.end if left is None else Place(logged.path, logged.position_of(end), end)
+            if steps:
+                self._number += len(steps)
+                yield Series(self._number - len(steps) + 1, steps, image)
+        if end < header.next_offset:
+            for position, batch in islice(header.parts(logged.position), end - base, None):
+                if (step := self._batch(LoggedBatch(logged.path, position, batch))) is not None:
+                    yield step
 
     def _step(self, offset: int, time_ms: int, delta: MetadataDelta, election: LeaderChangeMessage | None) -> Step:
         self._number += 1

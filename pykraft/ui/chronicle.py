@@ -11,13 +11,13 @@ import weakref
 from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterator
-from itertools import groupby
+from itertools import accumulate, groupby
 from typing import Final
 
 import msgspec
 
-from pykraft.answers.changes import Change, changes, consequences
-from pykraft.replay.history import Step
+from pykraft.answers.changes import Change, changes, consequences, partition_change
+from pykraft.replay.history import Series, Step
 from pykraft.ui.elements import shortened
 
 TEXT_MAX: Final = 300
@@ -62,6 +62,16 @@ class Chronicle:
                 Line(step.number, each.text, each.tone, None, None, None, True) for each in consequences(step)
             ]
         self._positions.append(self._positions[-1] + self._file.write(_ENCODER.encode_lines(lines)))
+
+    def add_series(self, series: Series) -> None:
+        """Append steps that change one partition each. Raises OSError."""
+        lines = [
+            _ENCODER.encode(_line(step, partition_change(topic.name, number, before, after))) + b"\n"
+            for step, (_, _, topic, number, before, after, _) in enumerate(series.steps, series.number)
+        ]
+        self._file.write(b"".join(lines))
+        self.counts.extend([1] * len(lines))
+        self._positions.extend([*accumulate(map(len, lines), initial=self._positions[-1])][1:])
 
     def lines(self, number: int, most: int) -> list[Line]:
         """Return the first `most` changes of a step, and its sums. Raises OSError."""

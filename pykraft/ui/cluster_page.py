@@ -17,16 +17,16 @@ from pykraft.answers.witness import Witness
 from pykraft.answers.words import BAD, WARN
 from pykraft.image.delta import MetadataDelta
 from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import ZkMigrationState
+from pykraft.image.model import NO_LEADER, ZkMigrationState
 from pykraft.log.errors import LogError
-from pykraft.replay.history import History, Step
+from pykraft.replay.history import History, Series, Step
 from pykraft.replay.points import end_of
 from pykraft.replay.recorded import Progress, RecordedLog
 from pykraft.ui.address import ClusterAddress
 from pykraft.ui.chronicle import Chronicle
 from pykraft.ui.comparison import comparison, end, start
 from pykraft.ui.elements import Element, Node, e
-from pykraft.ui.grid import Cluster, Kept, grid
+from pykraft.ui.grid import Cluster, Kept, forget, grid
 from pykraft.ui.happened import AROUND, Happened
 from pykraft.ui.migration_view import migration
 from pykraft.ui.page import Reading, View, hidden, time_line
@@ -38,7 +38,7 @@ from pykraft.ui.timeline import timeline
 from pykraft.ui.tracks import Tracks, is_behind
 
 PREVIEW_BYTES_MIN: Final = 4 << 20
-"""A log of this size that has a snapshot shows its newest state before its history is read."""
+"""A log of this size shows its newest state before its history is read."""
 
 
 class ClusterPage:
@@ -86,35 +86,45 @@ class ClusterPage:
         """Read what is in the log now. It ends at damage."""
         self._reading.run(takewhile(lambda step: step is not None, self._steps(log, progress)), lambda: None)
 
-    def _with_preview(self, source: Path | RecordedLog) -> Iterator[Step | None]:
+    def _with_preview(self, source: Path | RecordedLog) -> Iterator[Step | Series | None]:
         log = RecordedLog.at(source) if isinstance(source, Path) else source
-        if log.size >= PREVIEW_BYTES_MIN and log.starting_points():
+        progress = None
+        if log.size >= PREVIEW_BYTES_MIN:
             with suppress(LogError):  # The history reports damage, and shows all that is before it.
-                image = log.image()
+                image = log.image(progress=self._reading.progress("the newest state"))
                 newest = Step(0, image.offset, end_of(log).timestamp_ms, MetadataDelta(), None, image)
-                self._preview = newest, Witness(image)
+                witness = Witness(image)
+                witness.earlier_cause = "the cause follows once the history is read"
+                self._preview = newest, witness
                 yield newest
-        for step in self._steps(log):
+            progress = self._reading.progress("the history")
+        for step in self._steps(log, progress):
             if step is None:
                 self._preview = None
             yield step
 
-    def _steps(self, log: RecordedLog, progress: Progress | None = None) -> Iterator[Step | None]:
+    def _steps(self, log: RecordedLog, progress: Progress | None) -> Iterator[Step | Series | None]:
         history, witness = self._history, None
-        for step in history.read(log, progress):
+        for step in history.read(log, progress, as_series=True):
             if step is not None:
                 if witness is None:
+                    assert isinstance(step, Step)  # A series needs a topic.
                     witness = _first_witness(step)
                     self._witnesses = [(0, witness.copy())]
+                elif history.last_keyframe_number > self._witnesses[-1][0]:
+                    numbers = {0, *history.keyframe_numbers()}
+                    kept = [each for each in self._witnesses if each[0] in numbers]
+                    self._witnesses = [*kept, (step.number - 1, witness.copy())]
+                if isinstance(step, Series):
+                    witness.add_series(step)
+                    self._tracks.add_series(step)
+                    self._chronicle.add_series(step)
                 else:
-                    if history.last_keyframe_number > self._witnesses[-1][0]:
-                        numbers = {0, *history.keyframe_numbers()}
-                        kept = [each for each in self._witnesses if each[0] in numbers]
-                        self._witnesses = [*kept, (step.number - 1, witness.copy())]
-                    witness.add(step)
-                self._tracks.add(step)
-                self._chronicle.add(step)
-                self._size = step.number + 1
+                    if step.number:
+                        witness.add(step)
+                    self._tracks.add(step)
+                    self._chronicle.add(step)
+                self._size = len(history)
             yield step
 
     def _witnessed(self, first: int, last: int) -> Iterator[tuple[Step, Witness]]:
@@ -167,8 +177,7 @@ class ClusterPage:
         item = cache(partial(self._happened.item, address=ClusterAddress(), is_chosen=False))
         for step, witness in self._witnessed(min(steps), max(steps)):
             number, first = step.number, steps[step.number][0]
-            for key in step.delta.topics:
-                kept.pop(key, None)
+            forget(kept, step.delta.topics)
             items = [
                 self._happened.item(each, first, is_chosen=True) if each == number else item(each)
                 for each in range(max(0, number - AROUND), min(size, number + AROUND + 1))
@@ -214,7 +223,9 @@ class ClusterPage:
         content = table(TABLES[address.tab], moment) if address.tab in TABLES else _partitions(
             Cluster(step.image, step.delta, {}, witness), address, {}
         )  # fmt: skip
-        waiting = e("p", f"Reading the history: {size:,} changes so far …", class_="empty")
+        waiting = e(
+            "p", f"{size:,} changes so far. Move the slider to look at them while the rest is read.", class_="empty"
+        )
         return [
             self._reading.head(
                 address, step.time_ms, f"Newest state, offset {step.offset:,}, epoch {step.image.epoch}"
@@ -270,8 +281,9 @@ def _first_witness(step: Step) -> Witness:
 
 
 def _partitions(cluster: Cluster, address: ClusterAddress, kept: Kept) -> Iterator[Node]:
-    behind = sum(is_behind(each.state) for each in cluster.witness.troubles.values())
-    counts = {"behind": behind, "leaderless": len(cluster.image.leaderless)}
+    part = address.topic.lower()
+    states = [each.state for each in cluster.witness.troubles.values() if not part or part in each.topic.lower()]
+    counts = {"behind": sum(map(is_behind, states)), "leaderless": sum(each.leader == NO_LEADER for each in states)}
     links = [
         e("a", text, e("span", f" {counts[only]:,}", class_=_FILTER_TONES[only] if counts[only] else None)
           if only else None, href=address.link(only=only, skip=0),

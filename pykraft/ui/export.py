@@ -87,7 +87,12 @@ class _Nodes:
         if seen := self._seen.get(id(node)):
             return seen[1]
         attributes = {name: value for name, value in node.attributes.items() if name != "href" or value in self._links}
-        children = [self.add(child) for child in node.children if not _needs_pykraft(child)]
+        known = self._seen.get
+        children = [
+            seen[1] if seen else self.add(child)
+            for child in node.children
+            if (seen := known(id(child))) or not _needs_pykraft(child)
+        ]
         number = self._number((node.tag, *attributes.items(), *children), (node.tag, attributes, children))
         self._seen[id(node)] = node, number
         return number

@@ -1,6 +1,7 @@
 """The partitions of a cluster as a grid: a column for each broker, a row for each topic, a square for each replica.
 
 A partition has the same place in every cell of its row. So a broker that lost touch is a column of hollow squares.
+Where squares would be too many to tell apart, a cell is a bar whose parts show the shares of its replicas.
 """
 
 from __future__ import annotations
@@ -8,7 +9,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Hashable, Iterable, Iterator, Mapping
 from functools import cache, lru_cache
-from itertools import islice
+from itertools import islice, product
 from typing import Final, NamedTuple, TypeAlias
 
 from pykraft.answers.changes import target_replicas
@@ -26,29 +27,20 @@ SQUARES_MAX: Final = 20_000
 TOPICS_MAX: Final = 30
 LISTED_MAX: Final = 200
 """Partitions of a topic that are listed with their numbers."""
-
-
-class _Size(NamedTuple):
-    """How squares are laid out in a cell: their distance in pixels, their width, and how thick the line is under what
-    changed."""
-
-    pitch: int
-    side: int
-    mark: int
-
-
-_SIZES: Final = {50: _Size(14, 10, 3), 500: _Size(7, 5, 2), 5_000: _Size(3, 2, 1)}
-_SMALLEST: Final = _Size(1, 1, 0)
-_LARGEST: Final = _SIZES[50]
+PITCH: Final = 14
+"""Pixels from one square to the next."""
+SIDE: Final = 10
+MARK: Final = 3
+"""The thickness of the line under a change."""
 COLUMNS_WIDTH: Final = 630
 """Pixels for all brokers in a window of 1280."""
 CELL_WIDTH_MAX: Final = 112
 CELL_WIDTH_MIN: Final = 15
-SQUARES_BROKERS_MAX: Final = 8
-"""With more brokers, a cell is one bar whose parts show the shares of its replicas."""
+WIDE_BROKERS_MAX: Final = 8
+"""With more brokers, a column has only an id and upright bars."""
 BAR_HEIGHT: Final = 24
-LARGE: Final = 1_000
-"""Partitions of a cluster from which on the largest squares are not used."""
+SQUARES_PARTITIONS_MAX: Final = 300
+"""With more partitions in the chosen topics, all cells are bars."""
 
 
 class Cluster(NamedTuple):
@@ -61,7 +53,13 @@ class Cluster(NamedTuple):
 
 
 Kept: TypeAlias = dict[Hashable, tuple[Hashable, list[Element]]]
-"""Elements by topic id or broker id, with what else they depend on. The caller removes the topics that change."""
+"""Elements by broker id, or by topic id and whether they are squares, with what else they depend on."""
+
+
+def forget(kept: Kept, topic_ids: Iterable[bytes]) -> None:
+    """Remove the elements of topics that have changed."""
+    for key in product(topic_ids, (False, True)):
+        kept.pop(key, None)
 
 
 def grid(cluster: Cluster, address: Address, kept: Kept) -> Iterator[Node]:
@@ -70,11 +68,12 @@ def grid(cluster: Cluster, address: Address, kept: Kept) -> Iterator[Node]:
     state = {
         key: states.get(key) or broker_state(image.brokers.get(key)) for key in {*image.brokers, *+image.isr_counts}
     }
-    lagging = {key for each in witness.troubles.values() for key in each.state.replicas if key not in each.state.isr}
+    troubled = [each.state for each in witness.troubles.values()]
+    lagging = {key for each in troubled for key in each.replicas if key not in each.isr + each.adding_replicas}
     calm = state.keys() - lagging - witness.flapping.keys()
     brokers = tuple(sorted(state, key=lambda key: (state[key] == "unfenced", key in calm, key)))
-    is_narrow = len(brokers) > SQUARES_BROKERS_MAX
-    width = max(CELL_WIDTH_MIN, min(CELL_WIDTH_MAX, COLUMNS_WIDTH // max(1, len(brokers)) - (3 if is_narrow else 12)))
+    is_narrow = len(brokers) > WIDE_BROKERS_MAX
+    width = max(CELL_WIDTH_MIN, min(CELL_WIDTH_MAX, COLUMNS_WIDTH // max(1, len(brokers)) - (3 if is_narrow else 18)))
 
     def made(key: Hashable, facts: Hashable, make: Iterator[Element]) -> list[Element]:
         if key not in kept or kept[key][0] != facts:
@@ -86,10 +85,10 @@ def grid(cluster: Cluster, address: Address, kept: Kept) -> Iterator[Node]:
     rows, heads = [], []
     by_id = tuple(sorted(brokers))  # The order of the cells that are kept, as the order of the columns often changes.
     order = [by_id.index(key) + 1 for key in brokers]
+    has_squares = not is_narrow and sum(len(topic.partitions) for topic in chosen) <= SQUARES_PARTITIONS_MAX
     for topic in shown:
-        size = _size_of(topic, image)
-        facts = by_id, size, topic.id in delta.topics
-        row, *opened = made(topic.id, facts, _rows(topic, None if is_narrow else size, width, delta, by_id, address))
+        facts = by_id, topic.id in delta.topics
+        row, *opened = made((topic.id, has_squares), facts, _rows(topic, has_squares, width, delta, by_id, address))
         rows += [e("tr", row.children[0], *(row.children[at] for at in order)), *opened]
     for key in brokers:
         counts = image.leader_counts.get(key, 0), image.isr_counts.get(key, 0)
@@ -154,11 +153,11 @@ def _broker(head: _Head, address: Address) -> Iterator[Element]:
     key, broker, state = head.key, head.broker, head.state
     # A fenced broker stays in an ISR only as its last member.
     is_serving = broker is not None and not broker.fenced
-    facts = [f"leads {head.leads:,}", f"{'in sync' if is_serving else 'last in ISR'} {head.in_sync:,}"]
-    if broker is not None:
-        facts += [f"rack {broker.rack}"] if broker.rack else []
-        facts += [f"{each.host}:{each.port}" for each in broker.listeners[:1]]
-    title, link = f"Broker {key}: {', '.join((state, *facts))}", address.of_broker(key)
+    facts = [f"rack {broker.rack}"] if broker is not None and broker.rack else []
+    facts += [f"leads {head.leads:,}"] if is_serving or head.leads else []
+    facts += [f"{'in sync' if is_serving else 'last in ISR'} {head.in_sync:,}"] if is_serving or head.in_sync else []
+    listeners = [f"{each.host}:{each.port}" for each in (() if broker is None else broker.listeners[:1])]
+    title, link = f"Broker {key}: {', '.join((state, *facts, *listeners))}", address.of_broker(key)
     parts = [e("b", e("a", f"Broker {key}", href=link)), e("span", state, class_=TONES.get(state))]
     parts += [e("small", e("bdi", fact)) for fact in facts]
     if head.is_narrow:
@@ -167,20 +166,21 @@ def _broker(head: _Head, address: Address) -> Iterator[Element]:
 
 
 def _rows(
-    topic: TopicImage, size: _Size | None, width: int, delta: MetadataDelta, brokers: Collection[int], address: Address
+    topic: TopicImage, has_squares: bool, width: int, delta: MetadataDelta, brokers: Collection[int], address: Address
 ) -> Iterator[Element]:
-    """Yield the row of a topic, with bars if there is no size, and its partitions if it is opened."""
+    """Yield the row of a topic, and its partitions if it is opened."""
     is_open = topic.name == address.opened
     link = address.link(opened="" if is_open else topic.name)
     name = e("a", e("bdi", topic.name), href=link, aria_expanded="true" if is_open else "false", title=topic.name)
     change = delta.topics.get(topic.id)
     changed: Collection[int] = () if change is None else change.partitions
-    if size is None:
-        cells = [*_bars(topic, width, changed, brokers)]
+    if has_squares:
+        found = _cells(topic, width // PITCH, changed)
+        cells = [e("td", _drawing(topic, width, found.get(key, {}))) for key in brokers]
     else:
-        found = _cells(topic, size, width // size.pitch, changed)
-        cells = [e("td", _drawing(topic, size, width, found.get(key, {}))) for key in brokers]
-    yield e("tr", e("th", name, e("small", counted(len(topic.partitions), "partition")), scope="row"), *cells)
+        cells = [*_bars(topic, width, changed, brokers)]
+    size = e("small", f"{len(topic.partitions):,}", title=counted(len(topic.partitions), "partition"))
+    yield e("tr", e("th", e("div", name, size), scope="row"), *cells)
     if is_open:
         yield e("tr", e("td", _listed(topic, changed, address), colspan=len(brokers) + 1, class_="opened"))
 
@@ -190,64 +190,61 @@ def _bars(topic: TopicImage, width: int, changed: Collection[int], brokers: Coll
     counts = Counter([(broker, _kind(state, broker)) for state in states.values() for broker in state.replicas])
     touched = {broker for number in changed for broker in states[number].replicas}
     for key in brokers:
-        yield _bar(tuple(counts.get((key, kind), 0) for kind in _WORDS), width, key in touched)
+        yield _bar(
+            tuple(counts.get((key, kind), 0) for kind in _WORDS), width, key in touched, len(brokers) > WIDE_BROKERS_MAX
+        )
 
 
 @lru_cache(4096)
-def _bar(counts: tuple[int, ...], width: int, is_changed: bool) -> Element:
+def _bar(counts: tuple[int, ...], width: int, is_changed: bool, is_upright: bool) -> Element:
     """Draw the replicas of a topic on one broker as shares of a bar. A single replica in trouble stays visible."""
     found = {kind: count for kind, count in zip(_WORDS, counts, strict=True) if count}
     label = ", ".join(f"{count:,} {_WORDS[kind]}" for kind, count in found.items())
-    least, y, drawn = 4, 0.0, []
+    height = BAR_HEIGHT if is_upright else SIDE + 2
+    least, at, drawn = 4, 0.0, []
     for kind, count in found.items():
-        height = least + (BAR_HEIGHT - least * len(found)) * count / sum(counts)
+        part = least + ((height if is_upright else width) - least * len(found)) * count / sum(counts)
+        x, y, w, h = (0.0, at, width, part) if is_upright else (at, 0.0, part, height)
         if kind == "behind":
-            drawn.append(e("path", d=f"M1 {y + 1:.1f}h{width - 2}v{height - 2:.1f}h-{width - 2}z", class_=kind))
+            drawn.append(e("path", d=f"M{x + 1:.1f} {y + 1:.1f}h{w - 2:.1f}v{h - 2:.1f}h-{w - 2:.1f}z", class_=kind))
         else:
-            drawn.append(e("path", d=f"M{width / 2:g} {y:.1f}v{height:.1f}", class_=kind, stroke_width=width))
-        y += height
+            drawn.append(e("path", d=f"M{x:.1f} {y + h / 2:.1f}h{w:.1f}", class_=kind, stroke_width=f"{h:.1f}"))
+        at += part
     if is_changed:
-        drawn.append(e("path", d=f"M0 {BAR_HEIGHT + 3}h{width}", class_="changed", stroke_width=3))
-    title = e("title", label) if label else None
-    return e(
-        "td", e("svg", title, *drawn, width=width, height=BAR_HEIGHT, role="img", aria_label=label or "no replicas")
-    )
+        drawn.append(e("path", d=f"M0 {height + MARK}h{width}", class_="changed", stroke_width=MARK))
+    return e("td", _svg(label, drawn, width, height))
 
 
-def _cells(topic: TopicImage, size: _Size, columns: int, changed: Collection[int]) -> dict[int, dict[str, list[str]]]:
+def _cells(topic: TopicImage, columns: int, changed: Collection[int]) -> dict[int, dict[str, list[str]]]:
     """The shapes of a topic's replicas, by broker and kind."""
     cells: dict[int, dict[str, list[str]]] = {}
     for place, number in enumerate(sorted(topic.partitions)):
         state = topic.partitions[number]
-        x, y = place % columns * size.pitch, place // columns * size.pitch
-        filled = f"M{x} {y + size.side / 2:g}h{size.side}"
-        hollow = f"M{x} {y}h{size.side}v{size.side}h-{size.side}z"
+        x, y = place % columns * PITCH, place // columns * PITCH
+        filled = f"M{x} {y + SIDE / 2:g}h{SIDE}"
+        hollow = f"M{x + 1} {y + 1}h{SIDE - 2}v{SIDE - 2}h-{SIDE - 2}z"
         for broker in state.replicas:
             cell, kind = cells.setdefault(broker, {}), _kind(state, broker)
             cell.setdefault(kind, []).append(hollow if kind == "behind" else filled)
             if number in changed:
-                cell.setdefault("changed", []).append(f"M{x} {y + size.side + size.mark / 2:g}h{size.side}")
+                cell.setdefault("changed", []).append(f"M{x} {y + SIDE + MARK / 2:g}h{SIDE}")
     return cells
 
 
-def _size_of(topic: TopicImage, image: MetadataImage) -> _Size:
-    sizes = [size for most, size in _SIZES.items() if len(topic.partitions) <= most] or [_SMALLEST]
-    return sizes[1] if image.partition_count >= LARGE and sizes[0] is _LARGEST else sizes[0]
-
-
-def _drawing(topic: TopicImage, size: _Size, width: int, cell: Mapping[str, list[str]]) -> Element:
+def _drawing(topic: TopicImage, width: int, cell: Mapping[str, list[str]]) -> Element:
     """The replicas of a topic on one broker."""
     label = ", ".join(f"{len(cell[kind]):,} {text}" for kind, text in _WORDS.items() if kind in cell)
     drawn = [
-        e("path", d="".join(cell[kind]), class_=kind, stroke_width=size.mark if kind == "changed" else size.side)
+        e("path", d="".join(cell[kind]), class_=kind, stroke_width=MARK if kind == "changed" else SIDE)
         for kind in (*_WORDS, "changed")
         if kind in cell
     ]
-    height = -(-len(topic.partitions) // (width // size.pitch)) * size.pitch
-    return e(
-        "svg", e("title", label) if label else None, *drawn, width=width, height=height,
-        role="img", aria_label=label or "no replicas", class_="small" if size is not _LARGEST else None,
-    )  # fmt: skip
+    return _svg(label, drawn, width, -(-len(topic.partitions) // (width // PITCH)) * PITCH)
+
+
+def _svg(label: str, drawn: Iterable[Element], width: int, height: int) -> Element:
+    title = e("title", label) if label else None
+    return e("svg", title, *drawn, width=width, height=height, role="img", aria_label=label or "no replicas")
 
 
 _WORDS: Final = {

@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from itertools import islice
 from typing import Final
 
-from pykraft.answers.words import clock
+from pykraft.answers.words import clock, counted
 from pykraft.replay.history import History
 from pykraft.ui.address import ClusterAddress
 from pykraft.ui.chronicle import Chronicle, Line
@@ -103,13 +103,20 @@ class Happened:
         self, number: int, lines: Sequence[Line], left: int, address: ClusterAddress, *, is_chosen: bool
     ) -> Element:
         offset, time_ms = self._history.offset(number), self._history.time_ms(number)
-        texts = [
-            e("span", e("bdi", each.text if is_chosen else shortened(each.text, SHORT_MAX)), class_=each.tone or None)
-            for each in lines
-        ]
-        more = e("small", f"and {left:,} more") if left > 0 else None
+        texts = [_text(each, each.text if is_chosen else shortened(each.text, SHORT_MAX)) for each in lines]
+        more = e("small", f"and {counted(left, 'more change')}") if left > 0 else None
         day = clock(time_ms, with_day=True)
         time = e("time", clock(time_ms, with_ms=True), title=f"{day} UTC") if time_ms else e("time")
         link = address.link(at=offset)
         moment = e("a", time, e("div", *texts, more), href=link, aria_current="true" if is_chosen else None)
         return e("li", moment, self._cause(offset))
+
+
+def _text(line: Line, text: str) -> Element:
+    """Return a change. That of a partition wraps between its fields, so that old and new values stay side by side."""
+    parts: list[Node] = [text]
+    if line.partition is not None:
+        name, colon, fields = text.rpartition(": ")
+        *others, last = fields.split(", ")
+        parts = [name + colon, *(node for each in others for node in (e("span", f"{each},"), " ")), e("span", last)]
+    return e("span", e("bdi", *parts, class_=None if line.partition is None else "partition"), class_=line.tone or None)

@@ -65,9 +65,30 @@ class Reading:
         self.version = 0
         self.is_done = False
         self.problem: str | None = None
+        self._task, self._percent = "", 0
+        self._on_more: Callable[[], None] = lambda: None
+
+    def progress(self, task: str) -> Callable[[int, int], None]:
+        """Begin a task of `run`, such as `the history`, and return the function that takes its (done, total)."""
+        self._task, self._percent = task, 0
+
+        def report(done: int, total: int) -> None:
+            percent = 100 * done // max(1, total)
+            if percent != self._percent and not self.is_done:
+                self._percent = percent
+                self._publish(self._on_more, is_done=False)
+
+        return report
+
+    def _meter(self) -> Element | None:
+        if self.is_done or not self._task:
+            return None
+        bar = e("progress", value=self._percent, max=100)
+        return e("label", f"Reading {self._task} ", bar, f" {self._percent} %", class_="meter")
 
     def run(self, entries: Iterable[object], on_more: Callable[[], None]) -> None:
         """Take all entries; `on_more` is called after each. None stands for the end, after which more may come."""
+        self._on_more = on_more
         try:
             for entry in entries:
                 if entry is not None or not self.is_done:
@@ -98,7 +119,8 @@ class Reading:
         return e(
             "header",
             e("h1", e("time", time), e("small", f"{day} UTC")) if time_ms else e("h1", "Where the log begins"),
-            e("p", where if self.is_done else f"{where}, still reading …"),
+            e("p", where if self.is_done or self._task else f"{where}, still reading …"),
+            self._meter(),
             self._links(address),
             e("p", e("bdi", self.name), class_="source", title=self.name),
             e("p", self.problem, role="alert") if self.problem else None,
@@ -108,7 +130,16 @@ class Reading:
         """While there is nothing to show."""
         text = self.problem or ("The file has no entries." if self.is_done else "Reading …")
         source = e("p", e("bdi", self.name), class_="source", title=self.name)
-        nodes: list[Node] = [e("header", e("h1", text), self._links(address), source)]
+        nodes: list[Node] = [
+            e(
+                "header",
+                e("h1", text),
+                self._meter(),
+                self._links(address),
+                source,
+                class_=None if self.is_done else "opening",
+            )
+        ]
         return View(self.name, address.link(), version, nodes, is_opening=not self.is_done)
 
     def _links(self, address: Address) -> Element | None:

@@ -98,7 +98,7 @@ class Site:
         with trio.move_on_after(MORE_WAIT_S_MAX):
             while str(self._page.version) == query.get("version"):
                 await self._changes.next().wait()
-            await trio.sleep(MORE_PAUSE_S if self._page.is_read else READING_PAUSE_S)
+            await trio.sleep(MORE_PAUSE_S if self._page.is_read or "is_opening" in query else READING_PAUSE_S)
         return {"version": self._page.version}
 
 

@@ -51,7 +51,7 @@ def _chart(tracks: Tracks, size: int) -> Element:
     behind, leaderless = peaks(tracks.behind, size), peaks(tracks.leaderless, size)
     highest = max(*behind, *leaderless)  # With a single replica there can be no leader while all are in sync.
     bars = [*_bars(behind, highest, "warn"), *_bars(leaderless, highest, "bad")]
-    label = e("span", "Under-replicated", e("small", f"≤{highest:,}") if highest else None, class_="label")
+    label = e("span", "Under-replicated", e("small", f"max {highest:,}") if highest else None, class_="label")
     return e("div", label, e("svg", *bars), class_="lane chart")
 
 

@@ -10,9 +10,9 @@ from typing import Final, NamedTuple
 from pykraft.answers.words import broker_state
 from pykraft.image.delta import TopicDelta
 from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import BrokerRegistration, PartitionRegistration, ZkMigrationState
+from pykraft.image.model import NO_LEADER, BrokerRegistration, PartitionRegistration, ZkMigrationState
 from pykraft.protocol.messages.leader_change_message import LeaderChangeMessage
-from pykraft.replay.history import Step
+from pykraft.replay.history import Series, Step
 from pykraft.ui.lanes import COLUMNS_MAX, Span
 
 
@@ -63,6 +63,15 @@ class Tracks:
             self.migration.append(Span(number, image.zk_migration_state.name))
         self.behind.append(behind)
         self.leaderless.append(len(image.leaderless))
+
+    def add_series(self, series: Series) -> None:
+        """Note steps that change one partition each."""
+        behind, leaderless = self.behind[-1], self.leaderless[-1]
+        for _, _, _, _, before, after, _ in series.steps:
+            behind += is_behind(after) - is_behind(before)
+            leaderless += (after.leader == NO_LEADER) - (before.leader == NO_LEADER)
+            self.behind.append(behind)
+            self.leaderless.append(leaderless)
 
     def _add_broker(
         self, number: int, key: int, before: BrokerRegistration | None, after: BrokerRegistration | None

@@ -1,10 +1,12 @@
 """The cluster's page in an incident."""
 
+import random
 import re
 
 import pytest
 from playwright.sync_api import expect
 
+from pykraft.log import segment
 from pykraft.replay import history
 from pykraft.replay.recorded import RecordedLog
 from pykraft.ui import chronicle, cluster_page, export, grid, happened
@@ -12,7 +14,8 @@ from pykraft.ui.cluster_page import ClusterPage
 from pykraft.ui.elements import to_html
 from pykraft.ui.page import Reading
 from tests.answers.logs import INCIDENT, Log, broker, change, topic
-from tests.replay.samples import DATA
+from tests.replay.partition_logs import random_batches, with_topic
+from tests.replay.samples import DATA, SEGMENT
 from tests.ui.readable import check_readable
 
 LAPTOP = {"width": 1280, "height": 720}
@@ -81,9 +84,10 @@ def test_keyframes_do_not_change_the_diagnosis(monkeypatch):
         assert html(cut, step=step) == html(whole, step=step)
 
 
-def test_the_newest_state_is_shown_before_the_history_is_read(monkeypatch):
+@pytest.mark.parametrize("has_snapshots", [True, False])
+def test_the_newest_state_is_shown_before_the_history_is_read(monkeypatch, has_snapshots):
     monkeypatch.setattr(cluster_page, "PREVIEW_BYTES_MIN", 0)
-    page, shown = ClusterPage(Reading("log")), []
+    page, shown, log = ClusterPage(Reading("log")), [], RecordedLog.at(DATA / "replay/4.4.0")
 
     def look():
         shown.append(html(page))
@@ -91,9 +95,38 @@ def test_the_newest_state_is_shown_before_the_history_is_read(monkeypatch):
             raise KeyboardInterrupt
 
     with pytest.raises(KeyboardInterrupt):
-        page.read(DATA / "replay/4.4.0", look)
+        page.read(log if has_snapshots else RecordedLog(log.root, log.segments, ()), look)
+    waiting = [each for each in shown if "<h1>Reading" in each]
+    assert all("Reading the newest state <progress" in each for each in waiting)
+    assert waiting or has_snapshots
+    shown = shown[len(waiting) :]
     assert all("topic-3" in each for each in shown)
-    assert ("Newest state" in shown[0], "Change 33 of 33" in shown[-1]) == (True, True)
+    assert ("Newest state" in shown[0], "Reading the history <progress" in shown[-2]) == (True, True)
+    assert ("Change 33 of 33" in shown[-1], "<progress" in shown[-1]) == (True, False)
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("seed", range(4))
+def test_series_give_the_pages_of_single_batches(tmp_path, monkeypatch, seed):
+    monkeypatch.setattr(history, "KEYFRAME_RECORDS", 7)
+    (tmp_path / SEGMENT).write_bytes(with_topic(random_batches(random.Random(seed), is_damaged=seed % 2)))
+    fast = read(tmp_path)
+    monkeypatch.setattr(segment, "join", lambda *_: None)
+    plain = read(tmp_path)
+    assert len(fast) == len(plain) > 10
+    for step in map(str, range(0, len(plain), 7)):
+        assert html(fast, step=step) == html(plain, step=step)
+
+
+def test_many_partitions_are_bars_until_the_filter_leaves_few(tmp_path):
+    log = Log(tmp_path)
+    log.add(*topic("large", *[[1, 2]] * 301), *topic("small", [1, 2], [1, 2]))
+    log.add(change("large", 0, isr=[1]), change("small", 1, isr=[1]))
+    page, squares = read(tmp_path), 'd="M0 5h10M14 5h10" class="leader"'
+    assert (squares in html(page), squares in html(page, topic="sm")) == (False, True)
+    assert 'aria-label="300 in sync, 1 not in sync"' in html(page)
+    counts = [re.findall(r'Under-replicated<span class="warn"> (\d+)', html(page, topic=each)) for each in ("", "sm")]
+    assert counts == [["2"], ["1"]]
 
 
 @pytest.mark.integration

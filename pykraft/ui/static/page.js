@@ -109,7 +109,8 @@ async function answerWanted() {
 async function follow() {
   for (;;) {
     try {
-      const { version } = await ask(`more?version=${view.dataset.version}`);
+      const opening = view.querySelector(".opening") ? "&is_opening=1" : "";
+      const { version } = await ask(`more?version=${view.dataset.version}${opening}`);
       if (String(version) !== view.dataset.version) await show(place(), "none");
     } catch {
       notice.textContent = "pykraft no longer responds: restart it to continue";
@@ -161,4 +162,8 @@ addEventListener("popstate", () => show(place(), "none"));
 
 reveal();
 if (exported) show(place(), "none");
-else follow();
+else {
+  // The first page of a long log is empty, although its newest state may be known already.
+  if (view.querySelector(".opening")) show(place(), "none");
+  follow();
+}
