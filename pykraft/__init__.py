@@ -4,6 +4,8 @@ The names in `__all__` are the stable API for programs that read metadata logs a
 explains them. Each is imported when it is first used, so that `import pykraft` costs next to nothing.
 """
 
+from typing import TYPE_CHECKING
+
 __version__ = "0.2.0"
 __all__ = [
     "Frame",
@@ -17,7 +19,6 @@ __all__ = [
     "open_log",
 ]
 
-TYPE_CHECKING = False  # Type checkers take it for True, and `typing` need not be imported.
 if TYPE_CHECKING:
     from pykraft.answers.log import RecordedLog, open_log
     from pykraft.image.metadata_image import MetadataImage

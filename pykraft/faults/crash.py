@@ -11,8 +11,8 @@ import trio
 
 from pykraft.faults.errors import FaultError, unknown
 from pykraft.faults.options import description, frequency, take
-from pykraft.faults.requests import Match, match_requests
-from pykraft.faults.rule import Rule, Rules
+from pykraft.faults.requests import Api, Match, match_requests
+from pykraft.faults.rule import Rule, Rules, RulesInForce
 from pykraft.faults.zookeeper import ZooKeeperMatch, operations_of
 from pykraft.gate import KilledError
 from pykraft.journal.request import Request
@@ -80,7 +80,7 @@ def crash_rule(
     at: str,
     *,
     before: bool = False,
-    api: str | None = None,
+    api: Api | None = None,
     path: str | None = None,
     optional: bool = False,
     **options: Any,
@@ -100,11 +100,13 @@ def crash_rule(
         if point is not CrashPoint.REPLY:
             name, value = ("api", api) if api is not None else next(iter(options.items()))
             raise FaultError(f"{name}={value!r}: only a crash at 'reply' can select requests")
-        match = match_requests(api, **options)
+        match = match_requests(api, **options).within(rules.scope)
     elif options:
         raise unknown(
             "option", next(iter(options)), ["before", "api", *_WHICH, "path", "nth", "probability", "optional"]
         )
+    elif point is CrashPoint.REPLY and rules.scope is not None:
+        match = Match(scope=rules.scope)
     if path is not None:
         if point is not CrashPoint.ZOOKEEPER_WRITE:
             raise FaultError(f"path={path!r}: only a crash at 'zookeeper-write' can select a znode path")
@@ -125,7 +127,7 @@ class Crashes:
     Once it `is_dead` nothing passes: whatever still runs to clean up can neither write nor send.
     """
 
-    def __init__(self, rules: Rules) -> None:
+    def __init__(self, rules: RulesInForce) -> None:
         self._rules = rules
         self.is_dead = False
         self._last_to_answer: trio.lowlevel.Task | None = None

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from pykraft.faults.errors import FaultError, unknown
 from pykraft.faults.options import Delay, description, frequency
-from pykraft.faults.rule import Rule, Rules
+from pykraft.faults.rule import Rule, Rules, RulesInForce
 from pykraft.log.disk import DiskOperation, DiskStep
 
 STEPS: Final = {step.value: step for step in DiskStep}
@@ -77,7 +77,7 @@ def disk_rule(
 class DiskFaults:
     """The interceptor that does to the disk what `rules` say."""
 
-    def __init__(self, rules: Rules) -> None:
+    def __init__(self, rules: RulesInForce) -> None:
         self._rules = rules
 
     async def __call__(self, message: Any, /, deliver: Callable[[Any], Awaitable[Any]]) -> Any:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from difflib import get_close_matches
 
 from pykraft.errors import PykraftError
@@ -23,3 +23,24 @@ def unknown(what: str, word: object, known: Iterable[str]) -> FaultError:
     nearest = get_close_matches(str(word).lower(), lower, n=1, cutoff=0.5)
     hint = f"did you mean {lower[nearest[0]]!r}?" if nearest else f"use one of {', '.join(map(repr, words))}"
     return FaultError(f"{word!r} is not a known {what}: {hint}")
+
+
+def check_broker_id(value: object, name: str = "broker") -> None:
+    """Raise FaultError unless `value`, the option `name`, can be the id of a broker."""
+    if isinstance(value, bool) or not isinstance(value, int) or not 0 <= value < 2**31:
+        shown = f"<{type(value).__name__}>" if hasattr(value, "broker_id") else repr(value)
+        raise FaultError(f"{name}={shown}: give the id of a broker, a whole number such as 2 or broker.broker_id")
+
+
+def check_count(value: object, name: str = "count") -> None:
+    """Raise FaultError unless `value`, the option `name`, is a positive whole number."""
+    if isinstance(value, bool) or not isinstance(value, int) or value < 1:
+        raise FaultError(f"{name}={value!r}: give a whole number of at least 1")
+
+
+def not_a_broker(node_id: object, controller_ids: Collection[int]) -> FaultError:
+    """Return the error for a controller's id in the place of a broker's."""
+    return FaultError(
+        f"{node_id} is the id of a controller, not of a broker: the controllers have {sorted(controller_ids)}, so use"
+        f" another id, such as {max(controller_ids) + 1}"
+    )

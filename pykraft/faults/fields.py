@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any
+from typing import Any, Final
 
 import msgspec
 
@@ -13,6 +13,13 @@ from pykraft.protocol.errors import ErrorCode, JsonError
 from pykraft.protocol.jsonconv import scalar_from_json
 from pykraft.protocol.layout import Field, layout
 from pykraft.protocol.message import AnyStruct
+
+_PYTHON_TYPES: Final[Mapping[str, tuple[type, ...]]] = {
+    "bool": (int,),
+    "string": (str,),
+    **dict.fromkeys(("uuid", "bytes", "records"), (bytes,)),
+}
+"""The types that can equal a field, by its kind; the other kinds are numbers."""
 
 
 class Fields:
@@ -71,6 +78,19 @@ def field_named(struct: type[AnyStruct], name: str, *others: str) -> Field:
     known = [*others, *(field.attr for field in layout(struct))]
     what = f"field of {struct.__name__.removesuffix('Data')}"
     raise unknown(f"option or {what}" if others else what, name, known)
+
+
+def check_wanted_value(field: Field, value: object) -> None:
+    """Raise FaultError for a plain value that a field can never equal. An object with its own `==` is accepted."""
+    if type(value) not in (bool, int, float, str, bytes, list, tuple, set, dict):
+        return
+    if field.is_array or field.struct is not None:
+        wanted: tuple[type, ...] = (list,) if field.is_array else ()
+    else:
+        wanted = _PYTHON_TYPES.get(field.kind, (int, float))
+    if not isinstance(value, wanted):
+        kind = f"a list of {field.kind}" if field.is_array else field.kind
+        raise FaultError(f"{field.attr}={value!r} can never match: the type of this field is {kind}")
 
 
 def field_value(field: Field, value: object) -> Any:

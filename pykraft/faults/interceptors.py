@@ -2,26 +2,60 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterable, Iterator
+from typing import Any
+
 from pykraft.faults.crash import Crashes, CrashRule
 from pykraft.faults.disk import DiskFaults, DiskRule
 from pykraft.faults.migration import MigrationHold
-from pykraft.faults.requests import RequestFaults
-from pykraft.faults.rule import Rules
+from pykraft.faults.requests import RequestFaults, RequestRule
+from pykraft.faults.rule import Rule, Rules, RulesInForce
 from pykraft.faults.zookeeper import ZooKeeperFaults
 from pykraft.gate import Gate, Interceptor, KilledError
+
+
+class NodeRules:
+    """The rules in force at a controller of a quorum: its `own`, and those that it `shared` with the others.
+
+    Shared rules for the disk, ZooKeeper and crashes apply only at the active controller; those for requests decide by
+    their scope.
+    """
+
+    def __init__(self, own: Rules, shared: Rules, is_standby: Callable[[], bool]) -> None:
+        self._own = own
+        self._shared = shared
+        self._is_standby = is_standby
+
+    def __iter__(self) -> Iterator[Rule[Any]]:
+        shared = [each for each in self._shared if isinstance(each, RequestRule) or not self._is_standby()]
+        return iter(sorted((*self._own, *shared), key=lambda each: each.frequency.times is None))
+
+    def __len__(self) -> int:
+        return len(self._own) + len(self._shared)
+
+    def see(self, thing: str) -> None:
+        self._own.see(thing)
+        self._shared.see(thing)
 
 
 class FaultGate(Gate):
     """The gate for one run of a controller, from its start to its end, with all interceptors for `rules`, and a journal
     if somebody reads one."""
 
-    def __init__(self, rules: Rules, journal: Interceptor | None, hold: MigrationHold | None = None) -> None:
+    def __init__(
+        self,
+        rules: RulesInForce,
+        journal: Interceptor | None,
+        hold: MigrationHold | None = None,
+        node_id: int | None = None,
+        is_standby: Callable[[], bool] = lambda: False,
+    ) -> None:
         self._rules = rules
         self._crashes = Crashes(rules)
         hold = hold or MigrationHold()
         hold.begin_run()
         journals = () if journal is None else (journal,)
-        others = (RequestFaults(rules), ZooKeeperFaults(rules), DiskFaults(rules))
+        others = (RequestFaults(rules, node_id, is_standby), ZooKeeperFaults(rules), DiskFaults(rules))
         super().__init__(self._crashes, *journals, *others, hold)
 
     def kill(self) -> None:
@@ -34,7 +68,7 @@ class FaultGate(Gate):
         return self._crashes.is_dead or any(isinstance(rule, DiskRule | CrashRule) for rule in self._rules)
 
 
-def ends_by_rule(error: BaseException, rules: Rules) -> bool:
+def ends_by_rule(error: BaseException, rules: Iterable[Rule[Any]]) -> bool:
     """Whether a controller that ended with `error` did so because a rule wanted it: a crash, or a disk that fails."""
     if isinstance(error, BaseExceptionGroup):
         return any(ends_by_rule(each, rules) for each in error.exceptions)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
+from enum import Enum
 from typing import Any, Final
 
 import trio
@@ -65,4 +66,4 @@ def description(function: str, *arguments: object, fields: Collection[str] = (),
 
 
 def _shown(value: object) -> str:
-    return getattr(value, "__name__", None) or repr(value)
+    return repr(value.name) if isinstance(value, Enum) else getattr(value, "__name__", None) or repr(value)

@@ -2,21 +2,26 @@
 
 from __future__ import annotations
 
+import dataclasses
+import inspect
 import struct
 import time
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass, field, fields
-from typing import Any, Final, TypeAlias
+from functools import partial
+from typing import Any, Final, Generic, TypeAlias
 
 import trio
 from msgspec.structs import replace
 
 from pykraft.faults.corruption import Corruption, corrupt_records
-from pykraft.faults.errors import FaultError, unknown
+from pykraft.faults.errors import FaultError, check_broker_id, not_a_broker, unknown
+from pykraft.faults.fields import check_wanted_value, field_named
 from pykraft.faults.options import FREQUENCY, Delay, description, frequency, take
-from pykraft.faults.rule import Rule, Rules
+from pykraft.faults.rule import Rule, Rules, RulesInForce
+from pykraft.faults.scope import AMONG_VOTERS, Scope
 from pykraft.gate import NoResponseError
-from pykraft.journal.request import Request, decode_response_to_with_version
+from pykraft.journal.request import Request, RequestT, ResponseT, decode_response_to_with_version
 from pykraft.protocol.api import ApiKey, api_name, request_class, response_class
 from pykraft.protocol.errors import ErrorCode, ProtocolError
 from pykraft.protocol.frame import encode_request, encode_response
@@ -25,6 +30,8 @@ from pykraft.protocol.messages.request_header import RequestHeaderData
 from pykraft.transport import KafkaRequest
 
 Deliver: TypeAlias = Callable[[Any], Awaitable[Any]]
+Api: TypeAlias = str | ApiKey | type[Message]
+"""An API by Kafka's name, by its key, or by the class of its request."""
 When: TypeAlias = Callable[[Request], bool]
 Respond: TypeAlias = Callable[[Request], Any]
 Change: TypeAlias = Callable[[Request, Any], Any]
@@ -37,7 +44,7 @@ APIS: Final = {api_name(key): key for key in ApiKey}
 @dataclass(frozen=True, slots=True)
 class Match:
     """Selects requests for a rule or a test: by `api`, `broker`, `version` and `client_id`, by the values in `fields`,
-    and by the predicate `when`."""
+    and by the predicate `when`. A `scope` leaves out requests that do not count for a whole cluster."""
 
     api: ApiKey | None = None
     broker: int | None = None
@@ -45,23 +52,41 @@ class Match:
     client_id: str | None = None
     when: When | None = None
     fields: Mapping[str, object] = field(default_factory=dict)
+    scope: Scope | None = None
 
     def __post_init__(self) -> None:
-        """Raises FaultError for a field that the request does not have."""
+        """Raises FaultError for a field that the request does not have, and for a value that could never match."""
+        if self.broker is not None:
+            check_broker_id(self.broker)
+        if self.version is not None and not isinstance(self.version, int):
+            raise FaultError(f"version={self.version!r}: give a whole number")
+        if self.client_id is not None and not isinstance(self.client_id, str):
+            raise FaultError(f"client_id={self.client_id!r}: give a text")
+        if self.when is not None:
+            check_function("when", self.when)
         if not self.fields:
             return
         if self.api is None:
             raise FaultError(f"{next(iter(self.fields))}: also name the API that has this field")
         known = request_class(self.api).__struct_fields__
-        for name in self.fields:
+        for name, value in self.fields.items():
             if name not in known:
                 raise unknown(f"option or field of {api_name(self.api)}", name, [*OPTIONS, *known])
+            if name != "unknown_tagged_fields":
+                check_wanted_value(field_named(request_class(self.api), name), value)
+
+    def within(self, scope: Scope | None) -> Match:
+        """Return this match for a whole cluster. Raises FaultError if `broker` is a controller's id by mistake."""
+        if scope is not None and self.broker in scope.voters and self.api not in (None, *AMONG_VOTERS):
+            raise not_a_broker(self.broker, scope.voters)
+        return dataclasses.replace(self, scope=scope)
 
     def __call__(self, request: Request) -> bool:
         """Return whether the request matches. Raises ProtocolError if `fields` are given and decoding fails."""
         return (
             self.api in (None, request.header.request_api_key)
-            and self.broker in (None, request.broker)
+            and (self.scope is None or self.scope.includes(request, self.api, self.broker))
+            and (self.broker is None or self.broker == request.broker)
             and self.version in (None, request.version)
             and self.client_id in (None, request.client_id)
             and all(getattr(request.message, name) == value for name, value in self.fields.items())
@@ -107,6 +132,8 @@ class Action:
                 raise FaultError(
                     f"{name}={getattr(self, name)!r}: give a function; a table of fields works only in a fault plan"
                 )
+            if name in given:
+                check_function(name, getattr(self, name))
         Delay(self.delay_s, self.hold)
         if self.truncate is not None and self.truncate < 0:
             raise FaultError(f"truncate={self.truncate}: give the number of bytes to send")
@@ -118,27 +145,43 @@ OPTIONS: Final = ("broker", "version", "client_id", "when", *FREQUENCY, *ACTIONS
 """The options of `request_rule`. Every other option names a field of the request."""
 
 
-class RequestRule(Rule[Request]):
-    """A rule for requests. `requests` lists the requests that the rule applied to, oldest first."""
+class RequestRule(Rule[Request[RequestT, ResponseT]], Generic[RequestT, ResponseT]):
+    """A rule for requests. `requests` lists the requests that the rule applied to, oldest first.
+
+    A rule that `is_standing` keeps up a state, such as a network partition: it fires besides any other rule.
+    """
 
     match: Match
     action: Action
+    is_standing = False
 
     @property
-    def requests(self) -> list[Request]:
+    def requests(self) -> list[Request[RequestT, ResponseT]]:
         return list(self.met)
 
 
-def api_key(name: str) -> ApiKey:
-    """Return the key of an API by Kafka's name. Raises FaultError with the closest name."""
-    key = APIS.get(name)
-    if key is None:
-        raise unknown("API", name, APIS)
-    return key
+def api_key(api: Api) -> ApiKey:
+    """Return the key of an API. Raises FaultError with the closest name."""
+    if isinstance(api, ApiKey):
+        return api
+    if isinstance(api, type) and getattr(api, "API_KEY", None) in APIS.values():
+        wanted = request_class(api.API_KEY)
+        if api is not wanted:
+            raise FaultError(f"{api.__name__} is not a request: give a class such as {wanted.__name__}")
+        return ApiKey(api.API_KEY)
+    if not isinstance(api, str) or api not in APIS:
+        raise unknown("API", api, APIS)
+    return APIS[api]
+
+
+def check_function(name: str, function: object) -> None:
+    """Raise FaultError unless `function` returns its result when it is called: a coroutine would count as true."""
+    if not callable(function) or inspect.iscoroutinefunction(function) or inspect.isgeneratorfunction(function):
+        raise FaultError(f"{name}={function!r}: give a plain function, without async or yield")
 
 
 def match_requests(
-    api: str | None = None,
+    api: Api | None = None,
     *,
     broker: int | None = None,
     version: int | None = None,
@@ -150,25 +193,33 @@ def match_requests(
     return Match(None if api is None else api_key(api), broker, version, client_id, when, fields)
 
 
-def request_rule(rules: Rules, /, api: str, *, optional: bool = False, **options: Any) -> RequestRule:
+def request_rule(rules: Rules, /, api: Api, *, optional: bool = False, **options: Any) -> RequestRule:
     """Add a rule: `options` are those of `Match`, `Frequency` and `Action`, and fields of the request.
 
     Raises FaultError for what is unknown or makes no sense.
     """
-    words = description("on", api, fields=options.keys() - set(OPTIONS), **options)
+    words = description("on", api_name(api_key(api)), fields=options.keys() - set(OPTIONS), **options)
     times, actions = take(options, FREQUENCY), take(options, ACTIONS)
-    match = match_requests(api, **options)
+    match = match_requests(api, **options).within(rules.scope)
     if actions.get("error") is not None:
-        actions["error"] = _error(actions["error"])
+        actions["error"] = error_named(actions["error"])
     if actions.get("corrupt") is not None:
         actions["corrupt"] = _corruption(actions["corrupt"], match.api)
     given = {name: value for name, value in actions.items() if value is not None}
-    rule = RequestRule(rules, words, frequency(times), optional=optional)
+    rule: RequestRule = RequestRule(rules, words, frequency(times), optional=optional)
     rule.match, rule.action = match, Action(**given)
     return rules.add(rule)
 
 
-def _error(name: object) -> ErrorCode:
+def standing_rule(rules: Rules, api: ApiKey, **options: Any) -> RequestRule:
+    """Add an optional rule that fires on every match, at every controller, and that no other rule overrides."""
+    rule = request_rule(rules, api, times=None, optional=True, **options)
+    rule.match, rule.is_standing = rule.match.within(None), True
+    return rule
+
+
+def error_named(name: object) -> ErrorCode:
+    """Return an error by its name or as it is. Raises FaultError with the closest name."""
     if isinstance(name, ErrorCode) and name:
         return name
     known = [each for each in ErrorCode.__members__ if each != "NONE"]
@@ -187,18 +238,29 @@ def _corruption(name: object, api: ApiKey | None) -> Corruption:
 
 
 class RequestFaults:
-    """The interceptor that applies `rules` to requests."""
+    """The interceptor that applies `rules` to the requests of a node."""
 
-    def __init__(self, rules: Rules) -> None:
+    def __init__(
+        self, rules: RulesInForce, node_id: int | None = None, is_standby: Callable[[], bool] = lambda: False
+    ) -> None:
         self._rules = rules
+        self._node_id = node_id
+        self._is_standby = is_standby
 
     async def __call__(self, message: Any, /, deliver: Deliver) -> Any:
         if not len(self._rules) or not isinstance(message, KafkaRequest):
             return await deliver(message)
-        request = Request(message, time.time_ns() // 1_000_000)
+        return await self._inject(message, partial(self._inject, deliver=deliver, standing=True), standing=False)
+
+    async def _inject(self, message: KafkaRequest, deliver: Deliver, *, standing: bool) -> Any:
+        rules = [each for each in self._rules if isinstance(each, RequestRule) and each.is_standing == standing]
+        request: Request = Request(
+            message, time.time_ns() // 1_000_000, node_id=self._node_id, at_standby=self._is_standby()
+        )
         try:
-            self._rules.see(request.summary)
-            rule = self._find(request)
+            if not standing:
+                self._rules.see(request.summary)
+            rule = _find(rules, request)
         except ProtocolError:
             return await deliver(message)  # The listener says what is wrong with it.
         if rule is None:
@@ -211,20 +273,19 @@ class RequestFaults:
             trio.lowlevel.current_trio_token().run_sync_soon(rule.finish)
         return request.answer
 
-    def _find(self, request: Request) -> RequestRule | None:
-        for rule in self._rules:
-            if not isinstance(rule, RequestRule):
-                continue
-            try:
-                matches = rule.match(request)
-            except ProtocolError:
-                raise
-            except Exception as error:
-                rule.fail(error)
-                continue
-            if matches and rule.meets(request):
-                return rule
-        return None
+
+def _find(rules: Iterable[RequestRule], request: Request) -> RequestRule | None:
+    for rule in rules:
+        try:
+            matches = rule.match(request)
+        except ProtocolError:
+            raise
+        except Exception as error:
+            rule.fail(error)
+            continue
+        if matches and rule.meets(request):
+            return rule
+    return None
 
 
 async def _apply(rule: RequestRule, request: Request, deliver: Deliver) -> bytes:

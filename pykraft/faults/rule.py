@@ -7,16 +7,17 @@ from __future__ import annotations
 
 import logging
 import threading
-import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from random import Random
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final, Generic, Protocol, TypeVar
 
 import trio
 
-from pykraft.faults.errors import FaultError, UnmetRuleError
+from pykraft.faults.changes import Changes
+from pykraft.faults.errors import FaultError, UnmetRuleError, check_count
+from pykraft.faults.scope import Scope
 
 log = logging.getLogger(__name__)
 
@@ -43,9 +44,8 @@ class Frequency:
 
     def __post_init__(self) -> None:
         for name in ("times", "nth", "every"):
-            value = getattr(self, name)
-            if value is not None and (not isinstance(value, int) or value < 1):
-                raise FaultError(f"{name}={value!r}: give a whole number of at least 1")
+            if (value := getattr(self, name)) is not None:
+                check_count(value, name)
         if self.probability is not None and not 0 < self.probability <= 1:
             raise FaultError(f"probability={self.probability!r}: give a number above 0, at most 1")
         if self.nth is not None and self.every is not None:
@@ -81,6 +81,7 @@ class Rule(Generic[T]):
         self.failure: Exception | None = None
         """The first exception that a callback of the rule raised."""
         self._rules = rules
+        self._counting = threading.Lock()  # The controllers of a quorum share a rule.
         self._released = False
         self._held: dict[trio.Event, trio.lowlevel.TrioToken] = {}
 
@@ -89,25 +90,28 @@ class Rule(Generic[T]):
 
     def meets(self, thing: T) -> bool:
         """Count a matching message, and return whether the rule fires on it."""
-        self.matched += 1
-        if not self.frequency.applies(self.matched, self.applied, self._rules.rng):
-            return False
-        self.applied += 1
-        self.met.append(thing)
-        del self.met[:-MET_KEPT_MAX]
+        with self._counting:
+            self.matched += 1
+            if not self.frequency.applies(self.matched, self.applied, self._rules.rng):
+                return False
+            self.applied += 1
+            self.met.append(thing)
+            del self.met[:-MET_KEPT_MAX]
         self._rules.notify()
         return True
 
     def take_back(self, thing: T) -> None:
         """Undo `meets` for a message that the fault could not be injected into. The rule waits for the next match."""
-        self.matched -= 1
-        self.applied -= 1
-        self.finished -= 1  # `finish` still counts it.
-        self.met.remove(thing)
+        with self._counting:
+            self.matched -= 1
+            self.applied -= 1
+            self.finished -= 1  # `finish` still counts it.
+            self.met.remove(thing)
 
     def finish(self) -> None:
         """Count a message that the rule fired on as completed."""
-        self.finished += 1
+        with self._counting:
+            self.finished += 1
         self._rules.notify()
 
     def fail(self, error: Exception) -> None:
@@ -167,19 +171,33 @@ class Rule(Generic[T]):
         return len(self._held)
 
 
+class RulesInForce(Protocol):
+    """The rules that an interceptor applies, in the order of evaluation."""
+
+    def __iter__(self) -> Iterator[Rule[Any]]: ...
+
+    def __len__(self) -> int: ...
+
+    def see(self, thing: str) -> None:
+        """Count a message that passed the gate."""
+
+
 class Rules:
     """The rules of a controller, in the order of evaluation: rules with a limited `times` first, then older before
     newer. Only the first rule that applies fires.
 
-    `seed` makes `probability` repeatable. `on_change` is called from any thread when a rule fires.
+    `seed` makes `probability` repeatable. `on_change` is called from any thread when a rule fires. The rules of a
+    whole cluster have a `scope`.
     """
 
     def __init__(self, seed: int | None = None) -> None:
+        self.scope: Scope | None = None
         self.rng = Random(seed)
         self.on_change: Callable[[], None] = lambda: None
         self._added = 0
         self._rules: tuple[Rule[Any], ...] = ()
-        self._changed = threading.Condition()
+        self._lock = threading.Lock()
+        self._changes = Changes()
         self._seen: dict[str, int] = {}
 
     def __iter__(self) -> Iterator[Rule[Any]]:
@@ -192,14 +210,14 @@ class Rules:
         """Add a rule. Raises FaultError if there are RULES_MAX rules already."""
         if len(self._rules) >= RULES_MAX:
             raise FaultError(f"there are {RULES_MAX} rules already: remove some first")
-        with self._changed:
+        with self._lock:
             self._added += 1
             rule.number = self._added
             self._rules = tuple(sorted((*self._rules, rule), key=lambda each: each.frequency.times is None))
         return rule
 
     def discard(self, rule: Rule[Any]) -> None:
-        with self._changed:
+        with self._lock:
             self._rules = tuple(each for each in self._rules if each is not rule)
 
     def clear(self) -> None:
@@ -230,7 +248,7 @@ class Rules:
         """Describe the messages that passed the gate since the first rule was added."""
         if not self._seen:
             return "no requests arrived"
-        most = sorted(self._seen.items(), key=lambda item: -item[1])
+        most = sorted(self._seen.copy().items(), key=lambda item: -item[1])
         more = f" and {len(most) - SEEN_SHOWN_MAX} other kinds" if len(most) > SEEN_SHOWN_MAX else ""
         return "received: " + ", ".join(f"{count} {what}" for what, count in most[:SEEN_SHOWN_MAX]) + more
 
@@ -240,12 +258,8 @@ class Rules:
     def notify(self) -> None:
         """Wake the threads that wait for a rule."""
         self.on_change()
-        with self._changed:
-            self._changed.notify_all()
+        self._changes.notify()
 
     def wait_for(self, condition: Any, timeout_s: float) -> None:
         """Wait at most `timeout_s` for `condition()`, which is evaluated after each change."""
-        deadline_s = time.monotonic() + timeout_s
-        with self._changed:
-            while not condition() and (left_s := deadline_s - time.monotonic()) > 0:
-                self._changed.wait(left_s)
+        self._changes.wait_for(condition, timeout_s)

@@ -9,7 +9,7 @@ from typing import Any, Final, NamedTuple, TypeAlias
 
 from pykraft.faults.errors import FaultError, unknown
 from pykraft.faults.options import Delay, description, frequency
-from pykraft.faults.rule import Rule, Rules
+from pykraft.faults.rule import Rule, Rules, RulesInForce
 from pykraft.zookeeper.errors import ZkCode
 from pykraft.zookeeper.gated_port import (
     BrokenConnectionError,
@@ -208,7 +208,7 @@ def operations_of(request: ZooKeeperRequest) -> list[Operation]:
 class ZooKeeperFaults:
     """The interceptor that does to requests to ZooKeeper what `rules` say."""
 
-    def __init__(self, rules: Rules) -> None:
+    def __init__(self, rules: RulesInForce) -> None:
         self._rules = rules
 
     async def __call__(self, message: Any, /, deliver: Deliver) -> Any:

@@ -3,9 +3,12 @@ all of them in a file."""
 
 from __future__ import annotations
 
+import copy
+import threading
 import time
 from collections import deque
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterable, Iterator
+from itertools import takewhile
 from typing import Any, Final, Protocol
 
 import trio
@@ -28,11 +31,58 @@ class Sink(Protocol):
     def end(self, request: Request, /) -> None: ...
 
 
+class _Kept:
+    """The latest requests of all nodes that share a journal. Nodes may run in different threads."""
+
+    def __init__(self, on_change: Callable[[], None], sink: Sink | None, requests_max: int) -> None:
+        self.on_change = on_change
+        self.requests: deque[Request] = deque()
+        self.count = 0
+        self.last_dropped: dict[bytes, int] = {}
+        """The number of the latest request that was dropped at a limit, by the two bytes of its API key."""
+        self.lock = threading.Lock()
+        self._bytes = 0
+        self._sink = sink
+        self._requests_max = requests_max
+
+    def begin(self, request: Request) -> None:
+        with self.lock:
+            self.count = request.number = self.count + 1
+            self.requests.append(request)
+            self._grow(len(request.sent.frame))
+            if self._sink is not None:
+                self._sink.begin(request)
+        self.on_change()
+
+    def end(self, request: Request, response: bytes | None, duration_s: float) -> None:
+        with self.lock:
+            request.answer, request.duration_s = response, duration_s
+            if response is not None and self.requests and self.requests[0].number <= request.number:
+                self._grow(len(response))
+            if self._sink is not None:
+                self._sink.end(request)
+        self.on_change()
+
+    def clear(self) -> None:
+        with self.lock:
+            self.requests.clear()
+            self.last_dropped.clear()
+            self._bytes = 0
+
+    def _grow(self, size: int) -> None:
+        self._bytes += size
+        while len(self.requests) > self._requests_max or self._bytes > BYTES_KEPT_MAX:
+            removed = self.requests.popleft()
+            self._bytes -= len(removed.sent.frame) + len(removed.answer or b"")
+            self.last_dropped[bytes(removed.sent.frame[:2])] = removed.number
+
+
 class Journal:
     """Stands in the gate nearest to the network: it has what was on the wire, whatever others there change.
 
     `on_change` is called after each request that came and each response. Everything goes to `sink`, too, such as a
-    JournalFile. Secrets are blanked in what is kept: at most `requests_kept_max`, 0 where nobody reads it.
+    JournalFile. Secrets are blanked in what is kept: at most `requests_kept_max`, 0 where nobody reads it. All methods
+    may be called from any thread.
     """
 
     def __init__(
@@ -42,58 +92,70 @@ class Journal:
         *,
         requests_kept_max: int = REQUESTS_KEPT_MAX,
     ) -> None:
-        self._requests: deque[Request] = deque()
-        self._bytes = 0
-        self._count = 0
-        self.on_change = on_change
-        self._sink = sink
-        self._kept_max = requests_kept_max
+        self._kept = _Kept(on_change, sink, requests_kept_max)
+        self._node_id: int | None = None
+        self._is_standby: Callable[[], bool] = lambda: False
+
+    def of_node(self, node_id: int, is_standby: Callable[[], bool] = lambda: False) -> Journal:
+        """Return one node's part of this journal, for that node's gate. The parts share numbers and limits."""
+        part = copy.copy(self)
+        part._node_id, part._is_standby = node_id, is_standby
+        return part
+
+    @property
+    def on_change(self) -> Callable[[], None]:
+        return self._kept.on_change
+
+    @on_change.setter
+    def on_change(self, function: Callable[[], None]) -> None:
+        self._kept.on_change = function
+
+    @property
+    def last_number(self) -> int:
+        """The number of the latest request; 0 before the first."""
+        return self._kept.count
 
     def __iter__(self) -> Iterator[Request]:
-        """The requests kept, oldest first; may be called from any thread."""
-        return iter(self._requests.copy())
+        """The requests kept, oldest first."""
+        return iter(self._own(self._kept.requests.copy()))
+
+    def after(self, number: int) -> list[Request]:
+        """Return the kept requests with a higher number, oldest first."""
+        with self._kept.lock:
+            later = [*takewhile(lambda each: each.number > number, reversed(self._kept.requests))]
+        return [*self._own(reversed(later))]
+
+    def has_dropped(self, api_key: int | None, after: int) -> bool:
+        """Return whether a request of an API (None: any) with a number above `after` was dropped at a limit."""
+        dropped = self._kept.last_dropped.copy()
+        return (max(dropped.values(), default=0) if api_key is None else dropped.get(api_key.to_bytes(2), 0)) > after
+
+    def clear(self) -> None:
+        """Forget the kept requests of all nodes. The numbers go on."""
+        self._kept.clear()
+
+    def _own(self, requests: Iterable[Request]) -> Iterable[Request]:
+        return requests if self._node_id is None else (each for each in requests if each.node_id == self._node_id)
 
     async def __call__(self, message: Any, /, deliver: Callable[[Any], Awaitable[Any]]) -> Any:
         if not isinstance(message, KafkaRequest):
             return await deliver(message)
-        begun_s = time.monotonic()
-        request = self._keep(message)
+        begun_s, kept = time.monotonic(), None
+        frame = blank_request(message.frame)
+        sent = message if frame is message.frame else replace(message, frame=frame)
+        request: Request = Request(
+            sent, time.time_ns() // 1_000_000, node_id=self._node_id, at_standby=self._is_standby()
+        )
+        self._kept.begin(request)
         around = current_request.set(request)
         try:
             answer: bytes = await deliver(message)
-            kept = blank_response(request.sent.frame, answer)
+            kept = blank_response(frame, answer)
         except BaseException as error:
             request.unanswered = "cancelled" if isinstance(error, trio.Cancelled) else str(error) or repr(error)
             raise
         else:
-            request.answer = kept
             return answer
         finally:
             current_request.reset(around)
-            request.duration_s = time.monotonic() - begun_s
-            self._end(request)
-
-    def _keep(self, message: KafkaRequest) -> Request:
-        self._count += 1
-        frame = blank_request(message.frame)
-        sent = message if frame is message.frame else replace(message, frame=frame)
-        request = Request(sent, time.time_ns() // 1_000_000, number=self._count)
-        self._requests.append(request)
-        self._grow(len(frame))
-        if self._sink is not None:
-            self._sink.begin(request)
-        self.on_change()
-        return request
-
-    def _end(self, request: Request) -> None:
-        if request.answer is not None and self._requests and self._requests[0].number <= request.number:
-            self._grow(len(request.answer))
-        if self._sink is not None:
-            self._sink.end(request)
-        self.on_change()
-
-    def _grow(self, size: int) -> None:
-        self._bytes += size
-        while len(self._requests) > self._kept_max or self._bytes > BYTES_KEPT_MAX:
-            removed = self._requests.popleft()
-            self._bytes -= len(removed.sent.frame) + len(removed.answer or b"")
+            self._kept.end(request, kept, time.monotonic() - begun_s)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from contextvars import ContextVar
 from functools import cached_property
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar, cast
 
 import msgspec
 
@@ -15,13 +15,23 @@ from pykraft.protocol.message import Message, Struct
 from pykraft.protocol.messages.request_header import RequestHeaderData
 from pykraft.transport import KafkaRequest, broker_of
 
+if TYPE_CHECKING:
+    import typing_extensions
 
-class Request(msgspec.Struct, eq=False, dict=True):
-    """A request that the controller received or sent.
+    RequestT = typing_extensions.TypeVar("RequestT", default=Any)
+    ResponseT = typing_extensions.TypeVar("ResponseT", default=Any)
+else:
+    RequestT, ResponseT = TypeVar("RequestT"), TypeVar("ResponseT")
+
+
+class Request(msgspec.Struct, Generic[RequestT, ResponseT], eq=False, dict=True):
+    """A request that a node received or sent. The type parameters are the classes of `message` and `response`.
 
     `time_ms` is the time of arrival in ms since 1970. `answer` is the response frame, None while there is no response,
     and `duration_s` is the response time. `unanswered` says why there will never be a response. `records` has the first
     and last offset of each run of records that the request wrote. `number` is the request's position in its journal.
+    `node_id` is the node that received or sent the request, if known, and `at_standby` tells that this node was a
+    controller other than the active one.
     """
 
     sent: KafkaRequest
@@ -31,6 +41,8 @@ class Request(msgspec.Struct, eq=False, dict=True):
     records: list[tuple[int, int]] = msgspec.field(default_factory=list)
     unanswered: str | None = None
     number: int = 0
+    node_id: int | None = None
+    at_standby: bool = False
 
     @property
     def faults(self) -> list[str]:
@@ -72,16 +84,14 @@ class Request(msgspec.Struct, eq=False, dict=True):
         return self.header.client_id
 
     @cached_property
-    def message(self) -> Any:
+    def message(self) -> RequestT:
         """The decoded request, one of `pykraft.protocol.messages`. Raises ProtocolError."""
-        return decode_request(self.sent.frame).body
+        return cast("RequestT", decode_request(self.sent.frame).body)
 
     @property
-    def response(self) -> Any:
+    def response(self) -> ResponseT:
         """The decoded response, None while there is none. Raises ProtocolError."""
-        if self.answer is None:
-            return None
-        return decode_response_to(self.header, self.answer)
+        return cast("ResponseT", None if self.answer is None else decode_response_to(self.header, self.answer))
 
     @cached_property
     def broker(self) -> int | None:

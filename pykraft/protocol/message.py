@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Self
+from typing import TYPE_CHECKING, Generic, Self, TypeVar
 
 from pykraft.protocol.codec import cache
 from pykraft.protocol.codec.cache import Decoder, Encoder, decoders, encoders
@@ -45,3 +45,11 @@ class Message(TopStruct):
     def encoder(cls, version: int) -> Encoder[Self]:
         """Return the encoder of one version, for repeated calls. Raises UnsupportedVersionError."""
         return cache.encoder(cls, version)
+
+
+if TYPE_CHECKING:
+    _RequestT = TypeVar("_RequestT")
+    _ResponseT = TypeVar("_ResponseT")
+
+    class RequestMessage(Message, Generic[_RequestT, _ResponseT]):
+        """Only for type checkers: the base of a request class, which names that class and the class of its response."""

@@ -98,7 +98,7 @@ class ScenarioRun:
         self.expect(c.read(lambda image: set(TOPICS) <= image.topics_by_name.keys()), "all topics are in the log")
         self.tell("controller", "has copied all topics, and writes every change to ZooKeeper too: dual write")
 
-    def event(self, c: Controller, event: str, text: str, **fields: object) -> None:
+    def event(self, c: Controller, event: str, text: str, **fields: Any) -> None:
         """Wait for an event of the controller, and show it; `text` can name its fields."""
         self.tell("controller", text.format_map(c.wait_event(event, TIMEOUT_S, **fields)))
 

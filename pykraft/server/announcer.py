@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from collections.abc import Iterator
 
 from pykraft.image.delta import MetadataDelta
 from pykraft.image.metadata_image import MetadataImage
@@ -21,36 +22,42 @@ class Announcer:
 
     def __call__(self, image: MetadataImage, delta: MetadataDelta) -> None:
         for broker_id, before in delta.brokers.items():
-            self._announce(broker_id, before, image.brokers.get(broker_id))
+            after = image.brokers.get(broker_id)
+            for event, fields in broker_events(before, after):
+                _log(event, broker_id, after)
+                self._emit(event, broker_id=broker_id, **fields)
+            if after is not None and after.in_controlled_shutdown and not (before and before.in_controlled_shutdown):
+                log.info("Broker %d has entered controlled shutdown.", broker_id)
 
-    def _announce(self, broker_id: int, before: BrokerRegistration | None, after: BrokerRegistration | None) -> None:
-        if after is None:
-            if before is not None:
-                log.info("Unregistered broker %d.", broker_id)
-                self._emit("broker_unregistered", broker_id=broker_id)
-            return
-        if before is None or before.registration_offset != after.registration_offset:
-            log.info(
-                "Registered broker %d: epoch %d, incarnation %s, listeners %s, rack %s, isMigratingZkBroker %s.",
-                broker_id,
-                after.epoch,
-                uuid_to_text(after.incarnation_id),
-                ", ".join(f"{each.name}://{each.host}:{each.port}" for each in after.listeners),
-                after.rack,
-                after.is_migrating_zk_broker,
-            )
-            self._emit(
-                "broker_registered",
-                broker_id=broker_id,
-                is_migrating_zk_broker=after.is_migrating_zk_broker,
-                epoch=after.epoch,
-            )
-        was_fenced = before is None or before.fenced
-        if after.fenced and not was_fenced:
-            log.info("Fenced broker %d: epoch %d.", broker_id, after.epoch)
-            self._emit("broker_fenced", broker_id=broker_id)
-        elif was_fenced and not after.fenced:
-            log.info("The request from broker %d to unfence has been granted.", broker_id)
-            self._emit("broker_unfenced", broker_id=broker_id)
-        if after.in_controlled_shutdown and not (before is not None and before.in_controlled_shutdown):
-            log.info("Broker %d has entered controlled shutdown.", broker_id)
+
+def broker_events(
+    before: BrokerRegistration | None, after: BrokerRegistration | None
+) -> Iterator[tuple[str, dict[str, object]]]:
+    """Yield the events for a change of a broker's registration, each with its fields besides `broker_id`."""
+    if after is None:
+        if before is not None:
+            yield "broker_unregistered", {}
+        return
+    if before is None or before.registration_offset != after.registration_offset:
+        yield "broker_registered", {"is_migrating_zk_broker": after.is_migrating_zk_broker, "epoch": after.epoch}
+    if after.fenced != (before is None or before.fenced):
+        yield "broker_fenced" if after.fenced else "broker_unfenced", {}
+
+
+def _log(event: str, broker_id: int, after: BrokerRegistration | None) -> None:
+    if after is None:
+        log.info("Unregistered broker %d.", broker_id)
+    elif event == "broker_registered":
+        log.info(
+            "Registered broker %d: epoch %d, incarnation %s, listeners %s, rack %s, isMigratingZkBroker %s.",
+            broker_id,
+            after.epoch,
+            uuid_to_text(after.incarnation_id),
+            ", ".join(f"{each.name}://{each.host}:{each.port}" for each in after.listeners),
+            after.rack,
+            after.is_migrating_zk_broker,
+        )
+    elif event == "broker_fenced":
+        log.info("Fenced broker %d: epoch %d.", broker_id, after.epoch)
+    else:
+        log.info("The request from broker %d to unfence has been granted.", broker_id)

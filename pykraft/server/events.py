@@ -10,7 +10,7 @@ import queue
 import threading
 from collections.abc import Mapping
 from io import BufferedIOBase
-from typing import BinaryIO, Final, NamedTuple, Protocol
+from typing import BinaryIO, Final, Literal, NamedTuple, Protocol, TypeAlias
 
 import msgspec
 
@@ -60,6 +60,12 @@ EVENTS: Final[Mapping[str, Event]] = {
     "served": Event("only `pykraft log serve`: brokers can read the log up to this offset", ("end_offset",)),
 }
 """All that a controller reports, by name."""
+
+EventName: TypeAlias = Literal[
+    "ready", "leader", "no_leader", "broker_registered", "broker_refused", "broker_unfenced", "broker_fenced",
+    "broker_unregistered", "migration_state", "migration_waiting", "migration_copied", "zk_writes", "served",
+]  # fmt: skip
+"""The keys of `EVENTS`, for completion in editors."""
 
 
 class Emit(Protocol):

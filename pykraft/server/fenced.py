@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from pykraft.controller.fencing import end_session
-from pykraft.faults.errors import FaultError
-from pykraft.faults.requests import RequestRule, request_rule
+from pykraft.faults.errors import FaultError, check_broker_id
+from pykraft.faults.requests import RequestRule, standing_rule
 from pykraft.faults.rule import Rules
 from pykraft.journal.request import Request
+from pykraft.protocol.api import ApiKey
 from pykraft.server.writer import Writer
 
 
@@ -23,12 +24,13 @@ class FencedBrokers:
         Its next heartbeat brings it back; with `hold`, only one after `unfence`. Raises FaultError for a broker that is
         not registered.
         """
+        check_broker_id(broker)
         known = await writer.read(lambda image: sorted(image.brokers))
         if broker not in known:
             raise FaultError(f"broker {broker} is not registered; {known} are")
-        if hold and broker not in self._held:
-            self._held[broker] = request_rule(
-                self._rules, "BrokerHeartbeat", broker=broker, times=None, change_request=_want_fence, optional=True
+        if hold and self._held.get(broker) not in [*self._rules]:  # The end of a test removes its rules.
+            self._held[broker] = standing_rule(
+                self._rules, ApiKey.BROKER_HEARTBEAT, broker=broker, change_request=_want_fence
             )
         await writer.write(lambda ctx: end_session(ctx, broker), name="fence")
 

@@ -3,17 +3,43 @@
 Each name is imported when it is first used, so that loading the pytest plugin costs next to nothing.
 """
 
+from typing import TYPE_CHECKING
+
 __all__ = [
     "AsyncController",
+    "AsyncHandle",
+    "AsyncMigrationControl",
+    "AsyncQuorum",
+    "AsyncRule",
+    "BrokerProperties",
+    "ConfigError",
     "Controller",
     "ControllerError",
+    "CrashRule",
+    "DiskRule",
+    "ErrorCode",
     "FakeZooKeeper",
+    "FaultError",
+    "Handle",
+    "Journal",
     "KafkaCluster",
+    "Mark",
+    "MetadataImage",
+    "MigrationControl",
     "NoKafkaError",
     "Quorum",
+    "RejectedError",
+    "Request",
+    "RequestRule",
+    "Rule",
+    "Rules",
     "SimulatedBroker",
     "SimulatedBrokerError",
+    "UnmetRuleError",
+    "WaitTimeoutError",
+    "ZooKeeperRule",
     "async_controller",
+    "async_quorum",
     "async_simulated_brokers",
     "controller",
     "in_thread",
@@ -24,14 +50,38 @@ __all__ = [
     "small_zookeeper",
 ]
 
-TYPE_CHECKING = False  # Type checkers take it for True, and `typing` need not be imported.
 if TYPE_CHECKING:
+    from pykraft.config.errors import ConfigError
     from pykraft.fakes.broker.broker import SimulatedBroker, SimulatedBrokerError
     from pykraft.fakes.zookeeper.fake import FakeZooKeeper
     from pykraft.fakes.zookeeper.small_cluster import small_zookeeper
-    from pykraft.testing.async_handle import AsyncController, async_controller, async_simulated_brokers, in_thread
-    from pykraft.testing.errors import ControllerError
-    from pykraft.testing.handle import Controller
+    from pykraft.faults.crash import CrashRule
+    from pykraft.faults.disk import DiskRule
+    from pykraft.faults.errors import FaultError, UnmetRuleError
+    from pykraft.faults.requests import RequestRule
+    from pykraft.faults.rule import Rule, Rules
+    from pykraft.faults.zookeeper import ZooKeeperRule
+    from pykraft.image.metadata_image import MetadataImage
+    from pykraft.journal.journal import Journal
+    from pykraft.journal.request import Request
+    from pykraft.protocol.errors import ErrorCode
+    from pykraft.testing.async_handle import (
+        AsyncController,
+        AsyncHandle,
+        AsyncMigrationControl,
+        AsyncQuorum,
+        AsyncRule,
+        async_controller,
+        async_quorum,
+        async_simulated_brokers,
+        in_thread,
+    )
+    from pykraft.testing.broker_properties import BrokerProperties
+    from pykraft.testing.controller_handle import Controller
+    from pykraft.testing.errors import ControllerError, RejectedError, WaitTimeoutError
+    from pykraft.testing.handle import Handle
+    from pykraft.testing.history import Mark
+    from pykraft.testing.migration_control import MigrationControl
     from pykraft.testing.quorum_handle import Quorum, quorum
     from pykraft.testing.real_kafka import KafkaCluster, NoKafkaError, kafka_cluster
     from pykraft.testing.simulated_group import simulated_brokers
@@ -39,15 +89,39 @@ if TYPE_CHECKING:
 else:
     _MODULES = {
         "AsyncController": "pykraft.testing.async_handle",
-        "Controller": "pykraft.testing.handle",
+        "AsyncHandle": "pykraft.testing.async_handle",
+        "AsyncMigrationControl": "pykraft.testing.async_handle",
+        "AsyncQuorum": "pykraft.testing.async_handle",
+        "AsyncRule": "pykraft.testing.async_handle",
+        "BrokerProperties": "pykraft.testing.broker_properties",
+        "ConfigError": "pykraft.config.errors",
+        "Controller": "pykraft.testing.controller_handle",
         "ControllerError": "pykraft.testing.errors",
+        "CrashRule": "pykraft.faults.crash",
+        "DiskRule": "pykraft.faults.disk",
+        "ErrorCode": "pykraft.protocol.errors",
         "FakeZooKeeper": "pykraft.fakes.zookeeper.fake",
+        "FaultError": "pykraft.faults.errors",
+        "Handle": "pykraft.testing.handle",
+        "Journal": "pykraft.journal.journal",
         "KafkaCluster": "pykraft.testing.real_kafka",
+        "Mark": "pykraft.testing.history",
+        "MetadataImage": "pykraft.image.metadata_image",
+        "MigrationControl": "pykraft.testing.migration_control",
         "NoKafkaError": "pykraft.testing.real_kafka",
         "Quorum": "pykraft.testing.quorum_handle",
+        "RejectedError": "pykraft.testing.errors",
+        "Request": "pykraft.journal.request",
+        "RequestRule": "pykraft.faults.requests",
+        "Rule": "pykraft.faults.rule",
+        "Rules": "pykraft.faults.rule",
         "SimulatedBroker": "pykraft.fakes.broker.broker",
         "SimulatedBrokerError": "pykraft.fakes.broker.broker",
+        "UnmetRuleError": "pykraft.faults.errors",
+        "WaitTimeoutError": "pykraft.testing.errors",
+        "ZooKeeperRule": "pykraft.faults.zookeeper",
         "async_controller": "pykraft.testing.async_handle",
+        "async_quorum": "pykraft.testing.async_handle",
         "async_simulated_brokers": "pykraft.testing.async_handle",
         "controller": "pykraft.testing.start",
         "in_thread": "pykraft.testing.async_handle",

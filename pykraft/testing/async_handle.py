@@ -1,20 +1,27 @@
-"""The handle of a controller for asyncio and trio, with awaitable methods instead of blocking ones."""
+"""The handles for asyncio and trio: fronts that call the blocking handles in a thread."""
 
 from __future__ import annotations
 
 import asyncio
 import threading
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Generator, Iterable, Mapping
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, asynccontextmanager, suppress
-from functools import partial, wraps
-from typing import Any, ParamSpec, TypeVar
+from functools import cached_property, partial, wraps
+from inspect import CORO_CREATED, getcoroutinestate
+from pathlib import Path
+from typing import Any, Concatenate, Final, Generic, ParamSpec, TypeVar, cast
 
 import trio
 
 from pykraft.fakes.broker.broker import SimulatedBroker
-from pykraft.faults.requests import RequestRule
+from pykraft.faults.rule import Rule, Rules
+from pykraft.journal.journal import Journal
 from pykraft.journal.request import Request
-from pykraft.testing.handle import Controller
+from pykraft.testing.controller_handle import Controller
+from pykraft.testing.errors import ControllerError
+from pykraft.testing.handle import LEADER_TIMEOUT_S, Handle
+from pykraft.testing.migration_control import MigrationControl
+from pykraft.testing.quorum_handle import Quorum, quorum
 from pykraft.testing.simulated_group import simulated_brokers
 from pykraft.testing.start import controller
 
@@ -37,7 +44,7 @@ async def in_thread(function: Callable[[], T]) -> T:
     def run() -> None:
         try:
             outcome: tuple[Callable[[Any], None], object] = done.set_result, function()
-        except Exception as error:
+        except BaseException as error:
             outcome = done.set_exception, error
         with suppress(RuntimeError):  # The loop is closed.
             loop.call_soon_threadsafe(settle, *outcome)
@@ -46,60 +53,248 @@ async def in_thread(function: Callable[[], T]) -> T:
     return await done
 
 
-def _awaitable(function: Callable[P, T]) -> Callable[P, Awaitable[T]]:
-    @wraps(function)
-    async def wait(*args: P.args, **kwargs: P.kwargs) -> T:
-        return await in_thread(partial(function, *args, **kwargs))
+class _Calls:
+    """Makes the coroutines of a handle, and remembers those that nobody has awaited: such a wait would test nothing."""
 
-    return wait
+    def __init__(self) -> None:
+        self._unawaited: dict[Coroutine[Any, Any, Any], str] = {}
+
+    def make(self, name: str, function: Callable[[], T]) -> Coroutine[Any, Any, T]:
+        async def call() -> T:
+            self._unawaited.pop(coroutine, None)
+            return await in_thread(function)
+
+        coroutine = call()
+        self._unawaited[coroutine] = name
+        return coroutine
+
+    def check(self) -> None:
+        """Raise ControllerError for a coroutine that was neither started nor cancelled."""
+        made, self._unawaited = self._unawaited, {}
+        forgotten = {each: name for each, name in made.items() if getcoroutinestate(each) == CORO_CREATED}
+        for each in forgotten:
+            each.close()
+        if forgotten:
+            names = ", ".join(f"{name}()" for name in dict.fromkeys(forgotten.values()))
+            raise ControllerError(f"{names} was never awaited, so it did nothing: write `await` before the call")
 
 
-class AsyncRule:
-    """A rule of `AsyncController.on`, whose `wait` is awaitable. `sync` is the underlying rule."""
+class _Front:
+    """The base of asynchronous fronts. `sync` is the blocking object."""
 
-    def __init__(self, rule: RequestRule) -> None:
-        self.sync = rule
-        self.release, self.remove = rule.release, rule.remove
-        self.wait = _awaitable(rule.wait)
+    sync: Any
+    _calls: _Calls
 
-    @property
-    def requests(self) -> list[Request]:
-        """The requests that the rule applied to, oldest first."""
-        return self.sync.requests
+    def _front_of(self, result: Any) -> Any:
+        """Return the asynchronous front of a result that has blocking methods."""
+        return AsyncRule(result, self._calls) if isinstance(result, Rule) else result
 
 
-class AsyncController:
-    """A running controller for asynchronous tests. It has the common methods of `Controller`; those that block there
-    are awaitable here.
+def awaitable(method: Callable[Concatenate[Any, P], T]) -> Callable[Concatenate[Any, P], Coroutine[Any, Any, T]]:
+    """Return the awaitable form of a blocking method, for the class of a front."""
 
-    `sync` is the `Controller`, for crashes, the migration and the rest. Call its blocking methods with `in_thread`.
+    @wraps(method)
+    def call(self: _Front, /, *args: P.args, **kwargs: P.kwargs) -> Coroutine[Any, Any, T]:
+        blocking = getattr(self.sync, method.__name__)
+        return self._calls.make(method.__name__, lambda: self._front_of(blocking(*args, **kwargs)))
+
+    return call
+
+
+def immediate(method: Callable[Concatenate[Any, P], T]) -> Callable[Concatenate[Any, P], T]:
+    """Return a method that does not block as it is, for the class of a front."""
+
+    @wraps(method)
+    def call(self: _Front, /, *args: P.args, **kwargs: P.kwargs) -> T:
+        result: T = self._front_of(getattr(self.sync, method.__name__)(*args, **kwargs))
+        return result
+
+    return call
+
+
+def _adding(method: Callable[Concatenate[Any, P], Rule[Any]]) -> Callable[Concatenate[Any, P], AsyncRule]:
+    return cast("Callable[Concatenate[Any, P], AsyncRule]", immediate(method))
+
+
+class Attribute(Generic[T]):
+    """An attribute of a front that is read from the blocking object each time."""
+
+    def __set_name__(self, owner: type, name: str) -> None:
+        self._name = name
+
+    def __get__(self, front: _Front | None, owner: type | None = None) -> T:
+        return cast("T", self if front is None else getattr(front.sync, self._name))
+
+
+class AsyncRule(_Front):
+    """A rule of an asynchronous handle, whose `wait` is awaitable. `sync` is the underlying rule."""
+
+    def __init__(self, rule: Rule[Any], calls: _Calls | None = None) -> None:
+        self.sync: Rule[Any] = rule
+        self._calls = calls or _Calls()
+
+    def __repr__(self) -> str:
+        return repr(self.sync)
+
+    wait = awaitable(Rule.wait)
+    release = immediate(Rule.release)
+    remove = immediate(Rule.remove)
+    description = Attribute[str]()
+    number = Attribute[int]()
+    matched = Attribute[int]()
+    applied = Attribute[int]()
+    held = Attribute[int]()
+    is_done = Attribute[bool]()
+    failure = Attribute[Exception | None]()
+    met = Attribute[list[Any]]()
+    requests = Attribute[list[Request]]()
+
+
+class AsyncMigrationControl(_Front):
+    """`MigrationControl` with awaitable methods."""
+
+    def __init__(self, control: MigrationControl, calls: _Calls) -> None:
+        self.sync: MigrationControl = control
+        self._calls = calls
+
+    state = Attribute[str]()
+    hold = awaitable(MigrationControl.hold)
+    wait_held = awaitable(MigrationControl.wait_held)
+    wait = awaitable(MigrationControl.wait)
+    step = awaitable(MigrationControl.step)
+    go = awaitable(MigrationControl.go)
+
+
+class AsyncHandle(_Front):
+    """The members of `Handle` for asyncio and trio. Methods that wait or reach a controller are awaitable.
+
+    Adding a rule, `mark`, `requests`, `find_events` and `check` need no `await`. A call that lacks its `await` fails
+    the test at the end of the block. `sync` is the blocking handle.
     """
 
-    def __init__(self, handle: Controller) -> None:
-        self.sync = handle
-        self.address, self.cluster_id, self.node_id = handle.address, handle.cluster_id, handle.node_id
-        self.data_directory = handle.data_directory
-        self.events, self.journal, self.requests = handle.events, handle.journal, handle.requests
-        self.broker_properties = _awaitable(handle.broker_properties)
-        self.fence, self.unfence = _awaitable(handle.fence), _awaitable(handle.unfence)
-        self.read, self.wait = _awaitable(handle.read), _awaitable(handle.wait)
-        self.restart = _awaitable(handle.restart)
-        self.wait_event, self.wait_request = _awaitable(handle.wait_event), _awaitable(handle.wait_request)
+    def __init__(self, handle: Handle, calls: _Calls | None = None) -> None:
+        self.sync: Handle = handle
+        self._calls = calls or _Calls()
+        self.migration = AsyncMigrationControl(handle.migration, self._calls)
 
-    def on(self, api: str, **options: Any) -> AsyncRule:
-        """Inject a fault as `Controller.on` does, and return a rule whose `wait` is awaitable."""
-        return AsyncRule(self.sync.on(api, **options))
+    address = Attribute[str]()
+    broker_session_timeout_ms = Attribute[int]()
+    cluster_id = Attribute[str]()
+    data_directory = Attribute[Path]()
+    events = Attribute[list[dict[str, object]]]()
+    is_active = Attribute[bool]()
+    is_running = Attribute[bool]()
+    journal = Attribute[Journal]()
+    leader_epoch = Attribute[int]()
+    node_id = Attribute[int]()
+    rules = Attribute[Rules]()
+
+    on = _adding(Handle.on)
+    on_zookeeper = _adding(Handle.on_zookeeper)
+    on_disk = _adding(Handle.on_disk)
+    crash = _adding(Handle.crash)
+    fence = awaitable(Handle.fence)
+    unfence = awaitable(Handle.unfence)
+    broker_gate = immediate(Handle.broker_gate)
+
+    mark = immediate(Handle.mark)
+    requests = immediate(Handle.requests)
+    wait_request = awaitable(Handle.wait_request)
+    wait_requests = awaitable(Handle.wait_requests)
+    find_events = immediate(Handle.find_events)
+    wait_event = awaitable(Handle.wait_event)
+    wait_events = awaitable(Handle.wait_events)
+
+    read = awaitable(Handle.read)
+    wait = awaitable(Handle.wait)
+    create_topic = awaitable(Handle.create_topic)
+    delete_topic = awaitable(Handle.delete_topic)
+    create_partitions = awaitable(Handle.create_partitions)
+    alter_configs = awaitable(Handle.alter_configs)
+    reassign = awaitable(Handle.reassign)
+    elect_leader = awaitable(Handle.elect_leader)
+
+    broker_properties = awaitable(Handle.broker_properties)
+    ui = awaitable(Handle.ui)
+    wait_end = awaitable(Handle.wait_end)
+    check = immediate(Handle.check)
+    start = awaitable(Handle.start)
+    restart = awaitable(Handle.restart)
+    kill = awaitable(Handle.kill)
+    stop = awaitable(Handle.stop)
+    reset = awaitable(Handle.reset)
 
 
-def _asynchronous(
+class AsyncController(AsyncHandle):
+    """A `Controller` for asyncio and trio; `async_controller` starts one."""
+
+    sync: Controller
+    error = Attribute[BaseException | None]()
+
+    @property
+    def controllers(self) -> Mapping[int, AsyncController]:
+        """This controller by its node id."""
+        return {self.node_id: self}
+
+
+class AsyncQuorum(AsyncHandle):
+    """A `Quorum` for asyncio and trio; `async_quorum` starts one."""
+
+    sync: Quorum
+    voters = Attribute[str]()
+    partition = immediate(Quorum.partition)
+    heal = immediate(Quorum.heal)
+
+    def __getitem__(self, node_id: int) -> AsyncController:
+        return self.controllers[node_id]
+
+    @cached_property
+    def controllers(self) -> Mapping[int, AsyncController]:
+        """The controllers by node id."""
+        return {key: AsyncController(each, self._calls) for key, each in self.sync.controllers.items()}
+
+    @property
+    def leader(self) -> Awaitable[AsyncController]:
+        """The active controller, as in `await q.leader`."""
+        return _Later(self.wait_leader)
+
+    def wait_leader(
+        self, *, other_than: AsyncController | int | None = None, timeout_s: float = LEADER_TIMEOUT_S
+    ) -> Coroutine[Any, Any, AsyncController]:
+        """Wait for an active controller besides `other_than`, a controller or its id, and return it."""
+        excluded = other_than.sync if isinstance(other_than, AsyncController) else other_than
+        wait = partial(self.sync.wait_leader, other_than=excluded, timeout_s=timeout_s)
+        return self._calls.make("wait_leader", lambda: self[wait().node_id])
+
+    def kill_leader(self) -> Coroutine[Any, Any, AsyncController]:
+        """Kill the active controller as SIGKILL would, and return it."""
+        return self._calls.make("kill_leader", lambda: self[self.sync.kill_leader().node_id])
+
+
+class _Later(Generic[T]):
+    """An awaitable that begins only when it is awaited, so that a debugger may look at the property that has it."""
+
+    def __init__(self, begin: Callable[[], Awaitable[T]]) -> None:
+        self._begin = begin
+
+    def __await__(self) -> Generator[Any, None, T]:
+        return self._begin().__await__()
+
+
+def asynchronous(
     start: Callable[P, AbstractContextManager[T]], wrap: Callable[[T], U]
 ) -> Callable[P, AbstractAsyncContextManager[U]]:
+    """Return the asynchronous form of a context manager, whose block gets the value in `wrap`."""
+
     @asynccontextmanager
     async def run(*args: P.args, **kwargs: P.kwargs) -> AsyncIterator[U]:
         manager = start(*args, **kwargs)
         value = await _uninterrupted(manager.__enter__)
         try:
-            yield wrap(value)
+            front = wrap(value)
+            yield front
+            if isinstance(front, _Front):
+                front._calls.check()
         except BaseException as error:
             await _uninterrupted(partial(manager.__exit__, type(error), error, error.__traceback__))
             raise
@@ -116,21 +311,28 @@ async def _uninterrupted(function: Callable[[], T]) -> T:
     return function()  # It blocks the loop of asyncio for some hundredths of a second.
 
 
-async_controller = _asynchronous(controller, AsyncController)
+async_controller: Final = asynchronous(controller, AsyncController)
 """`controller` for asyncio and trio.
 
 >>> async with pykraft.testing.async_controller(release="3.9") as c:
 ...     await c.wait_request("BrokerRegistration", broker=2)
 """
 
+async_quorum: Final = asynchronous(quorum, AsyncQuorum)
+"""`quorum` for asyncio and trio.
+
+>>> async with pykraft.testing.async_quorum(3) as q:
+...     await q.wait_leader(other_than=await q.kill_leader())
+"""
+
 
 def _simulated_brokers(
-    controller: AsyncController, brokers: int | Iterable[int] = 1, **options: Any
+    controller: AsyncHandle, brokers: int | Iterable[int] = 1, **options: Any
 ) -> AbstractContextManager[list[SimulatedBroker]]:
     return simulated_brokers(controller.sync, brokers, **options)
 
 
-async_simulated_brokers = _asynchronous(_simulated_brokers, list)
+async_simulated_brokers: Final = asynchronous(_simulated_brokers, list)
 """`simulated_brokers` for asyncio and trio. Call blocking methods of the brokers with `in_thread`.
 
 >>> async with pykraft.testing.async_simulated_brokers(c, 3) as brokers:

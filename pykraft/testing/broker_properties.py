@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from pykraft.address import HostPort
 from pykraft.config.properties import properties_text
 from pykraft.fakes.broker.mode import BrokerMode, is_zookeeper_mode
 
@@ -25,7 +26,7 @@ class BrokerProperties(dict[str, str]):
 def broker_properties(
     services: Services, folder: Path, node_id: int, mode: BrokerMode, overrides: Mapping[str, object]
 ) -> BrokerProperties:
-    """Build the properties of a broker, and format its log directory if needed; see `Controller.broker_properties`.
+    """Build the properties of a broker, and format its log directory if needed; see `Handle.broker_properties`.
 
     Raises ConfigError for a key that Kafka does not have, and for ZooKeeper mode without a migration; ValueError for
     an unknown mode.
@@ -55,10 +56,13 @@ def broker_properties(
             "group.initial.rebalance.delay.ms": "0",
         }
     )
+    voters = {each.id: str(HostPort(each.host, each.port)) for each in config.controller_quorum_voters}
+    voters[config.node_id] = address
     if config.has_dynamic_quorum:
-        properties["controller.quorum.bootstrap.servers"] = address
+        servers = [str(HostPort(host, port)) for host, port in config.bootstrap_addresses if port]
+        properties["controller.quorum.bootstrap.servers"] = ",".join(dict.fromkeys([*voters.values(), *servers]))
     else:
-        properties["controller.quorum.voters"] = f"{config.node_id}@{address}"
+        properties["controller.quorum.voters"] = ",".join(f"{each}@{voters[each]}" for each in sorted(voters))
     if is_kraft:
         properties |= {"process.roles": "broker", "node.id": str(node_id)}
     elif not config.zookeeper_connect:

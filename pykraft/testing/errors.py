@@ -1,9 +1,34 @@
-"""The error of a test's controller."""
+"""The errors of a test's handle."""
 
 from __future__ import annotations
 
 from pykraft.errors import PykraftError
+from pykraft.faults.errors import FaultError
+from pykraft.protocol.errors import ErrorCode
 
 
 class ControllerError(PykraftError):
     """A controller did not start, failed or ended, or a wait timed out."""
+
+
+class ControllerEndedError(ControllerError):
+    """A controller ended during a call."""
+
+
+class WaitTimeoutError(ControllerError):
+    """A wait has expired. The message says what came instead."""
+
+
+class ImpossibleWaitError(FaultError, ControllerError):
+    """A wait names an event or a field that does not exist. It is a ControllerError too, as its timeout would be."""
+
+
+class RejectedError(ControllerError):
+    """The controller has rejected a set-up operation with the error `code`."""
+
+    def __init__(self, message: str, code: ErrorCode) -> None:
+        super().__init__(message, code)
+        self.code = code
+
+    def __str__(self) -> str:
+        return str(self.args[0])

@@ -1,110 +1,142 @@
-"""The handle of a controller that runs in a thread of its own: fault injection, waits and lifecycle."""
+"""The operations of a test on its cluster: fault injection, waits, set-up and lifecycle.
+
+They are defined here once, for one controller and for a quorum. The asynchronous handles and the control interface call
+these methods in a thread.
+"""
 
 from __future__ import annotations
 
-import tempfile
-import threading
+import math
 import time
-from collections import Counter
-from collections.abc import Callable
-from contextlib import suppress
+from abc import ABC, abstractmethod
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Literal, TypeVar, cast
 
-import trio
-
-from pykraft.controller.configs.controller_config import ControllerConfig
-from pykraft.errors import root_causes
+from pykraft.controller.errors import ApiError
 from pykraft.faults.crash import CrashRule, crash_rule
 from pykraft.faults.disk import DiskRule, disk_rule
-from pykraft.faults.interceptors import ends_by_rule
-from pykraft.faults.requests import Change, RequestRule, Respond, When, match_requests, request_rule
+from pykraft.faults.errors import FaultError, check_broker_id, check_count, not_a_broker
+from pykraft.faults.requests import Api, RequestFaults, RequestRule, When, match_requests, request_rule
 from pykraft.faults.rule import Rules
 from pykraft.faults.zookeeper import ZooKeeperRule, zookeeper_rule
-from pykraft.gate import KilledError
+from pykraft.gate import Gate
+from pykraft.image.detached import detached
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.journal.journal import Journal
-from pykraft.journal.request import Request
-from pykraft.server.control.runs import NodeRunner
+from pykraft.journal.request import Request, RequestT, ResponseT
+from pykraft.protocol.errors import ErrorCode
+from pykraft.server.diagnostics import diagnostic_interceptor
 from pykraft.server.node import Node
-from pykraft.server.settings import NodeSettings
-from pykraft.testing.broker_properties import BrokerProperties, broker_properties
-from pykraft.testing.errors import ControllerError
+from pykraft.testing import admin
+from pykraft.testing.controller_thread import START_TIMEOUT_S, ControllerThread
+from pykraft.testing.errors import (
+    ControllerEndedError,
+    ControllerError,
+    ImpossibleWaitError,
+    RejectedError,
+    WaitTimeoutError,
+)
+from pykraft.testing.history import Mark
 from pykraft.testing.migration_control import MigrationControl
+from pykraft.testing.searches import EventSearch, ImageCondition, RequestSearch
+from pykraft.testing.state import HandleState
 
 if TYPE_CHECKING:
     from pykraft.fakes.broker.mode import BrokerMode
-    from pykraft.ui.present import Look, Present
+    from pykraft.protocol.message import Message, RequestMessage
+    from pykraft.server.events import EventName
+    from pykraft.testing.broker_properties import BrokerProperties
 
-START_TIMEOUT_S: Final = 30.0
-STOP_TIMEOUT_S: Final = 30.0
-SEEN_SHOWN_MAX: Final = 20
+LEADER_TIMEOUT_S: Final = 30.0
 
 T = TypeVar("T")
 
 
-class Controller:
-    """A running controller. Its methods may be called from any thread but the controller's own.
+class Handle(ABC):
+    """The members that a `Controller` and a `Quorum` have in common, for use in any thread but a controller's.
 
-    `address` is `host:port` for `controller.quorum.voters` or `bootstrap.controllers`. `events` has the latest 10,000
-    events, as `pykraft controller` prints them. `journal` has the latest requests. `migration` pauses and resumes the
-    migration from ZooKeeper.
+    Every name is checked when it is given: FaultError, a ValueError, has the closest right one. A wait that expires
+    raises WaitTimeoutError, and any call raises ControllerError if a controller has failed.
     """
 
-    def __init__(self, settings: NodeSettings, config: ControllerConfig) -> None:
-        self.node_id = config.node_id
-        self.broker_session_timeout_ms = config.broker_session_timeout_ms
-        self.data_directory: Path = settings.data_directory
-        self.address = ""
-        self.cluster_id = ""
-        self.rules: Rules = Rules(settings.seed)
-        self._changed = threading.Condition()
-        self._changes = 0
-        self.journal: Journal = Journal(self._notify)
-        self._runner = NodeRunner(config, settings, self.rules, self.journal)
-        self.events: list[dict[str, object]] = self._runner.events
-        self.migration = MigrationControl(self._runner.hold, self._run_in_controller, self._wait_for)
-        self._token: trio.lowlevel.TrioToken | None = None
-        self._scope: trio.CancelScope | None = None
-        self._error: BaseException | None = None
-        self._ended_on_purpose = False
-        self._thread: threading.Thread | None = None
-        self._brokers: tempfile.TemporaryDirectory[str] | None = None
+    def __init__(self, threads: Sequence[ControllerThread], state: HandleState) -> None:
+        self._threads = threads
+        self._state = state
+        self.broker_session_timeout_ms = threads[0].config.broker_session_timeout_ms
+        self.rules: Rules = state.rules
+        """The fault rules of this handle."""
+        self.journal: Journal = state.journal
+        """The latest requests, oldest first."""
+        self.events: list[dict[str, object]] = state.timeline.events
+        """The latest 10,000 events, as `pykraft controller` prints them."""
+        self.migration = MigrationControl(threads, self._migration_state, self._wait_for)
+        """Pauses and resumes the migration from ZooKeeper."""
+
+    @abstractmethod
+    def _serving(self) -> ControllerThread | None:
+        """Return the controller that reads and changes go to now, or None while there is none."""
+
+    @property
+    def cluster_id(self) -> str:
+        """The id of the cluster."""
+        return next((each.cluster_id for each in self._threads if each.cluster_id), "")
+
+    @property
+    def address(self) -> str:
+        """The `host:port` of each controller, separated by commas, as `bootstrap.controllers` takes them."""
+        return ",".join(each.address for each in self._threads)
+
+    @property
+    def node_id(self) -> int:
+        """The node id of the controller; in a quorum, of the active one."""
+        return self._one().config.node_id
+
+    @property
+    def data_directory(self) -> Path:
+        """The directory with the metadata log of the controller; in a quorum, of the active one."""
+        return self._one().data_directory
+
+    # -- faults ------------------------------------------------------------------------------------------------------
 
     def on(
         self,
-        api: str,
+        /,
+        api: str | type[RequestMessage[RequestT, ResponseT]],
         *,
         broker: int | None = None,
         version: int | None = None,
         client_id: str | None = None,
-        when: When | None = None,
+        when: Callable[[Request[RequestT, ResponseT]], bool] | None = None,
         times: int | None = 1,
         nth: int | None = None,
         every: int | None = None,
         probability: float | None = None,
-        error: str | None = None,
+        error: str | ErrorCode | None = None,
         delay_s: float = 0.0,
         hold: bool = False,
         drop: bool = False,
         close: bool = False,
         truncate: int | None = None,
         corrupt: Literal["crc", "length", "offset", "epoch"] | None = None,
-        respond: Respond | None = None,
-        change: Change | None = None,
-        change_request: Respond | None = None,
+        respond: Callable[[Request[RequestT, ResponseT]], ResponseT | None] | None = None,
+        change: Callable[[Request[RequestT, ResponseT], ResponseT], ResponseT | None] | None = None,
+        change_request: Callable[[Request[RequestT, ResponseT]], RequestT | None] | None = None,
         optional: bool = False,
         **fields: object,
-    ) -> RequestRule:
+    ) -> RequestRule[RequestT, ResponseT]:
         """Inject a fault into requests of an API: once, or `times` times (None: always).
 
+        `api` is Kafka's name of the API, or the class of its request, which gives the requests and responses types.
         The rule applies to incoming requests, and to the requests that the controller sends to ZooKeeper-mode brokers.
+        A rule of a quorum fires at whichever controller is active.
 
         Select requests by `broker` (its id), `version`, `client_id`, the values of request `fields`, or a predicate
         `when(request)`. Apply the rule from the `nth` match on, to one match in `every`, or with a `probability`.
 
-        Faults: respond with an `error` (its name); wait `delay_s` seconds before handling the request, or `hold` it
+        Faults: respond with an `error` (or its name); wait `delay_s` seconds before handling the request, or `hold` it
         until `release()`; `drop` the request without a response; `close` the connection; send `truncate` bytes of the
         response and close; `corrupt` the records of a Fetch response. `respond(request)` returns the whole response,
         `change(request, response)` a changed response, and `change_request(request)` a changed request; a function that
@@ -188,10 +220,11 @@ class Controller:
 
     def crash(
         self,
+        /,
         at: Literal["append", "fsync", "commit", "reply", "zookeeper-write"],
         *,
         before: bool = False,
-        api: str | None = None,
+        api: Api | None = None,
         broker: int | None = None,
         version: int | None = None,
         client_id: str | None = None,
@@ -223,134 +256,271 @@ class Controller:
         chosen.update(fields)
         return crash_rule(self.rules, at, before=before, optional=optional, **chosen)
 
-    def requests(
-        self,
-        api: str,
-        *,
-        broker: int | None = None,
-        version: int | None = None,
-        client_id: str | None = None,
-        when: When | None = None,
-        **fields: object,
-    ) -> list[Request]:
-        """Return the requests of an API so far, oldest first; the options are as in `on`. Raises FaultError."""
-        match = match_requests(api, broker=broker, version=version, client_id=client_id, when=when, **fields)
-        return [each for each in self.journal if each.is_readable and match(each)]
-
-    def wait_request(
-        self,
-        api: str,
-        *,
-        timeout_s: float = 10.0,
-        broker: int | None = None,
-        version: int | None = None,
-        client_id: str | None = None,
-        when: When | None = None,
-        **fields: object,
-    ) -> Request:
-        """Return the first matching request, past or future, once it is handled; `message` and `response` are decoded.
-
-        The options are as in `on`. Raises FaultError for a wrong option, and ControllerError after `timeout_s`, listing
-        the requests that came instead.
-        """
-        match = match_requests(api, broker=broker, version=version, client_id=client_id, when=when, **fields)
-        passed = 0  # Requests up to this number need not be looked at again.
-
-        def found() -> Request | None:
-            nonlocal passed
-            is_complete = when is None  # A predicate's result may change.
-            for each in self.journal:
-                if each.number <= passed:
-                    continue
-                if each.duration_s is None:
-                    is_complete = False
-                elif each.is_readable and match(each):
-                    return each
-                elif is_complete:
-                    passed = each.number
-            return None
-
-        request = self._wait_for(found, timeout_s)
-        if request is None:
-            wanted = {"broker": broker, "version": version, "client_id": client_id, **fields}
-            words = "".join(f" {name}={value!r}" for name, value in wanted.items() if value is not None)
-            raise ControllerError(f"no request {api}{words} within {timeout_s} s; {self._seen()}")
-        return request
-
-    def wait_event(self, event: str, timeout_s: float = 10.0, **fields: object) -> dict[str, object]:
-        """Return the first event with this name and these fields, past or future; ControllerError after `timeout_s`."""
-        wanted = {"event": event, **fields}
-        match = self._wait_for(
-            lambda: next((each for each in self.events if wanted.items() <= each.items()), None), timeout_s
-        )
-        if match is None:
-            seen = [str(each["event"]) for each in self.events]
-            reasons = [
-                f"; broker {each['broker_id']} was refused: {each['reason']}"
-                for each in self.events
-                if each["event"] == "broker_refused"
-            ]
-            raise ControllerError(
-                f"no event {wanted} within {timeout_s} s; there were {seen}{''.join(dict.fromkeys(reasons))}"
-            )
-        return match
-
-    def wait(self, condition: Callable[[MetadataImage], T], timeout_s: float = 10.0) -> T:
-        """Call `condition` with the committed image after each change, and return its first true result.
-
-        Raises ControllerError after `timeout_s`, and the errors of `condition`.
-
-        >>> c.wait(lambda image: 2 in image.brokers and "orders" in image.topics_by_name)
-        """
-
-        async def until_true() -> T | None:
-            with trio.move_on_after(timeout_s):
-                while True:
-                    changed = self._runner.changes.next()
-                    result = await self._node.writer.read(condition)
-                    if result:
-                        return result
-                    await changed.wait()
-            return None
-
-        result: T | None = self._run_in_controller(until_true)
-        if result is None:
-            raise ControllerError(f"the condition was not true within {timeout_s} s; now {self.read(repr)}")
-        return result
-
-    def read(self, fn: Callable[[MetadataImage], T]) -> T:
-        """Call `fn` with the committed image in the controller's thread, and return the result."""
-        result: T = self._run_in_controller(partial(self._node.writer.read, fn))
-        return result
-
     def fence(self, broker: int, *, hold: bool = False) -> None:
         """Fence a broker as if its session had expired: the broker loses its partition leaderships.
 
         The broker's next heartbeat unfences it; with `hold`, only a heartbeat after `unfence` does. Raises FaultError
         for a broker that is not registered.
         """
-        self._run_in_controller(partial(self._runner.fenced.fence, self._node.writer, broker, hold=hold))
+        self._call(lambda node: self._state.fenced.fence(node.writer, broker, hold=hold))
 
     def unfence(self, broker: int) -> None:
         """End the hold of `fence(…, hold=True)`, so that the next heartbeat unfences the broker. Raises FaultError."""
-        self._runner.fenced.unfence(broker)
+        self._state.fenced.unfence(broker)
 
-    def broker_properties(self, node_id: int, *, mode: BrokerMode = "kraft", **overrides: object) -> BrokerProperties:
-        """Return the properties of a broker for this controller; `str()` turns them into a server.properties.
+    def broker_gate(self, broker_id: int, apis: Iterable[int] = ()) -> Gate:
+        """Return a gate with this handle's rules and journal, for the listener of a fake broker. Not a stable API.
 
-        The broker gets a free port and a formatted log directory, which `stop` removes. `mode="zk"`, or
-        `"zookeeper"`, is for a broker of the cluster that the controller migrates.
+        From then on a quorum's rules and searches for the broker's `apis` match at brokers, and not at controllers.
+        """
+        if self.rules.scope is not None:
+            self.rules.scope.broker_apis.update(apis)
+        journal = diagnostic_interceptor("the journal", self.journal.of_node(broker_id))
+        return Gate(journal, RequestFaults(self.rules, broker_id))
+
+    # -- requests and events -----------------------------------------------------------------------------------------
+
+    def mark(self) -> Mark:
+        """Return the present moment. With `since=mark`, a wait or a search ignores everything before it.
+
+        >>> m = c.mark()
+        >>> c.fence(2)
+        >>> c.wait_event("broker_unfenced", broker=2, since=m)
+        """
+        return self._state.history.mark()
+
+    def requests(
+        self,
+        /,
+        api: str | type[RequestMessage[RequestT, ResponseT]] | None = None,
+        *,
+        since: Mark | str | None = None,
+        error: str | ErrorCode | None = None,
+        broker: int | None = None,
+        version: int | None = None,
+        client_id: str | None = None,
+        when: Callable[[Request[RequestT, ResponseT]], bool] | None = None,
+        **fields: object,
+    ) -> list[Request[RequestT, ResponseT]]:
+        """Return the requests of an API so far, or `since` a mark, oldest first.
+
+        `error` selects those with this error anywhere in the response; `"any"` is any error, or no response. The other
+        options are as in `on`. Raises ControllerError if the journal has dropped such requests since the mark.
+        """
+        match = match_requests(api, broker=broker, version=version, client_id=client_id, when=when, **fields)
+        return RequestSearch(self._state, match, since, error).so_far()
+
+    def wait_request(
+        self,
+        /,
+        api: str | type[RequestMessage[RequestT, ResponseT]],
+        *,
+        timeout_s: float = 10.0,
+        since: Mark | str | None = None,
+        count: int = 1,
+        error: str | ErrorCode | None = None,
+        broker: int | None = None,
+        version: int | None = None,
+        client_id: str | None = None,
+        when: Callable[[Request[RequestT, ResponseT]], bool] | None = None,
+        **fields: object,
+    ) -> Request[RequestT, ResponseT]:
+        """Return the first matching request once it is handled, or with `count=3` the third.
+
+        Without `since`, past requests match too. The other options are as in `requests`. The timeout's error lists the
+        requests that came instead.
+        """
+        options: dict[str, Any] = {"broker": broker, "version": version, "client_id": client_id, "when": when, **fields}
+        return self.wait_requests(api, timeout_s=timeout_s, since=since, count=count, error=error, **options)[-1]
+
+    def wait_requests(
+        self,
+        /,
+        api: str | type[RequestMessage[RequestT, ResponseT]] | None = None,
+        *,
+        timeout_s: float = 10.0,
+        since: Mark | str | None = None,
+        count: int = 1,
+        error: str | ErrorCode | None = None,
+        **options: Any,
+    ) -> list[Request[RequestT, ResponseT]]:
+        """Like `wait_request`, but return all `count` requests."""
+        check_count(count)
+        search = RequestSearch(self._state, match_requests(api, **options), since, error)
+        found = self._wait_for(partial(search.handled, count), timeout_s)
+        if not found:
+            raise search.timeout(count, timeout_s)
+        return found
+
+    def find_events(
+        self, /, event: EventName | str | None = None, *, since: Mark | str | None = None, **fields: object
+    ) -> list[dict[str, object]]:
+        """Return the events with this name and these fields so far, or `since` a mark. `broker` is `broker_id`."""
+        return EventSearch(self._state, event, since, fields).so_far()
+
+    def wait_event(
+        self,
+        /,
+        event: EventName | str,
+        timeout_s: float = 10.0,
+        *,
+        since: Mark | str | None = None,
+        count: int = 1,
+        **fields: object,
+    ) -> dict[str, object]:
+        """Return the first event with this name and these fields, or with `count=3` the third.
+
+        Without `since`, past events match too. `broker` is short for the field `broker_id`.
+        """
+        return self.wait_events(event, timeout_s, since=since, count=count, **fields)[-1]
+
+    def wait_events(
+        self,
+        /,
+        event: EventName | str | None = None,
+        timeout_s: float = 10.0,
+        *,
+        since: Mark | str | None = None,
+        count: int = 1,
+        **fields: object,
+    ) -> list[dict[str, object]]:
+        """Like `wait_event`, but return all `count` events."""
+        check_count(count)
+        try:
+            search = EventSearch(self._state, event, since, fields)
+        except FaultError as error:
+            raise ImpossibleWaitError(f"no event can match within {timeout_s} s: {error}") from None
+        found = self._wait_for(partial(search.first, count), timeout_s)
+        if not found:
+            raise search.timeout(count, timeout_s)
+        return found
+
+    # -- metadata ----------------------------------------------------------------------------------------------------
+
+    def read(self, fn: Callable[[MetadataImage], T]) -> T:
+        """Call `fn` with the committed image in the controller's thread, and return a copy of the result."""
+        errors: list[Exception] = []
+
+        def guarded(image: MetadataImage) -> T | None:
+            try:
+                return detached(fn(image))
+            except Exception as error:  # The writer would turn it into an error of the protocol.
+                errors.append(error)
+                return None
+
+        result = self._call(lambda node: node.writer.read(guarded))
+        if errors:
+            raise errors[0]
+        return cast("T", result)
+
+    def wait(self, condition: Callable[[MetadataImage], T], timeout_s: float = 10.0) -> T:
+        """Call `condition` with the committed image now and after each change, and return its first true result.
+
+        A KeyError counts as false, because the broker or topic may still come; the timeout's error shows it. Other
+        errors of `condition` are raised.
+
+        >>> c.wait(lambda image: not image.brokers[2].fenced and "orders" in image.topics_by_name)
+        """
+        watched = ImageCondition(condition)
+
+        def is_decided() -> bool:
+            if not watched.is_decided and (thread := self._available()) is not None:
+                with suppress(ControllerEndedError, ApiError):  # The next call knows whether another one takes over.
+                    thread.call(lambda node: node.writer.read(watched.evaluate))
+            return watched.is_decided
+
+        with self._state.timeline.watching(watched.evaluate):
+            watched.changes.wait_for(is_decided, timeout_s)
+        return watched.result(timeout_s)
+
+    def create_topic(
+        self,
+        name: str,
+        partitions: int | None = None,
+        replication_factor: int | None = None,
+        *,
+        configs: Mapping[str, object] | None = None,
+        assignments: Sequence[Sequence[int]] | None = None,
+    ) -> None:
+        """Create a topic; the defaults are `num.partitions` and `default.replication.factor`.
+
+        `assignments` lists the broker ids of each partition, and `configs` has Kafka's keys. Like all set-up methods,
+        this one runs the controller's own checks, but passes neither the rules nor the journal. Raises RejectedError.
+
+        >>> c.create_topic("orders", assignments=[[2, 3], [3, 2]], configs={"min.insync.replicas": 2})
+        """
+        self._set_up(f"topic {name}", admin.create_topic(name, partitions, replication_factor, configs, assignments))
+
+    def delete_topic(self, name: str) -> None:
+        """Delete a topic. Raises RejectedError."""
+        self._set_up(f"topic {name}", admin.delete_topic(name))
+
+    def create_partitions(self, topic: str, count: int, *, assignments: Sequence[Sequence[int]] | None = None) -> None:
+        """Grow a topic to `count` partitions; `assignments` places the new ones. Raises RejectedError."""
+        self._set_up(f"topic {topic}", admin.create_partitions(topic, count, assignments))
+
+    def alter_configs(
+        self, configs: Mapping[str, object], *, topic: str | None = None, broker: int | Literal["default"] | None = None
+    ) -> None:
+        """Set configs of a `topic`, of a `broker`, or of all brokers with `broker="default"`. None deletes a config.
+
+        Raises RejectedError.
+
+        >>> c.alter_configs({"retention.ms": 60_000, "min.insync.replicas": None}, topic="orders")
+        """
+        subject = f"broker {broker}" if topic is None else f"topic {topic}"
+        self._set_up(subject, admin.alter_configs(configs, topic, broker))
+
+    def reassign(self, topic: str, partition: int, replicas: Sequence[int] | None) -> None:
+        """Begin to move a partition to these brokers; None cancels the move. Raises RejectedError.
+
+        The reassignment ends when the partition's leader has added the new replicas to the ISR.
+        """
+        self._set_up(f"partition {topic}-{partition}", admin.reassign(topic, partition, replicas))
+
+    def elect_leader(self, topic: str, partition: int, *, unclean: bool = False) -> int:
+        """Elect the preferred replica as leader, or with `unclean` any live replica, and return the new leader.
+
+        Raises RejectedError, also with ELECTION_NOT_NEEDED if there is nothing to elect.
+        """
+        self._set_up(f"partition {topic}-{partition}", admin.elect_leader(topic, partition, unclean=unclean))
+        return self.read(lambda image: image.topics_by_name[topic].partitions[partition].leader)
+
+    def _set_up(self, subject: str, request: Message) -> None:
+        try:
+            self._call(partial(admin.execute, request=request))
+        except ApiError as error:
+            raise RejectedError(f"{subject}: {error}".removesuffix(": "), error.code) from None
+        self._after_change()
+
+    def _after_change(self) -> None:  # noqa: B027 - only a cluster with its own brokers has something to do
+        """Finish a set-up operation, which is committed now."""
+
+    # -- brokers and the page ----------------------------------------------------------------------------------------
+
+    def broker_properties(
+        self, /, node_id: int, *, mode: BrokerMode = "kraft", **overrides: object
+    ) -> BrokerProperties:
+        """Return the properties of a broker for this cluster; `str()` turns them into a server.properties.
+
+        The broker knows all controllers, and gets a free port and a formatted log directory, which `stop` removes.
+        `mode="zk"`, or `"zookeeper"`, is for a broker of the cluster that the controller migrates.
         `overrides` are Kafka's keys with `_` for `.`.
         """
-        if self._brokers is None:
-            self._brokers = tempfile.TemporaryDirectory(prefix="pykraft-brokers-", ignore_cleanup_errors=True)
-        directory = Path(self._brokers.name) / str(node_id)
-        return broker_properties(self._node.services, directory, node_id, mode, overrides)
+        from pykraft.testing.broker_properties import broker_properties
+
+        check_broker_id(node_id, "node_id")
+        if node_id in self._state.history.controller_ids:
+            raise not_a_broker(node_id, self._state.history.controller_ids)
+        directory = self._state.broker_directory(node_id)
+        properties = broker_properties(self._threads[0].node.services, directory, node_id, mode, overrides)
+        self._state.history.external_broker_ids.add(node_id)
+        return properties
 
     def ui(self) -> str:
         """Open a live page of the cluster and the requests in a browser, for debugging a test. Returns the link.
 
-        The page is served until the process ends.
+        The page is served until the process ends. A quorum's page reads the log of the controller that is active now.
 
         >>> c.ui()
         >>> breakpoint()
@@ -358,152 +528,140 @@ class Controller:
         from pykraft.ui.beside import Shown, show_beside
         from pykraft.ui.serve import Place, open_in_browser
 
-        def ask(look: Look) -> Present:
-            return cast("Present", self._run_in_controller(partial(look, self._node)))
-
-        place: Place = self._run_in_controller(partial(Place.at, "127.0.0.1", 0))
-        shown = Shown(f"controller {self.node_id}", self.data_directory, self.address)
-        show_beside(place, shown, self.journal, ask)
+        thread = self._wait_available()
+        place = thread.call(lambda _: Place.at("127.0.0.1", 0))
+        shown = Shown(f"controller {thread.config.node_id}", thread.data_directory, thread.address)
+        show_beside(place, shown, self.journal, thread.call)
         open_in_browser(place.link)
         return place.link
 
+    # -- lifecycle ---------------------------------------------------------------------------------------------------
+
     @property
     def is_active(self) -> bool:
-        """Whether this controller is the active controller of its quorum."""
-        return self.is_running and self._runner.node is not None and self._node.writer.is_active
+        """Whether this controller is the active controller of its quorum; for a quorum, whether any is."""
+        return any(each.is_active for each in self._threads)
 
     @property
     def leader_epoch(self) -> int:
-        """The latest leader epoch that this controller knows."""
-        return 0 if self._runner.node is None else self._node.services.quorum.epoch
+        """The latest leader epoch that a controller of this handle knows."""
+        return max(each.leader_epoch for each in self._threads)
 
     @property
     def is_running(self) -> bool:
-        """Whether the controller runs: False after `stop`, `kill`, a crash or a failure."""
-        return self._thread is not None and self._thread.is_alive() and self._error is None
+        """Whether the controller runs, or any of a quorum: False after `stop`, `kill`, a crash or a failure."""
+        return any(each.is_running for each in self._threads)
 
     def wait_end(self, timeout_s: float = 10.0) -> None:
-        """Wait until the controller ends by itself, through a crash or because its log cannot be written.
+        """Wait until a controller ends by itself, through a crash or because its log cannot be written."""
 
-        Raises ControllerError after `timeout_s`.
-        """
-        if self._thread is not None:
-            self._thread.join(timeout_s)
-            if self._thread.is_alive():
-                raise ControllerError(f"the controller at {self.address} still runs after {timeout_s} s")
+        def has_ended() -> bool:
+            return not self.is_running or any(each.has_ended_by_itself for each in self._threads)
 
+        if not self._state.history.changes.wait_for(has_ended, timeout_s):
+            raise WaitTimeoutError(f"the controller at {self.address} still runs after {timeout_s} s")
+
+    @abstractmethod
     def check(self) -> None:
-        """Raise ControllerError if the controller has failed."""
-        if self._error is not None:
-            causes = "; ".join(str(cause) or type(cause).__name__ for cause in root_causes(self._error))
-            raise ControllerError(f"the controller of {self.data_directory} failed: {causes}") from self._error
+        """Raise ControllerError if a controller has failed."""
+
+    def start(self, timeout_s: float | None = START_TIMEOUT_S) -> None:
+        """Start the controllers that do not run, each in a thread, and wait until they are ready."""
+        for each in self._threads:
+            each.launch()
+        for each in self._threads:  # Only now: none is ready before a majority runs.
+            each.wait_ready(math.inf if timeout_s is None else timeout_s)
 
     def restart(self) -> None:
-        """Stop the controller and start it again on the same port and data, in a new leader epoch. Rules and the
-        journal are kept. Raises ControllerError."""
-        self._stop()
-        self.start()
+        """Stop the controllers and start them again on the same ports and data, in a new leader epoch. Rules and the
+        journal are kept."""
+        with self._state.restarting():
+            self._end(ControllerThread.stop)
+            self.start()
 
     def kill(self) -> None:
-        """End the controller as SIGKILL would. Acknowledged changes stay in `data_directory`, for the next `start`."""
-        if self._runner.gate is not None:
-            self._runner.gate.kill()
-            self._ended_on_purpose = True
-            self._stop()
+        """End the controllers as SIGKILL would. Acknowledged changes stay on disk, for the next `start`."""
+        self._end(ControllerThread.kill)
 
     def stop(self) -> None:
-        """Shut the controller down cleanly, as SIGTERM would, and remove all rules. Raises ControllerError."""
-        self.rules.clear()
+        """Shut the controllers down cleanly, as SIGTERM would, and remove all rules."""
+        for state in self._states:
+            state.rules.clear()
         try:
-            self._stop()
+            self._end(ControllerThread.stop)
         finally:
-            if self._brokers is not None:
-                self._brokers.cleanup()
+            for state in self._states:
+                state.remove_broker_directories()
 
-    def start(self) -> None:
-        """Start the controller in a thread and wait until it is ready. Raises ControllerError."""
-        self._error, self._ended_on_purpose = None, False
-        self.migration.state = "UNINITIALIZED"
-        started = threading.Event()
-        self._thread = threading.Thread(target=self._run, args=(started,), name="pykraft controller", daemon=True)
-        self._thread.start()
-        if not started.wait(START_TIMEOUT_S):
-            raise ControllerError(f"the controller was not ready within {START_TIMEOUT_S} s")
-        self.check()
-
-    def _stop(self) -> None:
-        thread, self._thread = self._thread, None
-        if thread is None:
-            return
-        if self._scope is not None and thread.is_alive():
-            with suppress(trio.RunFinishedError):
-                trio.from_thread.run_sync(self._scope.cancel, trio_token=self._token)
-        thread.join(STOP_TIMEOUT_S)
-        if thread.is_alive():
-            raise ControllerError(f"the controller at {self.address} has not stopped within {STOP_TIMEOUT_S} s")
-        if not self._ended_on_purpose:
-            self.check()
-
-    def _run(self, started: threading.Event) -> None:
-        try:
-            trio.run(self._main, started)
-        except BaseException as error:
-            self._error, self._ended_on_purpose = error, ends_by_rule(error, self.rules)
-        finally:
-            started.set()
-            self._notify()
-
-    async def _main(self, started: threading.Event) -> None:
-
-        def on_start(node: Node) -> None:
-            self.address, self.cluster_id = node.address, node.cluster_id
-            started.set()
-
-        self._token = trio.lowlevel.current_trio_token()
-        with trio.CancelScope() as self._scope:
-            await self._runner.run(self._emit, on_start)
+    def reset(self) -> None:
+        """Prepare for the next test: remove all rules, holds and network partitions, start the controllers that have
+        ended, and forget requests and events. The metadata stays."""
+        for state in self._states:
+            state.rules.clear()
+        self.migration.go()
+        self.start()
+        self.journal.clear()
+        for state in self._states:
+            state.timeline.clear()
 
     @property
-    def _node(self) -> Node:
-        assert self._runner.node is not None, "start() comes first"
-        return self._runner.node
+    def _states(self) -> set[HandleState]:
+        return {self._state, *(each.state for each in self._threads)}
 
-    def _run_in_controller(self, function: Callable[[], Any]) -> Any:
-        self.check()
-        try:
-            return trio.from_thread.run(function, trio_token=self._token)
-        except (KilledError, trio.Cancelled, trio.RunFinishedError) as error:
-            raise ControllerError(f"the controller at {self.address} ended during the call") from error
+    def _end(self, end: Callable[[ControllerThread], None]) -> None:
+        with ExitStack() as stack:  # The active controller comes last, so that nobody holds an election.
+            for each in sorted(self._threads, key=lambda each: not each.is_active):
+                stack.callback(end, each)
 
-    def _wait_for(self, found: Callable[[], T | None], timeout_s: float) -> T | None:
-        """Poll `found` after each event and request, and return its first result; None after `timeout_s`."""
-        deadline_s = time.monotonic() + timeout_s
+    # -- finding the controller --------------------------------------------------------------------------------------
+
+    def _require_running(self) -> None:
+        if not self._state.is_restarting:
+            self.check()
+            if not self.is_running:
+                raise ControllerError(f"the controller at {self.address} has stopped; start() starts it again")
+
+    def _available(self) -> ControllerThread | None:
+        """Like `_serving`, but raises ControllerError if there will be none."""
+        self._require_running()
+        return self._serving()
+
+    def _wait_available(self, timeout_s: float = LEADER_TIMEOUT_S) -> ControllerThread:
+        thread = self._state.history.changes.wait_for(self._available, timeout_s)
+        if thread is None:
+            raise ControllerError(f"no controller was active within {LEADER_TIMEOUT_S} s: is a majority running?")
+        return thread
+
+    def _one(self) -> ControllerThread:
+        return self._threads[0] if len(self._threads) == 1 else self._wait_available()
+
+    def _call(self, function: Callable[[Node], Awaitable[T]]) -> T:
+        """Call a function in the thread of the serving controller, and again in the next one's after a failover."""
+        deadline_s = time.monotonic() + LEADER_TIMEOUT_S
         while True:
-            alive, changes = self.is_running, self._changes
-            match = found()
-            if match is not None:
-                return match
-            if not alive:
-                self.check()
-                raise ControllerError("the controller stopped during the wait")
-            with self._changed:
-                # The lock is free during a search: the controller must not wait for it.
-                while self._changes == changes:
-                    left_s = deadline_s - time.monotonic()
-                    if left_s <= 0:
-                        return None
-                    self._changed.wait(left_s)
+            thread = self._wait_available(deadline_s - time.monotonic())
+            try:
+                return thread.call(function)
+            except (ApiError, ControllerEndedError) as error:
+                is_lost = not isinstance(error, ApiError) or error.code is ErrorCode.NOT_CONTROLLER
+                is_replaced = self._serving() is not thread and (len(self._threads) > 1 or self._state.is_restarting)
+                if not (is_lost and is_replaced):
+                    raise
 
-    def _seen(self) -> str:
-        counts = Counter(request.summary for request in self.journal).most_common(SEEN_SHOWN_MAX)
-        return f"there were {', '.join(f'{count} {api}' for api, count in counts) or 'no requests'}"
+    def _wait_for(self, found: Callable[[], T], timeout_s: float) -> T:
+        """Call `found` after each event and request, and return its first true result; a false one at the timeout."""
 
-    def _emit(self, event: str, **fields: object) -> None:
-        if event == "migration_state":
-            self.migration.state = str(fields["state"])
-        self._notify()
+        def found_while_running() -> T:
+            try:
+                self._require_running()
+            except ControllerError:
+                if result := found():
+                    return result
+                raise
+            return found()
 
-    def _notify(self) -> None:
-        with self._changed:
-            self._changes += 1
-            self._changed.notify_all()
+        return self._state.history.changes.wait_for(found_while_running, timeout_s)
+
+    def _migration_state(self) -> str:
+        thread = self._threads[0] if len(self._threads) == 1 else self._serving()
+        return "UNINITIALIZED" if thread is None else thread.migration_state

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
+from functools import partial
 
 from pykraft.faults.migration import STATES, MigrationHold, state_named
 from pykraft.migration.states import MigrationDriverState
-from pykraft.testing.errors import ControllerError
+from pykraft.server.node import Node
+from pykraft.testing.controller_thread import ControllerThread
+from pykraft.testing.errors import ControllerError, WaitTimeoutError
 
 
 class MigrationControl:
@@ -19,16 +22,23 @@ class MigrationControl:
 
     def __init__(
         self,
-        hold: MigrationHold,
-        run: Callable[[Callable[[], Awaitable[None]]], None],
+        threads: Sequence[ControllerThread],
+        state: Callable[[], str],
         wait_for: Callable[[Callable[[], str | None], float], str | None],
     ) -> None:
-        """`run` calls a function in the controller's thread; `wait_for` polls one after each event, until a timeout."""
-        self._hold = hold
-        self._run = run
+        """`state` returns the state of the driver that works; `wait_for` polls a function until a timeout."""
+        self._threads = threads
+        self._state = state
         self._wait_for = wait_for
-        self.state = "UNINITIALIZED"
-        """The driver's current state."""
+
+    @property
+    def state(self) -> str:
+        """The driver's current state; in a quorum, that of the active controller."""
+        return self._state()
+
+    @property
+    def _held(self) -> frozenset[MigrationDriverState]:
+        return self._threads[0].hold.before
 
     def hold(self, *, before: str) -> None:
         """Pause before this state until `go`, even across restarts of the controller.
@@ -37,30 +47,31 @@ class MigrationControl:
 
         >>> c.migration.hold(before="SYNC_KRAFT_TO_ZK")
         """
-        self._set(self._hold.before | {state_named(before)})
+        self._set(self._held | {state_named(before)})
 
     def wait_held(self, timeout_s: float = 10.0) -> str:
-        """Wait until the migration is paused, and return its state. Raises ControllerError after `timeout_s`."""
+        """Wait until the migration is paused, and return its state. Raises WaitTimeoutError after `timeout_s`."""
 
         def held() -> str | None:
-            return self.state if self.state in {state.name for state in self._hold.before} else None
+            state = self.state
+            return state if state in {each.name for each in self._held} else None
 
         found = self._wait_for(held, timeout_s)
         if found is None:
-            names = ", ".join(sorted(state.name for state in self._hold.before)) or "no state: hold() comes first"
-            raise ControllerError(f"the migration is in {self.state} after {timeout_s} s; it is held before {names}")
+            names = ", ".join(sorted(state.name for state in self._held)) or "no state: hold() comes first"
+            raise WaitTimeoutError(f"the migration is in {self.state} after {timeout_s} s; it is held before {names}")
         return found
 
     def wait(self, state: str, timeout_s: float = 10.0) -> None:
-        """Wait until the driver is in this state. Raises ControllerError after `timeout_s`, FaultError."""
+        """Wait until the driver is in this state. Raises WaitTimeoutError after `timeout_s`, FaultError."""
         wanted = state_named(state).name
         if self._wait_for(lambda: wanted if self.state == wanted else None, timeout_s) is None:
-            raise ControllerError(f"the migration is in {self.state} after {timeout_s} s, not in {wanted}")
+            raise WaitTimeoutError(f"the migration is in {self.state} after {timeout_s} s, not in {wanted}")
 
     def step(self, timeout_s: float = 10.0) -> str:
         """Run the state at which the migration is paused, pause before the next state, and return that state.
 
-        At `DUAL_WRITE`, the last state, the migration resumes. Raises ControllerError after `timeout_s`.
+        At `DUAL_WRITE`, the last state, the migration resumes. Raises WaitTimeoutError after `timeout_s`.
         """
         done = self.wait_held(timeout_s)
         self._set(frozenset(STATES.values()) - {STATES[done]})
@@ -71,6 +82,12 @@ class MigrationControl:
         self._set(frozenset())
 
     def _set(self, before: frozenset[MigrationDriverState]) -> None:
-        self._hold.before = before
-        with suppress(ControllerError):  # A controller that has ended applies the hold at its next start.
-            self._run(self._hold.apply)
+        for each in self._threads:
+            each.hold.before = before
+        for each in self._threads:
+            with suppress(ControllerError):  # A controller that has ended applies the hold at its next start.
+                each.call(partial(_apply, each.hold))
+
+
+async def _apply(hold: MigrationHold, node: Node) -> None:
+    await hold.apply()

@@ -28,7 +28,7 @@ import pytest
 if TYPE_CHECKING:
     from pykraft.fakes.broker.broker import SimulatedBroker
     from pykraft.lab.cluster import Node, ZooKeeperNode
-    from pykraft.testing.handle import Controller
+    from pykraft.testing.controller_handle import Controller
     from pykraft.testing.quorum_handle import Quorum
     from pykraft.testing.real_kafka import KafkaCluster, SharedKafka
 

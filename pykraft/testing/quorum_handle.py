@@ -4,57 +4,96 @@ from __future__ import annotations
 
 import random
 import socket
-from collections.abc import Collection, Iterator, Mapping
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from functools import partial
+from itertools import permutations
+from pathlib import Path
 from typing import Any, Final
 
-from pykraft.faults.requests import RequestRule
+from pykraft.controller.configs.controller_config import ControllerConfig
+from pykraft.faults.errors import FaultError, check_count
+from pykraft.faults.requests import standing_rule
+from pykraft.faults.rule import Rules
+from pykraft.faults.scope import AMONG_VOTERS
+from pykraft.journal.journal import Journal
 from pykraft.journal.request import Request
-from pykraft.polling import poll
 from pykraft.protocol.uuids import random_uuid, uuid_to_text
-from pykraft.testing.errors import ControllerError
-from pykraft.testing.handle import Controller
-from pykraft.testing.start import controller
+from pykraft.server.events import Emit
+from pykraft.server.node import Node
+from pykraft.server.settings import NodeSettings
+from pykraft.testing.controller_handle import Controller
+from pykraft.testing.controller_thread import ControllerThread
+from pykraft.testing.errors import WaitTimeoutError
+from pykraft.testing.handle import LEADER_TIMEOUT_S, Handle
+from pykraft.testing.history import History
+from pykraft.testing.start import directory_or_temporary, node_of, running
+from pykraft.testing.state import QuorumState
 
 HOST: Final = "127.0.0.1"
-LEADER_TIMEOUT_S: Final = 30.0
-POLL_INTERVAL_S: Final = 0.005
 QUICK: Final = {"controller_quorum_election_timeout_ms": 150, "controller_quorum_fetch_timeout_ms": 1000}
 """Shorter than Kafka's 1 s and 2 s, so that tests get a leader, and notice a dead one, sooner."""
-AMONG_VOTERS: Final = ("Vote", "BeginQuorumEpoch", "EndQuorumEpoch", "Fetch")
-"""The APIs that the controllers of a quorum send each other."""
 
 
-class Quorum:
-    """Controllers by node id. `voters` is the value of `controller.quorum.voters` for brokers."""
+class Quorum(Handle):
+    """Several controllers that a test treats as one: rules, waits and set-up follow the active controller.
+
+    `controllers` has each by its node id. `voters` is the value of `controller.quorum.voters` for brokers.
+    """
 
     def __init__(self, controllers: Mapping[int, Controller], voters: str) -> None:
+        threads = [each._thread for each in controllers.values()]
+        state = threads[0].quorum
+        if state is None or any(each.quorum is not state for each in threads):
+            raise FaultError("these controllers were started separately: start them with pykraft.testing.quorum()")
+        super().__init__(threads, state)
         self.controllers = controllers
         self.voters = voters
-        self._cuts: list[RequestRule] = []
+        self._cuts = state.cuts
+
+    @staticmethod
+    def of(
+        nodes: Sequence[tuple[NodeSettings, ControllerConfig]],
+        *,
+        rules: Rules | None = None,
+        journal: Journal | None = None,
+        emit: Emit | None = None,
+        on_start: Callable[[Node], None] | None = None,
+    ) -> Quorum:
+        """Assemble a quorum without starting it, for commands. `emit` gets its events. Not a stable API."""
+        settings, config = nodes[0]
+        history = History((each.node_id for _, each in nodes), journal)
+        state = QuorumState(history, Rules(settings.seed) if rules is None else rules, emit)
+        controllers = {each[1].node_id: Controller(*each, on_start=on_start, quorum=state) for each in nodes}
+        voters = ",".join(f"{each.id}@{each.host}:{each.port}" for each in config.controller_quorum_voters)
+        return Quorum(controllers, voters)
+
+    def __repr__(self) -> str:
+        return f"<quorum of {self.voters}>"
 
     def __getitem__(self, node_id: int) -> Controller:
         return self.controllers[node_id]
 
     @property
-    def cluster_id(self) -> str:
-        return next(iter(self.controllers.values())).cluster_id
-
-    @property
     def leader(self) -> Controller:
-        """The active controller; waits for an election if necessary. Raises ControllerError after 30 s."""
+        """The active controller; waits for an election if necessary. Raises WaitTimeoutError after 30 s."""
         return self.wait_leader()
 
-    def wait_leader(self, *, other_than: Controller | None = None, timeout_s: float = LEADER_TIMEOUT_S) -> Controller:
-        """Wait for an active controller besides `other_than`, and return it. Raises ControllerError on a timeout."""
-        candidates = [each for each in self.controllers.values() if each is not other_than]
-        active = poll(lambda: [each for each in candidates if each.is_active], timeout_s, interval_s=POLL_INTERVAL_S)
-        if not active:
-            raise ControllerError(f"no other controller became active within {timeout_s} s")
-        # A partitioned leader stays active for a while: the latest epoch counts.
-        return max(active, key=lambda each: each.leader_epoch)
+    def wait_leader(
+        self, *, other_than: Controller | int | None = None, timeout_s: float = LEADER_TIMEOUT_S
+    ) -> Controller:
+        """Wait for an active controller besides `other_than`, a controller or its id, and return it."""
+        excluded = None if other_than is None else self._member(other_than)
+
+        def elected() -> ControllerThread | None:
+            self.check()
+            return _latest([each._thread for each in self.controllers.values() if each is not excluded])
+
+        thread = self._state.history.changes.wait_for(elected, timeout_s)
+        if thread is None:
+            other = "" if excluded is None else " other"
+            raise WaitTimeoutError(f"no{other} controller became active within {timeout_s} s")
+        return self[thread.config.node_id]
 
     def kill_leader(self) -> Controller:
         """Kill the active controller as SIGKILL would, and return it. Its `start()` brings it back."""
@@ -63,20 +102,46 @@ class Quorum:
         return leader
 
     def partition(self, *sides: Collection[int]) -> None:
-        """Cut the network between the sides, each a collection of node ids. Brokers still reach all controllers."""
-        for one, other in ((one, other) for one in sides for other in sides if one is not other):
-            unreachable = {self[node_id].address for node_id in other}
-            for node_id in one:
-                self._cuts += [
-                    self[node_id].on(api, when=partial(_is_sent_to, unreachable), close=True, times=None, optional=True)
-                    for api in AMONG_VOTERS
-                ]
+        """Cut the network between the sides, each a collection of node ids. Brokers still reach all controllers.
+
+        A single side is cut off from all other controllers. Raises FaultError for sides that would cut nothing.
+        """
+        if not all(isinstance(side, Collection) for side in sides):
+            raise FaultError("give each side as a collection of node ids, as in partition({1}, {2, 3})")
+        members = [{self._member(each) for each in side} for side in sides]
+        if len(members) == 1:
+            members.append({*self.controllers.values()} - members[0])
+        if sum(map(bool, members)) < 2 or any(one & other for one, other in permutations(members, 2)):
+            raise FaultError(f"partition{sides}: give at least two sides, and each controller on one side at most")
+        for one, other in permutations(members, 2):
+            is_cut = partial(_is_sent_to, {each.address for each in other})
+            self._cuts += [
+                standing_rule(each.rules, api, when=is_cut, close=True) for each in one for api in sorted(AMONG_VOTERS)
+            ]
 
     def heal(self) -> None:
         """End all network partitions."""
-        cuts, self._cuts = self._cuts, []
-        for rule in cuts:
-            rule.remove()
+        while self._cuts:
+            self._cuts.pop().remove()
+
+    def check(self) -> None:
+        """Raise ControllerError if a controller has failed, other than by `kill` or by a rule."""
+        for each in self._threads:
+            each.check(only_unwanted=True)
+
+    def _serving(self) -> ControllerThread | None:
+        return _latest(self._threads)
+
+    def _member(self, wanted: Controller | int) -> Controller:
+        for node_id, each in self.controllers.items():
+            if wanted in (node_id, each):
+                return each
+        raise FaultError(f"{wanted!r} is not a controller of this quorum: it has {sorted(self.controllers)}")
+
+
+def _latest(threads: Sequence[ControllerThread]) -> ControllerThread | None:
+    """Return the active controller. A partitioned leader stays active for a while, so the latest epoch counts."""
+    return max((each for each in threads if each.is_active), key=lambda each: each.leader_epoch, default=None)
 
 
 def _is_sent_to(addresses: Collection[str], request: Request) -> bool:
@@ -88,37 +153,41 @@ def quorum(controllers: int = 3, *, node_id: int = 1, seed: int | None = None, *
     """Run a quorum of several controllers until the end of the block.
 
     Their ids count from `node_id`; `options` are those of `pykraft.testing.controller`. Elections are quicker than
-    Kafka's defaults unless options say otherwise. With `zookeeper` they migrate that cluster and take its id. Raises
-    the errors of `controller`.
+    Kafka's defaults unless options say otherwise. With `zookeeper` they migrate that cluster and take its id. A
+    `data_directory` gets a directory for each node id. Raises the errors of `controller`.
 
     >>> with quorum(3) as q:
     ...     q.kill_leader()
-    ...     q.leader.read(lambda image: image.topics_by_name)
+    ...     q.read(lambda image: image.topics_by_name)
     """
-    ports = dict(enumerate(_free_ports(controllers), node_id))
-    voters = ",".join(f"{node_id}@{HOST}:{port}" for node_id, port in ports.items())
-    cluster_id = None if "zookeeper" in options else uuid_to_text(random_uuid(random.Random(seed)))
-    others: dict[str, Any] = {"controller_quorum_voters": voters, **QUICK, **options}
-    with ExitStack() as stack, ThreadPoolExecutor(controllers) as threads:
-
-        def start(node_id: int) -> Controller:
-            own_seed = None if seed is None else seed + node_id
-            settings: dict[str, Any] = {
-                "node_id": node_id,
-                "port": ports[node_id],
-                "cluster_id": cluster_id,
-                "seed": own_seed,
-            }
-            return stack.enter_context(controller(**settings, **others))
-
-        # At the same time: none is ready before a majority runs.
-        handles = dict(zip(ports, threads.map(start, ports), strict=True))
-        yield Quorum(handles, voters)
+    with directory_or_temporary(options.pop("data_directory", None)) as directory:
+        handle = Quorum.of(quorum_nodes(Path(directory), controllers, node_id=node_id, seed=seed, **options))
+        with running(handle, *handle.controllers.values()):
+            yield handle
 
 
-def _free_ports(number: int) -> list[int]:
+def quorum_nodes(
+    directory: Path, controllers: int = 3, *, node_id: int = 1, seed: int | None = None, **options: Any
+) -> list[tuple[NodeSettings, ControllerConfig]]:
+    """Return the nodes for `Quorum.of`, with free ports. The options are as in `quorum`. Raises ConfigError."""
+    check_count(controllers, "controllers")
+    if "port" in options:
+        raise FaultError("port: the controllers of a quorum take free ports; read them from `voters`")
+    host = options.get("host", HOST)
+    ports = dict(enumerate(_free_ports(host, controllers), node_id))
+    voters = ",".join(f"{each}@{host}:{port}" for each, port in ports.items())
+    is_known = "zookeeper" in options or (directory / str(node_id) / "meta.properties").exists()
+    cluster_id = None if is_known else uuid_to_text(random_uuid(random.Random(seed)))
+    shared: dict[str, Any] = {"controller_quorum_voters": voters, "cluster_id": cluster_id, **QUICK, **options}
+    return [
+        node_of(directory / str(each), node_id=each, port=port, seed=None if seed is None else seed + each, **shared)
+        for each, port in ports.items()
+    ]
+
+
+def _free_ports(host: str, number: int) -> list[int]:
     with ExitStack() as stack:
         taken = [stack.enter_context(socket.socket()) for _ in range(number)]
         for each in taken:
-            each.bind((HOST, 0))
+            each.bind((host, 0))
         return [each.getsockname()[1] for each in taken]

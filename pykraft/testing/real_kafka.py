@@ -16,7 +16,7 @@ from pykraft.lab import jars
 from pykraft.lab.cluster import Lab, Node, ZooKeeperNode, new_cluster_id
 from pykraft.lab.errors import LabError
 from pykraft.log.meta_properties import MetaProperties, write_meta_properties
-from pykraft.testing.handle import Controller
+from pykraft.testing.controller_handle import Controller
 from pykraft.testing.start import controller as run_controller
 
 T = TypeVar("T", "KafkaCluster", ZooKeeperNode)

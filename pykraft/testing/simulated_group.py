@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import inspect
+from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from itertools import count, islice
@@ -11,7 +13,8 @@ from pykraft.address import HostPort
 from pykraft.controller.releases import Release
 from pykraft.fakes.broker.broker import SimulatedBroker, running
 from pykraft.fakes.broker.mode import BrokerMode, is_zookeeper_mode
-from pykraft.testing.handle import Controller
+from pykraft.faults.errors import FaultError, check_broker_id, not_a_broker, unknown
+from pykraft.testing.handle import Handle
 from pykraft.testing.quorum_handle import Quorum
 
 START_TIMEOUT_S: Final = 60.0
@@ -21,13 +24,13 @@ HEARTBEAT_INTERVAL_S_EACH: Final = 0.02
 """The heartbeat interval grows with the group: small tests never wait, and large ones do not flood the controller."""
 HEARTBEATS_IN_SESSION_MIN: Final = 4
 
-_running: Final[set[tuple[str, int]]] = set()
-"""The cluster id and broker id of each running broker."""
+_running: Final[Counter[tuple[str, int]]] = Counter()
+"""The number of running brokers by cluster id and broker id."""
 
 
 @contextmanager
 def simulated_brokers(
-    controller: Controller | Quorum,
+    controller: Handle,
     brokers: int | Iterable[int] = 1,
     *,
     release: str | None = None,
@@ -39,35 +42,40 @@ def simulated_brokers(
 ) -> Iterator[list[SimulatedBroker]]:
     """Run simulated brokers until the end of the block, which begins when all are unfenced and know each other.
 
-    `brokers` is a number of brokers or their ids; by default the ids follow those of the controllers. Brokers of a
+    `brokers` is a number of brokers or their ids; by default the free ids after the controllers'. Brokers of a
     `Quorum` follow the active controller. `release` is their Kafka release, such as `3.9.1`; by default that of the
     cluster's metadata.version. `mode` (or `kind`) is `kraft`, or `zk` or `zookeeper` for migrating brokers in ZooKeeper
     mode. `racks` are assigned round-robin. With `wait=False` the block begins at once. `settings` are passed to
     `SimulatedBroker`. Raises SimulatedBrokerError when the controller rejects a broker or does not unfence it, and
-    ValueError for an unknown mode.
+    ValueError for an unknown mode or setting, or for the id of a controller.
 
     >>> with controller() as c, simulated_brokers(c, 3) as brokers:
     ...     brokers[0].kill()
     """
     if is_zookeeper_mode(kind) and mode == "kraft":
         raise ValueError(f"mode={mode!r} contradicts kind={kind!r}: they are the same option, so give only one")
-    cluster = controller.cluster_id
+    if not isinstance(controller, Handle):
+        raise FaultError(f"controller={controller!r}: give a controller or quorum, as in simulated_brokers(c, 3)")
+    if isinstance(racks, str):
+        raise FaultError(f"racks={racks!r}: give a list of racks")
+    _check_settings(settings)
+    cluster, address, history = controller.cluster_id, controller.address, controller._state.history
+    external = history.external_broker_ids
     if isinstance(controller, Quorum):
         settings["controllers"] = [HostPort.parse(each.address) for each in controller.controllers.values()]
-        first_id, controller = max(controller.controllers) + 1, controller.leader
-    else:
-        first_id = controller.node_id + 1
+        address = controller.leader.address
     if isinstance(brokers, int):
-        free = (each for each in count(first_id) if (cluster, each) not in _running)
-        brokers = islice(free, brokers)
-    keys = {(cluster, each): each for each in brokers}
+        following = count(max(history.controller_ids) + 1)
+        brokers = islice((each for each in following if not _running[cluster, each] and each not in external), brokers)
+    ids = _checked_ids(list(brokers), history.controller_ids, fetches=settings.get("fetches", True))
+    keys = {(cluster, each): each for each in ids}
     if release is None:
         release = str(controller.read(lambda image: Release.of_metadata_version(image.metadata_version)))
     started = [
         SimulatedBroker(
             broker_id=each,
             cluster_id=cluster,
-            controller=HostPort.parse(controller.address),
+            controller=HostPort.parse(address),
             release=release,
             kind=kind if mode is None else mode,
             rack=racks[position % len(racks)] if racks else None,
@@ -79,18 +87,36 @@ def simulated_brokers(
         interval_s_max = controller.broker_session_timeout_ms / 1000 / HEARTBEATS_IN_SESSION_MIN
         for broker in started:
             broker.heartbeat_interval_s = min(interval_s_max, HEARTBEAT_INTERVAL_S_EACH * len(started))
-    _end_sessions(controller, keys.keys() - _running)
-    _running.update(keys)
+    _end_sessions(controller, [key for key in keys if not _running[key] and key[1] not in external])
+    _running.update(keys.keys())
     try:
         with running(started):
             if wait:
                 _wait_until_unfenced(controller, started)
             yield started
     finally:
-        _running.difference_update(keys)
+        _running.subtract(keys.keys())
 
 
-def _end_sessions(controller: Controller, keys: Iterable[tuple[str, int]]) -> None:
+def _check_settings(settings: Iterable[str]) -> None:
+    known, others = (inspect.signature(each).parameters for each in (SimulatedBroker, simulated_brokers))
+    for name in settings:
+        if name not in known:
+            raise unknown("option of simulated brokers", name, [*others, *known])
+
+
+def _checked_ids(ids: list[int], controller_ids: frozenset[int], *, fetches: bool) -> list[int]:
+    """Raises FaultError. A broker that does not fetch may have a controller's id, as a combined node has in Kafka."""
+    for each, times in Counter(ids).items():
+        check_broker_id(each)
+        if fetches and each in controller_ids:
+            raise not_a_broker(each, controller_ids)
+        if times > 1:
+            raise FaultError(f"broker {each} is listed twice: start a second incarnation with a second call")
+    return ids
+
+
+def _end_sessions(controller: Handle, keys: Iterable[tuple[str, int]]) -> None:
     """Fence brokers with these ids that an earlier test left behind, so that new ones need not wait for the timeout."""
     ids = [broker_id for _, broker_id in keys]
     unfenced = controller.read(
@@ -100,7 +126,7 @@ def _end_sessions(controller: Controller, keys: Iterable[tuple[str, int]]) -> No
         controller.fence(each)
 
 
-def _wait_until_unfenced(controller: Controller, brokers: Sequence[SimulatedBroker]) -> None:
+def _wait_until_unfenced(controller: Handle, brokers: Sequence[SimulatedBroker]) -> None:
     timeout_s = START_TIMEOUT_S + START_TIMEOUT_S_EACH * len(brokers)
     for broker in brokers:
         broker.wait_unfenced(timeout_s)

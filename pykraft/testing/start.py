@@ -8,20 +8,21 @@ import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, TypeVar
 from weakref import WeakSet
 
 import trio
+from msgspec.structs import replace
 
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.controller.known_keys import check_keys
 from pykraft.server.node import Node, run_node
 from pykraft.server.settings import NodeSettings
-from pykraft.testing.handle import Controller
+from pykraft.testing.controller_handle import Controller
+from pykraft.testing.handle import Handle
 
 if TYPE_CHECKING:
     from pykraft.fakes.zookeeper.fake import FakeZooKeeper
-    from pykraft.server.migration.session import ZooKeeperClient
 
 _SET_BY_ARGUMENT: Final = {
     **dict.fromkeys(("log.dir", "log.dirs", "metadata.log.dir"), "data_directory"),
@@ -30,8 +31,10 @@ _SET_BY_ARGUMENT: Final = {
 
 log = logging.getLogger(__name__)
 
-started: Final[WeakSet[Controller]] = WeakSet()
-"""The controllers that were started and are still referenced, for the report of a failed test."""
+HandleT = TypeVar("HandleT", bound=Handle)
+
+started: Final[WeakSet[Handle]] = WeakSet()
+"""The controllers and quorums that were started and are still referenced, for the report of a failed test."""
 
 
 @contextmanager
@@ -61,17 +64,42 @@ def controller(
     >>> with pykraft.testing.controller(release="3.9-IV0") as c, pykraft.testing.simulated_brokers(c, 3):
     ...     assert len(c.read(lambda image: image.brokers)) == 3
     """
-    config, client = _config(release, node_id, zookeeper, overrides), _client(zookeeper)
-    with _directory(data_directory) as directory:
-        settings = NodeSettings(Path(directory), host, port, cluster_id=cluster_id, seed=seed, zookeeper=client)
-        handle = Controller(settings, config)
-        started.add(handle)
-        try:
-            handle.start()
+    with directory_or_temporary(data_directory) as directory:
+        node = node_of(Path(directory), release, node_id, cluster_id, host, port, zookeeper, seed, **overrides)
+        with running(Controller(*node)) as handle:
             yield handle
-            handle.rules.check()
-        finally:
-            handle.stop()
+
+
+@contextmanager
+def running(handle: HandleT, *members: Controller) -> Iterator[HandleT]:
+    """Run the controllers of a handle until the end of the block, and then check its rules and those of `members`."""
+    started.update((handle, *members))
+    try:
+        handle.start()
+        yield handle
+        handle.rules.check()
+        for each in members:
+            each.rules.check()
+    finally:
+        handle.stop()
+
+
+def node_of(
+    directory: Path,
+    /,
+    release: str = "3.9-IV0",
+    node_id: int = 1,
+    cluster_id: str | None = None,
+    host: str = "127.0.0.1",
+    port: int = 0,
+    zookeeper: str | FakeZooKeeper | None = None,
+    seed: int | None = None,
+    **overrides: object,
+) -> tuple[NodeSettings, ControllerConfig]:
+    """Turn the options of `controller` into the settings and the configuration of a node. Raises ConfigError."""
+    client = None if zookeeper is None or isinstance(zookeeper, str) else zookeeper.client
+    settings = NodeSettings(directory, host, port, cluster_id=cluster_id, seed=seed, zookeeper=client)
+    return settings, _config(release, node_id, zookeeper, overrides)
 
 
 async def serve_controller(
@@ -89,20 +117,16 @@ async def serve_controller(
     **overrides: object,
 ) -> Node:
     """Start a controller in a trio nursery and return its node once it is ready. The options are as in `controller`."""
-    config, client = _config(release, node_id, zookeeper, overrides), _client(zookeeper)
+    settings, config = node_of(Path(), release, node_id, cluster_id, host, port, zookeeper, seed, **overrides)
 
     async def serve(task_status: trio.TaskStatus[Node] = trio.TASK_STATUS_IGNORED) -> None:
-        with _directory(data_directory) as directory:
-            settings = NodeSettings(Path(directory), host, port, cluster_id=cluster_id, seed=seed, zookeeper=client)
+        with directory_or_temporary(data_directory) as directory:
+            placed = replace(settings, data_directory=Path(directory))
             async with trio.open_nursery() as inner:  # Callers rely on getting every error in an ExceptionGroup.
-                task_status.started(await inner.start(run_node, config, settings, emit))
+                task_status.started(await inner.start(run_node, config, placed, emit))
 
     node: Node = await nursery.start(serve)
     return node
-
-
-def _client(zookeeper: str | FakeZooKeeper | None) -> Callable[[], ZooKeeperClient] | None:
-    return None if zookeeper is None or isinstance(zookeeper, str) else zookeeper.client
 
 
 def _config(
@@ -121,5 +145,6 @@ def _config(
     return ControllerConfig.from_properties(properties, release)
 
 
-def _directory(given: Path | str | None) -> AbstractContextManager[Path | str]:
+def directory_or_temporary(given: Path | str | None) -> AbstractContextManager[Path | str]:
+    """Use the given directory, or else a temporary one that is removed at the end of the block."""
     return tempfile.TemporaryDirectory(prefix="pykraft-") if given is None else nullcontext(given)

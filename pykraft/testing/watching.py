@@ -4,20 +4,22 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Iterator
+from contextlib import ExitStack
 from itertools import islice
 from typing import Any, Final
 from weakref import WeakKeyDictionary
 
 from pykraft.faults.rule import Rule
 from pykraft.journal.text import one_line
-from pykraft.testing.handle import Controller
+from pykraft.testing.controller_handle import Controller
+from pykraft.testing.handle import Handle
 from pykraft.testing.start import started
 
 REQUESTS_SHOWN_MAX: Final = 30
 EVENTS_SHOWN_MAX: Final = 30
 LOG_LINES_SHOWN_MAX: Final = 30
 
-_rules: Final[WeakKeyDictionary[Controller, tuple[Rule[Any], ...]]] = WeakKeyDictionary()
+_rules: Final[WeakKeyDictionary[Handle, tuple[Rule[Any], ...]]] = WeakKeyDictionary()
 """The rules that each running controller had when the test began."""
 
 
@@ -40,20 +42,18 @@ def end_test() -> None:
 
     Raises UnmetRuleError, or the error of a rule's function, as stopping a controller does.
     """
-    for controller, before in list(_rules.items()):
-        if not controller.is_running:
-            continue
-        own = [rule for rule in controller.rules if rule not in before]
-        try:
-            controller.rules.check(own)
-        finally:
-            for rule in own:
-                rule.remove()
+    with ExitStack() as cleanup:
+        for handle, before in list(_rules.items()):
+            if handle.is_running:
+                own = [rule for rule in handle.rules if rule not in before]
+                for rule in own:
+                    cleanup.callback(rule.remove)
+                cleanup.callback(handle.rules.check, own)
 
 
 def sections(*, uses_shared: bool) -> Iterator[tuple[str, str]]:
     """Yield (title, text) sections for a failure report; with `uses_shared` also for nodes that are still running."""
-    for controller in sorted(started, key=lambda each: each.address):
+    for controller in sorted((each for each in started if isinstance(each, Controller)), key=lambda each: each.address):
         if uses_shared or not controller.is_running:
             yield from _of_controller(controller)
     real_kafka = sys.modules.get("pykraft.testing.real_kafka")

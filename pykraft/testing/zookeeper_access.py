@@ -12,7 +12,7 @@ from pykraft.fakes.zookeeper.fake import FakeZooKeeper
 from pykraft.migration.operations import ZkOperation
 from pykraft.migration.zk_contents import PlainPasswords
 from pykraft.ops import zk_survey as survey
-from pykraft.testing.handle import Controller
+from pykraft.testing.controller_handle import Controller
 from pykraft.zookeeper.acls import WORLD_ALL
 from pykraft.zookeeper.kazoo_port import ZooKeeperConfig, open_zookeeper
 from pykraft.zookeeper.ops import require_applied

@@ -26,7 +26,7 @@ async def use(c: AsyncController) -> None:
         await in_thread(broker.shut_down)
     assert await c.read(lambda image: list(image.brokers)) == [2]
     with pytest.raises(ControllerError, match=r"no event .* within 0\.01 s"):
-        await c.wait_event("migrated", timeout_s=0.01)
+        await c.wait_event("migration_copied", timeout_s=0.01)
 
 
 def test_with_asyncio() -> None:
@@ -46,12 +46,12 @@ def test_a_cancelled_wait_keeps_nobody_waiting() -> None:
     async def with_asyncio() -> None:
         async with async_controller() as c:
             with pytest.raises(TimeoutError):
-                await asyncio.wait_for(c.wait_event("migrated", timeout_s=60), 0.01)
+                await asyncio.wait_for(c.wait_event("migration_copied", timeout_s=60), 0.01)
 
     async def with_trio() -> None:
         async with async_controller() as c:
             with trio.move_on_after(0.01):
-                await c.wait_event("migrated", timeout_s=60)
+                await c.wait_event("migration_copied", timeout_s=60)
 
     for run in (partial(asyncio.run, with_asyncio()), partial(trio.run, with_trio)):
         begun_s = time.monotonic()

@@ -9,7 +9,7 @@ from typing import Any, Final
 import trio
 
 from pykraft.controller.configs.controller_config import ControllerConfig
-from pykraft.faults.interceptors import FaultGate
+from pykraft.faults.interceptors import FaultGate, NodeRules
 from pykraft.faults.migration import MigrationHold
 from pykraft.faults.rule import Rules
 from pykraft.journal.journal import Journal
@@ -53,9 +53,18 @@ class NodeRunner:
     """Runs a node, and restarts it on the same ports and data. Rules, journal, events and holds outlast a restart.
 
     `node` and `gate` belong to the latest run. `changes` is notified of each start, event and commit in that run.
+    `shared` are the rules of the node's quorum. `journal` is the node's part of the given journal.
     """
 
-    def __init__(self, config: ControllerConfig, settings: NodeSettings, rules: Rules, journal: Journal) -> None:
+    def __init__(
+        self,
+        config: ControllerConfig,
+        settings: NodeSettings,
+        rules: Rules,
+        journal: Journal,
+        shared: Rules | None = None,
+    ) -> None:
+        self.journal = journal.of_node(config.node_id, self.is_standby)
         self.events: list[dict[str, Any]] = []
         self.hold = MigrationHold()
         self.fenced = FencedBrokers(rules)
@@ -64,10 +73,14 @@ class NodeRunner:
         self.gate: FaultGate | None = None
         self._config = config
         self._settings = settings
-        self._rules = rules
-        self._journal = diagnostic_interceptor("the journal", journal)
+        self._rules = rules if shared is None else NodeRules(rules, shared, self.is_standby)
+        self._journal = diagnostic_interceptor("the journal", self.journal)
         self._is_ready = False
         self._run = trio.CancelScope()
+
+    def is_standby(self) -> bool:
+        """Return whether the node is starting, or is not the active controller."""
+        return not (self._is_ready and self.node is not None and self.node.writer.is_active)
 
     async def run(self, emit: Emit, on_start: Callable[[Node], None]) -> None:
         """Run until cancelled, and call `on_start` each time the node is ready. Raises the errors of `run_node`."""
@@ -81,7 +94,8 @@ class NodeRunner:
         while True:
             with trio.CancelScope() as self._run:
                 async with trio.open_nursery() as nursery:
-                    self.gate = FaultGate(self._rules, self._journal, self.hold)
+                    self._is_ready = False
+                    self.gate = FaultGate(self._rules, self._journal, self.hold, self._config.node_id, self.is_standby)
                     node: Node = await nursery.start(run_node, self._config, self._settings, report, self.gate)
                     node.writer.subscribe(lambda *_: self.changes.notify())
                     self._settings = node.bound_settings or self._settings

@@ -1,0 +1,57 @@
+"""Lets threads wait for a condition that other threads make true."""
+
+from __future__ import annotations
+
+import math
+import threading
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Final, TypeVar
+
+import trio
+
+from pykraft.faults.errors import FaultError
+
+RECHECK_INTERVAL_S: Final = 0.1
+"""How soon a wait notices what nobody reports, such as the cancellation of the trio task that it works for."""
+
+T = TypeVar("T")
+
+
+class Changes:
+    """Wakes waiting threads. All methods may be called from any thread."""
+
+    def __init__(self) -> None:
+        self._changed = threading.Condition()
+        self._count = 0
+
+    def notify(self) -> None:
+        """Report a change."""
+        with self._changed:
+            self._count += 1
+            self._changed.notify_all()
+
+    def wait_for(self, found: Callable[[], T], timeout_s: float) -> T:
+        """Call `found` now and after each change, and return its first true result, or its last after `timeout_s`.
+
+        In a worker thread of trio, raises trio.Cancelled when the task is cancelled. Raises FaultError for a timeout
+        that is not a number.
+        """
+        _check_timeout(timeout_s)
+        deadline_s = time.monotonic() + timeout_s
+        while True:
+            count = self._count
+            result = found()  # Without the lock: a controller must not wait for a search.
+            if result or (left_s := deadline_s - time.monotonic()) <= 0:
+                return result
+            with self._changed:
+                if self._count == count:
+                    self._changed.wait(min(left_s, RECHECK_INTERVAL_S))
+            with suppress(RuntimeError):  # Not a worker thread of trio.
+                trio.from_thread.check_cancelled()
+
+
+def _check_timeout(timeout_s: object) -> None:
+    if not isinstance(timeout_s, int | float) or math.isnan(timeout_s):
+        raise FaultError(f"timeout_s={timeout_s!r}: give a number of seconds")

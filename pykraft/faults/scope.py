@@ -1,0 +1,40 @@
+"""Decides which requests count for a whole cluster, so that a rule or a wait treats a quorum as one controller."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import Final
+
+from pykraft.journal.request import Request
+from pykraft.protocol.api import ApiKey
+
+ELECTIONS: Final = frozenset({ApiKey.VOTE, ApiKey.BEGIN_QUORUM_EPOCH, ApiKey.END_QUORUM_EPOCH})
+"""The APIs that a controller receives while it is not active."""
+ONLY_AMONG_VOTERS: Final = ELECTIONS | {ApiKey.CONTROLLER_REGISTRATION, ApiKey.UPDATE_RAFT_VOTER}
+AMONG_VOTERS: Final = ONLY_AMONG_VOTERS | {ApiKey.FETCH, ApiKey.FETCH_SNAPSHOT, ApiKey.API_VERSIONS}
+"""The APIs that the controllers of a quorum send each other."""
+
+
+@dataclass(slots=True, eq=False)
+class Scope:
+    """The nodes of a cluster. `voters` are the ids of its controllers; `broker_apis` are served by its own brokers."""
+
+    voters: frozenset[int]
+    broker_apis: set[int] = field(default_factory=set)
+
+    def includes(self, request: Request, api: ApiKey | None, broker: int | None, *, standbys: bool = False) -> bool:
+        """Return whether a request counts for a rule or a search that names this `api` and `broker`.
+
+        Otherwise a replica's Fetch, or a heartbeat that a standby rejects anyway, would use up a rule or end a wait
+        that is meant for the active controller. With `standbys`, the requests that a standby received count too.
+        """
+        if request.node_id is not None and request.node_id not in self.voters:
+            return True
+        name, _, sender = (request.client_id or "").rpartition("-")
+        if name == "raft-client" and sender in map(str, self.voters):
+            is_wanted = api in ONLY_AMONG_VOTERS or broker in self.voters
+            if not (is_wanted and request.sent.is_incoming):  # The receiver has each request too.
+                return False
+        elif api in self.broker_apis:
+            return False
+        return standbys or not request.at_standby or api in ELECTIONS

@@ -1,0 +1,77 @@
+"""Copies the mutable parts of a value that was taken from a live metadata image."""
+
+from __future__ import annotations
+
+import copy
+import dataclasses
+from collections.abc import ItemsView, Iterator, KeysView, ValuesView
+from types import MappingProxyType, SimpleNamespace
+from typing import Any, Final, TypeVar
+
+import msgspec
+
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.image.model import TopicImage
+
+T = TypeVar("T")
+
+_SCALARS: Final = frozenset({int, float, bool, str, bytes, type(None)})
+
+
+def detached(value: T) -> T:
+    """Return a value that equals `value` and stays as it is when the image changes.
+
+    Images, topics, containers, their views, dataclasses and structs are copied, and iterators are run to their end.
+    Immutable parts are shared. Objects of other classes are returned as they are.
+    """
+    copied: T = _copied(value, {})
+    return copied
+
+
+def _copied(value: Any, done: dict[int, tuple[object, object]]) -> Any:
+    """`done` has each original with its copy, by the original's id: a part that occurs twice is copied once."""
+    if type(value) in _SCALARS or (isinstance(value, msgspec.Struct) and value.__struct_config__.frozen):
+        return value
+    if id(value) in done:
+        return done[id(value)][1]
+    match value:
+        case TopicImage():
+            result: Any = TopicImage(value.name, value.id, dict(value.partitions))
+        case set():
+            result = value.copy()
+        case KeysView():
+            result = dict.fromkeys(value).keys()
+        case ValuesView():
+            result = _copied(dict(enumerate(value)), done).values()
+        case ItemsView():
+            result = _copied(dict(value), done).items()
+        case MappingProxyType():
+            result = MappingProxyType(_copied(dict(value), done))
+        case Iterator():
+            result = iter([_copied(each, done) for each in value])
+        case tuple():
+            parts = [_copied(each, done) for each in value]
+            result = getattr(value, "_make", tuple)(parts)
+        case list() | dict() | MetadataImage() | SimpleNamespace() | msgspec.Struct():
+            return _filled(value, done)
+        case _:
+            return _filled(value, done) if dataclasses.is_dataclass(type(value)) else value
+    done[id(value)] = value, result
+    return result
+
+
+def _filled(value: Any, done: dict[int, tuple[object, object]]) -> Any:
+    """Copy a container that can contain itself."""
+    result = copy.copy(value)
+    done[id(value)] = value, result
+    if isinstance(value, list | dict):
+        for key, each in enumerate(value) if isinstance(value, list) else value.items():
+            result[key] = _copied(each, done)
+    elif isinstance(value, msgspec.Struct):
+        for name in value.__struct_fields__:
+            setattr(result, name, _copied(getattr(value, name), done))
+    else:
+        is_dataclass = dataclasses.is_dataclass(value)
+        for name in [each.name for each in dataclasses.fields(value)] if is_dataclass else vars(value):
+            object.__setattr__(result, name, _copied(getattr(value, name), done))
+    return result

@@ -1,0 +1,170 @@
+"""Builds the admin requests of a test's set-up, and hands them to a controller's handlers.
+
+Each function imports its messages itself, because most tests need none of them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, Final
+
+from msgspec.structs import asdict
+
+from pykraft.controller.authorizer import AclOperation, AclResourceType
+from pykraft.controller.errors import DEFAULT_MESSAGES, ApiError
+from pykraft.controller.result import Requester
+from pykraft.faults.errors import FaultError, check_broker_id, unknown
+from pykraft.image.model import ResourceType
+from pykraft.protocol.api import ApiKey
+from pykraft.protocol.errors import ErrorCode, ProtocolError
+from pykraft.protocol.message import Message, Struct
+from pykraft.server.node import Node
+from pykraft.server.services import RequestContext
+
+TIMEOUT_MS: Final = 30_000
+_SET, _DELETE = 0, 1
+"""The operations of IncrementalAlterConfigs."""
+
+
+def create_topic(
+    name: str,
+    partitions: int | None,
+    replication_factor: int | None,
+    configs: Mapping[str, object] | None,
+    assignments: Sequence[Sequence[int]] | None,
+) -> Message:
+    """Build a CreateTopics request. Raises FaultError."""
+    from pykraft.protocol.messages import create_topics_request as api
+
+    if assignments is not None and (partitions, replication_factor) != (None, None):
+        raise FaultError("assignments decide the partitions and the replication factor: give only one or the other")
+    topic = api.CreatableTopic(
+        name,
+        -1 if partitions is None else partitions,
+        -1 if replication_factor is None else replication_factor,
+        [api.CreatableReplicaAssignment(*each) for each in enumerate(_assignments(assignments) or ())],
+        [api.CreatableTopicConfig(*each) for each in _texts({} if configs is None else configs).items()],
+    )
+    return api.CreateTopicsRequestData([topic], TIMEOUT_MS)
+
+
+def delete_topic(name: str) -> Message:
+    """Build a DeleteTopics request."""
+    from pykraft.protocol.messages import delete_topics_request as api
+
+    return api.DeleteTopicsRequestData([api.DeleteTopicState(name)], timeout_ms=TIMEOUT_MS)
+
+
+def create_partitions(topic: str, count: int, assignments: Sequence[Sequence[int]] | None) -> Message:
+    """Build a CreatePartitions request. Raises FaultError."""
+    from pykraft.protocol.messages import create_partitions_request as api
+
+    checked = _assignments(assignments)
+    placed = None if checked is None else [api.CreatePartitionsAssignment(each) for each in checked]
+    return api.CreatePartitionsRequestData([api.CreatePartitionsTopic(topic, count, placed)], TIMEOUT_MS)
+
+
+def alter_configs(configs: Mapping[str, object], topic: str | None, broker: int | str | None) -> Message:
+    """Build an IncrementalAlterConfigs request. Raises FaultError."""
+    from pykraft.protocol.messages import incremental_alter_configs_request as api
+
+    texts = _texts(configs)
+    if (topic is None) == (broker is None):
+        raise FaultError("give either topic=NAME, broker=ID or broker='default'")
+    if not texts:
+        raise FaultError("configs is empty: give at least one key")
+    if topic is not None:
+        resource = api.AlterConfigsResource(ResourceType.TOPIC, topic)
+    else:
+        if broker != "default":
+            check_broker_id(broker)
+        _check_broker_keys(key for key, value in texts.items() if value is not None)
+        resource = api.AlterConfigsResource(ResourceType.BROKER, "" if broker == "default" else str(broker))
+    resource.configs = [
+        api.AlterableConfig(key, _DELETE if text is None else _SET, text) for key, text in texts.items()
+    ]
+    return api.IncrementalAlterConfigsRequestData([resource])
+
+
+def reassign(topic: str, partition: int, replicas: Sequence[int] | None) -> Message:
+    """Build an AlterPartitionReassignments request. Raises FaultError."""
+    from pykraft.protocol.messages import alter_partition_reassignments_request as api
+
+    moved = api.ReassignablePartition(partition, None if replicas is None else _broker_ids(replicas))
+    return api.AlterPartitionReassignmentsRequestData(TIMEOUT_MS, topics=[api.ReassignableTopic(topic, [moved])])
+
+
+def elect_leader(topic: str, partition: int, *, unclean: bool) -> Message:
+    """Build an ElectLeaders request."""
+    from pykraft.protocol.messages import elect_leaders_request as api
+
+    return api.ElectLeadersRequestData(int(unclean), [api.TopicPartitions(topic, [partition])], TIMEOUT_MS)
+
+
+async def execute(node: Node, request: Message) -> None:
+    """Handle a request as a super user's, past the gate. Raises ApiError for any error in the response, FaultError."""
+    key = ApiKey(request.API_KEY)
+    version = node.services.apis[key][1]
+    try:
+        request = request.decode(request.encode(version), version)  # Handlers rely on the codec's checks.
+    except ProtocolError as error:
+        raise FaultError(str(error)) from None
+    context = _SuperUserContext(node.services, key, version, Requester(client_id="pykraft", forwarded=True), "test")
+    _raise_errors(await node.services.handler(key).handle(context, request))
+
+
+class _SuperUserContext(RequestContext, frozen=True):
+    """Permits everything, so that set-up works with any authorizer."""
+
+    def authorize(self, operation: AclOperation, resource_type: AclResourceType, name: str) -> bool:
+        return True
+
+
+def _raise_errors(part: Any) -> None:
+    if isinstance(part, Struct):
+        fields = asdict(part)
+        if code := ErrorCode(fields.get("error_code", 0)):
+            raise ApiError(code, fields.get("error_message") or DEFAULT_MESSAGES.get(code, ""))
+        part = [*fields.values()]
+    if isinstance(part, list):
+        for each in part:
+            _raise_errors(each)
+
+
+def _texts(configs: Mapping[str, object]) -> dict[str, str | None]:
+    """Write the values as Kafka's configuration does."""
+    if not isinstance(configs, Mapping):
+        raise FaultError(f"configs={configs!r}: give a dict, such as {{'retention.ms': 60000}}")
+
+    def text(value: object) -> str:
+        if isinstance(value, list | tuple):
+            return ",".join(map(text, value))
+        return str(value).lower() if isinstance(value, bool) else str(value)
+
+    return {key: None if value is None else text(value) for key, value in configs.items()}
+
+
+def _check_broker_keys(keys: Iterable[str]) -> None:
+    """Raise FaultError for a key that no broker has: Kafka would store it, without any effect."""
+    from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS, REPLICATION_QUOTAS
+
+    known = [*BROKER_CONFIGS, *REPLICATION_QUOTAS]
+    for key in keys:
+        if key not in known and not str(key).startswith("listener.name."):
+            raise unknown("broker config", key, known)
+
+
+def _assignments(assignments: object) -> list[list[int]] | None:
+    if assignments is None:
+        return None
+    if not isinstance(assignments, Sequence) or not assignments:
+        raise FaultError(f"assignments={assignments!r}: give each partition's broker ids, such as [[2, 3], [3, 2]]")
+    return [_broker_ids(each) for each in assignments]
+
+
+def _broker_ids(replicas: object) -> list[int]:
+    if not isinstance(replicas, Sequence):
+        raise FaultError(f"replicas={replicas!r}: give a list of broker ids for a partition, such as [2, 3]")
+    for each in replicas:
+        check_broker_id(each, "replica")
+    return list(replicas)

@@ -1,0 +1,59 @@
+"""The handle of one controller."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+
+from pykraft.controller.configs.controller_config import ControllerConfig
+from pykraft.faults.rule import Rules
+from pykraft.journal.journal import Journal
+from pykraft.server.events import Emit
+from pykraft.server.node import Node
+from pykraft.server.settings import NodeSettings
+from pykraft.testing.controller_thread import ControllerThread
+from pykraft.testing.handle import Handle
+from pykraft.testing.history import History
+from pykraft.testing.state import HandleState, QuorumState
+
+
+class Controller(Handle):
+    """One controller, in a thread of its own. `pykraft.testing.controller` starts one; `Handle` has the members.
+
+    For a controller of a quorum, the rules, requests and events are those of this node alone, active or not.
+    """
+
+    def __init__(
+        self,
+        settings: NodeSettings,
+        config: ControllerConfig,
+        *,
+        rules: Rules | None = None,
+        journal: Journal | None = None,
+        emit: Emit | None = None,
+        on_start: Callable[[Node], None] | None = None,
+        quorum: QuorumState | None = None,
+    ) -> None:
+        history = History({config.node_id, *config.voter_ids}, journal) if quorum is None else quorum.history
+        state = HandleState(history, Rules(settings.seed) if rules is None else rules, emit)
+        self._thread = ControllerThread(settings, config, state, quorum, on_start)
+        super().__init__([self._thread], state)
+
+    def __repr__(self) -> str:
+        return f"<controller {self.node_id} at {self.address}>"
+
+    @property
+    def controllers(self) -> Mapping[int, Controller]:
+        """This controller by its node id, as a quorum has several."""
+        return {self.node_id: self}
+
+    @property
+    def error(self) -> BaseException | None:
+        """The exception that ended the controller, if one did."""
+        return self._thread.error
+
+    def check(self) -> None:
+        """Raise ControllerError if the controller has failed or crashed."""
+        self._thread.check()
+
+    def _serving(self) -> ControllerThread | None:
+        return self._thread if self._thread.is_ready else None

@@ -1,0 +1,221 @@
+"""Runs one controller in a thread of its own, and calls functions there."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from functools import partial
+from typing import Final, TypeVar
+
+import trio
+
+from pykraft.controller.configs.controller_config import ControllerConfig
+from pykraft.errors import root_causes
+from pykraft.faults.interceptors import ends_by_rule
+from pykraft.gate import KilledError
+from pykraft.image.delta import MetadataDelta
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.server.control.runs import NodeRunner
+from pykraft.server.node import Node
+from pykraft.server.settings import NodeSettings
+from pykraft.testing.errors import ControllerEndedError, ControllerError
+from pykraft.testing.state import HandleState, QuorumState
+
+START_TIMEOUT_S: Final = 30.0
+STOP_TIMEOUT_S: Final = 30.0
+
+T = TypeVar("T")
+
+
+class _Run:
+    """One run of a controller, from its start to its end."""
+
+    def __init__(self) -> None:
+        self.scope = trio.CancelScope()
+        self.token: trio.lowlevel.TrioToken | None = None
+        self.has_begun = threading.Event()
+        self.is_ready = False
+        self.has_ended = False
+        self.is_stopped = False
+        """Whether `stop` or `kill` was called for this run."""
+        self.is_end_wanted = False
+        """Whether `error` is the work of `kill` or of a rule."""
+        self.error: BaseException | None = None
+        self.led_epoch = -1
+        self.migration_state = "UNINITIALIZED"
+
+
+class ControllerThread:
+    """Starts, stops and kills a controller, always on the same ports and data. Its methods are thread-safe.
+
+    The controller obeys the rules of its `state` and of its `quorum`, and reports to both. `on_start` is called in its
+    thread each time it is ready.
+    """
+
+    def __init__(
+        self,
+        settings: NodeSettings,
+        config: ControllerConfig,
+        state: HandleState,
+        quorum: QuorumState | None = None,
+        on_start: Callable[[Node], None] | None = None,
+    ) -> None:
+        self.config = config
+        self.data_directory = settings.data_directory
+        self.state = state
+        self.quorum = quorum
+        self.address = ""
+        self.cluster_id = ""
+        shared = None if quorum is None else quorum.rules
+        self._runner = NodeRunner(config, settings, state.rules, state.history.journal, shared)
+        state.journal = self._runner.journal
+        self.hold = self._runner.hold
+        self._on_start = on_start
+        self._changes = state.history.changes
+        self._lifecycle = threading.RLock()
+        self._thread: threading.Thread | None = None
+        self._run = _Run()
+
+    @property
+    def node(self) -> Node:
+        """The node of the latest run. Raises ControllerError before the first start."""
+        if self._runner.node is None:
+            raise ControllerError("the controller has not been started")
+        return self._runner.node
+
+    @property
+    def is_running(self) -> bool:
+        return self._thread is not None and not self._run.has_ended
+
+    @property
+    def is_ready(self) -> bool:
+        run = self._run
+        return run.is_ready and not run.has_ended and not run.is_stopped
+
+    @property
+    def is_active(self) -> bool:
+        """Whether the controller leads and has reported that: a mark taken now comes after the event `leader`."""
+        return self.is_ready and not self._runner.is_standby() and self._run.led_epoch == self.leader_epoch
+
+    @property
+    def has_ended_by_itself(self) -> bool:
+        return self._run.has_ended and not self._run.is_stopped
+
+    @property
+    def error(self) -> BaseException | None:
+        """The exception that ended the latest run."""
+        return self._run.error
+
+    @property
+    def leader_epoch(self) -> int:
+        return 0 if self._runner.node is None else self._runner.node.services.quorum.epoch
+
+    @property
+    def migration_state(self) -> str:
+        return self._run.migration_state
+
+    def check(self, *, only_unwanted: bool = False) -> None:
+        """Raise ControllerError if the controller has failed; with `only_unwanted`, not by `kill` or a rule."""
+        run = self._run
+        if run.error is not None and not (only_unwanted and run.is_end_wanted):
+            causes = "; ".join(str(cause) or type(cause).__name__ for cause in root_causes(run.error))
+            raise ControllerError(f"the controller of {self.data_directory} failed: {causes}") from run.error
+
+    def launch(self) -> None:
+        """Begin a run, unless the controller is running."""
+        with self._lifecycle:
+            if self.is_running:
+                return
+            self._run = run = _Run()
+            self._thread = threading.Thread(target=self._main, args=(run,), name="pykraft controller", daemon=True)
+            self._thread.start()
+            run.has_begun.wait()
+
+    def wait_ready(self, timeout_s: float) -> None:
+        """Wait until the run is ready. Raises ControllerError."""
+        run = self._run
+        if not self._changes.wait_for(lambda: run.is_ready or run.has_ended, timeout_s):
+            raise ControllerError(f"the controller was not ready within {timeout_s} s")
+        self.check()
+
+    def kill(self) -> None:
+        """End the controller as SIGKILL would."""
+        with self._lifecycle:
+            if self._runner.gate is not None:
+                self._run.is_end_wanted = self._run.is_stopped = True
+                self._runner.gate.kill()
+            self.stop()
+
+    def stop(self) -> None:
+        """Shut the controller down. Raises ControllerError if it does not stop, or has failed."""
+        with self._lifecycle:
+            thread, run = self._thread, self._run
+            if thread is None:
+                return
+            run.is_stopped = True
+            if run.token is not None:
+                with suppress(trio.RunFinishedError):
+                    run.token.run_sync_soon(run.scope.cancel)
+            thread.join(STOP_TIMEOUT_S)
+            self._thread = None
+            if thread.is_alive():
+                raise ControllerError(f"the controller at {self.address} has not stopped within {STOP_TIMEOUT_S} s")
+            self.check(only_unwanted=True)
+
+    def call(self, function: Callable[[Node], Awaitable[T]]) -> T:
+        """Call a function with the node, in the controller's thread. Raises ControllerEndedError."""
+        run = self._run
+        if not run.is_ready:
+            raise ControllerEndedError(f"the controller at {self.address} is not running")
+
+        async def call() -> T:
+            return await function(self.node)
+
+        try:
+            return trio.from_thread.run(call, trio_token=run.token)
+        except (KilledError, trio.Cancelled, trio.RunFinishedError) as error:
+            raise ControllerEndedError(f"the controller at {self.address} ended during the call") from error
+
+    def _main(self, run: _Run) -> None:
+        try:
+            trio.run(self._serve, run)
+        except BaseException as error:
+            rules = (*self.state.rules, *(() if self.quorum is None else self.quorum.rules))
+            run.is_end_wanted |= ends_by_rule(error, rules)
+            run.error = error
+        finally:
+            run.has_ended = True
+            run.has_begun.set()
+            self._changes.notify()
+
+    async def _serve(self, run: _Run) -> None:
+        run.token = trio.lowlevel.current_trio_token()
+        run.has_begun.set()
+        with run.scope:
+            await self._runner.run(self._emit, partial(self._started, run))
+
+    def _started(self, run: _Run, node: Node) -> None:
+        self.address, self.cluster_id = node.address, node.cluster_id
+        node.writer.subscribe(self._commit)
+        try:
+            if self._on_start is not None:
+                self._on_start(node)
+        finally:
+            run.is_ready = True
+            self._changes.notify()
+
+    def _emit(self, event: str, **fields: object) -> None:
+        if event == "migration_state":
+            self._run.migration_state = str(fields["state"])
+        with self.state.history.lock:  # No mark falls between these steps.
+            if event == "leader":
+                self._run.led_epoch = int(str(fields["epoch"]))
+            self.state.timeline.add(event, **fields)
+            if self.quorum is not None:
+                self.quorum.feed.add(self.config.node_id, event, fields)
+
+    def _commit(self, image: MetadataImage, delta: MetadataDelta) -> None:
+        if self.quorum is not None:
+            self.quorum.feed.commit(image, delta.brokers, is_active=self.node.writer.is_active)
+        self.state.timeline.commit(image)

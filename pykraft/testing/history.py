@@ -1,0 +1,158 @@
+"""The order in which things happen in a cluster: marks, and the events and commits that a handle sees."""
+
+from __future__ import annotations
+
+import os
+import re
+import threading
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from typing import Final
+
+from pykraft.faults.changes import Changes
+from pykraft.faults.errors import FaultError
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.image.model import BrokerRegistration
+from pykraft.journal.journal import Journal
+from pykraft.server.announcer import broker_events
+from pykraft.server.events import Emit
+
+EVENTS_KEPT_MAX: Final = 10_000
+
+_MARK: Final = re.compile(r"([0-9a-f]{8})-([0-9]{1,18})-([0-9]{1,18})")
+FROM_THE_LOG: Final = frozenset({"broker_registered", "broker_unfenced", "broker_fenced", "broker_unregistered"})
+"""The events that each controller of a quorum reports when it replays the same record."""
+
+
+@dataclass(frozen=True, slots=True)
+class Mark:
+    """A moment in a cluster, for `since=`. It and its `str()` are valid for a quorum and each of its controllers."""
+
+    history: str
+    last_request: int
+    last_event: int
+
+    def __str__(self) -> str:
+        return f"{self.history}-{self.last_request}-{self.last_event}"
+
+
+class History:
+    """What the controllers of a cluster share: the journal, the numbers of events, and the waiting threads.
+
+    `external_broker_ids` belong to brokers that the test starts itself, so that simulated brokers take other ids.
+    """
+
+    def __init__(self, controller_ids: Iterable[int], journal: Journal | None) -> None:
+        self.controller_ids = frozenset(controller_ids)
+        self.external_broker_ids: set[int] = set()
+        self.changes = Changes()
+        self.journal = Journal() if journal is None else journal
+        self.journal.on_change = self.changes.notify
+        self.lock = threading.RLock()
+        self.last_event = 0
+        self._id = os.urandom(4).hex()
+
+    def mark(self) -> Mark:
+        """Return the present moment."""
+        with self.lock:
+            return Mark(self._id, self.journal.last_number, self.last_event)
+
+    def resolve(self, since: Mark | str | None) -> Mark:
+        """Return the mark that `since` stands for; None is the beginning. Raises FaultError."""
+        if since is None:
+            return Mark(self._id, 0, 0)
+        parts = _MARK.fullmatch(str(since))
+        if parts is None:
+            raise FaultError(f"since={since!r}: give the result of mark()")
+        if parts[1] != self._id:
+            raise FaultError(f"since={since}: this mark belongs to another cluster")
+        return Mark(parts[1], int(parts[2]), int(parts[3]))
+
+
+class Timeline:
+    """The events and the committed images of one controller. `emit` gets each event too."""
+
+    def __init__(self, history: History, emit: Emit | None = None) -> None:
+        self.events: list[dict[str, object]] = []
+        self.last_dropped = 0
+        """The number of the latest event that was dropped at the limit."""
+        self._history = history
+        self._emit = emit
+        self._watchers: list[Callable[[MetadataImage], None]] = []
+
+    def add(self, event: str, **fields: object) -> None:
+        """Record an event."""
+        entry = _Event(event=event, **fields)
+        with self._history.lock:
+            self._history.last_event = entry.number = self._history.last_event + 1
+            self.events.append(entry)
+            if len(self.events) > EVENTS_KEPT_MAX:
+                self.last_dropped = _number(self.events.pop(0))
+            if self._emit is not None:
+                self._emit(event, **fields)
+        self._history.changes.notify()
+
+    def after(self, number: int) -> list[dict[str, object]]:
+        """Return the kept events with a higher number, oldest first."""
+        return [each for each in self.events.copy() if _number(each) > number]
+
+    def clear(self) -> None:
+        """Forget the events."""
+        with self._history.lock:
+            self.events.clear()
+            self.last_dropped = 0
+
+    def commit(self, image: MetadataImage) -> None:
+        """Show a committed image to the watchers, in the thread of its controller."""
+        for watch in self._watchers.copy():
+            watch(image)
+
+    @contextmanager
+    def watching(self, watch: Callable[[MetadataImage], None]) -> Iterator[None]:
+        """Call `watch` after each commit until the end of the block, so that it misses no state."""
+        self._watchers.append(watch)
+        try:
+            yield
+        finally:
+            self._watchers.remove(watch)
+
+
+class QuorumFeed:
+    """Fills a quorum's timeline from its controllers: each change of the log once, whoever replays it first."""
+
+    def __init__(self, history: History, timeline: Timeline) -> None:
+        self._history = history
+        self._timeline = timeline
+        self._offset = -1
+        self._brokers: dict[int, BrokerRegistration] | None = None
+
+    def add(self, node_id: int, event: str, fields: dict[str, object]) -> None:
+        """Take an event of a controller."""
+        if event not in FROM_THE_LOG:
+            self._timeline.add(event, **{"node_id": node_id, **fields})
+
+    def commit(self, image: MetadataImage, changed: dict[int, BrokerRegistration | None], *, is_active: bool) -> None:
+        """Take a committed image of a controller, with the previous registration of each `changed` broker."""
+        with self._history.lock:
+            if image.offset <= self._offset or (self._brokers is None and not is_active):
+                return  # A standby begins by replaying what an earlier run has written.
+            if self._brokers is None:
+                self._brokers = {key: each for key, each in (image.brokers | changed).items() if each is not None}
+            self._offset = image.offset
+            if image.brokers != self._brokers:
+                before, self._brokers = self._brokers, dict(image.brokers)
+                for broker_id in before | image.brokers:
+                    for event, fields in broker_events(before.get(broker_id), image.brokers.get(broker_id)):
+                        self._timeline.add(event, broker_id=broker_id, **fields)
+        self._timeline.commit(image)
+
+
+class _Event(dict[str, object]):
+    """An event, which equals a plain dict, with its position in the history."""
+
+    number = 0
+
+
+def _number(event: dict[str, object]) -> int:
+    return event.number if isinstance(event, _Event) else 0

@@ -1,0 +1,66 @@
+"""The state behind a handle, which outlasts the runs of its controllers."""
+
+from __future__ import annotations
+
+import tempfile
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+from pykraft.faults.rule import Rule, Rules
+from pykraft.faults.scope import Scope
+from pykraft.server.events import Emit
+from pykraft.server.fenced import FencedBrokers
+from pykraft.testing.history import History, QuorumFeed, Timeline
+
+
+class HandleState:
+    """The rules, requests, events and held brokers of one controller, or of a whole quorum."""
+
+    def __init__(self, history: History, rules: Rules, emit: Emit | None = None) -> None:
+        self.history = history
+        self.rules = rules
+        self.journal = history.journal
+        self.timeline = Timeline(history, emit)
+        self.fenced = FencedBrokers(rules)
+        self.is_restarting = False
+        """Whether waits in other threads go on although no controller runs."""
+        self._restart = threading.Lock()
+        self._brokers: tempfile.TemporaryDirectory[str] | None = None
+
+    @contextmanager
+    def restarting(self) -> Iterator[None]:
+        """Mark a restart. A second one waits for the end of the first."""
+        with self._restart:
+            self.is_restarting = True
+            try:
+                yield
+            finally:
+                self.is_restarting = False
+                self.history.changes.notify()
+
+    def broker_directory(self, broker_id: int) -> Path:
+        """Return the path for the log directory of a real broker."""
+        with self.history.lock:
+            if self._brokers is None:
+                self._brokers = tempfile.TemporaryDirectory(prefix="pykraft-brokers-", ignore_cleanup_errors=True)
+            return Path(self._brokers.name) / str(broker_id)
+
+    def remove_broker_directories(self) -> None:
+        """Remove what real brokers have stored."""
+        brokers, self._brokers = self._brokers, None
+        if brokers is not None:
+            brokers.cleanup()
+
+
+class QuorumState(HandleState):
+    """The state of a quorum, whose controllers report to its `feed`."""
+
+    def __init__(self, history: History, rules: Rules, emit: Emit | None = None) -> None:
+        super().__init__(history, rules, emit)
+        rules.scope = Scope(history.controller_ids)
+        self.feed = QuorumFeed(history, self.timeline)
+        self.cuts: list[Rule[Any]] = []
+        """The rules that partition the network."""
