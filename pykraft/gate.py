@@ -30,6 +30,10 @@ class NoResponseError(Exception):
         self.beginning = beginning
 
 
+class OneWayRequestError(Exception):
+    """Raised instead of a response to a request that has none, such as Produce with acks=0. The connection goes on."""
+
+
 class KilledError(BaseException):
     """Raised by an interceptor to end the node as if its process were killed.
 

@@ -431,6 +431,12 @@ class Release(NamedTuple):
         """
         return self >= (3, 7)
 
+    @property
+    def commits_only_with_min_isr(self) -> bool:
+        """Whether a broker's high watermark stands still below min.insync.replicas, which then counts as at most the
+        replication factor (KIP-966). Source: Partition.scala."""
+        return self >= (3, 7)
+
     # -- the migration from ZooKeeper ----------------------------------------------------------------------------
 
     @property

@@ -12,6 +12,7 @@ import trio
 from pykraft.client.api_versions import NodeApiVersions, request_api_versions
 from pykraft.client.metadata_log import FetchError
 from pykraft.fakes.broker.state import BrokerState, SimulatedBrokerError
+from pykraft.fakes.broker.wakeup import Wakeup
 from pykraft.log.errors import CorruptBatchError
 from pykraft.protocol.api import ApiKey, api_name, release_apis, response_class
 from pykraft.protocol.errors import ErrorCode, ProtocolError
@@ -43,6 +44,19 @@ class ControllerChannel:
         self._broker = broker
         self._own_apis = release_apis(broker.release)
         self._versions = NodeApiVersions()
+        self._connections: set[trio.CancelScope] = set()
+        self._reconnected = Wakeup()
+
+    def cut_off(self) -> None:
+        """Close all connections to the controller, and open none until `reconnect`."""
+        self._broker.is_cut_off = True
+        for connection in self._connections:
+            connection.cancel()
+
+    def reconnect(self) -> None:
+        """Undo `cut_off`."""
+        self._broker.is_cut_off = False
+        self._reconnected.notify()
 
     async def keep_connected(self, use: Callable[[Connection], Awaitable[None]], client_id: str | None = None) -> None:
         """Call `use` with a new connection after each of CONNECTION_ERRORS, until it returns."""
@@ -52,22 +66,36 @@ class ControllerChannel:
             with suppress(*CONNECTION_ERRORS):
                 async with self.connect(client_id) as connection:
                     return await use(connection)
-            if broker.controllers and tried == broker.controller:
-                broker.controller = broker.controllers[(broker.controllers.index(tried) + 1) % len(broker.controllers)]
+            self.try_next_controller(tried)
             if trio.current_time() - started_s > BACKOFF_S_MAX:
                 backoff_s = BACKOFF_S_MIN
             await trio.sleep(backoff_s)
             backoff_s = min(2 * backoff_s, BACKOFF_S_MAX)
 
+    def try_next_controller(self, failed: tuple[str, int]) -> None:
+        """Move on to the next of the broker's controllers, unless another connection has done so since it `failed`."""
+        broker, known = self._broker, self._broker.controllers
+        if known and failed == broker.controller:
+            broker.controller = known[(known.index(failed) + 1) % len(known) if failed in known else 0]
+
     @asynccontextmanager
     async def connect(self, client_id: str | None = None) -> AsyncIterator[Connection]:
         """Open one connection and send ApiVersions. Raises one of CONNECTION_ERRORS."""
         broker = self._broker
-        async with connect(*broker.controller, client_id or str(broker.broker_id)) as connection:
-            version, software = self._own_apis[ApiKey.API_VERSIONS].max_version, ("apache-kafka-java", broker.release)
-            response = await request_api_versions(partial(self.send, connection), version, software=software)
-            self._versions = NodeApiVersions.of(response)
-            yield connection
+        while broker.is_cut_off:
+            await self._reconnected.wait()
+        version, software = self._own_apis[ApiKey.API_VERSIONS].max_version, ("apache-kafka-java", broker.release)
+        with trio.CancelScope() as scope:
+            self._connections.add(scope)
+            try:
+                async with connect(*broker.controller, client_id or str(broker.broker_id)) as connection:
+                    response = await request_api_versions(partial(self.send, connection), version, software=software)
+                    self._versions = NodeApiVersions.of(response)
+                    yield connection
+                    return
+            finally:
+                self._connections.discard(scope)
+        raise ConnectionError(f"broker {broker.broker_id} is cut off from the controller")
 
     def usable_version(self, key: int) -> int | None:
         """Return the highest version of an API that the broker's release and the controller both support, if any."""

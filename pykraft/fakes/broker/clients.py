@@ -1,27 +1,34 @@
-"""The part of a fake broker that serves clients. It has no transactions, consumer groups or quotas."""
+"""The part of a fake broker that serves clients: assembles replicas, replication and the handlers in `apis`."""
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from functools import partial
 from typing import Final
 
 import trio
 
-from pykraft.fakes.broker.apis import metadata, records
-from pykraft.fakes.broker.apis.forwarding import Forwarder
-from pykraft.fakes.broker.apis.producer_ids import ProducerIds
+from pykraft.controller.releases import Release
 from pykraft.fakes.broker.channel import ControllerChannel
+from pykraft.fakes.broker.context import BrokerServices
+from pykraft.fakes.broker.dispatch import Dispatcher
+from pykraft.fakes.broker.forwarder import Forwarder
 from pykraft.fakes.broker.lifecycle import BrokerLifecycle
 from pykraft.fakes.broker.listener import BrokerListener
 from pykraft.fakes.broker.metadata_fetcher import MetadataFetcher
-from pykraft.fakes.broker.replica_fetcher import FETCH_WAIT_MS, ReplicaFetcher
+from pykraft.fakes.broker.registry import registry
+from pykraft.fakes.broker.replica_fetcher import ReplicaFetcher
 from pykraft.fakes.broker.replica_manager import ReplicaManager
 from pykraft.fakes.broker.replica_reports import alter_isrs, assign_directory
+from pykraft.fakes.broker.settings import broker_config
 from pykraft.fakes.broker.state import BrokerState
+from pykraft.image.metadata_version import KRAFT_VERSION
 from pykraft.protocol.api import ApiKey
+from pykraft.protocol.message import Message
+from pykraft.protocol.messages.api_versions_response import FinalizedFeatureKey, SupportedFeatureKey
 
-REQUEST_TIMEOUT_S: Final = 2.0
-"""Kafka's default of controller.quorum.request.timeout.ms."""
+_FEATURES_FROM_LEVEL_0_SINCE: Final = 4
+"""The version of ApiVersions; older clients reject such features. Source: ApiVersionsResponse.json."""
 
 
 class ClientService:
@@ -34,30 +41,54 @@ class ClientService:
         lifecycle: BrokerLifecycle,
         metadata_fetcher: MetadataFetcher,
         listener: BrokerListener,
+        properties: Mapping[str, str],
     ) -> None:
+        """Raises ConfigError."""
         self.channel, self.lifecycle, self.listener = channel, lifecycle, listener
         self.metadata_fetcher = metadata_fetcher
-        self.replicas = ReplicaManager(broker)
-        self.replica_fetcher = ReplicaFetcher(broker, channel, self.replicas)
-        self.forwarder = listener.forwarder = Forwarder(channel, broker.release)
+        self.config = config = broker_config(broker.broker_id, Release.from_text(broker.release), properties)
+        self.replicas = ReplicaManager(broker, config)
+        self.replica_fetcher = ReplicaFetcher(broker, config, self.replicas)
+        self.forwarder = Forwarder(channel, broker.release)
         self._broker = broker
+        broker.rack = config.properties.get("broker.rack", broker.rack)
+        if "broker.heartbeat.interval.ms" in config.properties:
+            broker.heartbeat_interval_s = config.broker_heartbeat_interval_ms / 1000
         # Clients wait for this broker, so it has to notice soon that the active controller has changed.
-        channel.request_timeout_s = REQUEST_TIMEOUT_S
-        metadata_fetcher.max_wait_ms, metadata_fetcher.voters = FETCH_WAIT_MS, {}
+        channel.request_timeout_s = config.controller_quorum_request_timeout_ms / 1000
+        metadata_fetcher.voters = {}
+        listener.request_bytes_max = config.socket_request_max_bytes
         if not broker.is_zk_broker:
             listener.wait_ready = lifecycle.wait_unfenced
-            listener.handlers = {ApiKey.API_VERSIONS: listener.handlers[ApiKey.API_VERSIONS]}
-        listener.handlers |= {
-            ApiKey.METADATA: partial(metadata.metadata, broker),
-            ApiKey.PRODUCE: partial(records.produce, self.replicas),
-            ApiKey.FETCH: partial(records.fetch, self.replicas),
-            ApiKey.INIT_PRODUCER_ID: ProducerIds(broker, self.forwarder).init_producer_id,
-        }
+            listener.handlers.clear()
+        listener.handlers[ApiKey.API_VERSIONS] = self._api_versions
 
     def start(self, nursery: trio.Nursery) -> None:
-        """Start the background tasks of one incarnation of the broker."""
-        parts = self._broker, self.channel, self.replicas
+        """Start one incarnation of the broker, before it fetches metadata or accepts connections."""
+        broker, replicas, directory = self._broker, self.replicas, self.lifecycle.directory
+        if not broker.is_zk_broker:
+            replicas.stop()
+        services = BrokerServices(broker, self.config, replicas, self.forwarder, directory, nursery)
+        for part in registry().parts:
+            services.part(part)
+        broker.metadata_log.subscriber = services.publish
+        self.lifecycle.on_registered = broker.metadata_log.publish
+        self.listener.dispatcher = Dispatcher(services)
         nursery.start_soon(self.replica_fetcher.run)
-        nursery.start_soon(self.channel.keep_connected, partial(alter_isrs, *parts))
+        nursery.start_soon(self.channel.keep_connected, partial(alter_isrs, broker, self.channel, replicas))
         if self.lifecycle.more_directories:
-            nursery.start_soon(self.channel.keep_connected, partial(assign_directory, *parts, self.lifecycle.directory))
+            assign = partial(assign_directory, broker, self.channel, replicas, directory)
+            nursery.start_soon(self.channel.keep_connected, assign)
+
+    async def _api_versions(self, request: Message, version: int) -> Message:
+        """Handle ApiVersions, with the features that admin clients describe."""
+        response, log = await self.listener.api_versions(request, version), self._broker.metadata_log
+        response.supported_features = [
+            SupportedFeatureKey(each.name, each.min_version, each.max_version)
+            for each in self.config.release.features
+            if each.min_version > 0 or version >= _FEATURES_FROM_LEVEL_0_SINCE
+        ]
+        levels = {**log.image.features, KRAFT_VERSION: log.kraft_version}
+        response.finalized_features = [FinalizedFeatureKey(name, each, each) for name, each in levels.items() if each]
+        response.finalized_features_epoch = log.image.offset
+        return response

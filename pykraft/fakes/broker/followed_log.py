@@ -5,18 +5,22 @@ from __future__ import annotations
 import threading
 from collections import deque
 from collections.abc import Callable, Sequence
-from typing import Final, TypeVar
+from typing import Final, TypeAlias, TypeVar
 
 from pykraft.client.metadata_log import replay_snapshot
+from pykraft.image.delta import MetadataDelta
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.replay import apply_values
-from pykraft.log.batch import decode_batch, iter_batches, iter_headers, whole_batches
+from pykraft.log.batch import Batch, ControlRecordType, decode_batch, iter_batches, iter_headers, whole_batches
 from pykraft.protocol.messages.fetch_response import SnapshotId
+from pykraft.protocol.messages.kraft_version_record import KRaftVersionRecord
 from pykraft.protocol.records.abort_transaction_record import AbortTransactionRecord
 from pykraft.protocol.records.begin_transaction_record import BeginTransactionRecord
 from pykraft.protocol.records.end_transaction_record import EndTransactionRecord
 
 T = TypeVar("T")
+Subscriber: TypeAlias = Callable[[MetadataImage, MetadataDelta | None], None]
+"""Called with the image and its change; the change is None after a snapshot has replaced the image."""
 
 _KEY_AT: Final = 1
 """The position of a record's key, which is below 128 in all records so far."""
@@ -27,14 +31,18 @@ class FollowedLog:
     """An observer's copy of the metadata log.
 
     One thread appends; any thread may `read`. `end_offset` is the offset after the last record, of
-    `last_epoch`; the records before `high_watermark` are committed.
+    `last_epoch`; the records before `high_watermark` are committed. With a `subscriber`, only the appending thread
+    replays records, in `publish`, so that it can use `image` without a lock.
     """
 
     def __init__(self) -> None:
         self.end_offset = 0
         self.last_epoch = 0
         self.high_watermark = 0
-        self._image = MetadataImage()
+        self.kraft_version = 0
+        self.image = MetadataImage()
+        self.subscriber: Subscriber | None = None
+        self._is_replaced = False
         self._pending: deque[tuple[int, bytes, int]] = deque()
         """(offset after it, fetched bytes, position in them) of each batch that the image does not have."""
         self._transaction: list[bytes] | None = None
@@ -44,6 +52,8 @@ class FollowedLog:
     @property
     def committed_offset(self) -> int:
         """The last fetched offset that is committed, or -1; the broker reports it in its heartbeats."""
+        if self.subscriber is not None:
+            return self.image.offset
         return min(self.end_offset, self.high_watermark) - 1
 
     def append(self, records: bytes, *, keep: bool = True) -> None:
@@ -67,9 +77,12 @@ class FollowedLog:
 
     def load(self, end_offset: int, epoch: int, snapshot: bytes) -> None:
         """Replace the log with a snapshot. Raises CorruptBatchError, ProtocolError, ReplayError."""
-        image = replay_snapshot(iter_batches(snapshot), SnapshotId(end_offset, epoch))
+        batches = list(iter_batches(snapshot))
+        image = replay_snapshot(batches, SnapshotId(end_offset, epoch))
+        for batch in batches:
+            self._apply_control(batch)
         with self._lock:
-            self._image = image
+            self.image, self._is_replaced = image, True
             self._pending.clear()
             self._transaction = None  # Its end is in the snapshot.
         self.end_offset, self.last_epoch = end_offset, epoch
@@ -80,15 +93,34 @@ class FollowedLog:
         Raises ReplayError and ProtocolError for records that cannot be replayed.
         """
         with self._lock:
-            image = self._image
-            while self._pending and self._pending[0][0] <= self.high_watermark:
-                end_offset, data, position = self._pending.popleft()
-                header, values, control_types = decode_batch(data, position)
-                if not control_types:
-                    self._apply(image, values, header.base_offset, header.leader_epoch)
-                image.offset, image.epoch = end_offset - 1, header.leader_epoch
-            image.take_delta()  # Unused, and would grow.
-            return fn(image)
+            if self.subscriber is None:
+                self._replay()
+            return fn(self.image)
+
+    def publish(self) -> None:
+        """Replay the committed records for the subscriber, if there is one. Raises as `read` does."""
+        if self.subscriber is not None:
+            with self._lock:
+                delta = self._replay()
+            is_replaced, self._is_replaced = self._is_replaced, False
+            self.subscriber(self.image, None if is_replaced else delta)
+
+    def _replay(self) -> MetadataDelta:
+        image = self.image
+        while self._pending and self._pending[0][0] <= self.high_watermark:
+            end_offset, data, position = self._pending.popleft()
+            header, values, control_types = batch = decode_batch(data, position)
+            if control_types:
+                self._apply_control(batch)
+            else:
+                self._apply(image, values, header.base_offset, header.leader_epoch)
+            image.offset, image.epoch = end_offset - 1, header.leader_epoch
+        return image.take_delta() or MetadataDelta()
+
+    def _apply_control(self, batch: Batch) -> None:
+        for control_type, value in zip(batch.control_types, batch.values, strict=False):
+            if control_type == ControlRecordType.KRAFT_VERSION:
+                self.kraft_version = KRaftVersionRecord.decode(value, 0).kraft_version
 
     def _apply(self, image: MetadataImage, values: Sequence[bytes], base_offset: int, epoch: int) -> None:
         """Add records to the metadata; those of a transaction once it has ended, unless it was aborted (KIP-868)."""

@@ -27,7 +27,9 @@ def alter_partition_request(
         if version < _BROKER_EPOCHS_SINCE:
             partition.new_isr = isr
         else:
-            partition.new_isr_with_epochs = [m.BrokerState(each, image.brokers[each].epoch) for each in isr]
+            partition.new_isr_with_epochs = [
+                m.BrokerState(each, image.brokers[each].epoch if each in image.brokers else -1) for each in isr
+            ]
         name = topic.name if (topic := image.topics_by_id.get(topic_id)) else ""
         topics.setdefault(topic_id, m.TopicData(topic_name=name, topic_id=topic_id)).partitions.append(partition)
     return m.AlterPartitionRequestData(leader_id, broker_epoch, list(topics.values()))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -12,9 +12,9 @@ import trio
 from pykraft.controller.releases import Release
 from pykraft.fakes.broker.channel import BACKOFF_S_MAX, BACKOFF_S_MIN, ControllerChannel
 from pykraft.fakes.broker.identity import CAUGHT_UP_OFFSET, BrokerIdentity
-from pykraft.fakes.broker.state import HOST, BrokerState, SimulatedBrokerError
+from pykraft.fakes.broker.state import BrokerState, SimulatedBrokerError
 from pykraft.image.metadata_version import FEATURE_NAME
-from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.errors import ErrorCode, error_name
 from pykraft.protocol.messages.broker_heartbeat_response import BrokerHeartbeatResponseData
 from pykraft.protocol.messages.broker_registration_request import Feature
 from pykraft.protocol.uuids import Uuid, random_uuid
@@ -37,6 +37,9 @@ class BrokerLifecycle:
         self._broker, self._channel = broker, channel
         self._random = random.Random(f"{broker.seed}/{broker.broker_id}")
         self.directory = random_uuid(self._random)
+        if not broker.seed:
+            self._random = random.Random()  # Two brokers with one id are two incarnations.
+        self.on_registered: Callable[[], None] = lambda: None
         self.more_directories: dict[Uuid, Path] = {}
         self.peers: Sequence[BrokerLifecycle] = ()
         self._previous_epoch = -1
@@ -65,7 +68,8 @@ class BrokerLifecycle:
                 each.min_supported_version = each.max_supported_version = level
         self._identity = BrokerIdentity(
             broker.broker_id, broker.cluster_id, features, random_uuid(self._random), self.directory,
-            (HOST, broker.port), broker.rack, broker.is_zk_broker, listener_name=broker.listener_name,
+            (broker.advertised_host or broker.host, broker.port), broker.rack, broker.is_zk_broker,
+            listener_name=broker.listener_name,
         )  # fmt: skip
         await self._channel.keep_connected(self._register_and_heartbeat)
 
@@ -115,14 +119,15 @@ class BrokerLifecycle:
         request = self._identity.registration(log_dirs=directories, previous_broker_epoch=self._previous_epoch)
         response = await self._channel.send(connection, request)
         self._channel.require_leader(response.error_code)
-        error = ErrorCode(response.error_code)
+        error = response.error_code
         if error:
-            broker.refusals[error.name] += 1
+            broker.refusals[error_name(error)] += 1
         else:
             broker.epoch = response.broker_epoch
+            self.on_registered()
         broker.notify()
         if error in _FATAL:
-            broker.failure = f"broker {broker.broker_id}: the controller rejected the registration: {error.name}"
+            broker.failure = f"broker {broker.broker_id}: the controller rejected the registration: {error_name(error)}"
             raise SimulatedBrokerError(broker.failure)
         return not error
 

@@ -1,10 +1,13 @@
-"""A fake broker's listener: reads requests, and passes each to the handler of its API. Source: KafkaApis.scala."""
+"""A fake broker's listener: reads requests, and passes each to the handler of its API. Source: SocketServer.scala."""
 
 from __future__ import annotations
 
+import logging
+import socket
 import time
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, Any, TypeAlias
 
 import trio
@@ -12,88 +15,110 @@ import trio
 from pykraft.address import HostPort
 from pykraft.fakes.broker.state import BrokerState
 from pykraft.fakes.broker.zk_replicas import CONTROL_APIS
-from pykraft.gate import Gate, NoResponseError
+from pykraft.gate import Gate, NoResponseError, OneWayRequestError
 from pykraft.protocol.api import ApiKey, api_name, release_apis, response_class
-from pykraft.protocol.errors import ErrorCode, ProtocolError
+from pykraft.protocol.errors import EncodeError, ErrorCode, ProtocolError
 from pykraft.protocol.frame import decode_request, decode_request_header, encode_response
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages.api_versions_response import ApiVersion, ApiVersionsResponseData
-from pykraft.transport import FrameError, FrameStream, KafkaRequest
+from pykraft.transport import FRAME_BYTES_MAX, FrameError, FrameStream, KafkaRequest
 
 if TYPE_CHECKING:
-    from pykraft.fakes.broker.apis.forwarding import Forwarder
+    from pykraft.fakes.broker.dispatch import Dispatcher
 
 Handler: TypeAlias = Callable[[Any, int], Awaitable[Message]]
 """Called with a request and its version; returns the response."""
 
+log = logging.getLogger(__name__)
+
 
 class BrokerListener:
-    """Serves the APIs in `handlers`, and those of the `forwarder`; every request passes `gate`.
+    """Serves the APIs in `handlers`, and otherwise those of the `dispatcher`; every request passes `gate`.
 
-    A new connection is not read until `wait_ready` returns. As in Kafka, an unsupported API or version closes it.
+    A new connection is not read until `wait_ready` returns. As in Kafka, a request that is unreadable or has an
+    unsupported API or version closes its connection.
     """
 
     def __init__(self, broker: BrokerState) -> None:
         self.handlers: dict[ApiKey, Handler] = dict.fromkeys(CONTROL_APIS, self._control_request)
-        self.handlers[ApiKey.API_VERSIONS] = self._api_versions
-        self.forwarder: Forwarder | None = None
+        self.handlers[ApiKey.API_VERSIONS] = self.api_versions
+        self.dispatcher: Dispatcher | None = None
         self.gate = Gate()
+        self.request_bytes_max = FRAME_BYTES_MAX
         self.wait_ready: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint
         self._broker = broker
 
     async def serve_connection(self, stream: trio.SocketStream) -> None:
         """Respond to the requests on one connection, in order."""
-        frames = FrameStream(stream)
-        with suppress(trio.BrokenResourceError, FrameError, ProtocolError):
-            try:
-                peer = str(HostPort(*stream.socket.getpeername()[:2]))
-            except OSError:
-                return  # The client has reset the connection already.
-            await self.wait_ready()
+        broker, frames = self._broker, FrameStream(stream, self.request_bytes_max)
+        try:
+            peer = str(HostPort(*stream.socket.getpeername()[:2]))
+        except OSError:
+            return  # The client has reset the connection already.
+        respond = partial(self._respond, partial(_wait_disconnected, stream))
+        await self.wait_ready()
+        with suppress(trio.BrokenResourceError):
             try:
                 while (frame := await frames.read()) is not None:
-                    request = KafkaRequest(frame, peer, is_incoming=True)
-                    await frames.write(await self.gate.pass_on(request, self._respond, is_incoming=True))
-                    self._broker.notify()
+                    request = KafkaRequest(frame, peer, is_incoming=True, broker_id=broker.broker_id)
+                    with suppress(OneWayRequestError):
+                        await frames.write(await self.gate.pass_on(request, respond, is_incoming=True))
+                    broker.notify()
             except NoResponseError as fault:
                 await frames.break_off(fault)
+            except (FrameError, ProtocolError) as error:
+                level = logging.ERROR if isinstance(error, EncodeError) else logging.INFO
+                log.log(level, "Broker %d closes the connection of %s: %s", broker.broker_id, peer, error)
 
-    async def _respond(self, request: KafkaRequest) -> bytes:
+    async def _respond(self, wait_disconnected: Callable[[], Awaitable[None]], request: KafkaRequest) -> bytes:
         broker, arrived_s = self._broker, time.monotonic()
         header = decode_request_header(request.frame)[0]
         key, version = ApiKey(header.request_api_key), header.request_api_version
         broker.requests[api_name(key)] += 1
-        response: Message
         if broker.tap is not None and key is not ApiKey.API_VERSIONS:
             broker.tap(broker.broker_id, arrived_s, key, request.frame)
-            response = response_class(key)()
-        elif (
-            supported := self._supported(key)
-        ) is None or not supported.min_version <= version <= supported.max_version:
-            if supported is None or key is not ApiKey.API_VERSIONS:
-                raise NoResponseError(closes=True)
-            version, response = 0, ApiVersionsResponseData(ErrorCode.UNSUPPORTED_VERSION, [supported])
-        elif key in self.handlers:
-            body = decode_request(request.frame).body
-            response = await self.handlers[key](body, version)
-            if change := broker.answers.get(api_name(key)):
-                response = change(body, response)
+            return encode_response(key, version, header.correlation_id, response_class(key)())
+        if version not in (versions := self._versions(key)):
+            if key is not ApiKey.API_VERSIONS:
+                raise ProtocolError(f"{api_name(key)} version {version} is not supported")
+            refusal = ApiVersionsResponseData(ErrorCode.UNSUPPORTED_VERSION, [ApiVersion(key, 0, versions[-1])])
+            return encode_response(key, 0, header.correlation_id, refusal)
+        decoded = decode_request(request.frame)
+        response: Message | bytes
+        if self.dispatcher is not None and (request.error or key not in self.handlers):
+            response = await self.dispatcher.respond(request, decoded, wait_disconnected)
         else:
-            assert self.forwarder is not None
-            return await self.forwarder.forward(request)
+            response = await self.handlers[key](decoded.body, version)
+        if isinstance(response, bytes):
+            return response
+        if change := broker.answers.get(api_name(key)):
+            response = change(decoded.body, response)
         return encode_response(key, version, header.correlation_id, response)
 
-    def _supported(self, key: ApiKey) -> ApiVersion | None:
-        """Return the release's versions of an API; for a forwarded API, only up to the controller's."""
-        spec = release_apis(self._broker.release).get(key)
-        if spec is None:
-            return None
-        highest = spec.max_version if key in self.handlers else self.forwarder.version(key) if self.forwarder else None
-        return None if highest is None or highest < spec.min_version else ApiVersion(key, spec.min_version, highest)
+    def _versions(self, key: ApiKey) -> range:
+        api = release_apis(self._broker.release).get(key)
+        if api is not None and key in self.handlers:
+            return range(api.min_version, api.max_version + 1)
+        return range(0) if api is None or self.dispatcher is None else self.dispatcher.versions(api)
 
-    async def _api_versions(self, request: Message, version: int) -> Message:
-        supported = map(self._supported, release_apis(self._broker.release))
-        return ApiVersionsResponseData(api_keys=[each for each in supported if each is not None])
+    async def api_versions(self, request: Message, version: int) -> ApiVersionsResponseData:
+        """Handle ApiVersions. Like Kafka 4, list Produce from version 0, or librdkafka does not compress."""
+        served = {key: self._versions(key) for key in release_apis(self._broker.release)}
+        return ApiVersionsResponseData(
+            api_keys=[
+                ApiVersion(key, 0 if key is ApiKey.PRODUCE else versions[0], versions[-1])
+                for key, versions in served.items()
+                if versions
+            ]
+        )
 
     async def _control_request(self, request: Any, version: int) -> Message:
         return self._broker.zk_replicas.apply(request, version)
+
+
+async def _wait_disconnected(stream: trio.SocketStream) -> None:
+    """Return when the client closes the connection; never, if it sends another request first."""
+    with suppress(OSError):
+        await trio.lowlevel.wait_readable(stream.socket)
+        if await stream.socket.recv(1, socket.MSG_PEEK):
+            await trio.sleep_forever()

@@ -3,17 +3,21 @@
 from __future__ import annotations
 
 import time
+from typing import Final
 
 import trio
 
 from pykraft.client import metadata_log
-from pykraft.fakes.broker.channel import BACKOFF_S_MIN, ControllerChannel
+from pykraft.fakes.broker.channel import BACKOFF_S_MIN, CONNECTION_ERRORS, ControllerChannel
 from pykraft.fakes.broker.lifecycle import BrokerLifecycle
-from pykraft.fakes.broker.state import BrokerState
+from pykraft.fakes.broker.state import BrokerState, SimulatedBrokerError
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages.fetch_response import FetchResponseData, PartitionData, SnapshotId
 from pykraft.protocol.messages.fetch_snapshot_response import PartitionSnapshot
 from pykraft.transport import Connection
+
+WAITS_IN_TIMEOUT: Final = 4
+"""The ratio of Kafka's request timeout to its fetch wait."""
 
 
 class MetadataFetcher:
@@ -24,7 +28,6 @@ class MetadataFetcher:
     """
 
     def __init__(self, broker: BrokerState, channel: ControllerChannel, lifecycle: BrokerLifecycle) -> None:
-        self.max_wait_ms = metadata_log.FETCH_WAIT_MS
         self.voters: dict[int, tuple[str, int]] | None = None
         self._broker, self._channel, self._lifecycle = broker, channel, lifecycle
         self._followed_epoch = -1
@@ -35,10 +38,12 @@ class MetadataFetcher:
 
     async def _fetch(self, connection: Connection) -> None:
         broker, log = self._broker, self._broker.metadata_log
-        leader_epoch, version = 0, self._channel.version(ApiKey.FETCH)
+        # A controller rejects a request whose leader epoch is below its last fetched epoch as invalid.
+        leader_epoch, version = log.last_epoch, self._channel.version(ApiKey.FETCH)
+        wait_ms = min(metadata_log.FETCH_WAIT_MS, int(self._channel.request_timeout_s * 1000) // WAITS_IN_TIMEOUT)
         while True:
             request = metadata_log.fetch_request(
-                leader_epoch, log.end_offset, log.last_epoch, max_wait_ms=self.max_wait_ms, partition_max_bytes=0,
+                leader_epoch, log.end_offset, log.last_epoch, max_wait_ms=wait_ms, partition_max_bytes=0,
                 replica_directory_id=self._lifecycle.directory, high_watermark=log.high_watermark or -1,
             )  # fmt: skip
             request.cluster_id = broker.cluster_id
@@ -67,6 +72,7 @@ class MetadataFetcher:
 
     async def _append(self, connection: Connection, partition: PartitionData, leader_epoch: int) -> None:
         broker, log = self._broker, self._broker.metadata_log
+        before = log.end_offset, log.high_watermark
         if (snapshot := partition.snapshot_id).epoch >= 0:
             log.load(snapshot.end_offset, snapshot.epoch, await self._download(connection, snapshot, leader_epoch))
         elif partition.diverging_epoch.epoch >= 0:
@@ -75,8 +81,12 @@ class MetadataFetcher:
             if broker.tap is not None:
                 broker.tap(broker.broker_id, time.monotonic(), ApiKey.FETCH, partition.records)
             log.append(partition.records, keep=broker.tap is None)
-        if partition.high_watermark > log.high_watermark:
-            log.high_watermark = partition.high_watermark
+        log.high_watermark = max(log.high_watermark, partition.high_watermark)
+        if (log.end_offset, log.high_watermark) != before:
+            try:
+                log.publish()
+            except CONNECTION_ERRORS as error:  # Fetching again would skip the records.
+                raise SimulatedBrokerError(f"the metadata log cannot be replayed: {error}") from error
             broker.notify()
             self._lifecycle.on_metadata()
 

@@ -8,10 +8,12 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field
 from typing import Any, Final, TypeAlias, TypeVar
 
+from pykraft.address import HostPort
 from pykraft.errors import PykraftError
 from pykraft.fakes.broker.followed_log import FollowedLog
 from pykraft.fakes.broker.mode import BrokerMode, is_zookeeper_mode
 from pykraft.fakes.broker.zk_replicas import SimulatedReplicas
+from pykraft.faults.requests import api_key
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import PartitionRegistration
 from pykraft.protocol.api import ApiKey
@@ -32,6 +34,18 @@ class SimulatedBrokerError(PykraftError):
     """A simulated broker has failed, or a wait for it has timed out."""
 
 
+class Answers(dict[str, Callable[[Any, Any], Message]]):
+    """Functions by the name of an API. An unknown name raises FaultError, with the closest known one."""
+
+    def __setitem__(self, api: str, change: Callable[[Any, Any], Message]) -> None:
+        api_key(api)
+        super().__setitem__(api, change)
+
+    def update(self, *arguments: Any, **named: Any) -> None:
+        for api, change in dict(*arguments, **named).items():
+            self[api] = change
+
+
 @dataclass(slots=True, eq=False)
 class BrokerState:
     """The fields of `SimulatedBroker`, which documents them, and its view of the cluster metadata."""
@@ -49,7 +63,7 @@ class BrokerState:
     fetches: bool = True
     tap: Tap | None = None
     silent: bool = False
-    answers: dict[str, Callable[[Any, Any], Message]] = field(default_factory=dict)
+    answers: dict[str, Callable[[Any, Any], Message]] = field(default_factory=Answers)
     epoch: int = -1
     fenced: bool = True
     port: int = 0
@@ -63,6 +77,12 @@ class BrokerState:
     """The name under which the broker registers its listener."""
     inter_broker_protocol_level: int | None = None
     """The metadata.version level of a broker in ZooKeeper mode; by default the highest of its release."""
+    host: str = HOST
+    """The address that the listener binds."""
+    advertised_host: str | None = None
+    """The host that the broker registers for clients and other brokers; by default `host`."""
+    is_cut_off: bool = field(init=False, default=False)
+    is_replication_paused: bool = field(init=False, default=False)
     metadata_log: FollowedLog = field(init=False, default_factory=FollowedLog, repr=False)
     zk_replicas: SimulatedReplicas = field(init=False, default_factory=SimulatedReplicas, repr=False)
 
@@ -70,6 +90,11 @@ class BrokerState:
     def is_zk_broker(self) -> bool:
         """Whether the broker is in ZooKeeper mode."""
         return is_zookeeper_mode(self.kind)
+
+    @property
+    def address(self) -> str:
+        """The advertised listener as `host:port`."""
+        return str(HostPort(self.advertised_host or self.host, self.port))
 
     def read(self, fn: Callable[[MetadataImage], T]) -> T:
         """Call `fn` with the metadata image that this broker has replayed from the log, and return its result."""

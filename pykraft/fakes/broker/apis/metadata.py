@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
-from pykraft.fakes.broker.state import BrokerState
+from pykraft.fakes.broker.context import ClientContext
+from pykraft.fakes.broker.registry import handles
 from pykraft.image.metadata_image import MetadataImage
+from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import metadata_response as m
 from pykraft.protocol.messages.metadata_request import MetadataRequestData
 
 
-async def metadata(broker: BrokerState, request: MetadataRequestData, version: int) -> m.MetadataResponseData:
+@handles(ApiKey.METADATA)
+async def handle(context: ClientContext, request: MetadataRequestData) -> m.MetadataResponseData:
     """Handle Metadata."""
 
     def describe(image: MetadataImage) -> m.MetadataResponseData:
@@ -21,7 +24,7 @@ async def metadata(broker: BrokerState, request: MetadataRequestData, version: i
         names = image.topics_by_name if request.topics is None else [each.name or "" for each in request.topics]
         return m.MetadataResponseData(brokers=brokers, topics=[_topic(image, name) for name in names])
 
-    return broker.read(describe)
+    return describe(context.image)
 
 
 def _topic(image: MetadataImage, name: str) -> m.MetadataResponseTopic:

@@ -1,0 +1,20 @@
+"""A signal that tasks wait for instead of polling."""
+
+from __future__ import annotations
+
+import trio
+
+
+class Wakeup:
+    """Wakes the tasks that wait at that moment: a task checks its condition, then waits, with no `await` in between."""
+
+    def __init__(self) -> None:
+        self._waiting = trio.lowlevel.ParkingLot()
+
+    async def wait(self) -> None:
+        """Wait for the next `notify`."""
+        await self._waiting.park()
+
+    def notify(self) -> None:
+        """Wake all waiting tasks."""
+        self._waiting.unpark_all()
