@@ -36,7 +36,18 @@ class Event(NamedTuple):
 EVENTS: Final[Mapping[str, Event]] = {
     "ready": Event(
         "the controller listens and knows the leader",
-        ("node_id", "cluster_id", "listener", "metrics", "control", "control_token", "ui", "epoch", "end_offset"),
+        (
+            "node_id",
+            "cluster_id",
+            "listener",
+            "metrics",
+            "control",
+            "control_token",
+            "ui",
+            "epoch",
+            "end_offset",
+            "voters",
+        ),
     ),
     "leader": Event("the controller has become the active controller of this epoch", ("epoch",)),
     "no_leader": Event(

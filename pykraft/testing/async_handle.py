@@ -230,6 +230,7 @@ class AsyncController(AsyncHandle):
 
     sync: Controller
     error = Attribute[BaseException | None]()
+    has_ended_by_itself = Attribute[bool]()
 
     @property
     def controllers(self) -> Mapping[int, AsyncController]:

@@ -51,6 +51,11 @@ class Controller(Handle):
         """The exception that ended the controller, if one did."""
         return self._thread.error
 
+    @property
+    def has_ended_by_itself(self) -> bool:
+        """Whether the controller has crashed or failed, as opposed to `stop` and `kill`."""
+        return self._thread.has_ended_by_itself
+
     def check(self) -> None:
         """Raise ControllerError if the controller has failed or crashed."""
         self._thread.check()

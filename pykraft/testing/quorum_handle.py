@@ -174,7 +174,7 @@ def quorum_nodes(
     if "port" in options:
         raise FaultError("port: the controllers of a quorum take free ports; read them from `voters`")
     host = options.get("host", HOST)
-    ports = dict(enumerate(_free_ports(host, controllers), node_id))
+    ports = dict(enumerate(free_ports(host, controllers), node_id))
     voters = ",".join(f"{each}@{host}:{port}" for each, port in ports.items())
     is_known = "zookeeper" in options or (directory / str(node_id) / "meta.properties").exists()
     cluster_id = None if is_known else uuid_to_text(random_uuid(random.Random(seed)))
@@ -185,7 +185,8 @@ def quorum_nodes(
     ]
 
 
-def _free_ports(host: str, number: int) -> list[int]:
+def free_ports(host: str, number: int) -> list[int]:
+    """Return ports that are unused at this moment."""
     with ExitStack() as stack:
         taken = [stack.enter_context(socket.socket()) for _ in range(number)]
         for each in taken:

@@ -5,7 +5,7 @@ import trio
 
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.gate import KilledError
-from pykraft.journal.journal import Journal
+from pykraft.journal.journal import Journal, _Kept
 from pykraft.server.announcer import Announcer
 from pykraft.server.control.serve import ControlSettings, run_controlled_node
 from pykraft.server.diagnostics import diagnostic_interceptor
@@ -42,8 +42,8 @@ async def fail_to_accept(self, listeners):
         (Metrics, "record_request", fail),
         (Metrics, "update", fail),
         (HttpServer, "serve", fail_to_accept),
-        (Journal, "_keep", fail),
-        (Journal, "_end", fail),
+        (_Kept, "begin", fail),
+        (_Kept, "end", fail),
         (None, "emit", fail),
         (None, "on_start", fail),
     ],
