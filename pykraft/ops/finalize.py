@@ -10,6 +10,7 @@ from typing import Final, NamedTuple
 
 import trio
 
+from pykraft.answers.log import open_log
 from pykraft.controller.activation import FINALIZE_FORCE
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.errors import PykraftError
@@ -20,7 +21,6 @@ from pykraft.log.quorum_state import read_quorum_state
 from pykraft.ops.status import finalize_gates
 from pykraft.ops.tasks import background_tasks
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
-from pykraft.replay.recorded import open_log
 from pykraft.server.node import run_node
 from pykraft.server.settings import NodeSettings
 from pykraft.zookeeper import paths
