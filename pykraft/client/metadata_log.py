@@ -1,26 +1,28 @@
 """Reads the metadata log over the wire, with Fetch and FetchSnapshot.
 
-The request builders and response readers do no IO. `LogReader` uses them as an anonymous observer (replica id −1),
-which the leader does not track.
+The request builders and response readers do no IO. `fetch` and `save_snapshot` use them as an anonymous observer
+(replica id −1), which the leader does not track. `LogReader` builds an image from them, and `LogCopy` a directory.
 """
 
 from __future__ import annotations
 
 import tempfile
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from itertools import repeat
 from pathlib import Path
 from typing import Any, Final
 
+from pykraft.address import HostPort
 from pykraft.client.quorum import NodeClient, NodeRequestError, QuorumFacts
 from pykraft.errors import PykraftError
 from pykraft.image.errors import ReplayError
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.replay import apply_values
 from pykraft.log.batch import Batch, iter_batches, whole_batches
-from pykraft.log.checkpoint import checkpoint_name, iter_checkpoint
+from pykraft.log.checkpoint import checkpoint_name, iter_checkpoint, verify_checkpoint
 from pykraft.log.epochs import OffsetAndEpoch
-from pykraft.log.errors import LogError
+from pykraft.log.errors import LogError, LogWriteError
+from pykraft.log.files import open_private
 from pykraft.protocol.errors import ErrorCode, ProtocolError, error_name
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages import fetch_snapshot_request as snapshot_request
@@ -51,6 +53,14 @@ class FetchError(PykraftError):
     def __init__(self, message: str, error_code: int = ErrorCode.UNKNOWN_SERVER_ERROR) -> None:
         super().__init__(message)
         self.error_code = error_code
+        self.leader_epoch = -1
+        """The node's epoch, if it rejected a Fetch."""
+        self.addresses: Sequence[str] = ()
+        """The leader's address, if the node named it."""
+
+
+class SnapshotNotFoundError(FetchError):
+    """The leader does not have the snapshot, or has deleted it."""
 
 
 def fetch_request(
@@ -104,7 +114,8 @@ def snapshot_chunk(response: FetchSnapshotResponseData) -> PartitionSnapshot:
 
 def _check(api: str, error_code: int) -> None:
     if error_code:
-        raise FetchError(f"{api} failed with {error_name(error_code)}", error_code)
+        kind = SnapshotNotFoundError if error_code == ErrorCode.SNAPSHOT_NOT_FOUND else FetchError
+        raise kind(f"{api} failed with {error_name(error_code)}", error_code)
 
 
 async def download_snapshot(
@@ -124,6 +135,47 @@ async def download_snapshot(
             raise FetchError(f"FetchSnapshot returned no data at byte {position} of {size}")
         write(data)
         position += len(data)
+
+
+async def fetch(
+    node: NodeClient, leader_epoch: int, offset: int, last_epoch: int, max_wait_ms: int, cluster_id: str | None = None
+) -> PartitionData:
+    """Send an anonymous Fetch and return its partition. Raises FetchError for any error code."""
+    request = fetch_request(leader_epoch, offset, last_epoch, max_wait_ms=max_wait_ms)
+    request.cluster_id = cluster_id
+    response = await node.ask(request, FetchResponseData)
+    partition = fetched_partition(response)
+    try:
+        _check("Fetch", partition.error_code)
+    except FetchError as error:
+        error.leader_epoch = partition.current_leader.leader_epoch
+        error.addresses = [str(HostPort(each.host, each.port)) for each in response.node_endpoints]
+        raise
+    return partition
+
+
+async def save_snapshot(node: NodeClient, leader_epoch: int, snapshot: OffsetAndEpoch, directory: Path) -> Path:
+    """Download a snapshot to a file with mode 600, which is named once it is whole. Raises FetchError, LogError."""
+
+    async def fetch_chunk(position: int) -> PartitionSnapshot:
+        request = fetch_snapshot_request(leader_epoch, SnapshotId(*snapshot), position)
+        return snapshot_chunk(await node.ask(request, FetchSnapshotResponseData))
+
+    def write(data: bytes) -> None:
+        try:
+            with open(part, "ab", opener=open_private) as file:
+                file.write(data)
+        except OSError as error:  # A caller would take an OSError for one of the connection.
+            raise LogWriteError(part, str(error), usable=True) from error
+
+    path = directory / checkpoint_name(snapshot)
+    part = path.with_name(f"{path.name}.part")
+    try:
+        await download_snapshot(fetch_chunk, write)
+        verify_checkpoint(part)
+        return part.rename(path)
+    finally:
+        part.unlink(missing_ok=True)
 
 
 def replay_snapshot(batches: Iterable[Batch], snapshot: SnapshotId, on_record: OnRecord | None = None) -> MetadataImage:
@@ -174,9 +226,7 @@ class LogReader:
         raise NodeRequestError(f"{node.address} deletes its snapshots faster than they can be read: try again")
 
     async def _fetch(self, node: NodeClient, facts: QuorumFacts) -> None:
-        request = fetch_request(facts.leader_epoch, self.next_offset, self._epoch, max_wait_ms=FETCH_WAIT_MS)
-        partition = fetched_partition(await node.ask(request, FetchResponseData))
-        _check("Fetch", partition.error_code)
+        partition = await fetch(node, facts.leader_epoch, self.next_offset, self._epoch, FETCH_WAIT_MS)
         if partition.snapshot_id.epoch >= 0:
             await self._load_snapshot(node, facts.leader_epoch, partition.snapshot_id)
         elif partition.diverging_epoch.epoch >= 0:
@@ -201,14 +251,9 @@ class LogReader:
             self._epoch = header.leader_epoch
 
     async def _load_snapshot(self, node: NodeClient, leader_epoch: int, snapshot: SnapshotId) -> None:
-        async def fetch_chunk(position: int) -> PartitionSnapshot:
-            request = fetch_snapshot_request(leader_epoch, snapshot, position)
-            return snapshot_chunk(await node.ask(request, FetchSnapshotResponseData))
-
         with tempfile.TemporaryDirectory(prefix="pykraft-") as directory:
-            path = Path(directory) / checkpoint_name(OffsetAndEpoch(snapshot.end_offset, snapshot.epoch))
-            with path.open("wb") as file:
-                await download_snapshot(fetch_chunk, file.write)
+            end = OffsetAndEpoch(snapshot.end_offset, snapshot.epoch)
+            path = await save_snapshot(node, leader_epoch, end, Path(directory))
             self._image = replay_snapshot(iter_checkpoint(path), snapshot, self._on_record)
         self.next_offset, self._epoch = snapshot.end_offset, snapshot.epoch
 

@@ -56,11 +56,22 @@ class QuorumFacts(NamedTuple):
     observers: dict[int, int]
 
 
+class Controllers(NamedTuple):
+    """The cluster of a controller, and the addresses of all controllers that it knows of."""
+
+    error_code: int
+    cluster_id: str
+    addresses: list[str]
+
+
 class NodeClient:
     """A connection to one node, with the API versions that the node supports."""
 
-    def __init__(self, connection: Connection, address: str) -> None:
+    def __init__(self, connection: Connection, address: str, scope: trio.CancelScope | None = None) -> None:
         self.address = address
+        self.timeout_s: float | None = None
+        """The time that `extend_deadline` last gave."""
+        self._scope = scope
         self.zk_migration_ready = False
         self._connection = connection
         self._versions = NodeApiVersions()
@@ -71,6 +82,11 @@ class NodeClient:
         Raises NodeRequestError when the two sides have no version in common.
         """
         return await self._connection.ask(request, self.version(request.API_KEY), response)
+
+    def extend_deadline(self, timeout_s: float) -> None:
+        """Replace the time limit of the `connected` block by `timeout_s` from now."""
+        if self._scope is not None:
+            self.timeout_s, self._scope.deadline = timeout_s, trio.current_time() + timeout_s
 
     def version(self, key: int) -> int:
         """Return the highest version of an API that both sides support. Raises NodeRequestError when there is none."""
@@ -101,16 +117,18 @@ async def connected(
 
     Raises NodeRequestError.
     """
+    node = None
     try:
-        with trio.fail_after(timeout_s):
+        with trio.fail_after(timeout_s) as scope:
             async with connect(*HostPort.parse(address), CLIENT_ID, security=security) as connection:
-                node = NodeClient(connection, address)
+                node = NodeClient(connection, address, scope)
                 await node.read_versions()
                 yield node
     except AddressError as error:
         raise NodeRequestError(str(error)) from None
     except trio.TooSlowError:
-        raise NodeRequestError(f"{address} did not respond within {timeout_s:g} s") from None
+        waited_s = (node and node.timeout_s) or timeout_s
+        raise NodeRequestError(f"{address} did not respond within {waited_s:g} s") from None
     except HandshakeError as error:
         raise RejectedError(f"{address} cannot be reached: {error}") from error
     except (OSError, trio.BrokenResourceError) as error:
@@ -167,7 +185,8 @@ async def _describe_quorum(node: NodeClient) -> tuple[QuorumFacts | None, list[s
     if response.error_code not in (ErrorCode.NONE, ErrorCode.NOT_LEADER_OR_FOLLOWER):
         raise NodeRequestError(f"{node.address} rejects DescribeQuorum with {error_name(response.error_code)}")
     if response.error_code or not found or found[0].error_code:
-        return None, await _other_controllers(node)
+        others = await describe_controllers(node)
+        return None, [] if others is None else others.addresses
     partition = found[0]
     return QuorumFacts(
         partition.leader_id,
@@ -178,13 +197,14 @@ async def _describe_quorum(node: NodeClient) -> tuple[QuorumFacts | None, list[s
     ), []
 
 
-async def _other_controllers(node: NodeClient) -> list[str]:
-    """Return the addresses of all controllers that a controller knows of; none before release 3.7."""
-    if node.supports(ApiKey.DESCRIBE_CLUSTER, CONTROLLERS_SINCE_VERSION):
-        request = describe_cluster_request.DescribeClusterRequestData(endpoint_type=CONTROLLERS)
-        response = await node.ask(request, describe_cluster_response.DescribeClusterResponseData)
-        return [str(HostPort(each.host, each.port)) for each in response.brokers]
-    return []
+async def describe_controllers(node: NodeClient) -> Controllers | None:
+    """Send DescribeCluster for the controllers; return None for a node before release 3.7."""
+    if not node.supports(ApiKey.DESCRIBE_CLUSTER, CONTROLLERS_SINCE_VERSION):
+        return None
+    request = describe_cluster_request.DescribeClusterRequestData(endpoint_type=CONTROLLERS)
+    response = await node.ask(request, describe_cluster_response.DescribeClusterResponseData)
+    addresses = [str(HostPort(each.host, each.port)) for each in response.brokers]
+    return Controllers(response.error_code, response.cluster_id, addresses)
 
 
 async def call_election(

@@ -5,9 +5,11 @@ from __future__ import annotations
 import argparse
 import shutil
 import sys
+from collections.abc import Sequence
 from functools import cache
 from pathlib import Path
 
+from pykraft.cli.common import UsageError, command_config_option
 from pykraft.cli.log.points import points_in
 from pykraft.replay.archives import private_directory
 from pykraft.replay.recorded import RecordedLog
@@ -29,9 +31,49 @@ def log_path(text: str) -> Path:
     return copy
 
 
-def log_argument(parser: argparse.ArgumentParser) -> None:
-    """Add LOG."""
-    parser.add_argument("log", type=log_path, metavar="LOG", help=LOG_HELP)
+def log_argument(parser: argparse.ArgumentParser, *, live: bool = False, help_: str = LOG_HELP) -> None:
+    """Add LOG, and with `live` the options that name a running quorum instead."""
+    parser.add_argument("log", type=log_path, nargs="?" if live else None, metavar="LOG", help=help_)
+    if live:
+        quorum_options(parser)
+
+
+def quorum_options(parser: argparse.ArgumentParser, *, required: bool = False) -> None:
+    """Add --bootstrap-controller and --command-config."""
+    parser.add_argument(
+        "--bootstrap-controller", type=_addresses, required=required, metavar="HOST:PORT,…",
+        help="read the committed log from these running controllers; needs the permission ClusterAction",
+    )  # fmt: skip
+    command_config_option(parser)
+
+
+def _addresses(text: str) -> list[str]:
+    from pykraft.cli.cluster_common import addresses  # It imports the network code.
+
+    return addresses(text)
+
+
+def is_live(options: argparse.Namespace, given: Sequence[Path] | None = None) -> bool:
+    """Return whether a running quorum is named instead of the `given` paths, or of LOG. Raises UsageError."""
+    has_path = bool(options.log if given is None else given)
+    has_quorum = getattr(options, "bootstrap_controller", None) is not None
+    if has_path == has_quorum:
+        raise UsageError(f"name the path of a log or give --bootstrap-controller{', not both' * has_path}")
+    if has_path and getattr(options, "command_config", None) is not None:
+        raise UsageError("--command-config is for --bootstrap-controller: leave it out to read a path")
+    return has_quorum
+
+
+def paths(options: argparse.Namespace, given: Sequence[Path] | None, *, has_history: bool = True) -> Sequence[Path]:
+    """Return the `given` paths, or that of a private copy of the log at --bootstrap-controller.
+
+    Without `has_history` the copy begins at the newest snapshot. Raises PykraftError, OSError.
+    """
+    if not is_live(options, given or ()):
+        return given or ()
+    from pykraft.cli.log.live import fetched
+
+    return [fetched(options, has_history=has_history).copy.directory]
 
 
 def skip_unknown_option(parser: argparse.ArgumentParser) -> None:
@@ -42,9 +84,11 @@ def skip_unknown_option(parser: argparse.ArgumentParser) -> None:
     )  # fmt: skip
 
 
-def opened(options: argparse.Namespace, path: Path | None = None) -> RecordedLog:
-    """Open `path` or LOG, with --skip-unknown if the command has that option. Raises NotALogError, OSError."""
-    return RecordedLog.at(path or options.log, skip_unknown=getattr(options, "skip_unknown", False))
+def opened(options: argparse.Namespace, path: Path | None = None, *, has_history: bool = True) -> RecordedLog:
+    """Open `path`, or else LOG or the log of the quorum, as `paths` does. Raises PykraftError, OSError."""
+    if path is None:
+        [path] = paths(options, options.log and [options.log], has_history=has_history)
+    return RecordedLog.at(path, skip_unknown=getattr(options, "skip_unknown", False))
 
 
 def until_option(parser: argparse.ArgumentParser) -> None:

@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import argparse
+from collections.abc import Sequence
 from typing import Final
 
 import msgspec
 
-from pykraft.answers.copies import compare
+from pykraft.answers.copies import Copy, compare
 from pykraft.answers.words import BAD, WARN, clock
 from pykraft.cli.colour import Painter
-from pykraft.cli.common import CHECK_FAILED, DONE, json_option, say, table
-from pykraft.cli.log.common import log_argument, log_path
+from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, json_option, say, table
+from pykraft.cli.log.common import is_live, log_argument, log_path, paths, quorum_options
 from pykraft.cli.progress import Bar
 from pykraft.replay.recorded import RecordedLog
 
@@ -22,33 +23,47 @@ def add_compare(parser: argparse.ArgumentParser) -> None:
     """Arguments of `compare`."""
     parser.epilog = (
         "example: pykraft log compare controller-1 controller-2 controller-3\n"
+        "With --bootstrap-controller, the committed log of the running quorum is one more copy.\n"
         "The most advanced copy has the highest last epoch, and then the highest offset.\n"
         "Exit code: 0 the copies are equal or only behind, 1 they diverge, 2 error."
     )
     log_argument(parser)
-    parser.add_argument("others", type=log_path, nargs="+", metavar="LOG", help="the copies of other nodes")
+    others = parser.add_argument("others", type=log_path, nargs="+", metavar="LOG", help="the copies of other nodes")
+    others.required = False
+    quorum_options(parser)
     json_option(parser, 'print {"log", "state", "last_epoch", "last_offset", "diverges_at", …} for each copy')
     parser.set_defaults(func=run_compare)
 
 
 def run_compare(options: argparse.Namespace) -> int:
     """Print the state of each copy."""
-    paths = options.log, *options.others
+    found = [options.log, *(options.others or ())]
+    names = [str(path) for path in found]
+    if not is_live(options, () if options.bootstrap_controller else found) and len(found) < 2:
+        raise UsageError("name a second log, or give --bootstrap-controller")
+    if options.bootstrap_controller:
+        found += paths(options, ())
+        names.append(",".join(options.bootstrap_controller))
     with Bar("read") as bar:
-        copies = compare([RecordedLog.at(path) for path in paths], [str(path) for path in paths], bar)
+        copies = compare([RecordedLog.at(path) for path in found], names, bar)
     if options.json:
         for copy in copies:
             print(msgspec.json.encode(copy).decode())
     else:
-        cells = [
-            (each.log, each.last_epoch, each.last_offset, clock(each.timestamp_ms, with_day=True), each.text)
-            for each in copies
-        ]
-        lines = table([("log", "last epoch", "last offset", "time (UTC)", "state"), *cells], right={1, 2}).split("\n")
-        paint = Painter()
-        for line, tone in zip(lines, ("title", *(_TONES[each.state] for each in copies)), strict=True):
-            paint.line((line, tone))
+        print_copies(copies)
     for copy in copies:
         if copy.state == "unknown":
             say(f"warning: {copy.log} {copy.text}")
     return CHECK_FAILED if any(copy.state == "diverged" for copy in copies) else DONE
+
+
+def print_copies(copies: Sequence[Copy]) -> None:
+    """Print a table with the last record and the state of each copy."""
+    cells = [
+        (each.log, each.last_epoch, each.last_offset, clock(each.timestamp_ms, with_day=True), each.text)
+        for each in copies
+    ]
+    lines = table([("log", "last epoch", "last offset", "time (UTC)", "state"), *cells], right={1, 2}).split("\n")
+    paint = Painter()
+    for line, tone in zip(lines, ("title", *(_TONES[each.state] for each in copies)), strict=True):
+        paint.line((line, tone))

@@ -27,7 +27,7 @@ def add_diagnose(parser: argparse.ArgumentParser) -> None:
         f"Finds: {', '.join(KINDS)}. Times are UTC.\n"
         "Exit code: 0 nothing is wrong, 1 something is wrong, 2 error."
     )
-    log_argument(parser)
+    log_argument(parser, live=True)
     parser.add_argument("--topic", metavar="NAME", help="only problems of this topic and of the brokers that hold it")
     window_options(parser, "ignore unclean elections and flapping before")
     parser.add_argument(
@@ -47,7 +47,7 @@ def run_diagnose(options: argparse.Namespace) -> int:
     with Bar("replay") as bar:
         found = diagnose(log, window_of(log, options), options.topic, options.min_insync_replicas, bar)
     if found.offset < 0:
-        raise UsageError(f"{options.log} has no records to diagnose")
+        raise UsageError(f"{options.log or log.root} has no records to diagnose")
     if options.json:
         for finding in found.findings():
             print(msgspec.json.encode(finding).decode())

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from pykraft.cli.common import CHECK_FAILED, DONE, alias, json_option, say
-from pykraft.cli.log.common import LOG_HELP, log_path
+from pykraft.cli.log.common import LOG_HELP, log_path, paths, quorum_options
 from pykraft.cli.progress import Bar
 from pykraft.replay.batch_walk import UnreadableError
 from pykraft.replay.dump import Dump
@@ -34,7 +34,8 @@ def add_dump(parser: argparse.ArgumentParser) -> None:
         " as by Java 19 and later. Secrets are not redacted. On a terminal, control characters are escaped.\n"
         "Exit code: 0 success, 1 a file is corrupt (Kafka's tool stops with an exception), 2 error."
     )
-    parser.add_argument("files", nargs="+", type=log_path, metavar="FILE", help=LOG_HELP)
+    parser.add_argument("files", nargs="+", type=log_path, metavar="FILE", help=LOG_HELP).required = False
+    quorum_options(parser)
     json_option(parser, "print one JSON object per record")
     parser.add_argument(
         "--skip-record-metadata", action="store_true", help="omit the offset, timestamp and sizes of each record"
@@ -51,7 +52,7 @@ def run_dump(options: argparse.Namespace) -> int:
     gaps: dict[Path, list[str]] = {}
     code = None
     with Bar("dump") as bar:
-        for path in (file for given in options.files for file in files_at(given)):
+        for path in (file for given in paths(options, options.files) for file in files_at(given)):
             dump: Dump
             if options.json:
                 if not is_log_file(path):

@@ -21,7 +21,7 @@ def add_export(parser: argparse.ArgumentParser) -> None:
         "The tables include secrets, so only their owner may read them.\n"
         "Requires pyarrow: pip install 'pykraft[parquet]'."
     )
-    log_argument(parser)
+    log_argument(parser, live=True)
     parser.add_argument("--parquet", type=Path, required=True, metavar="DIR", help="write DIR/RECORD_TYPE.parquet")
     skip_unknown_option(parser)
     json_option(parser, "print the row count of each table as one JSON object")

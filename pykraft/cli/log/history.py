@@ -33,41 +33,56 @@ def add_history(parser: argparse.ArgumentParser) -> None:
         "  pykraft log history /var/kafka/metadata --broker 3 --from -10m\n"
         "Each line has the UTC time, the offset and the change. A change must match all filters. Secrets are hidden."
     )
-    log_argument(parser)
-    parser.add_argument("--topic", metavar="NAME", help="only changes of this topic, which may have been deleted")
-    parser.add_argument("--partition", type=int, metavar="N", help="with --topic: leave out its other partitions")
-    parser.add_argument(
-        "--broker", type=int, metavar="ID", help="only changes of this broker, its configs and its roles in partitions"
-    )
-    parser.add_argument("--config", metavar="KEY", help="only changes of this config or quota")
+    log_argument(parser, live=True)
+    selection_options(parser)
     window_options(parser)
     skip_unknown_option(parser)
     json_option(parser, 'print {"kind", "text", "offset", "timestamp_ms", "old", "new", …} for each change')
     parser.set_defaults(func=run_history)
 
 
+def selection_options(parser: argparse.ArgumentParser) -> None:
+    """Add --topic, --partition, --broker and --config."""
+    parser.add_argument("--topic", metavar="NAME", help="only changes of this topic, which may have been deleted")
+    parser.add_argument("--partition", type=int, metavar="N", help="with --topic: leave out its other partitions")
+    parser.add_argument(
+        "--broker", type=int, metavar="ID", help="only changes of this broker, its configs and its roles in partitions"
+    )
+    parser.add_argument("--config", metavar="KEY", help="only changes of this config or quota")
+
+
+def selection_of(options: argparse.Namespace) -> Selection:
+    """Return the subjects that `selection_options` name."""
+    return Selection(options.topic, options.partition, options.broker, options.config)
+
+
 def run_history(options: argparse.Namespace) -> int:
     """Print the selected changes."""
-    log, paint = opened(options), Painter()
-    selection = Selection(options.topic, options.partition, options.broker, options.config)
+    log, selection = opened(options), selection_of(options)
     is_terminal, has_changes = sys.stdout.isatty(), False
     with Bar("replay") as bar:
         # On a terminal the bar would stand between the lines.
         for entry in entries(log, selection, window_of(log, options), None if is_terminal else bar):
             has_changes = True
-            if options.json:
-                sys.stdout.write(_ENCODER.encode_lines(changes_of(entry)).decode())
-            elif is_terminal:
-                for each in changes_of(entry):
-                    paint.line((f"{_when(each.timestamp_ms)} {each.offset:>8}  ", "quiet"), (each.text, each.tone))
-            elif isinstance(entry, Change):
-                sys.stdout.write(f"{_when(entry.timestamp_ms)} {entry.offset:>8}  {one_line(entry.text)}\n")
-            else:
-                for first in range(0, len(entry), BLOCK_LINES):
-                    sys.stdout.write(_lines(entry[first : first + BLOCK_LINES]))
+            print_entry(entry, as_json=options.json)
     if not has_changes:
         say("No change matches.")
     return DONE
+
+
+def print_entry(entry: Change | list[PartitionStep], *, as_json: bool) -> None:
+    """Print a line for each change of an entry."""
+    if as_json:
+        sys.stdout.write(_ENCODER.encode_lines(changes_of(entry)).decode())
+    elif sys.stdout.isatty():
+        paint = Painter()
+        for each in changes_of(entry):
+            paint.line((f"{_when(each.timestamp_ms)} {each.offset:>8}  ", "quiet"), (each.text, each.tone))
+    elif isinstance(entry, Change):
+        sys.stdout.write(f"{_when(entry.timestamp_ms)} {entry.offset:>8}  {one_line(entry.text)}\n")
+    else:
+        for first in range(0, len(entry), BLOCK_LINES):
+            sys.stdout.write(_lines(entry[first : first + BLOCK_LINES]))
 
 
 def _when(time_ms: int) -> str:

@@ -32,7 +32,7 @@ def add_image(parser: argparse.ArgumentParser) -> None:
         "example: pykraft log image --until 2024-05-01T12:00:00Z /var/kafka/metadata | jq .topics.orders\n"
         "Secrets are not redacted."
     )
-    log_argument(parser)
+    log_argument(parser, live=True)
     until_option(parser)
     parser.add_argument(
         "--salvage", action="store_true",
@@ -41,6 +41,7 @@ def add_image(parser: argparse.ArgumentParser) -> None:
     alias(parser, "--salvage", "--s")  # An abbreviation from before --skip-unknown.
     skip_unknown_option(parser)
     parser.add_argument("--compact", action="store_true", help="print the JSON on one line")
+    alias(parser, "--compact", "--c", "--co", "--com")  # Abbreviations from before --command-config.
     parser.add_argument("--json", action="store_true", help=argparse.SUPPRESS)
     parser.set_defaults(func=run_image)
 
@@ -48,7 +49,7 @@ def add_image(parser: argparse.ArgumentParser) -> None:
 def run_image(options: argparse.Namespace) -> int:
     """Print the metadata image."""
     with Bar("replay") as bar:
-        log = opened(options)
+        log = opened(options, has_history=options.until is not None)
         until = None if options.until is None else resolve(log, options.until)
         image = log.image(until, salvage=options.salvage, progress=bar)
     print(_formatted(image_to_json(image), compact=options.compact))

@@ -26,7 +26,7 @@ def add_stats(parser: argparse.ArgumentParser) -> None:
         "Bytes include batch headers. A broker's records are its registrations, state changes, configs and producer"
         " ids. A broker that was fenced more often than it shut down has crashed or lost its session. Hours are UTC."
     )
-    log_argument(parser)
+    log_argument(parser, live=True)
     window_options(parser)
     json_option(parser, 'print {"by", "name", "records", "bytes"} for the total and each type, topic, broker and hour')
     parser.set_defaults(func=run_stats)

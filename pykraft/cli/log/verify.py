@@ -5,10 +5,9 @@ from __future__ import annotations
 import argparse
 
 from pykraft.cli.common import CHECK_FAILED, DONE, json_option, say
-from pykraft.cli.log.common import log_argument
+from pykraft.cli.log.common import log_argument, opened
 from pykraft.cli.progress import Bar
 from pykraft.replay.json_text import json_text
-from pykraft.replay.recorded import RecordedLog
 from pykraft.replay.verify import Verifier
 
 
@@ -19,14 +18,14 @@ def add_verify(parser: argparse.ArgumentParser) -> None:
         "Prints a line for each error: file, offset, byte position, reason.\n"
         "Exit code: 0 no errors, 1 errors found, 2 the log cannot be read."
     )
-    log_argument(parser)
+    log_argument(parser, live=True)
     json_option(parser, 'print {"file", "offset", "position", "finding"} for each error')
     parser.set_defaults(func=run_verify)
 
 
 def run_verify(options: argparse.Namespace) -> int:
     """Print each error in the log, and a summary on stderr."""
-    log = RecordedLog.at(options.log)
+    log = opened(options)
     found = 0
     with Bar("verify") as bar:
         verifier = Verifier(log, bar)

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import argparse
 import tempfile
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
+from typing import TYPE_CHECKING
 
-from pykraft.cli.common import in_trio
-from pykraft.cli.log.common import log_argument, opened, skip_unknown_option
+import trio
+
+from pykraft.cli.log.common import is_live, log_argument, opened, skip_unknown_option
 from pykraft.cli.progress import Bar
 from pykraft.cli.view import export_page, show_page, view_options
 from pykraft.replay.edit import Edits, edit
@@ -16,31 +19,73 @@ from pykraft.replay.recorded import RecordedLog
 from pykraft.ui.cluster_page import ClusterPage
 from pykraft.ui.page import Reading
 
+if TYPE_CHECKING:
+    from pykraft.client.live_log import LiveLog
+
 
 def add_view(parser: argparse.ArgumentParser) -> None:
     """Arguments of `view`."""
     parser.epilog = (
         "examples:\n"
         "  pykraft log view /var/kafka/metadata\n"
+        "  pykraft log view --bootstrap-controller localhost:9093\n"
         "  pykraft log view --anonymise --export cluster.html /var/kafka/metadata"
     )
-    log_argument(parser)
+    log_argument(parser, live=True)
     view_options(parser)
     skip_unknown_option(parser)
-    parser.set_defaults(func=in_trio(run_view))
+    parser.set_defaults(func=run_view)
 
 
-async def run_view(options: argparse.Namespace) -> int:
+def run_view(options: argparse.Namespace) -> int:
     """Serve the page until SIGTERM or SIGINT, or export it."""
-    log, name = opened(options), str(options.log)
+    live = None
+    if is_live(options):
+        from pykraft.cli.log.live import fetched
+
+        live = fetched(options)
+    log = opened(options, live.copy.directory if live else None)
+    name = ",".join(options.bootstrap_controller) if live else str(options.log)
     with tempfile.TemporaryDirectory(prefix="pykraft-view-") as directory:
         if options.anonymise:
             target = Path(directory) / log.root.name
             edit(log, target, Edits(anonymise=True))
             log, name = RecordedLog.at(target), "anonymised log"
-        page = ClusterPage(Reading(name))
+            live = None
+        reading = Reading(name)
+        page = ClusterPage(reading)
+        if options.export is None and live is not None:
+            return _show_live(options, page, reading, log, live)
         if options.export is None:
-            return await show_page(options, page, partial(page.read, log))
+            return trio.run(show_page, options, page, partial(page.read, log))
         with Bar("read") as bar:
             page.read_once(log, bar)
         return export_page(options.export, page, len(page), "changes")
+
+
+def _show_live(
+    options: argparse.Namespace, page: ClusterPage, reading: Reading, log: RecordedLog, live: LiveLog
+) -> int:
+    """Serve a page that follows the quorum, and says so while it cannot. Raises the error that ended the following."""
+    listeners: list[Callable[[], None]] = []
+    shown, tell = None, live.on_trouble
+
+    def on_trouble(reason: str | None) -> None:
+        nonlocal shown
+        tell(reason)
+        if reading.problem == shown:  # The reader's own problem stays.
+            reading.problem = shown = reason
+            reading.version += 1
+            for on_more in listeners:
+                on_more()
+
+    def read(on_more: Callable[[], None]) -> None:
+        listeners.append(on_more)
+        page.read(log, on_more)
+
+    live.on_trouble = on_trouble
+    with live.following(lambda error: on_trouble(f"The page no longer follows the quorum: {error}")):
+        code = trio.run(show_page, options, page, read)
+    if live.failure is not None:
+        raise live.failure
+    return code

@@ -1,0 +1,189 @@
+"""A local copy of the committed part of a quorum's metadata log, in Kafka's layout, so that every reader can open it.
+
+A leader responds to a Fetch with replica id -1 as to any other, but does not count it for the high watermark or list
+it as an observer. The response includes uncommitted records, which are dropped here.
+
+Source: KafkaRaftClient.tryCompleteFetchRequest, LeaderState.updateReplicaState, ReplicatedLog.validateOffsetAndEpoch.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from pykraft.client.metadata_log import (
+    FETCH_WAIT_MS,
+    SNAPSHOT_RESTARTS_MAX,
+    FetchError,
+    SnapshotNotFoundError,
+    fetch,
+    save_snapshot,
+)
+from pykraft.client.quorum import NodeClient
+from pykraft.errors import PykraftError
+from pykraft.log.batch import iter_headers, whole_batches
+from pykraft.log.checkpoint import CheckpointWriter, checkpoint_name
+from pykraft.log.epochs import OffsetAndEpoch
+from pykraft.log.files import open_private
+from pykraft.log.segment import segment_name
+from pykraft.protocol.messages.fetch_response import PartitionData
+from pykraft.user_files import MIB, size_text
+
+COPY_BYTES_MAX: Final = 8 * 1024 * MIB
+SEGMENT_BYTES: Final = 64 * MIB
+EPOCHS_TRIED: Final = 16
+"""How many epochs are tried for the leader's oldest snapshot, whose epoch no response names."""
+_NOTHING: Final = OffsetAndEpoch(0, 0)
+
+
+class CopyError(PykraftError):
+    """The copy cannot be continued, with this leader or with any other."""
+
+
+class LogCopy:
+    """Appends committed batches to segments in `directory`, with mode 600.
+
+    With `has_history` the copy begins at the leader's oldest snapshot, otherwise at its newest. Any leader can continue
+    it. If the leader has deleted the next record, the copy begins again and its old files are removed.
+    """
+
+    def __init__(self, directory: Path, *, has_history: bool) -> None:
+        self.directory = directory
+        self.cluster_id: str | None = None
+        self.start_offset, self.end = 0, _NOTHING
+        self.high_watermark = -1
+        self._has_history = has_history
+        self._segment = directory / segment_name(0)
+        self._leaders_start = 0
+        self._newest = _NOTHING
+        """The leader's newest snapshot, as far as a response has named it."""
+        self._lacks_newest = False
+        self._beginnings = 0
+
+    @property
+    def is_current(self) -> bool:
+        """Whether the copy has all that was committed at the time of the last response."""
+        return 0 <= self.high_watermark <= self.end.offset and not self._lacks_newest
+
+    @property
+    def last_fetched_epoch(self) -> int:
+        """The epoch that the next Fetch names for the previous record.
+
+        A leader responds with its snapshot to an epoch that is older than its oldest snapshot, even if it has the
+        records. Everything before a snapshot is committed and cannot diverge, so the snapshot's epoch is named there.
+        """
+        is_covered = self._leaders_start < self.end.offset <= self._newest.offset
+        return self._newest.epoch if is_covered else self.end.epoch
+
+    async def advance(self, node: NodeClient, leader_epoch: int) -> None:
+        """Send one Fetch, and load a snapshot if necessary. Raises FetchError, LogError, CopyError."""
+        claimed = self.last_fetched_epoch
+        wait_ms = FETCH_WAIT_MS if self.is_current else 0
+        found = await fetch(node, leader_epoch, self.end.offset, claimed, wait_ms, self.cluster_id)
+        self.high_watermark, self._leaders_start = found.high_watermark, found.log_start_offset
+        if found.diverging_epoch.epoch >= 0:
+            raise CopyError(
+                f"the log of {node.address} lacks records before offset {self.end.offset} that were committed: the"
+                " quorum was recovered or replaced; run the command again"
+            )
+        if found.snapshot_id.epoch < 0:
+            self._append(found)
+        elif found.high_watermark >= 0:
+            self._newest = OffsetAndEpoch(found.snapshot_id.end_offset, found.snapshot_id.epoch)
+            if self.last_fetched_epoch <= claimed:
+                await self._begin(node, leader_epoch)
+        if self._lacks_newest and self.end.offset >= self._newest.offset:
+            with suppress(SnapshotNotFoundError):  # It only saves readers time.
+                await save_snapshot(node, leader_epoch, self._newest, self.directory)
+            self._lacks_newest = False
+        if self.is_current:
+            self._has_history, self._beginnings = True, 0  # After a gap, as little as possible is to be missed.
+
+    def discard_before(self, segment: Path) -> None:
+        """Remove the segments before this one. Any thread may call this. Raises OSError."""
+        for path in self.directory.glob("*.log"):
+            if path.name < segment.name:
+                path.unlink(missing_ok=True)
+
+    async def _begin(self, node: NodeClient, leader_epoch: int) -> None:
+        self._beginnings += 1
+        if self._beginnings > SNAPSHOT_RESTARTS_MAX:
+            raise CopyError(f"{node.address} deletes its snapshots faster than they can be read: try again")
+        if self._has_history and self._leaders_start < self._newest.offset:
+            # A Fetch from offset 0 gets the newest snapshot, and one from the log's start needs that of the oldest.
+            early = await fetch(node, leader_epoch, self._leaders_start + 1, self._newest.epoch, 0, self.cluster_id)
+            start = await self._oldest_point(node, leader_epoch, early)
+            if start is not None:
+                self._restart_at(start)
+                self._lacks_newest = True
+                if start == _NOTHING:
+                    self._append(early)
+                return
+        await save_snapshot(node, leader_epoch, self._newest, self.directory)
+        self._restart_at(self._newest)
+        self._lacks_newest = False
+
+    async def _oldest_point(self, node: NodeClient, leader_epoch: int, early: PartitionData) -> OffsetAndEpoch | None:
+        """Save the snapshot that the leader's log begins with, and return its end; None if there is none."""
+        for _, header in iter_headers(whole_batches(early.records or b"")):
+            if self._leaders_start > 0:
+                for epoch in range(header.leader_epoch, max(0, header.leader_epoch - EPOCHS_TRIED), -1):
+                    with suppress(SnapshotNotFoundError):
+                        point = OffsetAndEpoch(self._leaders_start, epoch)
+                        await save_snapshot(node, leader_epoch, point, self.directory)
+                        return point
+                return None
+            if header.base_offset == 0:
+                return _NOTHING
+            if not header.is_control:
+                # Only LeaderChange records precede this batch, so the state before it is empty.
+                point, time_ms = OffsetAndEpoch(header.base_offset, header.leader_epoch), header.base_timestamp_ms
+                CheckpointWriter(
+                    self.directory, point, last_contained_timestamp_ms=time_ms, timestamp_ms=time_ms
+                ).finish()
+                return point
+            if header.record_count > 1:
+                return None
+        return None
+
+    def _restart_at(self, point: OffsetAndEpoch) -> None:
+        self.start_offset, self.end = point.offset, point
+        self._segment = self.directory / segment_name(point.offset)
+        self._write(b"", "wb")
+        for path in sorted(self.directory.iterdir()):
+            if path != self._segment and path.name != checkpoint_name(point):
+                path.unlink(missing_ok=True)
+
+    def _append(self, found: PartitionData) -> None:
+        data, size = whole_batches(found.records or b""), 0
+        offset, epoch = self.end
+        for position, header in iter_headers(data) if offset < found.high_watermark else ():
+            if header.base_offset != offset:
+                raise FetchError(f"Fetch returned a batch at offset {header.base_offset} instead of {offset}")
+            if header.next_offset > found.high_watermark:
+                break
+            offset, epoch, size = header.next_offset, header.leader_epoch, position + header.size
+            if offset == found.high_watermark:
+                break  # A leader that is deposed during the response may overwrite the rest.
+        if not size:
+            return
+        if self._write(data[:size], "ab") >= SEGMENT_BYTES:
+            self._segment = self.directory / segment_name(offset)
+            self._check_size()
+        self.end = OffsetAndEpoch(offset, epoch)
+
+    def _write(self, data: bytes, mode: str) -> int:
+        """Write to the current segment, and return its size."""
+        try:
+            with open(self._segment, mode, opener=open_private) as file:
+                file.write(data)
+                return file.tell()
+        except OSError as error:
+            raise CopyError(f"the copy of the log cannot be written to {self.directory}: {error.strerror}") from error
+
+    def _check_size(self) -> None:
+        if len([*self.directory.glob("*.log")]) * SEGMENT_BYTES > COPY_BYTES_MAX:
+            raise CopyError(
+                f"the copy of the log exceeds {size_text(COPY_BYTES_MAX)}: read the directory of a controller instead"
+            )

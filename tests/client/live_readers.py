@@ -1,0 +1,106 @@
+"""`log follow` and `log view` as processes on a running quorum, and changes that need no broker."""
+
+import json
+import re
+import sys
+import urllib.request
+from contextlib import suppress
+from functools import partial
+
+import msgspec
+
+import pykraft
+from pykraft.address import HostPort
+from pykraft.cli.main import main
+from pykraft.controller.authorizer import AclOperation
+from pykraft.lab.process import EventProcess
+from pykraft.protocol.messages import alter_client_quotas_request as quotas
+from pykraft.protocol.messages.alter_client_quotas_response import AlterClientQuotasResponseData
+from pykraft.protocol.messages.create_acls_request import AclCreation, CreateAclsRequestData
+from pykraft.protocol.messages.create_acls_response import CreateAclsResponseData
+from pykraft.replay.history import History
+from pykraft.transport import BlockingConnection, FrameError
+from tests import waiting
+
+DEADLINE_S = 120.0
+until = partial(waiting.until, deadline_s=DEADLINE_S, poll_s=0.05)
+CLUSTER, LITERAL, DENY, ALLOW = 4, 3, 2, 3
+
+
+def send(address, request, response):
+    with BlockingConnection(*HostPort.parse(address), "test", DEADLINE_S) as connection:
+        return connection.ask(request, 1, response)
+
+
+def set_quota(addresses, user):
+    """Have whichever controller leads commit a quota for a user."""
+    entry = quotas.EntryData([quotas.EntityData("user", user)], [quotas.OpData("producer_byte_rate", 1024.0)])
+    request = quotas.AlterClientQuotasRequestData(entries=[entry])
+
+    def is_set(address):
+        with suppress(OSError, FrameError):
+            return not send(address, request, AlterClientQuotasResponseData).entries[0].error_code
+
+    until(lambda: any(map(is_set, addresses)), f"the quota of {user} is set")
+
+
+def require_only_cluster_action(address, capsys):
+    """Check the permission on a controller whose authorizer allows everything until there is an ACL."""
+
+    def create(*entries):
+        acl = partial(AclCreation, CLUSTER, "kafka-cluster", LITERAL, "User:ANONYMOUS", "*")
+        request = CreateAclsRequestData(creations=[acl(*entry) for entry in entries])
+        until(lambda: not send(address, request, CreateAclsResponseData).results[0].error_code, "ACLs are created")
+
+    command = ["log", "stats", "--bootstrap-controller", address]
+    create((AclOperation.ALTER, ALLOW))
+    until(lambda: main(command) == 2, "the command is rejected")
+    assert "needs the operation ClusterAction" in capsys.readouterr().err
+    create((AclOperation.CLUSTER_ACTION, ALLOW), (AclOperation.ALTER, DENY), (AclOperation.DESCRIBE, DENY))
+    until(lambda: main(command) == 0, "ClusterAction is enough")
+
+
+class LiveReaders:
+    """Both commands, given only `address`. The block's end kills them."""
+
+    def __init__(self, address, directory):
+        command = [sys.executable, "-m", "pykraft", "log"]
+        source = "--bootstrap-controller", address
+        self.follow = EventProcess("follow", [*command, "follow", *source, "--from", "1", "--json"], directory)
+        self.view = EventProcess("view", [*command, "view", *source, "--no-browser"], directory)
+
+    def __enter__(self):
+        self.follow.start()
+        self.view.start()
+        return self
+
+    def __exit__(self, *_):
+        for process in (self.follow, self.view):
+            if process.running:
+                process.kill()
+
+    def wait_for(self, user):
+        """Wait until both show the quota of a user, and return its offset."""
+        offset = self.follow.wait_event(lambda change: f"user {user}," in change["text"], user, DEADLINE_S)["offset"]
+        until(lambda: self._shown()[1] >= offset, f"the page has offset {offset}")
+        return offset
+
+    def _shown(self, offset=None):
+        """Return the number and the offset of the change that the page shows for an offset, or of its newest."""
+        link = self.view.wait_event(lambda event: True, "served the page", DEADLINE_S)["ui"]
+        query = "" if offset is None else f"?at={offset}"
+        with urllib.request.urlopen(f"{link}view{query}", timeout=DEADLINE_S) as response:
+            found = re.search(r"Change ([\d,]+) of [\d,]+, offset ([\d,]+)", response.read().decode())
+        return (0, -1) if found is None else tuple(int(each.replace(",", "")) for each in found.groups())
+
+    def require_same_as(self, data, first_user, last_user):
+        """Check both against the directory of the leader that committed the last quota, and stop them."""
+        first, last = self.wait_for(first_user), self.wait_for(last_user)
+        log = pykraft.open_log(data)
+        expected = [json.loads(msgspec.json.encode(each)) for each in log.history(start=1, until=last)]
+        assert [each for each in self.follow.events if each["offset"] <= last] == expected
+        steps = [step.offset for step in iter(History().read(log).__next__, None) if first <= step.offset <= last]
+        number = self._shown(steps[0])[0]
+        assert [self._shown(offset) for offset in steps] == [*enumerate(steps, number)]
+        assert (self.follow.stop(), self.view.stop()) == (0, 0)
+        return expected
