@@ -3,9 +3,12 @@ what Kafka's own tools said of it."""
 
 import json
 import re
+import shutil
+import sys
 
 import pytest
 
+from pykraft.lab.process import EventProcess
 from tests.answers.logs import INCIDENT, objects
 
 STORY = json.loads((INCIDENT / "story.json").read_text())
@@ -97,3 +100,29 @@ def test_do_the_controllers_agree(capsys):
     assert [each["state"] for each in found] == ["behind", "behind", "most-advanced"]
     deposed, successor = objects(capsys, "compare", INCIDENT / "leader", INCIDENT / "successor", code=1)
     assert (deposed["diverges_at"], successor["state"]) == (found[1]["last_offset"] + 1, "most-advanced")
+
+
+@pytest.mark.integration
+def test_follow_a_controller_through_a_truncation(tmp_path):
+    """The old leader's directory becomes what it would be after that node has followed its successor."""
+    [segment] = shutil.copytree(INCIDENT / "leader", tmp_path / "node").rglob("*.log")
+    [later] = (INCIDENT / "successor").rglob("*.log")
+    command = [sys.executable, "-m", "pykraft", "log", "follow", str(tmp_path / "node"), "--from", "0", "--json"]
+    process = EventProcess("follow", command, tmp_path).start()
+    try:
+        last = process.wait_event(lambda change: change.get("config") == "retention.ms", "printed the last change")
+        shutil.copy(later, tmp_path / "later").replace(segment)
+        election = process.wait_event(lambda change: change["offset"] > last["offset"] and "new" in change, "went on")
+    finally:
+        assert process.stop() == 0
+    assert (election["kind"], election["offset"]) == ("controller-election", last["offset"] + 1)
+    assert [each["text"] for each in process.events].count(last["text"]) == 1
+
+
+def test_two_of_three_controllers_are_gone(tmp_path, capsys):
+    options = "--to", tmp_path / "new", "--node-id", 3000, "--cluster-id", "MkU3OEVBNTcwNTJENDM2Qg"
+    [found] = objects(capsys, "recover", INCIDENT / "behind", LOG, *options)
+    assert (found["source"], found["old_voters"]) == (str(LOG), [3000, 3001, 3002])
+    assert objects(capsys, "history", tmp_path / "new") == objects(capsys, "history", LOG)
+    ranked = objects(capsys, "compare", tmp_path / "new", INCIDENT / "successor", code=1)
+    assert [each["state"] for each in ranked] == ["most-advanced", "diverged"]

@@ -59,12 +59,15 @@ FAULTS = ("add on Fetch", "list", "remove 1", "release 1", "clear", "requests", 
 FAULTS += ("fence 1", "unfence 1", "migration go", "restart")
 TLS = "listeners=CONTROLLER://:0 controller.listener.names=CONTROLLER listener.security.protocol.map=CONTROLLER:SSL"
 CLIENT = f"{STATUS} --command-config"
+LIVE = ("history", "diagnose", "stats", "dump", "image", "verify", "view", "follow", "fetch --to copy")
+LIVE += ("export --parquet tables", "compare data")
 READERS = [
     *each("properties", "BAD", "controller"),
     *each("preflight", "--properties BAD", "migration preflight", DIFF),
     Reader("preflight", f"migration plan new.toml --voters 9@c {ZOOKEEPER} --properties BAD"),
     *each(
         "client", "--command-config BAD", STATUS, WAIT, FINALIZE, CONFORMANCE, RECORD, DIFF,
+        *(f"log {line} {QUORUM}" for line in LIVE),
         f"outgrow {QUORUM} --leaving 1", f"journal replay journal --to {ADDRESS}",
         f"conformance replay {RELEASED}/report.json --case C-MUP-01 --to {ADDRESS}",
     ),
@@ -94,7 +97,8 @@ READERS = [
         for line in (
             "image LOG", "dump LOG", "verify LOG", "explain LOG 0", "bisect LOG true", "edit LOG copy",
             "view LOG --export page.html", "serve LOG", "export LOG --parquet tables",
-            "history LOG", "diagnose LOG", "stats LOG", "compare LOG LOG",
+            "history LOG", "diagnose LOG", "stats LOG", "compare LOG LOG", "follow LOG",
+            "recover LOG --to copy",
         )
     ),
     Reader("lab", "lab down --data BAD", "BAD/lab.json"),
@@ -126,6 +130,8 @@ READERS = [
 WRITTEN = {"--report", "--junit-xml", "--html", "--export", "--svg", "--parquet"}
 WRITTEN_BY = {
     "log edit target",
+    "log fetch --to",
+    "log recover --to",
     "migration plan plan",
     "migration plan --log-dir",
     "lab up --data",

@@ -30,7 +30,7 @@ METAVARS = {
     "--node-id": {"ID"},
     "--release": {"RELEASE", "RELEASE,…"},
     "--timeout": {"SECONDS"},
-    "--to": {"HOST:PORT"},
+    "--to": {"HOST:PORT", "DIR"},
     "--until": {"OFFSET|TIME", "TIME", "STAGE"},
     "--voters": {"ID@HOST:PORT,…", "ID@HOST[:PORT],…"},
 }

@@ -1,4 +1,4 @@
-"""`pykraft log`: reads recorded metadata logs."""
+"""`pykraft log`: reads metadata logs, recorded or live."""
 
 from __future__ import annotations
 
@@ -10,8 +10,11 @@ from pykraft.cli.common import add_subcommands
 SUBCOMMANDS: Final = {
     "diagnose": ("log.diagnose", "say what is wrong with the cluster, since when, why, and what would repair it"),
     "history": ("log.history", "print what changed, for the cluster or one topic, partition, broker or config"),
+    "follow": ("log.follow", "print changes as they happen, from a running quorum or a node's directory"),
     "stats": ("log.stats", "count records and bytes by type, topic, broker and hour"),
     "compare": ("log.compare", "find the most advanced of several nodes' copies of a log, and where they diverge"),
+    "fetch": ("log.fetch", "save a copy of the log of a running quorum"),
+    "recover": ("log.recover", "write a controller's directory from what is left of a quorum without a majority"),
     "dump": ("log.dump", "print the records like kafka-dump-log, or as JSON"),
     "verify": ("log.verify", "check every CRC, offset, epoch and record"),
     "explain": ("log.explain", "print a record batch field by field, with its bytes"),
@@ -27,6 +30,8 @@ SUBCOMMANDS: Final = {
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """Add the subcommands of `log`."""
-    parser.description = "Read a __cluster_metadata log of Kafka 3.4 or later. No command modifies the log."
+    parser.description = (
+        "Read a __cluster_metadata log of Kafka 3.4 or later, from files or a running quorum. No command modifies it."
+    )
     parser.epilog = "example: pykraft log dump /var/kafka/__cluster_metadata-0/00000000000000000000.log"
     add_subcommands(parser, SUBCOMMANDS)
