@@ -22,9 +22,10 @@ FORMAT: Final = 1
 
 
 @contextmanager
-def planned_rules(path: Path | None) -> Iterator[Rules]:
-    """The rules of a file, if there is one. Those that never applied are logged at the end. Raises as `load_plan`."""
-    rules = Rules()
+def planned_rules(path: Path | None, rules: Rules | None = None) -> Iterator[Rules]:
+    """Add the rules of a file, if there is one, to `rules` or to new ones. Those that never applied are logged at the
+    end. Raises as `load_plan`."""
+    rules = Rules() if rules is None else rules
     if path is not None:
         load_plan(path, rules)
     try:
