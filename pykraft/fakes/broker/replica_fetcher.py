@@ -100,7 +100,7 @@ class ReplicaFetcher:
         with scope:
             while True:
                 with suppress(*CONNECTION_ERRORS):
-                    async with connect(endpoint.host, endpoint.port, client_id) as connection:
+                    async with connect(self._broker.peer_host or endpoint.host, endpoint.port, client_id) as connection:
                         versions = NodeApiVersions.of(await request_api_versions(partial(_send, connection), 0))
                         await self._fetch(connection, versions, assignment.epochs)
                 backoff = self._next_backoff(backoff)

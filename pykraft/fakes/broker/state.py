@@ -14,6 +14,7 @@ from pykraft.fakes.broker.followed_log import FollowedLog
 from pykraft.fakes.broker.mode import BrokerMode, is_zookeeper_mode
 from pykraft.fakes.broker.zk_replicas import SimulatedReplicas
 from pykraft.faults.requests import api_key
+from pykraft.image.detached import detached
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import PartitionRegistration
 from pykraft.protocol.api import ApiKey
@@ -81,6 +82,8 @@ class BrokerState:
     """The address that the listener binds."""
     advertised_host: str | None = None
     """The host that the broker registers for clients and other brokers; by default `host`."""
+    peer_host: str | None = None
+    """The host at which this broker reaches the other brokers; by default the one that each advertises."""
     is_cut_off: bool = field(init=False, default=False)
     is_replication_paused: bool = field(init=False, default=False)
     metadata_log: FollowedLog = field(init=False, default_factory=FollowedLog, repr=False)
@@ -97,29 +100,36 @@ class BrokerState:
         return str(HostPort(self.advertised_host or self.host, self.port))
 
     def read(self, fn: Callable[[MetadataImage], T]) -> T:
-        """Call `fn` with the metadata image that this broker has replayed from the log, and return its result."""
-        return self.metadata_log.read(fn)
+        """Call `fn` with the metadata image that this broker has replayed from the log, and return its result.
+
+        The result does not change when the broker replays more records.
+        """
+        return self.metadata_log.read(lambda image: detached(fn(image)))
 
     @property
     def partitions(self) -> Mapping[tuple[str, int], Partition]:
         """The state of this broker's replicas by (topic, partition), according to its own metadata."""
         if self.is_zk_broker:
             return self.zk_replicas.partitions
-        return {key: state for key, state in self.read(_partitions).items() if self.broker_id in state.replicas}
+        return {
+            key: state for key, state in self.metadata_log.read(_partitions).items() if self.broker_id in state.replicas
+        }
 
     @property
     def leaders(self) -> Mapping[tuple[str, int], int]:
         """The leader of every partition in the cluster, according to this broker's metadata; -1 for no leader."""
         if self.is_zk_broker:
             return self.zk_replicas.leaders
-        return {key: state.leader for key, state in self.read(_partitions).items()}
+        return {key: state.leader for key, state in self.metadata_log.read(_partitions).items()}
 
     @property
     def live_brokers(self) -> frozenset[int]:
         """The ids of the unfenced brokers, according to this broker's metadata."""
         if self.is_zk_broker:
             return self.zk_replicas.live_brokers
-        return self.read(lambda image: frozenset(each.id for each in image.brokers.values() if not each.fenced))
+        return self.metadata_log.read(
+            lambda image: frozenset(each.id for each in image.brokers.values() if not each.fenced)
+        )
 
     @property
     def fetched_offset(self) -> int:
