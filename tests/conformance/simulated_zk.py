@@ -8,11 +8,8 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Any, Final
 
-import trio
-
 from pykraft.fakes.broker.broker import SimulatedBroker
 from pykraft.fakes.broker.clients import ClientService
-from pykraft.fakes.broker.partition import SimulatedPartition
 from pykraft.fakes.zookeeper.fake import FakeZooKeeper
 from pykraft.image.model import TopicPartition
 from pykraft.migration.propagator import LEADER_DURING_DELETE, RequestType
@@ -74,7 +71,7 @@ class ZkModeApis:
 
     def __init__(self, broker: SimulatedBroker, clients: ClientService) -> None:
         self.broker_id = broker.broker_id
-        self.replicas = clients.replicas.partitions
+        self._manager, self.replicas = clients.replicas, clients.replicas.partitions
         self._broker, self._topic_ids, self._handlers = broker, clients.replicas.topic_ids, clients.listener.handlers
         self._random = random.Random(broker.seed)
         self._controller_epoch = CONTROLLER_EPOCH
@@ -98,7 +95,9 @@ class ZkModeApis:
             known = UpdateMetadataPartitionState(leader=self.broker_id, replicas=own, isr=own)
             self._topics[topic.name] = topic_id, {0: known}
             self._publish_topic_ids()
-            self._lead_or_follow(topic_id, LeaderAndIsrPartitionState(leader=self.broker_id, replicas=own, isr=own))
+            self._lead_or_follow(
+                topic.name, topic_id, LeaderAndIsrPartitionState(leader=self.broker_id, replicas=own, isr=own)
+            )
             answer.topics.append(CreatableTopicResult(name=topic.name, topic_id=topic_id))
         return answer
 
@@ -162,7 +161,7 @@ class ZkModeApis:
                 for each in topic.partition_states
             }
             for stray in self.replicas.keys() - named:
-                del self.replicas[stray]
+                self._manager.remove(stray)
         for topic in request.topic_states:
             known = self._topic_ids.get(topic.topic_name, topic.topic_id)
             errors = [
@@ -170,23 +169,21 @@ class ZkModeApis:
                     partition_index=each.partition_index,
                     error_code=ErrorCode.INCONSISTENT_TOPIC_ID
                     if known != topic.topic_id
-                    else self._lead_or_follow(known, each),
+                    else self._lead_or_follow(topic.topic_name, known, each),
                 )
                 for each in topic.partition_states
             ]
             answer.topics.append(LeaderAndIsrTopicError(topic.topic_id, errors))
         return answer
 
-    def _lead_or_follow(self, topic_id: Uuid, state: LeaderAndIsrPartitionState) -> ErrorCode:
+    def _lead_or_follow(self, topic: str, topic_id: Uuid, state: LeaderAndIsrPartitionState) -> ErrorCode:
         """Lead or follow, as the state says."""
         key = TopicPartition(topic_id, state.partition_index)
         if self.broker_id not in state.replicas:
             return ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
         if key in self.replicas and state.leader_epoch < self.replicas[key].state.leader_epoch:
             return ErrorCode.STALE_CONTROLLER_EPOCH
-        if key not in self.replicas:
-            self.replicas[key] = SimulatedPartition(self.broker_id, state)  # type: ignore[arg-type]  # alike
-        self.replicas[key].update(state, trio.current_time())  # type: ignore[arg-type]  # it has the same fields
+        self._manager.update(key, topic, state)  # type: ignore[arg-type]  # it has the same fields
         return ErrorCode.NONE
 
     async def _stop_replica(self, request: StopReplicaRequestData, version: int) -> StopReplicaResponseData:
@@ -207,5 +204,5 @@ class ZkModeApis:
         if 0 <= state.leader_epoch < replica.state.leader_epoch:
             return ErrorCode.FENCED_LEADER_EPOCH
         if state.delete_partition:
-            del self.replicas[key]
+            self._manager.remove(key)
         return ErrorCode.NONE

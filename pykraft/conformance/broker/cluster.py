@@ -22,6 +22,8 @@ from pykraft.transport import connect
 
 PEER_ID: Final = 102
 PEER_HEARTBEAT_INTERVAL_S: Final = 0.1
+PEER_SETTINGS: Final = {"replica.fetch.wait.max.ms": "50", "replica.fetch.backoff.ms": "50"}
+"""Far below the replica.lag.time.max.ms of the broker under test."""
 
 
 class BrokerCluster:
@@ -47,7 +49,7 @@ class BrokerCluster:
                 PEER_ID, self._controller.cluster_id, self._address,
                 release=str(self._release), heartbeat_interval_s=PEER_HEARTBEAT_INTERVAL_S,
             )  # fmt: skip
-            self._peer = peer.serve_clients()
+            self._peer = peer.serve_clients(PEER_SETTINGS)
             self._peer.listener.gate = Gate(self.peer_journal)
             await self.nursery.start(peer.serve)
         await self._controller.wait(lambda image: PEER_ID in image.brokers and not image.brokers[PEER_ID].fenced)

@@ -76,19 +76,9 @@ class ClientService:
         self.listener.dispatcher = Dispatcher(services)
         nursery.start_soon(self.replica_fetcher.run)
         nursery.start_soon(self.channel.keep_connected, partial(alter_isrs, broker, self.channel, replicas))
-        if broker.is_zk_broker:
-            nursery.start_soon(self._find_unmanaged_replicas)
         if self.lifecycle.more_directories:
             assign = partial(assign_directory, broker, self.channel, replicas, directory)
             nursery.start_soon(self.channel.keep_connected, assign)
-
-    async def _find_unmanaged_replicas(self) -> None:
-        while True:
-            await trio.sleep(0.01)
-            for replica in self.replicas.partitions.values():
-                replica._host = self.replicas
-            self.replicas.check_isrs_by(0)
-            self.replicas.changed.notify()
 
     async def _api_versions(self, request: Message, version: int) -> Message:
         """Handle ApiVersions, with the features that admin clients describe."""

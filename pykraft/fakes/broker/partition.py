@@ -8,7 +8,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, Final, NamedTuple, Protocol
+from typing import Final, NamedTuple, Protocol
 
 from msgspec.structs import replace
 
@@ -73,14 +73,6 @@ class Appended(NamedTuple):
     append_time_ms: int
 
 
-class _Unmanaged:
-    """The host of a replica that no ReplicaManager has created."""
-
-    def __init__(self, broker_id: int) -> None:
-        self.broker_id, self.release, self.lag_time_max_s, self.storage = broker_id, Release(3, 9), math.inf, Storage()
-        self.now_s, self.is_isr_eligible, self.check_isrs_by = float, lambda *_: False, lambda _: None
-
-
 class SimulatedPartition:
     """A replica. `state` is from the metadata, or from a later AlterPartition response.
 
@@ -88,12 +80,8 @@ class SimulatedPartition:
     log or the state.
     """
 
-    def __init__(self, host: Any, topic: Any, index: int = 0, state: Any = None) -> None:
-        if isinstance(host, int):  # The former arguments: the broker id and the state.
-            host, topic, state = _Unmanaged(host), "", topic
-        self.topic: str = topic
-        self.state: PartitionRegistration = state
-        self.index = index
+    def __init__(self, host: ReplicaHost, topic: str, index: int, state: PartitionRegistration) -> None:
+        self.topic, self.index, self.state = topic, index, state
         self.config = LogConfig()
         self.log = SimulatedLog(host.storage)
         self.followers: dict[int, Follower] = {}
@@ -101,7 +89,7 @@ class SimulatedPartition:
         self.awaits_metadata = False
         """Whether the controller has rejected `proposed` as outdated; the request may still have had its effect."""
         self.watchers: set[Callable[[], None]] = set()
-        self._host: ReplicaHost = host
+        self._host = host
         self._epoch_start_offset = 0
         self.stop()
 
@@ -118,7 +106,7 @@ class SimulatedPartition:
         """Whether the leader's high watermark is still behind the start of its epoch, and so may be outdated."""
         return self.log.high_watermark < self._epoch_start_offset
 
-    def update(self, state: PartitionRegistration, _now_s: float = 0.0) -> None:
+    def update(self, state: PartitionRegistration) -> None:
         """Apply the partition's state from the metadata, unless a later one is known."""
         is_new_epoch, was_leader = state.leader_epoch > self.state.leader_epoch, self.is_leader
         if not is_new_epoch and state.partition_epoch <= self.state.partition_epoch:
