@@ -19,6 +19,7 @@ from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
 from pykraft.protocol.records.topic_record import TopicRecord
 from pykraft.protocol.uuids import Uuid
 from pykraft.replay.compiled_json import base64_text
+from pykraft.replay.history import copied_image
 from pykraft.replay.json_text import json_text
 from pykraft.replay.record_text import type_name
 from pykraft.replay.recorded import NotALogError, Progress, RecordedLog, decoded
@@ -26,6 +27,8 @@ from pykraft.replay.secrets import record_without_secrets
 
 PROBES_MAX: Final = 64
 """The number of offsets, of each of two kinds, that are tried in search of one at which the condition holds."""
+KEPT_IMAGES_MAX: Final = 8
+"""The number of images from which a replay can go on."""
 
 _NOTED: Final = frozenset(
     cls.API_KEY
@@ -33,6 +36,32 @@ _NOTED: Final = frozenset(
 )
 
 Fails = Callable[[MetadataImage], bool]
+
+
+class Images:
+    """The images of a log at any offsets. A replay goes on from the nearest recent image, so that a whole search costs
+    about as much as one replay of the log."""
+
+    def __init__(self, log: RecordedLog) -> None:
+        self.log = log
+        self._kept: dict[int, MetadataImage] = {}
+        """By offset, the most recently used last."""
+
+    def at(self, offset: int) -> MetadataImage:
+        """Return the image after a record; it must not be changed. Raises as the log's `image` does."""
+        nearest = max((each for each in self._kept if each <= offset), default=-1)
+        snapshots = self.log.starting_points(offset)
+        if nearest < 0 or (snapshots and snapshots[0].end.offset - 1 > nearest):
+            image = self.log.image(offset)
+        else:
+            image = self._kept[nearest] = self._kept.pop(nearest)
+            if nearest < offset:
+                self.log.advance(image := copied_image(image), offset)
+        if not image.in_transaction:
+            self._kept[offset] = image
+            if len(self._kept) > KEPT_IMAGES_MAX:
+                del self._kept[next(iter(self._kept))]
+        return image
 
 
 class Candidates(NamedTuple):
@@ -99,7 +128,7 @@ def candidates(
     return found
 
 
-def good_point(log: RecordedLog, found: Candidates, fails: Fails, hint: str = "") -> int | None:
+def good_point(images: Images, found: Candidates, fails: Fails, hint: str = "") -> int | None:
     """Return a point before the last at which the condition holds, or None if it fails at all that were tried.
 
     The first point is tried first. Every topic is missing there, so next are the points before the deletions of
@@ -111,7 +140,7 @@ def good_point(log: RecordedLog, found: Candidates, fails: Fails, hint: str = ""
         *(point for _, point in deleted[:PROBES_MAX]),
         *islice(_spread(found.points), PROBES_MAX),
     ]
-    return next((at for at in dict.fromkeys(probes) if at < found.points[-1] and not fails(log.image(at))), None)
+    return next((at for at in dict.fromkeys(probes) if at < found.points[-1] and not fails(images.at(at))), None)
 
 
 def _spread(points: Sequence[int]) -> Iterator[int]:
@@ -122,27 +151,28 @@ def _spread(points: Sequence[int]) -> Iterator[int]:
         parts *= 2
 
 
-def bisect(log: RecordedLog, points: Sequence[int], good: int, fails: Fails) -> Found:
+def bisect(images: Images, points: Sequence[int], good: int, fails: Fails) -> Found:
     """Return the record after which the condition fails, given that it holds at `good` and fails at the last point.
 
     The batch is found first, because a condition may fail inside any batch, where no broker sees the cluster.
     """
 
     def first_failing(offsets: Sequence[int], start: int) -> int:
-        return bisect_left(offsets, True, start, len(offsets) - 1, key=lambda offset: fails(log.image(offset)))
+        return bisect_left(offsets, True, start, len(offsets) - 1, key=lambda offset: fails(images.at(offset)))
 
     bad = first_failing(points, bisect_left(points, good) + 1)
     offsets = range(points[bad - 1] + 1, points[bad] + 1)
-    return _describe(log, offsets[first_failing(offsets, 0)])
+    return _describe(images, offsets[first_failing(offsets, 0)])
 
 
-def _describe(log: RecordedLog, offset: int) -> Found:
+def _describe(images: Images, offset: int) -> Found:
+    log = images.log
     logged = next(log.batches(start=log.place_of(offset)))
     header, values, control_types = logged.batch
     if control_types:
         return Found(offset, header.max_timestamp_ms, None, "a control record")
     message, version = decode_record(values[offset - header.base_offset])
-    topic = log.image(offset - 1).topics_by_id.get(getattr(message, "topic_id", b""))
+    topic = images.at(offset - 1).topics_by_id.get(getattr(message, "topic_id", b""))
     name = message.name if isinstance(message, TopicRecord) else None if topic is None else topic.name
     data = json_text(to_json(record_without_secrets(message), version)).replace(base64_text(HIDDEN.encode()), HIDDEN)
     return Found(offset, header.max_timestamp_ms, name, f"{type_name(type(message).__name__)} {data}")

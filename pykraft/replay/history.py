@@ -123,7 +123,7 @@ class History:
     def _keep(self, image: MetadataImage, place: Place | None) -> None:
         """Add a copy of the image, and make room when that is too much."""
         earlier = self._keyframes[-1].image
-        copied = _copied(image, earlier)
+        copied = copied_image(image, earlier)
         keyframes = [*self._keyframes, _Keyframe(len(self) - 1, copied, place)]
         shared = earlier.topics_by_id
         self._kept += sum(
@@ -159,7 +159,7 @@ class _Player:
     """Plays a log from a keyframe on."""
 
     def __init__(self, start: _Keyframe) -> None:
-        self._replay = Replay(_copied(start.image))
+        self._replay = Replay(copied_image(start.image))
         self._fast = FastForward(self._replay.image)
         self._number = start.number
         self.place = start.place
@@ -232,7 +232,7 @@ def _kept_partitions(keyframes: list[_Keyframe]) -> int:
     return sum(len(topic.partitions) for topic in topics.values())
 
 
-def _copied(image: MetadataImage, earlier: MetadataImage | None = None) -> MetadataImage:
+def copied_image(image: MetadataImage, earlier: MetadataImage | None = None) -> MetadataImage:
     """A copy that later records leave as it is, outside a transaction. It shares with `earlier` the topics that are the
     same there; without it, it can take records itself."""
     copied = MetadataImage()

@@ -313,6 +313,14 @@ class RecordedLog:
             raise NotALogError(f"{self.root} has no offset {offset}: it ends with {replay.image.offset}")
         return replay.image
 
+    def advance(self, image: MetadataImage, offset: int) -> None:
+        """Bring an image of this log's segments to a later offset. Raises as `image` does."""
+        replay = Replay(image)
+        with replay.fast_forward():
+            self._advance(replay, self.place_of(image.offset + 1), offset, None, None, "last")
+        if offset > image.offset:
+            raise NotALogError(f"{self.root} has no offset {offset}: it ends with {image.offset}")
+
     def _advance(
         self,
         replay: Replay,

@@ -24,6 +24,7 @@ from pykraft.protocol.records.partition_record import PartitionRecord
 from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
 from pykraft.protocol.records.topic_record import TopicRecord
 from pykraft.replay import dump
+from pykraft.replay.bisection import Images
 from pykraft.replay.image_json import image_to_json
 from pykraft.replay.json_dump import JsonDump
 from pykraft.replay.recorded import RecordedLog, time_text
@@ -137,6 +138,20 @@ def test_commands_print_the_same_without_fast_paths(tmp_path, monkeypatch, capsy
             without_fast_paths(patch)
             assert fast[:2] == (plain := printed(command))[:2], command
             assert not fast[0] or fast[2].splitlines()[-1:] == plain[2].splitlines()[-1:], command
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_a_search_goes_on_from_earlier_images(tmp_path, monkeypatch, seed):
+    rng = random.Random(seed)
+    (tmp_path / SEGMENT).write_bytes(with_topic(random_batches(rng, is_damaged=False)))
+    log = open_log(tmp_path)
+    offsets = [0, *rng.choices(range(log.image().offset + 1), k=30)]
+    expected = [(image_to_json(image), tallies(image)) for image in map(log.image, offsets)]
+    replays, image = [], RecordedLog.image
+    monkeypatch.setattr(RecordedLog, "image", lambda *given: replays.append(given) or image(*given))
+    found = [*map(Images(log).at, offsets)]
+    assert [(image_to_json(image), tallies(image)) for image in found] == expected
+    assert len(replays) < len(offsets) / 3
 
 
 def test_a_run_ends_at_the_hour_at_an_epoch_and_where_time_goes_back(tmp_path):

@@ -18,7 +18,7 @@ from pykraft.protocol.records.begin_transaction_record import BeginTransactionRe
 from pykraft.protocol.records.end_transaction_record import EndTransactionRecord
 from pykraft.protocol.records.fence_broker_record import FenceBrokerRecord
 from pykraft.protocol.records.topic_record import TopicRecord
-from pykraft.replay.bisection import bisect, candidates, good_point
+from pykraft.replay.bisection import Images, bisect, candidates, good_point
 from pykraft.replay.difference import ABSENT, differences
 from pykraft.replay.image_json import image_to_json
 from pykraft.replay.recorded import NotALogError, PointError, RecordedLog, RecordError
@@ -207,15 +207,16 @@ def test_bisect_finds_every_point(tmp_path: Path) -> None:
     known = candidates(recorded_log)
     assert list(known.points) == list(range(13))
     for number in range(12):
-        assert good_point(recorded_log, known, has_topic(f"t{number}")) == 0
-        found = bisect(recorded_log, known.points, 0, has_topic(f"t{number}"))
+        assert good_point(Images(recorded_log), known, has_topic(f"t{number}")) == 0
+        found = bisect(Images(recorded_log), known.points, 0, has_topic(f"t{number}"))
         assert (found.offset, found.topic) == (number + 1, f"t{number}")
         assert found.record.startswith(f'TOPIC_RECORD {{"name":"t{number}"')
-    assert good_point(recorded_log, known, lambda image: True) is None
+    assert good_point(Images(recorded_log), known, lambda image: True) is None
     for only in range(12):  # The condition fails at first, holds at one offset, and fails again.
-        assert good_point(recorded_log, known, lambda image, only=only: image.offset != only) == only
+        assert good_point(Images(recorded_log), known, lambda image, only=only: image.offset != only) == only
         assert (
-            bisect(recorded_log, known.points, only, lambda image, only=only: image.offset != only).offset == only + 1
+            bisect(Images(recorded_log), known.points, only, lambda image, only=only: image.offset != only).offset
+            == only + 1
         )
     with pytest.raises(NotALogError, match="has no offset 13: it ends with 12"):
         candidates(recorded_log, last=13)

@@ -14,7 +14,7 @@ from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, alias, json_optio
 from pykraft.cli.log.common import log_argument, opened, skip_unknown_option, until_option
 from pykraft.cli.progress import Bar
 from pykraft.image.metadata_image import MetadataImage
-from pykraft.replay.bisection import bisect, candidates, good_point
+from pykraft.replay.bisection import Images, bisect, candidates, good_point
 from pykraft.replay.image_json import image_to_json
 from pykraft.replay.lookup import offset_at
 from pykraft.replay.recorded import time_text
@@ -61,18 +61,18 @@ def run_bisect(options: argparse.Namespace) -> int:
 
         with Bar("read") as bar:
             known = candidates(log, offset_at(log, options.first), offset_at(log, options.until), bar)
-        points = known.points
-        if not fails(log.image(points[-1])):
+        points, images = known.points, Images(log)
+        if not fails(images.at(points[-1])):
             say(f"the command succeeds at the last offset, {points[-1]}: set --until to an offset where it fails")
             return CHECK_FAILED
-        good = good_point(log, known, fails, " ".join(options.command))
+        good = good_point(images, known, fails, " ".join(options.command))
         if good is None:
             say(
                 f"the command fails at the first offset, {points[0]}, and at all others that were tested: check it with"
                 " -v, or set --from to an offset where it succeeds"
             )
             return CHECK_FAILED
-        offset, time_ms, topic, record = bisect(log, points, good, fails)
+        offset, time_ms, topic, record = bisect(images, points, good, fails)
     if options.json:
         print(
             json.dumps({"offset": offset, "records": [f"{offset}: {record}"], "timestamp_ms": time_ms, "topic": topic})
