@@ -219,13 +219,15 @@ class ClusterPage:
 
     def _previewed(self, step: Step, witness: Witness, size: int, address: ClusterAddress) -> list[Node]:
         """Show the newest state above the part of the time line that was read."""
-        moment = Moment(step.image, ())
+        moment = Moment(step.image, self._tracks.elections_until(size))
         content = table(TABLES[address.tab], moment) if address.tab in TABLES else _partitions(
             Cluster(step.image, step.delta, {}, witness), address, {}
         )  # fmt: skip
-        waiting = e(
-            "p", f"{size:,} changes so far. Move the slider to look at them while the rest is read.", class_="empty"
+        text = (
+            f"{size:,} changes are read, the oldest first: move the slider to look at them. Unclean elections and"
+            " flapping brokers join the diagnosis once all are read."
         )
+        waiting = e("p", text, class_="empty")
         return [
             self._reading.head(
                 address, step.time_ms, f"Newest state, offset {step.offset:,}, epoch {step.image.epoch}"

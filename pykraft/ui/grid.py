@@ -38,7 +38,9 @@ CELL_WIDTH_MAX: Final = 112
 CELL_WIDTH_MIN: Final = 15
 WIDE_BROKERS_MAX: Final = 8
 """With more brokers, a column has only an id and upright bars."""
-BAR_HEIGHT: Final = 24
+UPRIGHT_ID_MAX: Final = 99
+"""Longer ids are turned to fit a narrow column."""
+BAR_HEIGHT: Final = 18
 SQUARES_PARTITIONS_MAX: Final = 300
 """With more partitions in the chosen topics, all cells are bars."""
 
@@ -92,11 +94,11 @@ def grid(cluster: Cluster, address: Address, kept: Kept) -> Iterator[Node]:
         rows += [e("tr", row.children[0], *(row.children[at] for at in order)), *opened]
     for key in brokers:
         counts = image.leader_counts.get(key, 0), image.isr_counts.get(key, 0)
-        head = _Head(key, image.brokers.get(key), state[key], *counts, key in delta.brokers, is_narrow)
+        head = _Head(key, image.brokers.get(key), state[key], *counts, key in delta.brokers, is_narrow, key in calm)
         heads += made(key, head, _broker(head, address))
     table = e(
         "table", e("thead", e("tr", e("th", "Topic", scope="col"), *heads)), e("tbody", *rows),
-        class_="grid narrow" if is_narrow else "grid",
+        class_="grid" if not is_narrow else "grid narrow turned" if max(brokers) > UPRIGHT_ID_MAX else "grid narrow",
     )  # fmt: skip
     yield legend()
     yield e("div", table, class_="wide")
@@ -147,6 +149,7 @@ class _Head(NamedTuple):
     in_sync: int
     is_changed: bool
     is_narrow: bool
+    is_calm: bool
 
 
 def _broker(head: _Head, address: Address) -> Iterator[Element]:
@@ -161,7 +164,15 @@ def _broker(head: _Head, address: Address) -> Iterator[Element]:
     parts = [e("b", e("a", f"Broker {key}", href=link)), e("span", state, class_=TONES.get(state))]
     parts += [e("small", e("bdi", fact)) for fact in facts]
     if head.is_narrow:
-        parts = [e("a", str(key), href=link, aria_label=title, class_=TONES.get(state, "warn" * (state != "unfenced")))]
+        parts = [
+            e(
+                "a",
+                str(key),
+                href=link,
+                aria_label=title,
+                class_=TONES.get(state, "warn" * (state != "unfenced" or not head.is_calm)),
+            )
+        ]
     yield e("th", *parts, scope="col", title=title, class_="changed" if head.is_changed else None)
 
 

@@ -44,7 +44,7 @@ class Happened:
         else:
             numbers = range(max(0, number - AROUND), min(size, number + AROUND + 1))
             items = [self.item(each, address, is_chosen=each == number) for each in numbers]
-            items = self._with_ends(items, numbers[0] - 1, numbers[-1] + 1, size, address)
+            items = self._with_ends(self._with_days(numbers, items), numbers[0] - 1, numbers[-1] + 1, size, address)
         listed = e("ol", *items) if items else e("p", "No change matches.", class_="empty")
         return e("section", e("div", title, form, class_="top"), listed, class_="side moments")
 
@@ -74,8 +74,8 @@ class Happened:
             [*islice(self._chronicle.search(steps, needle, matches), AROUND + 1)]
             for steps in (range(number, -1, -1), range(number + 1, size))
         )
-        items = []
-        for lines in (*reversed(before[:AROUND]), *after[:AROUND]):
+        items, listed = [], [*reversed(before[:AROUND]), *after[:AROUND]]
+        for lines in listed:
             own = lines[0].number
             shown = lines[: CHANGES_MAX if own == number else MATCHES_MAX]
             left = len(lines) - len(shown)
@@ -85,7 +85,20 @@ class Happened:
             items.append(self._item(own, shown, left, address, is_chosen=is_latest))
         earlier = before[AROUND][0].number if len(before) > AROUND else -1
         later = after[AROUND][0].number if len(after) > AROUND else size
-        return self._with_ends(items, earlier, later, size, address)
+        numbers = [lines[0].number for lines in listed]
+        return self._with_ends(self._with_days(numbers, items), earlier, later, size, address)
+
+    def _with_days(self, numbers: Sequence[int], items: list[Element]) -> list[Element]:
+        """Put its date before each day's steps, if they are of several days."""
+        days = [clock(ms, with_day=True).split()[0] if ms else "" for ms in map(self._history.time_ms, numbers)]
+        if len({*days} - {""}) < 2:
+            return items
+        found = []
+        for at, (day, item) in enumerate(zip(days, items, strict=True)):
+            if day and (not at or day != days[at - 1]):
+                found.append(e("li", day, class_="day"))
+            found.append(item)
+        return found
 
     def _with_ends(
         self, items: list[Element], earlier: int, later: int, size: int, address: ClusterAddress

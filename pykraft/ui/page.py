@@ -80,11 +80,11 @@ class Reading:
 
         return report
 
-    def _meter(self) -> Element | None:
+    def _meter(self, label: str | None) -> Element | None:
         if self.is_done or not self._task:
             return None
         bar = e("progress", value=self._percent, max=100)
-        return e("label", f"Reading {self._task} ", bar, f" {self._percent} %", class_="meter")
+        return e("label", label, bar, f" {self._percent} %", class_="meter")
 
     def run(self, entries: Iterable[object], on_more: Callable[[], None]) -> None:
         """Take all entries; `on_more` is called after each. None stands for the end, after which more may come."""
@@ -120,7 +120,7 @@ class Reading:
             "header",
             e("h1", e("time", time), e("small", f"{day} UTC")) if time_ms else e("h1", "Where the log begins"),
             e("p", where if self.is_done or self._task else f"{where}, still reading …"),
-            self._meter(),
+            self._meter(f"Reading {self._task} "),
             self._links(address),
             e("p", e("bdi", self.name), class_="source", title=self.name),
             e("p", self.problem, role="alert") if self.problem else None,
@@ -128,13 +128,15 @@ class Reading:
 
     def nothing(self, address: Address, version: int) -> View:
         """While there is nothing to show."""
-        text = self.problem or ("The file has no entries." if self.is_done else "Reading …")
+        text = self.problem or (
+            "The file has no entries." if self.is_done else f"Reading {self._task}" if self._task else "Reading …"
+        )
         source = e("p", e("bdi", self.name), class_="source", title=self.name)
         nodes: list[Node] = [
             e(
                 "header",
                 e("h1", text),
-                self._meter(),
+                self._meter(None),
                 self._links(address),
                 source,
                 class_=None if self.is_done else "opening",

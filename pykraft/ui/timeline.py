@@ -11,9 +11,17 @@ from pykraft.ui.lanes import Span, axis, lane, percent
 from pykraft.ui.tracks import STARTING, Tracks, peaks
 
 LANES_MAX: Final = 6
-"""How many brokers have a lane of their own: those that are in trouble now, then those that changed most often."""
+"""How many brokers have a lane of their own: those that are in trouble now, then those that were fenced most often."""
 CHART_HEIGHT: Final = 20
-_TONES: Final = {"fenced": "bad", "controlled shutdown": "warn", STARTING: "pale", "unfenced": "calm"}
+SHUT_DOWN: Final = "shut down"
+"""Fenced after a controlled shutdown. In red, rolling restarts would hide the failures."""
+_TONES: Final = {
+    "fenced": "bad",
+    SHUT_DOWN: "warn",
+    "controlled shutdown": "warn",
+    STARTING: "pale",
+    "unfenced": "calm",
+}
 """By the state of a broker, the worst first."""
 
 
@@ -24,14 +32,28 @@ def timeline(history: History, tracks: Tracks, size: int) -> Element:
         lanes.append(lane("Migration", tracks.migration, size))
     states = tracks.states(size - 1)
     brokers = sorted(
-        ((key, tracks.brokers[key]) for key in states),
-        key=lambda pair: (states[pair[0]] in ("unfenced", ""), -len(pair[1]), pair[0]),
+        ((key, _with_shutdowns(tracks.brokers[key])) for key in states),
+        key=lambda pair: (
+            states[pair[0]] in ("unfenced", ""),
+            -sum(span.text == "fenced" for span in pair[1]),
+            -len(pair[1]),
+            pair[0],
+        ),
     )
     for key, spans in sorted(brokers[:LANES_MAX]):
         lanes.append(lane(f"Broker {key}", spans, size, _TONES))
     if len(brokers) > LANES_MAX:
         lanes.append(lane(f"{len(brokers) - LANES_MAX} more", _worst(brokers[LANES_MAX:]), size, _TONES))
     return e("div", *lanes, _chart(tracks, size), axis(history.time_ms, size))
+
+
+def _with_shutdowns(spans: list[Span]) -> list[Span]:
+    return [
+        Span(span.start, SHUT_DOWN)
+        if at and (spans[at - 1].text, span.text) == ("controlled shutdown", "fenced")
+        else span
+        for at, span in enumerate(spans[:])
+    ]
 
 
 def _worst(brokers: Sequence[tuple[int, list[Span]]]) -> list[Span]:

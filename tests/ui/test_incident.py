@@ -6,7 +6,10 @@ import re
 import pytest
 from playwright.sync_api import expect
 
+from pykraft.answers.words import DAY_MS, clock
 from pykraft.log import segment
+from pykraft.protocol.record_frame import encode_record
+from pykraft.protocol.records.partition_change_record import PartitionChangeRecord
 from pykraft.replay import history
 from pykraft.replay.recorded import RecordedLog
 from pykraft.ui import chronicle, cluster_page, export, grid, happened
@@ -14,8 +17,8 @@ from pykraft.ui.cluster_page import ClusterPage
 from pykraft.ui.elements import to_html
 from pykraft.ui.page import Reading
 from tests.answers.logs import INCIDENT, Log, broker, change, topic
-from tests.replay.partition_logs import random_batches, with_topic
-from tests.replay.samples import DATA, SEGMENT
+from tests.replay.partition_logs import TOPIC_ID, random_batches, with_topic
+from tests.replay.samples import DATA, SEGMENT, TIMESTAMP_MS
 from tests.ui.readable import check_readable
 
 LAPTOP = {"width": 1280, "height": 720}
@@ -97,7 +100,7 @@ def test_the_newest_state_is_shown_before_the_history_is_read(monkeypatch, has_s
     with pytest.raises(KeyboardInterrupt):
         page.read(log if has_snapshots else RecordedLog(log.root, log.segments, ()), look)
     waiting = [each for each in shown if "<h1>Reading" in each]
-    assert all("Reading the newest state <progress" in each for each in waiting)
+    assert all(re.search("Reading the newest state.*<progress", each) for each in waiting)
     assert waiting or has_snapshots
     shown = shown[len(waiting) :]
     assert all("topic-3" in each for each in shown)
@@ -138,3 +141,19 @@ def test_an_export_draws_only_the_topics_that_a_step_changed(tmp_path, monkeypat
     monkeypatch.setattr(grid, "_cells", lambda *given: drawn.append(given[0].name) or cells(*given))
     export.exported(read(tmp_path), lambda done, total: None)
     assert (drawn.count("calm"), drawn.count("busy")) == (2, 21)
+
+
+def test_a_planned_stop_is_not_drawn_as_a_failure(tmp_path):
+    log = Log(tmp_path)
+    for record in (broker(1, in_controlled_shutdown=1), broker(1, fenced=1), broker(2, fenced=1)):
+        log.add(record)
+    drawn = re.findall(r'class="(\w+)"><title>(shut down|fenced)<', html(read(tmp_path)))
+    assert drawn == [("warn", "shut down"), ("bad", "fenced")]
+
+
+def test_a_list_of_several_days_has_their_dates(tmp_path):
+    isr = encode_record(PartitionChangeRecord(0, TOPIC_ID, [1]), 0)
+    (tmp_path / SEGMENT).write_bytes(with_topic([([isr], 1, days * DAY_MS) for days in (0, 2, 2)]))
+    days = [clock(TIMESTAMP_MS + each * DAY_MS, with_day=True)[:10] for each in (0, 2)]
+    for query in ({}, {"find": "t"}):
+        assert re.findall('class="day">(.*?)<', html(read(tmp_path), **query)) == days
