@@ -27,6 +27,11 @@ BASE: Final = "3.9.1"
 LATER: Final = ("4.0.2", "4.1.2", "4.2.2", "4.3.2", "4.4.0")
 JARS: Final = ("kafka-clients", "kafka-metadata", "kafka-raft")
 FOLDERS: Final = ("common/message/", "common/metadata/")
+OFFSETS_TOPIC_RECORDS: Final = tuple(
+    f"common/message/{name}.json"
+    for name in ("GroupMetadataKey", "GroupMetadataValue", "OffsetCommitKey", "OffsetCommitValue")
+)
+"""The records of classic groups in __consumer_offsets. Later releases describe the same bytes in another way."""
 # What a schema also says but the layout does not: documentation, hints for Kafka's Java generator, and what
 # goes into releases.json instead.
 DROPPED: Final = frozenset({
@@ -68,10 +73,13 @@ def plain(raw: object) -> object:
 def raw_schemas(release: str) -> Iterator[dict[str, Any]]:
     """Every schema in one release's jars that has any version, as it stands there."""
     jars.ensure(release, lambda line: print(line, file=sys.stderr))
-    for jar in JARS:
+    wanted: dict[str, tuple[str, ...]] = dict.fromkeys(JARS, FOLDERS)
+    if release == BASE:
+        wanted["kafka-group-coordinator"] = OFFSETS_TOPIC_RECORDS
+    for jar, prefixes in wanted.items():
         with zipfile.ZipFile(jars.cache_folder() / release / "libs" / f"{jar}-{release}.jar") as archive:
             for entry in sorted(archive.namelist()):
-                if entry.endswith(".json") and entry.startswith(FOLDERS):
+                if entry.endswith(".json") and entry.startswith(prefixes):
                     text = _COMMENT.sub(lambda match: match[1] or "", archive.read(entry).decode("utf-8"))
                     raw = json.loads(text)
                     if raw["validVersions"] != "none":
