@@ -100,7 +100,8 @@ def incremental_alter_configs(
         for each in loggers:
             if turn.is_over(JUDGED_US):
                 yield
-            answers.append(_altered_loggers(ctx.config, each.resource_name, each.configs, authorize))
+            is_allowed = authorize(AclOperation.CLUSTER_ACTION, AclResourceType.CLUSTER, CLUSTER_NAME)
+            answers.append(altered_loggers(ctx.config, each.resource_name, each.configs, is_allowed=is_allowed))
         return IncrementalAlterConfigsResponseData(responses=answers)
 
     return in_parts(ctx, work)
@@ -358,12 +359,12 @@ def _check_broker(ctx: OperationContext, name: str) -> None:
         raise ApiError(ErrorCode.BROKER_ID_NOT_REGISTERED, f"No node with id {node_id} found.")
 
 
-def _altered_loggers(
-    config: ControllerConfig, name: str, configs: Iterable[AlterableConfig], authorize: Authorize
+def altered_loggers(
+    config: ControllerConfig, name: str, configs: Iterable[AlterableConfig], *, is_allowed: bool
 ) -> AlterConfigsResourceResponse:
     """The response for log levels of this process: it has no log4j loggers, so each that is named does not exist."""
     answer = partial(AlterConfigsResourceResponse, resource_type=ResourceType.BROKER_LOGGER, resource_name=name)
-    if not authorize(AclOperation.CLUSTER_ACTION, AclResourceType.CLUSTER, CLUSTER_NAME):
+    if not is_allowed:
         code = ErrorCode.CLUSTER_AUTHORIZATION_FAILED
         return answer(code, default_message(code))
     try:

@@ -94,6 +94,20 @@ def allow_all(operation: AclOperation, resource_type: AclResourceType, name: str
     return True
 
 
+_OPERATION_NAMES: Final = {
+    AclResourceType.CLUSTER: "CREATE ALTER DESCRIBE CLUSTER_ACTION DESCRIBE_CONFIGS ALTER_CONFIGS IDEMPOTENT_WRITE",
+    AclResourceType.TOPIC: "READ WRITE CREATE DELETE ALTER DESCRIBE DESCRIBE_CONFIGS ALTER_CONFIGS",
+    AclResourceType.GROUP: "READ DELETE DESCRIBE",
+}
+OPERATIONS: Final = {kind: [AclOperation[name] for name in names.split()] for kind, names in _OPERATION_NAMES.items()}
+"""The operations that ACLs can allow on each type of resource."""
+
+
+def authorized_operations(authorize: Authorize, resource_type: AclResourceType, name: str) -> int:
+    """Return the operations that the requester may do on a resource, as a bit field of their codes."""
+    return sum(1 << operation for operation in OPERATIONS[resource_type] if authorize(operation, resource_type, name))
+
+
 class Authorizer:
     """The rules of StandardAuthorizer on the committed entries of the image.
 

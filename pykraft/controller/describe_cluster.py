@@ -7,25 +7,20 @@ metadata/.../image/publisher/ControllerRegistrationsPublisher.java.
 from __future__ import annotations
 
 from enum import IntEnum
-from typing import Final
 
-from pykraft.controller.authorizer import CLUSTER_NAME, AclOperation, AclResourceType, Authorize, allow_all
+from pykraft.controller.authorizer import (
+    CLUSTER_NAME,
+    AclOperation,
+    AclResourceType,
+    Authorize,
+    allow_all,
+    authorized_operations,
+)
 from pykraft.controller.errors import ApiError, default_error
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.describe_cluster_request import DescribeClusterRequestData
 from pykraft.protocol.messages.describe_cluster_response import DescribeClusterBroker, DescribeClusterResponseData
-
-CLUSTER_OPERATIONS: Final = (
-    AclOperation.CREATE,
-    AclOperation.ALTER,
-    AclOperation.DESCRIBE,
-    AclOperation.CLUSTER_ACTION,
-    AclOperation.DESCRIBE_CONFIGS,
-    AclOperation.ALTER_CONFIGS,
-    AclOperation.IDEMPOTENT_WRITE,
-)
-"""The operations that ACLs allow on a cluster."""
 
 
 class EndpointType(IntEnum):
@@ -57,7 +52,7 @@ def describe_cluster(
     if not authorize(AclOperation.ALTER, AclResourceType.CLUSTER, CLUSTER_NAME):
         raise default_error(ErrorCode.CLUSTER_AUTHORIZATION_FAILED, "DescribeCluster of controllers needs ALTER.")
     if request.endpoint_type != EndpointType.CONTROLLER:
-        return _mismatch(request.endpoint_type, api_version)
+        return endpoint_mismatch(EndpointType.CONTROLLER, request.endpoint_type, api_version)
     nodes = []
     for controller in image.controllers.values():
         endpoint = next((endpoint for endpoint in controller.listeners if endpoint.name == listener), None)
@@ -72,25 +67,23 @@ def describe_cluster(
         brokers=nodes,
     )
     if request.include_cluster_authorized_operations:
-        response.cluster_authorized_operations = _cluster_operations(authorize)
+        response.cluster_authorized_operations = cluster_operations(authorize)
     return response
 
 
-def _cluster_operations(authorize: Authorize) -> int:
+def cluster_operations(authorize: Authorize) -> int:
     """What the requester may do to the cluster, as a bit field of operation codes; nothing without DESCRIBE."""
     if not authorize(AclOperation.DESCRIBE, AclResourceType.CLUSTER, CLUSTER_NAME):
         return 0
-    return sum(
-        1 << operation
-        for operation in CLUSTER_OPERATIONS
-        if authorize(operation, AclResourceType.CLUSTER, CLUSTER_NAME)
-    )
+    return authorized_operations(authorize, AclResourceType.CLUSTER, CLUSTER_NAME)
 
 
-def _mismatch(endpoint_type: int, api_version: int) -> DescribeClusterResponseData:
-    if endpoint_type == EndpointType.BROKER:
+def endpoint_mismatch(own: EndpointType, endpoint_type: int, api_version: int) -> DescribeClusterResponseData:
+    """Return the response of a listener of type `own` to a request for another type of endpoint."""
+    if endpoint_type in set(EndpointType):
+        wanted = EndpointType(endpoint_type).name
         code = ErrorCode.MISMATCHED_ENDPOINT_TYPE
-        message = "The request was sent to an endpoint of type CONTROLLER, but we wanted an endpoint of type BROKER"
+        message = f"The request was sent to an endpoint of type {own.name}, but we wanted an endpoint of type {wanted}"
     else:
         code, message = ErrorCode.UNSUPPORTED_ENDPOINT_TYPE, f"Unsupported endpoint type {endpoint_type}"
     if api_version == 0:

@@ -480,24 +480,40 @@ def applicable_dynamic_configs(configs: Mapping[str, str], *, per_broker: bool) 
 
     `per_broker`: they are those of one node, not the defaults of all. Unknown configs pass, as in Kafka.
     """
-    return {name: value for name, value in configs.items() if _applies(name, value, per_broker=per_broker)}
+    return {name: value for name, value in configs.items() if _obstacle(name, value, per_broker=per_broker) is None}
 
 
-def _applies(name: str, value: str, *, per_broker: bool) -> bool:
+def dynamic_config_problem(configs: Mapping[str, str], *, per_broker: bool) -> str | None:
+    """Return the message with which a broker rejects dynamic configs that it would not apply, or None."""
+    obstacles = {name: _obstacle(name, value, per_broker=per_broker) for name, value in configs.items()}
+    first = next(filter(None, obstacles.values()), None)
+    if first not in (_READ_ONLY, _NEEDS_PREFIX, _NEEDS_BROKER_ID):
+        return first
+    return f"{first}: Set({', '.join(name for name, obstacle in obstacles.items() if obstacle == first)})"
+
+
+_READ_ONLY: Final = "Cannot update these configs dynamically"
+_NEEDS_PREFIX: Final = "These security configs can be dynamically updated only per-listener using the listener prefix"
+_NEEDS_BROKER_ID: Final = "Cannot update these configs at default cluster level, broker id must be specified"
+
+
+def _obstacle(name: str, value: str, *, per_broker: bool) -> str | None:
     prefixed = _LISTENER_PREFIX.fullmatch(name)
     definition = BROKER_CONFIGS.get(name if prefixed is None else prefixed[1])
+    if prefixed is None and definition is not None and definition.update_mode is UpdateMode.READ_ONLY:
+        return _READ_ONLY
+    if name in _SECURITY_STORES:
+        return _NEEDS_PREFIX
     if definition is not None:
         try:
             parse_value(name, value, definition.type)
-        except ConfigValueError:
-            return False
+        except ConfigValueError as error:
+            return str(error)
     if prefixed is not None:
-        return per_broker or prefixed[1] in _CLUSTER_WIDE_LISTENER_CONFIGS
-    if definition is None:
-        return True
-    if definition.update_mode is UpdateMode.READ_ONLY or name in _SECURITY_STORES:
-        return False
-    return per_broker or definition.update_mode is UpdateMode.CLUSTER_WIDE
+        is_cluster_wide = prefixed[1] in _CLUSTER_WIDE_LISTENER_CONFIGS
+    else:
+        is_cluster_wide = definition is None or definition.update_mode is UpdateMode.CLUSTER_WIDE
+    return None if per_broker or is_cluster_wide else _NEEDS_BROKER_ID
 
 
 def default_of_list(name: str, release: Release) -> str | None:

@@ -8,14 +8,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from functools import partial
 from typing import Final
 
 import trio
 from msgspec.structs import replace
 
+from pykraft.controller.authorizer import Authorize
+from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.controller.describe_configs import describe_configs
+from pykraft.image.metadata_image import MetadataImage
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.describe_configs_request import DescribeConfigsRequestData, DescribeConfigsResource
@@ -32,12 +35,21 @@ DISTINCT_AT_ONCE: Final = 20_000
 """The same for resources that are rejected, or compared: some 5 ms."""
 
 
-_place_error = at_each("resources", "results", DescribeConfigsResult, "resource_type", "resource_name")
+place_error = at_each("resources", "results", DescribeConfigsResult, "resource_type", "resource_name")
 
 
-@handles(ApiKey.DESCRIBE_CONFIGS, place_error=_place_error)
+@handles(ApiKey.DESCRIBE_CONFIGS, place_error=place_error)
 async def handle(context: RequestContext, request: DescribeConfigsRequestData) -> DescribeConfigsResponseData:
-    config, writer = context.services.config, context.services.writer
+    return await describe_in_parts(context.services.writer.read, context.services.config, request, context.authorize)
+
+
+async def describe_in_parts(
+    read: Callable[[Callable[[MetadataImage], DescribeConfigsResponseData]], Awaitable[DescribeConfigsResponseData]],
+    config: ControllerConfig,
+    request: DescribeConfigsRequestData,
+    authorize: Authorize,
+) -> DescribeConfigsResponseData:
+    """Describe the resources a few at a time; `read` calls a function with the image."""
     resources = await _distinct(request)
     results: list[DescribeConfigsResult] = []
     described = 0
@@ -48,9 +60,7 @@ async def handle(context: RequestContext, request: DescribeConfigsRequestData) -
             results += _rejected(resources[len(results) : len(results) + REJECTED_AT_ONCE], described)
             continue
         part = replace(request, resources=resources[len(results) : len(results) + RESOURCES_PER_READ])
-        response = await writer.read(
-            partial(describe_configs, config=config, request=part, authorize=context.authorize)
-        )
+        response = await read(partial(describe_configs, config=config, request=part, authorize=authorize))
         described += sum(len(result.configs) for result in response.results)
         results += response.results
     return DescribeConfigsResponseData(results=results)

@@ -21,8 +21,8 @@ from pykraft.server.registry import handles
 from pykraft.server.services import RequestContext, RequestError
 
 
-def _place_scram_error(
-    context: RequestContext, request: DescribeUserScramCredentialsRequestData, error: RequestError
+def place_scram_error(
+    context: object, request: DescribeUserScramCredentialsRequestData, error: RequestError
 ) -> DescribeUserScramCredentialsResponseData:
     results = [
         DescribeUserScramCredentialsResult(error_code=error.code, error_message=error.message)
@@ -32,6 +32,6 @@ def _place_scram_error(
 
 
 @handles(ApiKey.CONTROLLED_SHUTDOWN, ApiKey.DESCRIBE_DELEGATION_TOKEN)
-@handles(ApiKey.DESCRIBE_USER_SCRAM_CREDENTIALS, place_error=_place_scram_error)
+@handles(ApiKey.DESCRIBE_USER_SCRAM_CREDENTIALS, place_error=place_scram_error)
 async def handle(context: RequestContext, request: Any) -> Any:
     raise ApiError(ErrorCode.UNKNOWN_SERVER_ERROR, f"Unsupported ApiKey {context.api_key.name}")
