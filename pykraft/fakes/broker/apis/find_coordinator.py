@@ -1,0 +1,78 @@
+"""FindCoordinator (10): the leader of a group's partition of `__consumer_offsets`. Needs DESCRIBE on the group.
+
+- The first request creates the topic and waits for it; Kafka responds with COORDINATOR_NOT_AVAILABLE meanwhile.
+- There are no transaction or share coordinators. Their errors are ones that clients do not retry.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from enum import IntEnum
+from typing import Final
+
+from pykraft.controller.authorizer import AclOperation, AclResourceType
+from pykraft.controller.errors import ApiError
+from pykraft.fakes.broker.context import ClientContext
+from pykraft.fakes.broker.groups.offsets_topic import OFFSETS_TOPIC, partition_for
+from pykraft.fakes.broker.metadata_cache import nodes
+from pykraft.fakes.broker.registry import handles
+from pykraft.fakes.broker.topic_creation import TopicCreator
+from pykraft.protocol.api import ApiKey
+from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.messages.find_coordinator_request import FindCoordinatorRequestData
+from pykraft.protocol.messages.find_coordinator_response import Coordinator, FindCoordinatorResponseData
+from pykraft.server.services import RequestError
+
+BATCHES_SINCE: Final = 4
+
+
+class KeyType(IntEnum):
+    GROUP = 0
+    TRANSACTION = 1
+
+
+def _keys(context: ClientContext, request: FindCoordinatorRequestData) -> Sequence[str]:
+    return request.coordinator_keys if context.api_version >= BATCHES_SINCE else [request.key]
+
+
+def _response(context: ClientContext, found: list[Coordinator]) -> FindCoordinatorResponseData:
+    if context.api_version >= BATCHES_SINCE:
+        return FindCoordinatorResponseData(coordinators=found)
+    (only,) = found
+    return FindCoordinatorResponseData(0, only.error_code, only.error_message, only.node_id, only.host, only.port)
+
+
+def _failed(key: str, code: ErrorCode, message: str | None) -> Coordinator:
+    return Coordinator(key, -1, "", -1, code, message)
+
+
+def _place_error(
+    context: ClientContext, request: FindCoordinatorRequestData, error: RequestError
+) -> FindCoordinatorResponseData:
+    return _response(context, [_failed(key, error.code, error.message) for key in _keys(context, request)])
+
+
+@handles(ApiKey.FIND_COORDINATOR, place_error=_place_error)
+async def handle(context: ClientContext, request: FindCoordinatorRequestData) -> FindCoordinatorResponseData:
+    if request.key_type == KeyType.TRANSACTION:
+        raise ApiError(
+            ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
+            "pykraft's brokers do not support transactions: remove transactional.id",
+        )
+    if request.key_type != KeyType.GROUP:
+        raise ApiError(ErrorCode.INVALID_REQUEST, f"pykraft's brokers have no coordinator of type {request.key_type}")
+    keys = _keys(context, request)
+    allowed = {key for key in keys if context.authorize(AclOperation.DESCRIBE, AclResourceType.GROUP, key)}
+    if allowed and OFFSETS_TOPIC not in context.image.topics_by_name:
+        await context.part(TopicCreator).create([OFFSETS_TOPIC], context.services.forwarder.send)
+    topic, alive = context.image.topics_by_name.get(OFFSETS_TOPIC), nodes(context.image, context.requester.listener)
+
+    def find(key: str) -> Coordinator:
+        if key not in allowed:
+            return _failed(key, ErrorCode.GROUP_AUTHORIZATION_FAILED, "Group authorization failed.")
+        node = None if topic is None else alive.get(topic.partitions[partition_for(key, len(topic.partitions))].leader)
+        if node is None:
+            return _failed(key, ErrorCode.COORDINATOR_NOT_AVAILABLE, "The coordinator is not available.")
+        return Coordinator(key, node.id, node.host, node.port)
+
+    return _response(context, [find(key) for key in keys])

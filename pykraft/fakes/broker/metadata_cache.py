@@ -1,0 +1,50 @@
+"""Brokers and topics as clients see them through one listener; no IO. Source: KRaftMetadataCache.scala."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import NamedTuple
+
+from pykraft.controller.topic_names import topic_name_problem
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.image.model import PartitionRegistration
+from pykraft.protocol.errors import ErrorCode
+
+
+class Node(NamedTuple):
+    """A broker and the address of its listener."""
+
+    id: int
+    host: str
+    port: int
+    rack: str | None
+    is_fenced: bool
+
+
+def nodes(image: MetadataImage, listener: str, *, with_fenced: bool = False) -> dict[int, Node]:
+    """Return the brokers that have the listener, by id."""
+    return {
+        broker_id: Node(broker_id, endpoint.host, endpoint.port, broker.rack, broker.fenced)
+        for broker_id, broker in sorted(image.brokers.items())
+        if (endpoint := broker.listener(listener)) is not None and (with_fenced or not broker.fenced)
+    }
+
+
+def controller_id(alive: Collection[int], own_id: int) -> int:
+    """Return the broker to which clients send admin requests. Kafka names a random one; this one is known to run."""
+    return own_id if own_id in alive else min(alive, default=-1)
+
+
+def offline_replicas(image: MetadataImage, alive: Collection[int], partition: PartitionRegistration) -> list[int]:
+    """Return the replicas whose broker is not alive, or whose log directory is offline."""
+    return [
+        replica
+        for replica, directory in zip(partition.replicas, partition.all_directories(), strict=True)
+        if replica not in alive or not image.brokers[replica].has_online_directory(directory)
+    ]
+
+
+def missing_topic_error(name: str) -> ErrorCode:
+    """Return the error for a topic that does not exist."""
+    is_valid = topic_name_problem(name) is None
+    return ErrorCode.UNKNOWN_TOPIC_OR_PARTITION if is_valid else ErrorCode.INVALID_TOPIC_EXCEPTION
