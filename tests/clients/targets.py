@@ -5,9 +5,6 @@ from itertools import count
 
 from pykraft.address import HostPort
 from pykraft.errors import PykraftError
-from pykraft.fakes.broker.broker import SimulatedBroker, running
-from pykraft.faults.requests import RequestFaults
-from pykraft.gate import Gate
 from pykraft.lab.cluster import Lab, new_cluster_id
 from pykraft.lab.configs import KRAFT_AUTHORIZER
 from pykraft.lab.ports import HOST, free_port
@@ -22,7 +19,7 @@ from pykraft.protocol.messages.create_topics_request import (
 )
 from pykraft.protocol.messages.fetch_request import FetchPartition, FetchRequestData, FetchTopic
 from pykraft.protocol.messages.metadata_request import MetadataRequestData, MetadataRequestTopic
-from pykraft.testing import controller
+from pykraft.testing.cluster_handle import cluster
 from pykraft.testing.real_kafka import STARTED
 from pykraft.transport import BlockingConnection
 from tests.clients.relay import relay
@@ -208,16 +205,8 @@ def _text(value):
 def pykraft_target(settings):
     """Run pykraft's cluster with these Kafka settings."""
     overrides = {key.replace(".", "_"): value for key, value in settings.items() if value is not None}
-    properties = {key: _text(value) for key, value in settings.items() if value is not None}
-    with controller(node_id=CONTROLLER_ID, **overrides) as handle:
-        address = HostPort.parse(handle.address)
-        brokers = {each: SimulatedBroker(each, handle.cluster_id, address, rack=rack) for each, rack in RACKS.items()}
-        for broker in brokers.values():
-            broker.serve_clients(properties, gate=Gate(handle.journal, RequestFaults(handle.rules)))
-        with running(brokers.values()):
-            for broker in brokers.values():
-                broker.wait(lambda each: not each.fenced and len(each.live_brokers) == len(RACKS), DEADLINE_S)
-            yield Target(handle.cluster_id, brokers, handle)
+    with cluster(list(RACKS), racks=list(RACKS.values()), **overrides) as handle:
+        yield Target(handle.cluster_id, handle.brokers, handle)
 
 
 @contextmanager

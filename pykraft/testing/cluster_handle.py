@@ -1,0 +1,198 @@
+"""A whole cluster in this process: controllers, and brokers that serve Kafka's clients from memory."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from typing import Final
+
+from pykraft.address import HostPort
+from pykraft.controller.known_keys import check_keys
+from pykraft.fakes.broker import broker as fake_broker
+from pykraft.fakes.broker.broker import SimulatedBroker
+from pykraft.fakes.broker.settings import STORED_BYTES_MAX
+from pykraft.faults.errors import FaultError
+from pykraft.journal.journal import Journal
+from pykraft.protocol.api import release_apis
+from pykraft.server.events import Emit
+from pykraft.server.node import Node
+from pykraft.testing import cluster_layout as layout
+from pykraft.testing.controller_thread import START_TIMEOUT_S
+from pykraft.testing.errors import ControllerError
+from pykraft.testing.quorum_handle import HOST, Quorum, quorum_nodes
+from pykraft.testing.start import directory_or_temporary, running
+
+METADATA_TIMEOUT_S: Final = 30.0
+
+
+class Cluster(Quorum):
+    """Controllers and brokers for real clients, which connect to `bootstrap_servers`.
+
+    A rule or a wait for an API that brokers serve, such as Produce, Fetch or CreateTopics, matches at the brokers, and
+    `broker=` is the broker that receives the request. `leader` has the controller's side. Set-up methods return when
+    the brokers know the change. `kill` and `restart` concern the controllers, and `broker(id)` each broker.
+    """
+
+    def __init__(
+        self,
+        directory: Path,
+        settings: Mapping[str, str],
+        *,
+        brokers: int | Iterable[int] = 3,
+        controllers: int = 1,
+        release: str = "3.9-IV0",
+        cluster_id: str | None = None,
+        host: str = HOST,
+        advertised_host: str | None = None,
+        port: int | Sequence[int] = 0,
+        racks: Sequence[str] = (),
+        authorizer: bool = False,
+        stored_bytes_max: int = STORED_BYTES_MAX,
+        seed: int | None = None,
+        journal: Journal | None = None,
+        emit: Emit | None = None,
+        on_start: Callable[[Node], None] | None = None,
+    ) -> None:
+        """Assemble a cluster without starting it, for commands; `on_start` gets the first controller's node at each of
+        its starts. Raises ConfigError. Not a stable API: tests use `cluster`."""
+        places, kafka = layout.broker_places(brokers, port, racks), layout.release_named(release)
+        layout.check_count("controllers", controllers, layout.CONTROLLERS_MAX)
+        layout.check_hosts(host, advertised_host)
+        layout.check_stored_bytes(stored_bytes_max)
+        properties = layout.cluster_properties(settings, places, kafka, authorizer=authorizer)
+        first_id = layout.first_controller_id(each.broker_id for each in places)
+        named = {} if cluster_id is None else {"cluster_id": cluster_id}
+        nodes = quorum_nodes(
+            directory, controllers, node_id=first_id, seed=seed, release=release, **named, **properties
+        )
+
+        def on_any_start(node: Node) -> None:
+            if on_start is not None and node.services.config.node_id == first_id:
+                on_start(node)
+
+        quorum = Quorum.of(nodes, journal=journal, emit=emit, on_start=on_any_start)
+        super().__init__(quorum.controllers, quorum.voters)
+        addresses = [HostPort(each.host, each.port) for each, _ in nodes]
+        self.brokers: Mapping[int, SimulatedBroker] = {
+            each.broker_id: SimulatedBroker(
+                each.broker_id, nodes[0][0].cluster_id or "", addresses[0], controllers=addresses, release=str(kafka),
+                rack=each.rack, port=each.port, host=host, advertised_host=advertised_host, seed=seed or 0,
+                peer_host=layout.local_host(host),
+            )
+            for each in places
+        }  # fmt: skip
+        """The brokers by id."""
+        for broker_id, broker in self.brokers.items():
+            apis = [key for key, api in release_apis(broker.release).items() if "broker" in api.listeners]
+            broker.serve_clients(properties, gate=self.broker_gate(broker_id, apis), stored_bytes_max=stored_bytes_max)
+        self._state.history.external_broker_ids.update(self.brokers)
+        self._broker_thread: ExitStack | None = None
+
+    def __repr__(self) -> str:
+        return f"<cluster at {self.bootstrap_servers}>"
+
+    @property
+    def bootstrap_servers(self) -> str:
+        """The value of `bootstrap.servers` for clients: the address of each broker, also of those that are down."""
+        return ",".join(each.address for each in self.brokers.values())
+
+    def broker(self, broker_id: int) -> SimulatedBroker:
+        """Return a broker, to `kill`, `shut_down`, `start`, `pause_replication` or `cut_off` it. Raises FaultError."""
+        if isinstance(broker_id, bool) or broker_id not in self.brokers:
+            raise FaultError(f"{broker_id!r} is not a broker of this cluster: it has {list(self.brokers)}")
+        return self.brokers[broker_id]
+
+    def start(self, timeout_s: float | None = START_TIMEOUT_S) -> None:
+        """Start the controllers that do not run. The first time, and after `stop`, also start the brokers, and wait
+        until they are unfenced and know each other."""
+        super().start(timeout_s)
+        if self._broker_thread is None:
+            self._broker_thread = ExitStack()
+            self._broker_thread.enter_context(fake_broker.running(self.brokers.values()))
+            self._wait_for_brokers(START_TIMEOUT_S if timeout_s is None else timeout_s)
+
+    def stop(self) -> None:
+        """End the brokers and the controllers, and remove all rules. Raises the error of a node that failed."""
+        thread, self._broker_thread = self._broker_thread, None
+        try:
+            if thread is not None:
+                thread.close()
+        finally:
+            super().stop()
+
+    def reset(self) -> None:
+        """Prepare for the next test: also end the faults of all brokers, and start those that are down. Topics,
+        records and groups stay."""
+        super().reset()
+        for each in self.brokers.values():
+            each.reconnect()
+            each.resume_replication()
+            if not each.running:
+                each.start()
+        self._wait_for_brokers(START_TIMEOUT_S + self.broker_session_timeout_ms / 1000)
+        super().reset()  # The next test must not see the events of these starts.
+
+    def check(self) -> None:
+        """Raise ControllerError if a controller or a broker has failed."""
+        super().check()
+        for each in self.brokers.values():
+            if each.failure is not None:
+                raise ControllerError(each.failure)
+
+    def _wait_for_brokers(self, timeout_s: float) -> None:
+        wanted = self.brokers.keys()
+        for each in self.brokers.values():
+            each.wait(lambda broker: not broker.fenced and broker.live_brokers >= wanted, timeout_s)
+
+    def _after_change(self) -> None:
+        offset = self.read(lambda image: image.offset)
+        for each in self.brokers.values():
+            each.wait(lambda b: b.fetched_offset > offset or not b.running or b.is_cut_off, METADATA_TIMEOUT_S)
+
+
+@contextmanager
+def cluster(
+    brokers: int | Iterable[int] = 3,
+    *,
+    controllers: int = 1,
+    release: str = "3.9-IV0",
+    cluster_id: str | None = None,
+    host: str = HOST,
+    advertised_host: str | None = None,
+    port: int | Sequence[int] = 0,
+    racks: Sequence[str] = (),
+    authorizer: bool = False,
+    stored_bytes_max: int = STORED_BYTES_MAX,
+    seed: int | None = None,
+    **overrides: object,
+) -> Iterator[Cluster]:
+    """Run a cluster for real Kafka clients until the end of the block, which begins when all brokers serve.
+
+    `brokers` is their number, with ids from 1, or their ids. The ids of the `controllers` count from 3000. `release` is
+    the Kafka release to behave like. The brokers listen on `host`, and give clients the `advertised_host`. `port` is
+    the first of consecutive ports, or has one for each broker; by default they are free ones. `racks` are assigned
+    round-robin. With `authorizer`, ACLs are enforced on the resources that have any. Each broker keeps at most
+    `stored_bytes_max` of records. `overrides` are Kafka's keys with `_` for `.`, such as `min_insync_replicas=2`.
+
+    Raises ConfigError for an invalid option or a setting that the cluster would not obey, SimulatedBrokerError for a
+    port that is taken, and UnmetRuleError at the end of the block for a rule that never applied.
+
+    >>> with pykraft.testing.cluster(brokers=3) as c:
+    ...     producer = confluent_kafka.Producer({"bootstrap.servers": c.bootstrap_servers})
+    ...     c.broker(1).kill()
+    """
+    check_keys(overrides, others=inspect.signature(cluster).parameters, separator="_")
+    settings = {
+        name.replace("_", "."): str(value).lower() if isinstance(value, bool) else str(value)
+        for name, value in overrides.items()
+    }
+    with directory_or_temporary(None) as directory:
+        handle = Cluster(
+            Path(directory), settings, brokers=brokers, controllers=controllers, release=release, cluster_id=cluster_id,
+            host=host, advertised_host=advertised_host, port=port, racks=racks, authorizer=authorizer,
+            stored_bytes_max=stored_bytes_max, seed=seed,
+        )  # fmt: skip
+        with running(handle, *handle.controllers.values()):
+            yield handle

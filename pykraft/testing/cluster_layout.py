@@ -1,0 +1,160 @@
+"""Turns the options of a cluster into its brokers' ids, ports and racks, and into Kafka's settings; no IO."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping, Sequence
+from fnmatch import fnmatchcase
+from typing import Final, NamedTuple
+
+from pykraft.config.errors import ConfigError
+from pykraft.config.kafka_config import KafkaConfig
+from pykraft.controller.configs.controller_config import STANDARD_AUTHORIZER
+from pykraft.controller.releases import Release
+from pykraft.fakes.broker.settings import check_settings
+from pykraft.image.metadata_version import UnknownMetadataVersionError
+
+BROKERS_MAX: Final = 100
+CONTROLLERS_MAX: Final = 9
+FIRST_CONTROLLER_ID: Final = 3000
+_HIGHEST_ID: Final = 2**31 - 1 - CONTROLLERS_MAX
+_HIGHEST_PORT: Final = 65_535
+_HOST: Final = re.compile(r"[\w.-]{1,255}|[0-9a-fA-F]*:[0-9a-fA-F]*:[\w:.%]*", re.ASCII)
+_WILDCARDS: Final = {"0.0.0.0": "127.0.0.1", "::": "::1"}
+"""The addresses that stand for all interfaces, each with its loopback address."""
+
+SESSION_TIMEOUT_MS: Final = 2000
+HEARTBEATS_IN_SESSION: Final = 4
+DEFAULTS: Final = {
+    "replica.lag.time.max.ms": "3000",
+    "group.initial.rebalance.delay.ms": "0",
+    "offsets.topic.num.partitions": "5",
+    "metadata.max.idle.interval.ms": "0",
+}
+"""Unlike Kafka's defaults, these let a test see a fault's effect soon, and an idle cluster rest."""
+AUTHORIZER: Final = {"authorizer.class.name": STANDARD_AUTHORIZER, "allow.everyone.if.no.acl.found": "true"}
+
+_OWN_SETTINGS: Final[Mapping[str, tuple[str, ...]]] = {
+    "choose the broker ids instead": ("node.id", "broker.id"),
+    "choose the host, the advertised host and the ports instead": ("listeners", "advertised.listeners"),
+    "choose the number of controllers instead": (
+        "process.roles", "controller.quorum.voters", "controller.quorum.bootstrap.servers", "*.auto.join.enable",
+    ),
+    "each node has one PLAINTEXT listener, without TLS or SASL": (
+        "*.listener.name", "*.listener.names", "listener.*", "security.*", "ssl.*", "sasl.*",
+    ),
+    "the cluster has no ZooKeeper": ("zookeeper.*", "password.encoder.*"),
+    "the cluster keeps no data after it ends": ("log.dir", "log.dirs", "metadata.log.dir"),
+}  # fmt: skip
+"""Patterns of the settings that a cluster refuses, by the reason."""
+
+
+class BrokerPlace(NamedTuple):
+    """A broker's id, its port (0 for a free one) and its rack."""
+
+    broker_id: int
+    port: int
+    rack: str | None
+
+
+def broker_places(brokers: int | Iterable[int], port: int | Sequence[int], racks: Sequence[str]) -> list[BrokerPlace]:
+    """Give each broker its id, port and rack. The options are as in `cluster`. Raises ConfigError."""
+    if isinstance(brokers, int):
+        ids = list(range(1, check_count("brokers", brokers, BROKERS_MAX) + 1))
+    else:
+        ids = _distinct("broker id", brokers, _HIGHEST_ID)
+        check_count("brokers", len(ids), BROKERS_MAX)
+    if isinstance(port, int):
+        port = range(port, port + len(ids)) if port else [0] * len(ids)
+    _distinct("port", [each for each in port if each != 0], _HIGHEST_PORT)
+    if len(port) != len(ids):
+        raise ConfigError(f"{len(port)} ports for {len(ids)} brokers: give the first port, or one for each broker")
+    if isinstance(racks, str) or len(racks) > len(ids) or not all(isinstance(each, str) and each for each in racks):
+        raise ConfigError(f"racks {racks!r}: give a list of names, at most one for each of the {len(ids)} brokers")
+    return [BrokerPlace(each, port[n], racks[n % len(racks)] if racks else None) for n, each in enumerate(ids)]
+
+
+def first_controller_id(broker_ids: Iterable[int]) -> int:
+    """Return the id of the first controller: 3000, unless a broker's id is as high."""
+    return max([FIRST_CONTROLLER_ID, *(each + 1 for each in broker_ids)])
+
+
+def check_count(what: str, count: int, highest: int) -> int:
+    """Return a number of nodes. Raises ConfigError."""
+    if isinstance(count, bool) or not isinstance(count, int) or not 1 <= count <= highest:
+        raise ConfigError(f"{count!r} {what}: a cluster has 1 to {highest}")
+    return count
+
+
+def _distinct(what: str, given: Iterable[int], highest: int) -> list[int]:
+    values = list(given) if isinstance(given, Iterable) and not isinstance(given, str) else [given]
+    seen: list[int] = []
+    for each in values:
+        if isinstance(each, bool) or not isinstance(each, int) or not 0 <= each <= highest:
+            raise ConfigError(f"{what} {each!r}: give a number from 0 to {highest}")
+        if each in seen:
+            raise ConfigError(f"{what} {each} is listed twice: give each broker its own")
+        seen.append(each)
+    return seen
+
+
+def check_hosts(host: str, advertised_host: str | None) -> None:
+    """Raise ConfigError unless the brokers advertise a host that clients can connect to."""
+    for each in (host, advertised_host):
+        if each is not None and not (isinstance(each, str) and _HOST.fullmatch(each)):
+            raise ConfigError(f"{each!r} is not a host: give a name or an IP address, without a port")
+    if (advertised_host or host) in _WILDCARDS:
+        raise ConfigError(
+            f"clients cannot connect to the host {advertised_host or host!r}: give as the advertised host the name or"
+            " address under which they reach this machine"
+        )
+
+
+def local_host(host: str) -> str:
+    """Return the host at which this process reaches a listener on `host`."""
+    return _WILDCARDS.get(host, host)
+
+
+def check_stored_bytes(stored_bytes_max: int) -> None:
+    """Raise ConfigError unless the limit of a broker's records is a positive number."""
+    if isinstance(stored_bytes_max, bool) or not isinstance(stored_bytes_max, int) or stored_bytes_max < 1:
+        raise ConfigError(f"a limit of {stored_bytes_max!r} stored bytes: give a whole number, at least 1")
+
+
+def release_named(text: str) -> Release:
+    """Return the release for a name such as `4.1`. Raises ConfigError."""
+    try:
+        return Release.from_text(text)
+    except UnknownMetadataVersionError as error:
+        raise ConfigError(f"release {text}: {error}") from error
+
+
+def cluster_properties(
+    settings: Mapping[str, str], places: Sequence[BrokerPlace], release: Release, *, authorizer: bool
+) -> dict[str, str]:
+    """Return the settings of all nodes, and log a warning for each given one that has no effect. Raises ConfigError."""
+    for key in settings:
+        for reason, patterns in _OWN_SETTINGS.items():
+            if any(fnmatchcase(key, each) for each in patterns):
+                raise ConfigError(f"{key} cannot be set: {reason}")
+    if "broker.rack" in settings and places[0].rack is not None:
+        raise ConfigError("broker.rack contradicts the racks: give only one of them")
+    if authorizer and settings.get("authorizer.class.name") == "":
+        raise ConfigError("an empty authorizer.class.name contradicts the authorizer: give only one of them")
+    check_settings(settings, release)
+    given = KafkaConfig.of(settings)
+    heartbeat_ms = given.integer("broker.heartbeat.interval.ms", 0)
+    session_ms = given.integer(
+        "broker.session.timeout.ms", max(SESSION_TIMEOUT_MS, HEARTBEATS_IN_SESSION * heartbeat_ms)
+    )
+    if heartbeat_ms >= session_ms:
+        raise ConfigError(
+            f"broker.heartbeat.interval.ms={heartbeat_ms}: brokers would be fenced all the time; give less than"
+            f" broker.session.timeout.ms={session_ms}"
+        )
+    derived = {
+        "broker.session.timeout.ms": str(session_ms),
+        "broker.heartbeat.interval.ms": str(max(1, min(session_ms, SESSION_TIMEOUT_MS) // HEARTBEATS_IN_SESSION)),
+        "offsets.topic.replication.factor": str(min(3, len(places))),
+    }
+    return {**DEFAULTS, **derived, **(AUTHORIZER if authorizer else {}), **settings}
