@@ -16,6 +16,7 @@ from pykraft.answers.words import (
     acl_text,
     broker_state,
     changed,
+    clock,
     counted,
     entity_text,
     feature_text,
@@ -30,6 +31,7 @@ from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import NO_LEADER, ConfigResource, LeaderRecoveryState, PartitionRegistration, ResourceType
 from pykraft.replay.compiled_json import Cached
 from pykraft.replay.history import Step
+from pykraft.terminal import one_line
 
 
 class Change(msgspec.Struct, gc=False, omit_defaults=True):
@@ -200,14 +202,31 @@ def partition_change(
     return Change(kind, f"{topic}-{number}: {text}", tone, topic, number, None, None, old, new)
 
 
-def partition_texts(steps: Iterable[PartitionStep]) -> list[str]:
-    """Return only the texts of `partition_change`, in a third of its time."""
-    return [
-        f"{topic.name}-{number}: {text}"
-        if is_leader_or_isr and (text := _leader_and_isr(before, after))
-        else partition_change(topic.name, number, before, after).text
-        for _, _, topic, number, before, after, is_leader_or_isr in steps
-    ]
+def line_of(change: Change) -> str:
+    """Return the time, offset and text of a change of a history as a line."""
+    return f"{clock(change.timestamp_ms, with_day=True, with_ms=True)} {change.offset:>8}  {one_line(change.text)}\n"
+
+
+def partition_lines(steps: Iterable[PartitionStep]) -> str:
+    """Return the `line_of` the `partition_change` of each step, in a quarter of their time."""
+    lines: list[str] = []
+    ids, named, name, shown_ms, shown_s, when, second = _IDS, None, "", None, None, "", ""
+    for offset, time_ms, topic, number, before, after, is_leader_or_isr in steps:
+        if time_ms != shown_ms:
+            shown_ms = time_ms
+            if time_ms // 1000 != shown_s:
+                shown_s, second = time_ms // 1000, clock(time_ms, with_day=True)
+            when = second + _MILLISECONDS[time_ms % 1000]
+        if topic is not named:
+            named, name = topic, one_line(topic.name)
+        at = str(offset).rjust(8)
+        if is_leader_or_isr and before.leader == after.leader and before.isr != after.isr:  # Most of all changes.
+            lines.append(f"{when} {at}  {name}-{number}: in sync {ids[before.isr]} → {ids[after.isr]}\n")
+        elif is_leader_or_isr and (text := _leader_and_isr(before, after)):
+            lines.append(f"{when} {at}  {name}-{number}: {text}\n")
+        else:
+            lines.append(f"{when} {at}  {partition_change(name, number, before, after).text}\n")
+    return "".join(lines)
 
 
 def _leader_and_isr(before: PartitionRegistration, after: PartitionRegistration) -> str:
@@ -222,6 +241,7 @@ def _leader_and_isr(before: PartitionRegistration, after: PartitionRegistration)
 
 
 _OTHER_FIELDS: Final = attrgetter("replicas", "elr", "adding_replicas", "removing_replicas", "leader_recovery_state")
+_MILLISECONDS: Final = [f".{number:03}" for number in range(1000)]
 _NEW_EPOCH: Final = "same leader, new epoch"
 _PARTITION_FIELDS: Final = (
     ("leader", "leader"), ("isr", "in sync"), ("replicas", "replicas"), ("elr", "ELR"), ("adding_replicas", ""),

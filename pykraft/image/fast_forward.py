@@ -103,8 +103,8 @@ class FastForward:
             before = partitions[number]
             try:
                 change = known(value[size:]) or self._decoded(value)
-                if isinstance(change, tuple):
-                    isr, leader = change
+                if type(change) is tuple:
+                    (isr, leader), is_isr_or_leader = change, True
                     if isr is None:
                         isr = before.isr
                     if leader == NO_LEADER_CHANGE:
@@ -113,12 +113,12 @@ class FastForward:
                         after = replace(before, isr=isr, leader=leader, leader_epoch=before.leader_epoch + 1,
                                         partition_epoch=before.partition_epoch + 1)  # fmt: skip
                 else:
-                    after = change_partition(topic, before, change, offset)
+                    after, is_isr_or_leader = change_partition(topic, before, change, offset), False
             except (ReplayError, ProtocolError):
                 return offset, mark, value
             partitions[number] = after
             if steps is not None:
-                steps.append((offset, mark, topic, number, before, after, isinstance(change, tuple)))
+                steps.append((offset, mark, topic, number, before, after, is_isr_or_leader))
         return None
 
     def flush(self) -> None:

@@ -94,15 +94,6 @@ class LoggedBatch(_BatchInFile):
         return self.position + (header.distance(offset) if isinstance(header, Joined) else 0)
 
 
-def open_log(path: str | os.PathLike[str], *, skip_unknown: bool = False) -> RecordedLog:
-    """Open the metadata log at a path: a segment, a checkpoint, a directory with one log in or below it, or an archive.
-
-    With `skip_unknown`, records of types that Apache Kafka does not define are left out and counted in a warning.
-    Takes no lock and changes nothing. Raises LogError, OSError.
-    """
-    return RecordedLog.at(Path(path), skip_unknown=skip_unknown)
-
-
 @dataclass(frozen=True, slots=True)
 class RecordedLog:
     """The segments and checkpoints of a metadata log, oldest first.
@@ -120,7 +111,7 @@ class RecordedLog:
 
     @classmethod
     def at(cls, path: Path, *, skip_unknown: bool = False) -> Self:
-        """The log at a path, as for `open_log`. Raises NotALogError, OSError."""
+        """The log at a path, as for `pykraft.open_log`. Raises NotALogError, OSError."""
         return cls(*log_files(path), UnknownTypes() if skip_unknown else None)
 
     def reopened(self) -> Self:

@@ -8,7 +8,7 @@ from typing import Final
 
 import msgspec
 
-from pykraft.answers.changes import Change, partition_texts
+from pykraft.answers.changes import Change, line_of, partition_lines
 from pykraft.answers.history import Selection, changes_of, entries
 from pykraft.answers.words import clock
 from pykraft.cli.colour import Painter
@@ -17,11 +17,9 @@ from pykraft.cli.log.common import log_argument, opened, skip_unknown_option
 from pykraft.cli.log.points import window_of, window_options
 from pykraft.cli.progress import Bar
 from pykraft.image.fast_forward import PartitionStep
-from pykraft.terminal import one_line
 
 BLOCK_LINES: Final = 250
 """How many lines go to a pipe in one write."""
-_MILLISECONDS: Final = [f".{number:03}" for number in range(1000)]
 _ENCODER: Final = msgspec.json.Encoder()
 
 
@@ -77,28 +75,10 @@ def print_entry(entry: Change | list[PartitionStep], *, as_json: bool) -> None:
     elif sys.stdout.isatty():
         paint = Painter()
         for each in changes_of(entry):
-            paint.line((f"{_when(each.timestamp_ms)} {each.offset:>8}  ", "quiet"), (each.text, each.tone))
+            when = clock(each.timestamp_ms, with_day=True, with_ms=True)
+            paint.line((f"{when} {each.offset:>8}  ", "quiet"), (each.text, each.tone))
     elif isinstance(entry, Change):
-        sys.stdout.write(f"{_when(entry.timestamp_ms)} {entry.offset:>8}  {one_line(entry.text)}\n")
+        sys.stdout.write(line_of(entry))
     else:
         for first in range(0, len(entry), BLOCK_LINES):
-            sys.stdout.write(_lines(entry[first : first + BLOCK_LINES]))
-
-
-def _when(time_ms: int) -> str:
-    return clock(time_ms, with_day=True, with_ms=True)
-
-
-def _lines(steps: list[PartitionStep]) -> str:
-    texts = partition_texts(steps)
-    if not "".join([step[2].name for step in steps]).isprintable():
-        texts = [*map(one_line, texts)]
-    lines, second, shown_ms, when = [], None, None, ""
-    for step, text in zip(steps, texts, strict=True):
-        if step[1] != shown_ms:
-            shown_ms = step[1]
-            if shown_ms // 1000 != second:
-                second, day_and_time = shown_ms // 1000, clock(shown_ms, with_day=True)
-            when = day_and_time + _MILLISECONDS[shown_ms % 1000]
-        lines.append(f"{when} {str(step[0]).rjust(8)}  {text}\n")
-    return "".join(lines)
+            sys.stdout.write(partition_lines(entry[first : first + BLOCK_LINES]))
