@@ -49,6 +49,7 @@ def anonymised(requests: Iterable[Request]) -> Iterator[Request]:
             request.records,
             None if request.unanswered is None else "the reason is left out",
             request.number,
+            request.node_id,
         )
 
 

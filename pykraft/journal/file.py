@@ -69,6 +69,7 @@ class Asked(msgspec.Struct, tag="request", tag_field="type", omit_defaults=True,
     peer: str
     is_incoming: bool = True
     broker_id: int | None = None
+    node_id: int | None = None
     frame: bytes
 
 
@@ -129,6 +130,7 @@ class JournalFile:
                 frame=sent.frame,
                 is_incoming=sent.is_incoming,
                 broker_id=sent.broker_id,
+                node_id=request.node_id,
                 api=_name(key),
                 version=version,
             )
@@ -276,7 +278,7 @@ def read_journal(
                 on_gap(f"{entry.requests} requests are missing: the disk was too slow")
             case Asked():
                 sent = KafkaRequest(entry.frame, entry.peer, entry.is_incoming, entry.broker_id)
-                unfinished.add(Request(sent, entry.time_ms, number=entry.number))
+                unfinished.add(Request(sent, entry.time_ms, number=entry.number, node_id=entry.node_id))
             case Answered():
                 yield from unfinished.end(entry)
     if is_first:

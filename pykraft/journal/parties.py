@@ -13,6 +13,19 @@ _ELECTIONS: Final = frozenset({ApiKey.VOTE, ApiKey.BEGIN_QUORUM_EPOCH, ApiKey.EN
 _OF_CONTROLLERS: Final = _ELECTIONS | {ApiKey.CONTROLLER_REGISTRATION, ApiKey.UPDATE_RAFT_VOTER}
 
 
+def is_at_broker(request: Request) -> bool:
+    """Return whether a broker of `pykraft cluster` has received the request, and not a controller."""
+    return request.sent.is_incoming and request.node_id is not None and request.sent.broker_id == request.node_id
+
+
+def _follower(request: Request) -> int:
+    """Return the broker that replicates with this request; a negative number for a client."""
+    with suppress(ProtocolError):
+        if request.header.request_api_key == ApiKey.FETCH:
+            return int(max(request.message.replica_id, request.message.replica_state.replica_id))
+    return -1
+
+
 class Parties:
     """Names the other sides of a journal's requests, which it is given in order.
 
@@ -37,6 +50,9 @@ class Parties:
         host = sent.peer.rpartition(":")[0] or sent.peer
         if not request.is_readable:
             return host
+        if is_at_broker(request):
+            follower = _follower(request)
+            return request.client_id or host if follower < 0 else f"broker {follower}"
         if request.broker is None:
             return request.client_id or host
         return f"{'controller' if request.broker in self._controllers else 'broker'} {request.broker}"

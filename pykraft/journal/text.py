@@ -5,6 +5,7 @@ from __future__ import annotations
 from datetime import UTC, datetime
 from typing import Any
 
+from pykraft.journal.parties import Parties, is_at_broker
 from pykraft.journal.request import Request
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ProtocolError
@@ -43,8 +44,11 @@ def line_parts(request: Request) -> list[tuple[str, str]]:
     parts = [(utc(request.time_ms), "quiet")]
     try:
         who, api, result = sender(request), request.api, outcome(request)
+        place = ""
+        if is_at_broker(request):
+            who, place = Parties().of(request), f" at {who}"
         tone = "warn" if request.answer is None else "good" if result == "ok" else "bad"
-        parts += [(f" {who:10} {arrow} ", ""), (api, "title"), (f" v{request.version}: ", ""), (result, tone)]
+        parts += [(f" {who:10} {arrow} ", ""), (api, "title"), (f" v{request.version}{place}: ", ""), (result, tone)]
     except ProtocolError as error:
         problem = f"{len(request.sent.frame)} bytes that are not a request: {error}"
         parts += [(f" {request.sent.peer:10} {arrow} ", ""), (problem, "bad")]
@@ -66,6 +70,7 @@ def as_json(request: Request) -> dict[str, Any]:
         "time": utc(request.time_ms),
         "direction": "in" if request.sent.is_incoming else "out",
         "peer": request.sent.peer,
+        "node_id": request.node_id,
         "duration_ms": None if request.duration_s is None else round(request.duration_s * 1000, 3),
         "records": request.records,
         "faults": request.faults,

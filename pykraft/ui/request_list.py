@@ -9,7 +9,7 @@ from contextlib import suppress
 from typing import Final, NamedTuple
 
 from pykraft.answers.words import clock
-from pykraft.journal.parties import Parties
+from pykraft.journal.parties import Parties, is_at_broker
 from pykraft.journal.request import Request
 from pykraft.journal.subjects import Subjects
 from pykraft.journal.text import outcome, record_offsets
@@ -76,7 +76,7 @@ class Envelopes:
     def add(self, number: int, line: Line) -> None:
         """Take the next line."""
         sent, is_envelope = line.request.sent, line.api == "Envelope"
-        if not sent.is_incoming or not (is_envelope or sent.broker_id is not None):
+        if not sent.is_incoming or is_at_broker(line.request) or not (is_envelope or sent.broker_id is not None):
             return
         try:
             header: RequestHeaderData = line.request.header
@@ -123,7 +123,9 @@ def searcher(words: str) -> Callable[[Line], bool]:
     def matches(line: Line) -> bool:
         request = line.request
         client = (request.client_id or "") if line.api != UNREADABLE else ""
-        text = "\n".join((line.who, line.api, line.subject, line.text, client, *request.faults)).lower()
+        text = "\n".join(
+            (line.who, line.api, line.subject, line.text, client, receiver(request), *request.faults)
+        ).lower()
         return all(is_wanted == bool(search(text)) for is_wanted, search in terms)
 
     return matches if terms else lambda line: True
@@ -149,12 +151,13 @@ def row(line: Line, link: str, *, is_nested: bool, is_chosen: bool = False) -> E
     request, subject = line.request, shortened(line.subject, SUBJECT_LENGTH)
     who = (is_nested and request.client_id) or line.who
     mark = "└" if is_nested else "→" if request.sent.is_incoming else "←"
+    at = e("small", f" at {request.node_id}", title=receiver(request)) if is_at_broker(request) else None
     fault = e("span", "fault", class_="fault", title="; ".join(request.faults)) if request.faults else None
     return e("li", e(
         "a",
         e("time", clock(request.time_ms, with_ms=True)),
         e("span", e("bdi", who), class_="who", title=who),
-        e("span", e("span", mark, class_="quiet"), f" {line.api}", fault, class_="api", title=line.api),
+        e("span", e("span", mark, class_="quiet"), f" {line.api}", at, fault, class_="api", title=line.api),
         e(
             "span",
             e("bdi", subject, title=subject or None),
@@ -165,6 +168,11 @@ def row(line: Line, link: str, *, is_nested: bool, is_chosen: bool = False) -> E
         e("span", record_offsets(request), class_="records"),
         href=link, aria_current="true" if is_chosen else None, class_="nested" if is_nested else None,
     ))  # fmt: skip
+
+
+def receiver(request: Request) -> str:
+    """Return the broker that has received a request, or nothing if a controller has."""
+    return f"broker {request.node_id}" if is_at_broker(request) else ""
 
 
 def took(request: Request) -> str:

@@ -5,11 +5,13 @@ from __future__ import annotations
 import base64
 import re
 import tracemalloc
+from contextlib import closing
 
 import pytest
 
-from pykraft.journal.file import read_journal
+from pykraft.journal.file import JournalFile, read_journal
 from pykraft.journal.request import Request
+from pykraft.journal.text import one_line
 from pykraft.protocol.frame import encode_request
 from pykraft.protocol.messages.broker_heartbeat_request import BrokerHeartbeatRequestData
 from pykraft.protocol.messages.request_header import RequestHeaderData
@@ -121,3 +123,20 @@ def test_every_request_has_a_lane():
     brokers = [exchange("BrokerHeartbeat", 1, {"broker_id": number}) for number in (10, 9)]
     labels = re.findall(r'class="label" title="([^"]*)"', shown(clients + brokers))
     assert labels == ["broker 9", "broker 10", *(f"app-{number}" for number in range(5)), "15 others"]
+
+
+def test_a_client_of_a_broker_has_its_own_lane_also_in_a_file(tmp_path):
+    requests = [
+        exchange("Produce", 9, {}, client_id="checkout", broker_id=2),
+        exchange("Fetch", 12, {"replica_id": 3}, broker_id=2),
+    ]
+    with closing(JournalFile(tmp_path / "journal", "test")) as file:
+        for number, request in enumerate(requests, 1):
+            request.number, request.node_id = number, 2
+            file.begin(request)
+            file.end(request)
+    with (tmp_path / "journal").open("rb") as stream:
+        stored = [*read_journal(stream, "journal")]
+    assert re.findall(r'class="label" title="([^"]*)"', shown(stored)) == ["broker 3", "checkout"]
+    assert rows(shown(stored, find="broker 2 checkout")) == [("→", "Produce")]
+    assert "checkout   → Produce v9 at broker 2: ok" in one_line(stored[0])
