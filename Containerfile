@@ -1,5 +1,6 @@
 # A controller that takes the variables of apache/kafka, cp-kafka and bitnami/kafka. Without them it listens on port
-# 9093 and keeps its data in /data. Metrics are at port 9404.
+# 9093 and keeps its data in /data. Metrics are at port 9404. PYKRAFT_CONTROL=0.0.0.0:8080 starts the control
+# interface, with the token in PYKRAFT_CONTROL_TOKEN.
 #   docker build --file Containerfile --tag pykraft .
 #   docker run --publish 9093:9093 --volume pykraft:/data --env KAFKA_ADVERTISED_LISTENERS=CONTROLLER://localhost:9093 pykraft
 FROM python:3.13-slim AS build
@@ -15,6 +16,6 @@ RUN useradd --uid 10001 pykraft && install --directory --owner pykraft --mode 17
 ENV PYKRAFT_CONTAINER_ROOT=/
 USER 10001
 VOLUME /data
-EXPOSE 9093 9404
+EXPOSE 8080 9093 9404
 HEALTHCHECK --start-period=10s CMD ["python", "-c", "import urllib.request as r; r.urlopen('http://127.0.0.1:9404/readyz')"]
 ENTRYPOINT ["pykraft", "controller", "--env"]

@@ -10,8 +10,9 @@ import sys
 from pathlib import Path
 from typing import Final
 
+from pykraft.control.routes import Route
+from pykraft.control.serve import all_tables
 from pykraft.faults.kinds import KINDS, RuleOptions
-from pykraft.server.control.resources import ROUTES
 from tools import page_parts
 from tools.page_parts import table
 
@@ -37,8 +38,19 @@ def render_options(page: str) -> str:
 
 def render_routes(page: str) -> str:
     """Return the page with the current routes."""
-    requests = ((f"`{method} {path}`", route.meaning) for (method, path), route in ROUTES.items())
-    return page_parts.put(page, "requests", table("route | effect", requests))
+    tables = (
+        f"### {routes.title}\n\n{table('route | arguments | effect', map(_route, routes))}" for routes in all_tables()
+    )
+    return page_parts.put(page, "requests", "\n\n".join(tables))
+
+
+def _route(route: Route) -> tuple[str, str, str]:
+    names = [f"`{name}`" for name in route.fields if not route.is_in_path(name)]
+    if route.path.strip("/") in KINDS:
+        names = ["[as in Python](faults.md)"]
+    elif route.is_open:
+        names = [f"`{name}`" for name in ("since", "wait_s", "count") if name in route.fields] + ["filters"]
+    return f"`{route.method} {route.path}`", ", ".join(names), route.summary
 
 
 if __name__ == "__main__":

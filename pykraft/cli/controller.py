@@ -7,6 +7,7 @@ import logging
 import os
 import signal
 import sys
+from collections.abc import Callable, Sequence
 from contextlib import closing, nullcontext
 from functools import partial
 from pathlib import Path
@@ -20,7 +21,9 @@ from pykraft.user_files import read_text
 
 if TYPE_CHECKING:
     from pykraft.controller.configs.controller_config import ControllerConfig
+    from pykraft.journal.journal import Journal
     from pykraft.server.events import Emit
+    from pykraft.server.node import Node
     from pykraft.server.settings import NodeSettings
 
 log = logging.getLogger("pykraft")
@@ -40,6 +43,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )
     parser.epilog = (
         "example: pykraft controller --listen 127.0.0.1:0 --data /tmp/quorum --cluster-id MkU3OEVBNTcwNTJENDM2Qg\n"
+        "example: pykraft controller --controllers 3 --listen 127.0.0.1:0 --control 127.0.0.1:8080\n"
         "example: pykraft controller --zookeeper localhost:2181 --override inter.broker.listener.name=INTERNAL"
     )
     option = parser.add_argument
@@ -48,7 +52,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help="Kafka's configuration file; keys that do not concern a controller are ignored",
     )  # fmt: skip
     option(
-        "--override", action="append", default=[], metavar="KEY=VALUE", type=_key_value,
+        "--override", action="append", default=[], metavar="KEY=VALUE", type=key_value,
         help="set a configuration key; takes precedence over the file, and can be repeated",
     )  # fmt: skip
     option(
@@ -92,6 +96,11 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help="continue a dynamic quorum as its only voter after the other voters are lost for good; loses the changes"
         " that this node has not replicated. Give this once",
     )  # fmt: skip
+    one_of(
+        "--controllers", type=int, metavar="N",
+        help="run a quorum of N controllers in this process, for tests of failover. Their ids count from --node-id and"
+        " their ports from --listen, and each has a directory in --data. --metrics and --ui show the first",
+    )  # fmt: skip
     option(
         "--cluster-id", metavar="ID",
         help="cluster id of a new data directory (default: random); an existing directory must have this id",
@@ -121,12 +130,14 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )  # fmt: skip
     option(
         "--control", type=host_port, metavar="HOST:PORT",
-        help="serve the HTTP control interface, with which `pykraft faults` injects faults, lists requests and fences"
-        " brokers. The `ready` event has the address and the token, if one is generated",
+        help="serve the HTTP control interface, with which tests and `pykraft faults` inject faults and wait for"
+        " requests; /openapi.json describes it. The `ready` event has the address and the token, if one is generated."
+        " With --env, the default is $PYKRAFT_CONTROL",
     )  # fmt: skip
     option(
         "--control-token", type=Path, metavar="FILE",
-        help="read the bearer token for --control from this file (default: none on loopback, else a generated token)",
+        help="read the bearer token for --control from this file (default: $PYKRAFT_CONTROL_TOKEN with --env, else none"
+        " on loopback, else a generated token)",
     )  # fmt: skip
     option(
         "--metrics", type=host_port, metavar="HOST:PORT",
@@ -142,7 +153,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.set_defaults(func=run)
 
 
-def _key_value(text: str) -> tuple[str, str]:
+def key_value(text: str) -> tuple[str, str]:
+    """Parse an argument KEY=VALUE."""
     key, equals, value = text.partition("=")
     if not equals or not key.strip():
         raise argparse.ArgumentTypeError(f"{text!r} is not KEY=VALUE")
@@ -177,8 +189,9 @@ def run(options: argparse.Namespace) -> int:
 async def _main(options: argparse.Namespace, emit: Emit) -> None:
     import trio
 
-    from pykraft.cli.controller_settings import configure
+    from pykraft.cli.controller_settings import configure, with_control_variables
 
+    options = with_control_variables(options, os.environ)
     config, settings = configure(options, os.environ)
     with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals:
         async with trio.open_nursery() as nursery:
@@ -189,27 +202,63 @@ async def _main(options: argparse.Namespace, emit: Emit) -> None:
 
 async def _serve(options: argparse.Namespace, config: ControllerConfig, settings: NodeSettings, emit: Emit) -> None:
     """Run the node, importing only the features that the options name."""
-    if not (options.faults or options.journal or options.control or options.ui):
+    if not (options.faults or options.journal or options.control or options.ui or options.controllers is not None):
         from pykraft.server.node import run_node
 
         await run_node(config, settings, emit)
         return
     from pykraft.journal.file import JournalFile
     from pykraft.journal.journal import REQUESTS_KEPT_MAX, Journal
-    from pykraft.server.control.serve import ControlSettings, run_controlled_node
 
-    token = read_token(options.control_token)
-    control = options.control and ControlSettings(options.control.host, options.control.port, token)
     with closing(JournalFile(options.journal, "controller")) if options.journal else nullcontext() as sink:
         journal = Journal(sink=sink, requests_kept_max=REQUESTS_KEPT_MAX if options.control or options.ui else 0)
-        run_node_with = partial(run_controlled_node, config, settings, control, options.faults, journal)
+        nodes = [(settings, config)]
+        if options.controllers is not None:
+            from pykraft.cli.controller_quorum import quorum_of
+
+            nodes = quorum_of(options, config, settings)
+        run_node_with = partial(_run_nodes, options, nodes, journal)
         if options.ui is None:
             await run_node_with(emit)
             return
         from pykraft.ui.beside import Shown, run_with_pages
 
-        shown = Shown(f"controller {config.node_id}", settings.data_directory)
+        shown = Shown(f"controller {config.node_id}", nodes[0][0].data_directory)
         await run_with_pages(shown, options.ui, journal, run_node_with, emit)
+
+
+async def _run_nodes(
+    options: argparse.Namespace,
+    nodes: Sequence[tuple[NodeSettings, ControllerConfig]],
+    journal: Journal,
+    emit: Emit,
+    on_start: Callable[[Node], None] = lambda node: None,
+) -> None:
+    """Run nodes with fault rules and a journal. `on_start` gets the first node after each of its starts."""
+    settings, config = nodes[0]
+    if options.control is None and options.controllers is None:
+        from pykraft.server.control.serve import run_gated_node
+
+        await run_gated_node(config, settings, options.faults, journal, emit, on_start)
+        return
+    from pykraft.control.serve import ControlSettings, serve_handle
+    from pykraft.server.events import with_ready
+    from pykraft.testing.controller_handle import Controller
+    from pykraft.testing.quorum_handle import Quorum
+
+    def on_first_start(node: Node) -> None:
+        if node.services.config.node_id == config.node_id:
+            on_start(node)
+
+    def make(emit: Emit) -> Controller | Quorum:
+        if options.controllers is None:
+            return Controller(settings, config, journal=journal, emit=emit, on_start=on_start)
+        voters = config.properties["controller.quorum.voters"]
+        return Quorum.of(nodes, journal=journal, emit=with_ready(emit, voters=voters), on_start=on_first_start)
+
+    token = read_token(options.control_token) or options.token_variable
+    control = options.control and ControlSettings(options.control.host, options.control.port, token)
+    await serve_handle(make, control, emit, fault_plan=options.faults)
 
 
 def read_token(path: Path | None) -> str | None:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 from msgspec.structs import replace
 
 from pykraft.address import HostPort
-from pykraft.cli.common import UsageError
+from pykraft.cli.common import UsageError, host_port
 from pykraft.config.kafka_config import BOOTSTRAP_SERVERS, VOTERS
 from pykraft.config.properties import Properties
 from pykraft.controller.configs.controller_config import ControllerConfig
@@ -35,6 +35,22 @@ log = logging.getLogger(__name__)
 CONTAINER_LISTEN: Final = HostPort("0.0.0.0", DEFAULT_LISTEN.port)
 CONTAINER_METRICS: Final = HostPort("0.0.0.0", 9404)
 """Optional, since containers on the host's network share the port."""
+CONTROL: Final = "PYKRAFT_CONTROL"
+CONTROL_TOKEN: Final = "PYKRAFT_CONTROL_TOKEN"
+
+
+def with_control_variables(options: argparse.Namespace, environment: Mapping[str, str]) -> argparse.Namespace:
+    """Return the options with the control interface that the variables ask for with --env. Raises UsageError."""
+    address, token = (environment.get(name, "").strip() if options.env else "" for name in (CONTROL, CONTROL_TOKEN))
+    try:
+        control = options.control or (host_port(address) if address else None)
+    except argparse.ArgumentTypeError as error:
+        raise UsageError(f"{CONTROL}: {error}") from None
+    if token and control is None:
+        raise UsageError(f"{CONTROL_TOKEN} is for the control interface: also set {CONTROL}=0.0.0.0:8080")
+    if not token.isprintable():
+        raise UsageError(f"{CONTROL_TOKEN} has several lines or control characters: set it to the token alone")
+    return argparse.Namespace(**vars(options) | {"control": control, "token_variable": token or None})
 
 
 def configure(options: argparse.Namespace, environment: Mapping[str, str]) -> tuple[ControllerConfig, NodeSettings]:

@@ -26,7 +26,9 @@ class Command(NamedTuple):
 
 
 BROKER: Final = {"broker": {"type": int, "metavar": "ID", "help": "broker id"}}
-RULE: Final = {"rule": {"type": int, "metavar": "RULE", "help": "rule number, as printed by `pykraft faults list`"}}
+RULE: Final[dict[str, dict[str, Any]]] = {
+    "rule": {"type": int, "metavar": "RULE", "help": "rule number, as printed by `pykraft faults list`"}
+}
 HOLD: Final = {"--hold": {"action": "store_true", "help": "keep the broker fenced until `pykraft faults unfence`"}}
 MIGRATION: Final[dict[str, dict[str, Any]]] = {
     "step": {"choices": ("hold", "step", "go"), "help": "hold: pause before STATE; step: run one state; go: resume"},
@@ -36,8 +38,11 @@ FILTERS: Final = {
     "words": {
         "nargs": "*",
         "metavar": "FIELD=VALUE",
-        "help": "filter by a JSON field; wait_s=SECONDS waits for a match",
+        "help": "filter by a JSON field; wait_s=SECONDS waits for a match, or for count=N matches",
     }
+}
+WAIT: Final[dict[str, dict[str, Any]]] = {
+    "words": {"nargs": "*", "metavar": "wait_s=SECONDS", "help": "wait at most this long"}
 }
 KIND: Final = {
     "kind": {"metavar": "KIND", "help": "on (Kafka requests), on_zookeeper, on_disk, or crash (of the controller)"},
@@ -52,6 +57,9 @@ BODY: Final = ("broker", "hold", "before")
 COMMANDS: Final = {
     "add": Command("POST /{kind}", "add a fault injection rule", "on Fetch broker=2 delay_s=1.5 times=inf", KIND),
     "list": Command("GET /rules", "print the rules and how often each has fired"),
+    "wait": Command("GET /rules/{rule}", "print a rule; with wait_s, once it has fired", "3 wait_s=10", RULE | WAIT),
+    "check": Command("GET /check", "fail unless every rule that is not optional has fired", "wait_s=10", WAIT),
+    "mark": Command("GET /mark", "print a mark of this moment, for since=MARK"),
     "remove": Command("DELETE /rules/{rule}", "remove a rule", "3", RULE),
     "release": Command("POST /rules/{rule}/release", "release the requests that a rule is holding", "3", RULE),
     "clear": Command("DELETE /rules", "remove all rules"),
@@ -64,6 +72,7 @@ COMMANDS: Final = {
     "migration": Command(
         "POST /migration/{step}", "pause, single-step or resume a ZooKeeper migration", "hold DUAL_WRITE", MIGRATION
     ),
+    "reset": Command("POST /reset", "remove rules, holds, requests and events; the metadata stays"),
     "restart": Command("POST /restart", "restart the controller on the same port and data directory"),
 }
 
@@ -108,6 +117,8 @@ def run(options: argparse.Namespace) -> int:
     for each in response if isinstance(response, list) else [response]:
         if "rule" in each and not options.json:
             print("{rule:<4} {description}: applied to {applied} of {matched}, holds {held}".format(**each))
+        elif "mark" in each and not options.json:
+            print(each["mark"])
         elif each:
             print(json.dumps(each))
     return DONE

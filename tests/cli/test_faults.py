@@ -45,6 +45,10 @@ def test_rules_from_the_command_line(control: list[str], capsys: pytest.CaptureF
     assert [json.loads(line)["rule"] for line in run("list --json").splitlines()] == [1]
     assert run("clear") == run("list") == ""
     assert json.loads(run("events event=leader epoch=1 wait_s=10")) == {"event": "leader", "epoch": 1}
+    assert run(f"events event=leader since={run('mark')}") == ""
+    run("add on_disk append delay_s=0.001")
+    assert "applied to 1 of" in run("wait 3 wait_s=30")
+    assert run("check") == run("reset") == run("list") == ""
 
 
 @pytest.mark.parametrize(

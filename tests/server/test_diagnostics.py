@@ -7,9 +7,8 @@ from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.gate import KilledError
 from pykraft.journal.journal import Journal, _Kept
 from pykraft.server.announcer import Announcer
-from pykraft.server.control.serve import ControlSettings, run_controlled_node
+from pykraft.server.control.serve import run_gated_node
 from pykraft.server.diagnostics import diagnostic_interceptor
-from pykraft.server.http import HttpServer
 from pykraft.server.metrics import Metrics
 from pykraft.server.refusals import Refusals
 from pykraft.server.settings import NodeSettings
@@ -41,7 +40,6 @@ async def fail_to_accept(self, listeners):
         (Metrics, "serve", fail_to_accept),
         (Metrics, "record_request", fail),
         (Metrics, "update", fail),
-        (HttpServer, "serve", fail_to_accept),
         (_Kept, "begin", fail),
         (_Kept, "end", fail),
         (None, "emit", fail),
@@ -59,8 +57,8 @@ async def test_the_node_outlives(owner, name, broken, tmp_path, nursery, monkeyp
     if owner is not None:
         monkeypatch.setattr(owner, name, broken)
     emit = broken if name == "emit" else lambda event, **fields: None
-    settings, control = NodeSettings(tmp_path, port=0, metrics=(HOST, 0)), ControlSettings(HOST, 0)
-    nursery.start_soon(run_controlled_node, ControllerConfig(), settings, control, None, Journal(), emit, on_start)
+    settings = NodeSettings(tmp_path, port=0, metrics=(HOST, 0))
+    nursery.start_soon(run_gated_node, ControllerConfig(), settings, None, Journal(), emit, on_start)
     with trio.fail_after(DEADLINE_S):
         node = await started.receive()
         async with connected(node) as client:

@@ -14,8 +14,10 @@ from typing import Any
 
 import pytest
 
+from pykraft.address import HostPort
 from pykraft.cli.controller_settings import configure
 from pykraft.cli.main import main, parse
+from pykraft.client.control import ControlRequestError, send
 from pykraft.server.container import environment, volumes
 
 pytestmark = pytest.mark.integration
@@ -102,3 +104,12 @@ def test_the_variables_of_bitnami(tmp_path: Path, capsys: pytest.CaptureFixture[
             )
             main(["migration", "status", "--bootstrap-controller", ready["listener"], "--command-config", str(file)])
             assert expected in "".join(capsys.readouterr())
+
+
+def test_variables_start_the_control_interface(tmp_path):
+    variables = {"PYKRAFT_CONTROL": "127.0.0.1:0", "PYKRAFT_CONTROL_TOKEN": "chosen"}
+    with container(tmp_path, APACHE | variables) as ready:
+        address = HostPort.parse(ready["control"])
+        assert send(address, "GET", "/", token="chosen")["cluster_id"] == CLUSTER_ID
+        with pytest.raises(ControlRequestError, match="give the token"):
+            send(address, "GET", "/")

@@ -1,1 +1,1 @@
-"""The control interface: HTTP with JSON for tests whose controller is another process."""
+"""Runs a node behind a gate with fault rules and a journal."""

@@ -9,12 +9,13 @@ import pytest
 import trio
 
 from pykraft.client.control import ControlRequestError, send
+from pykraft.control.serve import ControlSettings, serve_handle
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.fakes.broker.broker import SimulatedBroker
 from pykraft.fakes.zookeeper.fake import FakeZooKeeper
-from pykraft.journal.journal import Journal
-from pykraft.server.control.serve import ControlSettings, run_controlled_node
+from pykraft.server.http import HttpServer
 from pykraft.server.settings import NodeSettings
+from pykraft.testing.controller_handle import Controller
 from tests.faults.migrating_cluster import fake_zookeeper
 
 HOST = "127.0.0.1"
@@ -28,14 +29,12 @@ class Controlled:
         self.settings = NodeSettings(folder, port=0, zookeeper=None if zookeeper is None else zookeeper.client)
         self.events: list[dict[str, Any]] = []
         self.ready = trio.Event()
-        self.changed = trio.Event()
+        self.token = trio.lowlevel.current_trio_token()
 
     def emit(self, event: str, **fields: object) -> None:
         self.events.append({"event": event, **fields})
-        changed, self.changed = self.changed, trio.Event()
-        changed.set()
         if event == "leader":
-            self.ready.set()
+            self.token.run_sync_soon(self.ready.set)
 
     async def run(self, control: ControlSettings, *, task_status: trio.TaskStatus[None]) -> None:
         properties = {"node.id": "1"}
@@ -43,7 +42,9 @@ class Controlled:
             properties |= {"zookeeper.connect": "in-memory", "zookeeper.metadata.migration.enable": "true"}
         config = ControllerConfig.from_properties(properties, None)
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(run_controlled_node, config, self.settings, control, None, Journal(), self.emit)
+            nursery.start_soon(
+                serve_handle, lambda emit: Controller(self.settings, config, emit=emit), control, self.emit
+            )
             await self.ready.wait()
             task_status.started()
 
@@ -135,9 +136,7 @@ async def test_the_migration_is_held_step_by_step(nursery: trio.Nursery, tmp_pat
     c = Controlled(tmp_path, fake_zookeeper())
 
     async def reach(state: str) -> None:
-        with trio.fail_after(TIMEOUT_S):
-            while [event["state"] for event in c.events if event["event"] == "migration_state"][-1:] != [state]:
-                await c.changed.wait()
+        assert await c.ask("GET", f"/migration?state={state}&wait_s={TIMEOUT_S}") == {"state": state}
 
     await nursery.start(c.run, ControlSettings(HOST, 0))
     await reach("WAIT_FOR_BROKERS")
@@ -148,8 +147,7 @@ async def test_the_migration_is_held_step_by_step(nursery: trio.Nursery, tmp_pat
     await c.ask("POST", "/migration/hold", {"before": "WAIT_FOR_CONTROLLER_QUORUM"})
     await c.ask("POST", "/restart")
     await reach("WAIT_FOR_CONTROLLER_QUORUM")
-    await c.ask("POST", "/migration/step")
-    await reach("WAIT_FOR_BROKERS")
+    assert await c.ask("POST", "/migration/step", {"wait_s": TIMEOUT_S}) == {"state": "WAIT_FOR_BROKERS"}
     await c.ask("POST", "/migration/step")
     with pytest.raises(ControlRequestError, match="the migration is not held"):
         await c.ask("POST", "/migration/step")
@@ -185,10 +183,21 @@ async def test_a_wait_in_vain_says_what_came(c: Controlled, nursery: trio.Nurser
         (("POST", "/on", {"api": "Fetsh"}), "'Fetsh' is not a known API: did you mean 'Fetch'?"),
         (("POST", "/on", ["Fetch"]), "the body must be an object"),
         (("POST", "/fence"), "missing a required argument: 'broker'"),
-        (("POST", "/fence", {"broker": "2"}), "broker: expected whole number, got '2'"),
+        (("POST", "/fence", {"broker": "2"}), "broker='2': Expected `int`, got `str`"),
         (("GET", "/requests?api=Fetch&borker=2"), "did you mean 'broker'"),
         (("GET", "/requests?want_fence=true"), "want_fence: also name the API that has this field"),
-        (("GET", "/rules?rule=1&wait_s=soon"), "wait_s=soon: give up to 600 seconds"),
+        (("GET", "/rules?rule=1&wait_s=soon"), "wait_s='soon': Expected `float | null`"),
+        (("GET", "/rules?wait_s=601"), "wait_s='601': Expected `float` <= 600"),
+        (("GET", "/brokers?fence=true"), "did you mean 'fenced'"),
+        (("GET", "/brokers?fenced=flase"), "fenced='flase': Expected `bool`"),
+        (("GET", "/events?event=broker_unfence"), "did you mean 'broker_unfenced'"),
+        (("GET", "/requests?error=NOT_CONTROLER"), "did you mean 'NOT_CONTROLLER'"),
+        (("GET", "/requests?since=yesterday"), "give the result of mark()"),
+        (("POST", "/topics", {"name": "a", "partition": 3}), "did you mean 'partitions'"),
+        (("POST", "/fence?broker=2"), "POST /fence takes its arguments in a JSON body"),
+        (("DELETE", "/rules?rule=1"), "rule: there are no arguments"),
+        (("POST", "/kill_leader"), "start a quorum with --controllers 3"),
+        (("POST", "/broker_properties", {"node_id": 2, "log.dirs": "x"}), "'log.dirs' is not a known argument"),
         (("GET", "/topics?partitions=" + "9" * 5_000), "a number has more than 300 digits, the limit"),
     ],
 )
@@ -216,3 +225,17 @@ async def test_a_wrong_method_gets_the_allowed_ones(c, path, allowed):
         response = await stream.receive_some()
     assert response.startswith(b"HTTP/1.1 405")
     assert b"\r\nAllow: " + allowed + b"\r\n" in response
+
+
+async def test_the_controller_outlives_its_control_interface(nursery, tmp_path, monkeypatch, caplog):
+    async def fail_to_accept(self, listeners):
+        async with listeners[0]:
+            raise RuntimeError("a bug in a diagnostic")
+
+    monkeypatch.setattr(HttpServer, "serve", fail_to_accept)
+    c = Controlled(tmp_path)
+    await nursery.start(c.run, ControlSettings(HOST, 0))
+    broker = c.broker(2)
+    await nursery.start(broker.serve)
+    await trio.to_thread.run_sync(broker.wait_unfenced, TIMEOUT_S)
+    assert "RuntimeError: a bug in a diagnostic" in caplog.text

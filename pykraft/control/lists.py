@@ -1,0 +1,80 @@
+"""Filters and waits that all lists of the control interface have."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from http import HTTPStatus
+from typing import Annotated, Any, Final, TypeVar, get_type_hints
+
+import msgspec
+from msgspec import UNSET, Meta
+
+from pykraft.control.routes import Arguments, Given, Seconds, about
+from pykraft.faults.errors import unknown
+from pykraft.faults.kinds import value_from_text
+from pykraft.polling import async_poll
+from pykraft.server.http import HttpError
+
+INSTEAD_SHOWN_MAX: Final = 20
+POLL_INTERVAL_S: Final = 0.01
+_SCALARS: Final = (msgspec.inspect.IntType, msgspec.inspect.BoolType, msgspec.inspect.StrType)
+
+T = TypeVar("T")
+Item = TypeVar("Item", bound=Mapping[str, Any])
+
+
+class Waiting(Arguments):
+    """The arguments with which a list waits for items."""
+
+    wait_s: Annotated[Seconds | None, about("wait this long for `count` matches")] = None
+    count: Annotated[Annotated[int, Meta(ge=1)] | None, about("the least number of matches (default: 1)")] = None
+
+    @property
+    def needed(self) -> int:
+        """The number of matches below which the request fails."""
+        return self.count or int(self.wait_s is not None)
+
+    def require(self, found: Sequence[T], instead: Callable[[], object]) -> Sequence[T]:
+        """Return the matches if there are enough. Raises HttpError, which shows what there is `instead`."""
+        if len(found) >= self.needed:
+            return found
+        matches = f"only {len(found)} of {self.needed} matches" if found else "no match"
+        there = instead()
+        there = there[-INSTEAD_SHOWN_MAX:] if isinstance(there, list) else there
+        raise HttpError(HTTPStatus.NOT_FOUND, f"{matches} within {self.wait_s or 0:g} s", instead=there)
+
+
+def filters(item: type) -> type[Waiting]:
+    """Return the arguments of a list whose items have this type: `Waiting`, and a filter for each field."""
+    fields = []
+    for name, annotated in get_type_hints(item, include_extras=True).items():
+        is_scalar = isinstance(msgspec.inspect.type_info(get_type_hints(item)[name]), _SCALARS)
+        fields.append((name, annotated if is_scalar else Annotated[str, about("a value as in TOML")], UNSET))
+    return msgspec.defstruct(f"{item.__name__}Filters", fields, bases=(Waiting,))  # type: ignore[return-value]
+
+
+def selector(arguments: Waiting, given: Given) -> Callable[[Iterable[Item]], list[Item]]:
+    """Return a function that selects the items with the values of the `filters`. Raises FaultError."""
+    wanted = {}
+    for name, text in given.items():
+        if name not in arguments.__struct_fields__:
+            raise unknown("field", name, arguments.__struct_fields__)
+        if name not in Waiting.__struct_fields__:
+            wanted[name] = getattr(arguments, name), value_from_text(text)
+    return lambda items: [item for item in items if all(item[name] in values for name, values in wanted.items())]
+
+
+async def until(probe: Callable[[], T], wait_s: float | None, accepts: Callable[[T], object] = bool) -> T:
+    """Poll a cheap function for at most `wait_s`, and return its last result."""
+
+    async def look() -> T:
+        return probe()
+
+    return await async_poll(look, wait_s or 0, until=accepts, interval_s=POLL_INTERVAL_S)
+
+
+async def polled(items: Callable[[], list[Item]], arguments: Waiting, given: Given) -> list[Item]:
+    """Return the matching items, once there are enough. Raises FaultError, HttpError."""
+    select: Callable[[Iterable[Item]], list[Item]] = selector(arguments, given)
+    found = await until(lambda: select(items()), arguments.wait_s, lambda found: len(found) >= arguments.needed)
+    return list(arguments.require(found, items))

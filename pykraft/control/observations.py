@@ -1,0 +1,162 @@
+"""The routes that return and wait for requests, events and metadata."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
+from typing import Annotated, Any, Final, cast
+
+import msgspec
+
+from pykraft.control import responses
+from pykraft.control.lists import Item, Waiting, filters, selector
+from pykraft.control.responses import Json
+from pykraft.control.routes import Arguments, Given, Routes, about
+from pykraft.control.rules import ERRORS
+from pykraft.faults.kinds import REQUESTS, match_from_text, value_from_text
+from pykraft.faults.requests import APIS
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.image.model import ConfigResource, ResourceType
+from pykraft.journal.request import Request
+from pykraft.journal.selection import ANY_ERROR
+from pykraft.journal.text import as_json
+from pykraft.replay.image_json import broker_to_json, image_to_json, topic_to_json
+from pykraft.replay.secrets import json_without_secrets
+from pykraft.server.events import EVENTS
+from pykraft.testing.errors import WaitTimeoutError
+from pykraft.testing.handle import Handle
+
+REQUESTS_SHOWN_MAX: Final = 1_000
+SHOWN_BYTES_MAX: Final = 16 * 1024 * 1024
+"""The latest requests that match, up to this number, and with this size at most one more."""
+
+OBSERVATIONS: Final = Routes("Requests, events and metadata")
+
+
+class Since(Waiting):
+    since: Annotated[str | None, about("only what came after this mark of `GET /mark`")] = None
+
+
+class RequestFilters(Since):
+    api: Annotated[str | None, about(REQUESTS["api"].meaning, words=APIS)] = None
+    broker: Annotated[int | None, about(REQUESTS["broker"].meaning)] = None
+    version: Annotated[int | None, about(REQUESTS["version"].meaning)] = None
+    client_id: Annotated[str | None, about(REQUESTS["client_id"].meaning)] = None
+    error: Annotated[str | None, about("an error in the response, or `any`", words=[ANY_ERROR, *ERRORS])] = None
+
+
+class EventFilters(Since):
+    event: Annotated[str | None, about("the event's name", words=EVENTS)] = None
+    broker: Annotated[int | None, about("the same as `broker_id`")] = None
+
+
+@OBSERVATIONS.add("GET /mark", needs_start=False)
+async def mark(handle: Handle, arguments: Arguments) -> responses.Mark:
+    """Return a mark of this moment, for `since`."""
+    return {"mark": str(handle.mark())}
+
+
+@OBSERVATIONS.add("GET /requests", example={"api": "BrokerHeartbeat", "broker": 2, "wait_s": 10}, needs_start=False)
+def list_requests(handle: Handle, arguments: RequestFilters, given: Given) -> list[responses.Request]:
+    """List the completed requests with their responses, oldest first.
+
+    Any other parameter selects by a field of the request, as in a rule: `want_fence=false`.
+    """
+    match = match_from_text({name: given[name] for name in given if name not in (*Since.__struct_fields__, "error")})
+    options: Json = {"broker": match.broker, "version": match.version, "client_id": match.client_id, **match.fields}
+    options |= {"api": arguments.api, "since": arguments.since, "error": arguments.error}
+    found: Sequence[Request] = ()
+    if arguments.needed:
+        with suppress(WaitTimeoutError):
+            found = handle.wait_requests(count=arguments.needed, timeout_s=arguments.wait_s or 0, **options)
+    completed = [each for each in handle.requests(**options) if each.duration_s is not None]
+    found = arguments.require(
+        max(completed, found, key=len),  # A busy journal may have dropped some since the wait.
+        lambda: Counter(each.summary for each in handle.requests(since=arguments.since)),
+    )
+    return cast("list[responses.Request]", _latest(found))
+
+
+def _latest(requests: Sequence[Request]) -> list[msgspec.Raw]:
+    """Encode the latest requests. Each can have thousands of partitions."""
+    found: list[msgspec.Raw] = []
+    size = 0
+    for request in reversed(requests[-REQUESTS_SHOWN_MAX:]):
+        found.append(msgspec.Raw(msgspec.json.encode(as_json(request))))
+        size += len(found[-1])
+        if size > SHOWN_BYTES_MAX:
+            break
+    return found[::-1]
+
+
+@OBSERVATIONS.add("GET /events", example={"event": "leader", "wait_s": 10}, needs_start=False)
+def list_events(handle: Handle, arguments: EventFilters, given: Given) -> list[responses.Event]:
+    """List the events, oldest first.
+
+    Any other parameter selects by a field of the event: `epoch=2`.
+    """
+    fields: Json = {name: value_from_text(given[name]) for name in given if name not in Since.__struct_fields__}
+    fields |= {"event": arguments.event, "since": arguments.since}
+    found = handle.find_events(**fields)  # Checks the words.
+    if len(found) < arguments.needed:
+        with suppress(WaitTimeoutError):
+            handle.wait_events(count=arguments.needed, timeout_s=arguments.wait_s or 0, **fields)
+        found = handle.find_events(**fields)
+    return cast("list[responses.Event]", arguments.require(found, lambda: handle.find_events(since=arguments.since)))
+
+
+@OBSERVATIONS.add("GET /brokers", example={"id": 2, "fenced": False, "wait_s": 10}, arguments=filters(responses.Broker))
+def list_brokers(handle: Handle, arguments: Waiting, given: Given) -> list[responses.Broker]:
+    """List the registered brokers."""
+
+    def brokers(image: MetadataImage) -> list[Any]:
+        return [{"id": number, **broker_to_json(broker)} for number, broker in sorted(image.brokers.items())]
+
+    return _from_image(handle, brokers, brokers, arguments, given)
+
+
+@OBSERVATIONS.add("GET /topics", example={"name": "orders"}, arguments=filters(responses.Topic))
+def list_topics(handle: Handle, arguments: Waiting, given: Given) -> list[responses.Topic]:
+    """List the topics with their partitions and configs."""
+
+    def every(image: MetadataImage) -> list[responses.Topic]:
+        return [topic_json(image, name) for name in sorted(image.topics_by_name)]
+
+    def named(image: MetadataImage) -> list[responses.Topic]:
+        return [topic_json(image, given["name"])] if given["name"] in image.topics_by_name else []
+
+    return _from_image(handle, named if "name" in given else every, every, arguments, given)
+
+
+def topic_json(image: MetadataImage, name: str) -> responses.Topic:
+    """Return a topic of the image."""
+    configs = dict(sorted(image.configs.get(ConfigResource(ResourceType.TOPIC, name), {}).items()))
+    shown = json_without_secrets(("configs", f"TOPIC/{name}"), configs)
+    return cast("responses.Topic", {"name": name, **topic_to_json(image.topics_by_name[name]), "configs": shown})
+
+
+def _from_image(
+    handle: Handle,
+    candidates: Callable[[MetadataImage], list[Item]],
+    every: Callable[[MetadataImage], list[Item]],
+    arguments: Waiting,
+    given: Given,
+) -> list[Item]:
+    select: Callable[[Iterable[Item]], list[Item]] = selector(arguments, given)
+
+    def enough(image: MetadataImage) -> list[Item]:
+        found = select(candidates(image))
+        return found if len(found) >= arguments.needed else []
+
+    if arguments.wait_s:
+        with suppress(WaitTimeoutError):
+            return handle.wait(enough, arguments.wait_s)
+    return list(arguments.require(select(handle.read(candidates)), lambda: handle.read(every)))
+
+
+@OBSERVATIONS.add("GET /image")
+def read_image(handle: Handle, arguments: Arguments) -> Annotated[Json, about("the metadata", {"offset": 9})]:
+    """Return all committed metadata as `pykraft log image` prints it, with secrets hidden."""
+    shown: Json = json_without_secrets((), handle.read(image_to_json))
+    return shown

@@ -1,0 +1,206 @@
+"""Tables of routes, and their dispatch.
+
+A route is a function `(target, arguments) -> response`. Its annotations and its docstring are its only definition:
+the checks of a request, the OpenAPI document and the table in the documentation follow from them.
+"""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass
+from functools import cached_property, partial
+from http import HTTPStatus
+from typing import Annotated, Any, Final, TypeAlias, TypeVar, get_type_hints
+
+import msgspec
+import trio
+from msgspec import Meta
+from msgspec.structs import FieldInfo
+
+from pykraft.config.errors import ConfigError
+from pykraft.errors import PykraftError
+from pykraft.faults.errors import FaultError, unknown
+from pykraft.server.http import CONNECTIONS_MAX, HttpError, HttpRequest, MethodNotAllowedError
+from pykraft.testing.errors import ControllerError, RejectedError, WaitTimeoutError
+
+WAIT_S_MAX: Final = 600.0
+
+Int32: TypeAlias = Annotated[int, Meta(ge=0, le=2**31 - 1)]
+Seconds: TypeAlias = Annotated[float, Meta(ge=0, le=WAIT_S_MAX)]
+Given: TypeAlias = Mapping[str, Any]
+"""The query or the body as it was sent. A route with this third parameter accepts names beyond its `Arguments`."""
+Function = TypeVar("Function", bound=Callable[..., object])
+
+STATUSES: Final[Mapping[type[PykraftError], HTTPStatus]] = {
+    FaultError: HTTPStatus.BAD_REQUEST,
+    ConfigError: HTTPStatus.BAD_REQUEST,
+    WaitTimeoutError: HTTPStatus.NOT_FOUND,
+    RejectedError: HTTPStatus.CONFLICT,
+    ControllerError: HTTPStatus.SERVICE_UNAVAILABLE,
+    PykraftError: HTTPStatus.CONFLICT,
+}
+"""The status for each error of a route; the first that fits applies."""
+
+
+class Arguments(msgspec.Struct):
+    """The input of a route. A field that the path names comes from there, any other from the JSON body of a POST, or
+    else from the query."""
+
+
+def about(description: str, *examples: object, words: Iterable[str] = ()) -> Meta:
+    """Describe a field. `words` are its values; the route checks them, and can suggest the nearest."""
+    extra = {"enum": choices} if (choices := list(words)) else None
+    return Meta(description=description, examples=list(examples) or None, extra_json_schema=extra)
+
+
+@dataclass(frozen=True)
+class Route:
+    """A method and a path such as `/rules/{rule}`, with its function. `example` has values of the arguments."""
+
+    method: str
+    path: str
+    function: Callable[..., Any]
+    example: Mapping[str, object]
+    needs_start: bool
+    arguments: type[Arguments]
+    name: str
+    description: str
+
+    @property
+    def summary(self) -> str:
+        """The first paragraph of the description, as one line."""
+        return " ".join(self.description.partition("\n\n")[0].split())
+
+    @property
+    def response(self) -> Any:
+        """The type of the response."""
+        return get_type_hints(self.function, include_extras=True)["return"]
+
+    @cached_property
+    def is_open(self) -> bool:
+        """Whether the function takes `Given`."""
+        return len(inspect.signature(self.function).parameters) == 3
+
+    @cached_property
+    def fields(self) -> dict[str, FieldInfo]:
+        """The fields of the arguments by name."""
+        return {field.encode_name: field for field in msgspec.structs.fields(self.arguments)}
+
+    @property
+    def has_body(self) -> bool:
+        return self.method == "POST"
+
+    def is_in_path(self, name: str) -> bool:
+        return f"{{{name}}}" in self.path
+
+    def match(self, parts: tuple[str, ...]) -> dict[str, str] | None:
+        """Return the values in a request's path, or None for another path."""
+        own = [part for part in self.path.split("/") if part]
+        if len(own) != len(parts) or any(a != b for a, b in zip(own, parts, strict=True) if not a.startswith("{")):
+            return None
+        return {name.strip("{}"): value for name, value in zip(own, parts, strict=True) if name.startswith("{")}
+
+    def read(self, request: HttpRequest, in_path: Mapping[str, str]) -> tuple[Arguments, Given]:
+        """Return the checked arguments of a request, and its query or body. Raises FaultError."""
+        body = {} if request.body is None else request.body
+        if not isinstance(body, Mapping):
+            raise FaultError("the body must be an object")
+        given, misplaced = (body, request.query) if self.has_body else (request.query, body)
+        if misplaced:
+            place = "a JSON body" if self.has_body else "the query"
+            raise FaultError(f"{next(iter(misplaced))}: {self.method} {self.path} takes its arguments in {place}")
+        known = [name for name in self.fields if name not in in_path]
+        for name in given:
+            if name not in known and not self.is_open:
+                raise unknown("argument", name, known) if known else FaultError(f"{name}: there are no arguments")
+        values = {}
+        for name, field in self.fields.items():
+            if name in in_path or name in given:
+                value = in_path[name] if name in in_path else given[name]
+                values[field.name] = _converted(field, value, is_text=name in in_path or not self.has_body)
+            elif field.required:
+                raise FaultError(f"missing a required argument: {name!r}")
+        return self.arguments(**values), given
+
+
+def _converted(field: FieldInfo, value: object, *, is_text: bool) -> object:
+    try:
+        return msgspec.convert(value, field.type, strict=not is_text)
+    except msgspec.ValidationError as error:
+        raise FaultError(f"{field.encode_name}={value!r:.100}: {error}") from None
+
+
+class Routes:
+    """A table of routes. `title` groups them in the OpenAPI document."""
+
+    def __init__(self, title: str = "Cluster") -> None:
+        self.title = title
+        self._routes: list[Route] = []
+
+    def __iter__(self) -> Iterator[Route]:
+        return iter(self._routes)
+
+    def add(
+        self,
+        request: str,
+        *,
+        example: Mapping[str, object] | None = None,
+        needs_start: bool = True,
+        arguments: type[Arguments] | None = None,
+        name: str | None = None,
+        description: str | None = None,
+    ) -> Callable[[Function], Function]:
+        """Return a decorator that adds a function as the route for a `request` such as `DELETE /rules/{rule}`.
+
+        A plain function runs in a worker thread, so it may block. With `needs_start`, requests wait until the target
+        has started. `arguments`, `name` and `description` replace the function's own, for a generated route.
+        """
+        method, path = request.split()
+
+        def decorate(function: Function) -> Function:
+            annotated = arguments or get_type_hints(function)["arguments"]
+            texts = name or function.__name__, description or inspect.getdoc(function) or ""
+            self._routes.append(Route(method, path, function, example or {}, needs_start, annotated, *texts))
+            return function
+
+        return decorate
+
+
+class Dispatcher:
+    """Responds to HTTP requests by calling the routes of `tables` with a target. `started` is set once that runs."""
+
+    def __init__(self, target: object, tables: Iterable[Routes], started: trio.Event | None = None) -> None:
+        self._started = started
+        self._target = target
+        self._routes = [route for table in tables for route in table]
+        self._threads = trio.CapacityLimiter(CONNECTIONS_MAX)  # Waits must not keep other requests waiting.
+
+    async def respond(self, request: HttpRequest) -> object:
+        """Return the response to a request. Raises HttpError."""
+        route, in_path = self._find(request)
+        try:
+            arguments, given = route.read(request, in_path)
+            call = partial(route.function, self._target, arguments, *[given] * route.is_open)
+            if route.needs_start and self._started is not None:
+                await self._started.wait()
+            if inspect.iscoroutinefunction(route.function):
+                return await call()
+            return await trio.to_thread.run_sync(call, abandon_on_cancel=True, limiter=self._threads)
+        except HttpError:
+            raise
+        except PykraftError as error:
+            status = next(status for kind, status in STATUSES.items() if isinstance(error, kind))
+            details = {"code": error.code.name} if isinstance(error, RejectedError) else {}
+            raise HttpError(status, str(error), **details) from None
+
+    def _find(self, request: HttpRequest) -> tuple[Route, dict[str, str]]:
+        found = {
+            each.method: (each, values) for each in self._routes if (values := each.match(request.path)) is not None
+        }
+        path = "/" + "/".join(request.path)
+        if not found:
+            raise HttpError(HTTPStatus.NOT_FOUND, str(unknown("path", path, {each.path: 0 for each in self._routes})))
+        if request.method not in found:
+            raise MethodNotAllowedError(f"{path} takes {' and '.join(found)}", list(found))
+        return found[request.method]

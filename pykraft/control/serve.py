@@ -1,0 +1,135 @@
+"""Runs the controllers of a command behind a handle, and serves the control interface for them."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from functools import cache, partial
+from pathlib import Path
+from typing import Annotated, Final
+
+import trio
+
+from pykraft.address import HostPort
+from pykraft.control.controllers import CONTROLLERS, MIGRATION
+from pykraft.control.observations import OBSERVATIONS
+from pykraft.control.openapi import document
+from pykraft.control.responses import Json
+from pykraft.control.routes import Arguments, Dispatcher, Routes, about
+from pykraft.control.rules import RULES
+from pykraft.control.set_up import SET_UP
+from pykraft.faults.plan import planned_rules
+from pykraft.server.diagnostics import run_diagnostic
+from pykraft.server.events import Emit, with_ready
+from pykraft.server.http import HttpServer, is_loopback
+from pykraft.server.network.listener import bind
+from pykraft.testing.controller_handle import Controller
+from pykraft.testing.errors import ControllerError
+from pykraft.testing.handle import Handle
+
+WATCH_INTERVAL_S: Final = 0.1
+
+
+@dataclass(frozen=True, slots=True)
+class ControlSettings:
+    """Where the control interface listens; port 0 is any free port. Without a `token`, a random one is generated and
+    reported, unless the host is a loopback address."""
+
+    host: str
+    port: int
+    token: str | None = None
+
+
+def all_tables(*more: Routes) -> list[Routes]:
+    """Return the routes of a handle, `more` routes, and the route that describes them all."""
+    own = Routes("Description")
+    tables = [RULES, OBSERVATIONS, SET_UP, CONTROLLERS, MIGRATION, *more, own]
+    described = cache(lambda: document(tables))
+
+    @own.add("GET /openapi.json", needs_start=False)
+    def describe(handle: Handle, arguments: Arguments) -> Annotated[Json, about("the document", {"openapi": "3.1.0"})]:
+        """Describe all routes, with examples, in OpenAPI 3.1."""
+        return described()
+
+    return tables
+
+
+class ControlInterface:
+    """A control interface that is bound. `reported` has the fields for the event `ready`."""
+
+    def __init__(self, settings: ControlSettings, listeners: list[trio.SocketListener]) -> None:
+        self.reported = {"control": str(HostPort(settings.host, listeners[0].socket.getsockname()[1]))}
+        self._listeners = listeners
+        self._token = settings.token
+        if self._token is None and not is_loopback(settings.host):
+            self._token = self.reported["control_token"] = secrets.token_urlsafe()
+
+    async def serve(self, handle: Handle, *tables: Routes, started: trio.Event | None = None) -> None:
+        """Serve until cancelled. Routes that need a running controller wait for `started`, if that is given."""
+        server = HttpServer(Dispatcher(handle, all_tables(*tables), started).respond, self._token)
+        await run_diagnostic("the control interface", server.serve, self._listeners)
+
+
+async def open_control(settings: ControlSettings) -> ControlInterface:
+    """Bind the control interface. Raises ListenError."""
+    return ControlInterface(settings, await bind(settings.host, settings.port))
+
+
+async def serve_handle(
+    make: Callable[[Emit], Handle],
+    control: ControlSettings | None,
+    emit: Emit,
+    *,
+    fault_plan: Path | None = None,
+    tables: Sequence[Routes] = (),
+) -> None:
+    """Start the handle that `make` returns, and stop it when cancelled. `tables` are routes besides a handle's.
+
+    Raises ListenError, FaultError for the plan, and the error that ends a controller. In a quorum, a controller that
+    is killed or that a rule ends only stays down.
+    """
+    interface = None if control is None else await open_control(control)
+    handle = make(emit if interface is None else with_ready(emit, **interface.reported))
+    started = trio.Event()
+    try:
+        with planned_rules(fault_plan, handle.rules):
+            async with trio.open_nursery() as nursery:
+                if interface is not None:
+                    nursery.start_soon(partial(interface.serve, handle, *tables, started=started))
+                await _run(handle, started)
+    finally:
+        with trio.CancelScope(shield=True):
+            await trio.to_thread.run_sync(_stop, handle)
+
+
+def _stop(handle: Handle) -> None:
+    is_reported = _failure(handle) is not None
+    try:
+        handle.stop()
+    except ControllerError:
+        if not is_reported:
+            raise
+
+
+async def _run(handle: Handle, started: trio.Event) -> None:
+    try:
+        await trio.to_thread.run_sync(handle.start, None)
+    except ControllerError:
+        if _failure(handle) is None:
+            raise
+    started.set()
+    while (failure := _failure(handle)) is None:  # noqa: ASYNC110 - the controllers run in other threads
+        await trio.sleep(WATCH_INTERVAL_S)
+    raise failure
+
+
+def _failure(handle: Handle) -> BaseException | None:
+    """Return the error that ends the process. The crash of a single controller is the crash of its process."""
+    if isinstance(handle, Controller):
+        return handle.error if handle.has_ended_by_itself else None
+    try:
+        handle.check()
+    except ControllerError as error:
+        return error.__cause__ or error
+    return None

@@ -1,0 +1,69 @@
+"""`pykraft controller --control` as a process, used as a test in another language would use it."""
+
+from __future__ import annotations
+
+import json
+import signal
+import subprocess
+import sys
+from contextlib import contextmanager
+from http.client import HTTPConnection
+
+from pykraft.address import HostPort
+from pykraft.fakes.broker.broker import SimulatedBroker, running
+
+TIMEOUT_S = 60
+
+
+class Remote:
+    """A client of the control interface. `ready` is the first line of stdout."""
+
+    def __init__(self, process):
+        self.process = process
+        self.ready = json.loads(process.stdout.readline())
+
+    def send(self, method, path, body=None):
+        """Return the status and the decoded response."""
+        connection = HTTPConnection(self.ready["control"], timeout=2 * TIMEOUT_S)
+        try:
+            connection.request(method, path, None if body is None else json.dumps(body))
+            response = connection.getresponse()
+            return response.status, json.loads(response.read())
+        finally:
+            connection.close()
+
+    def get(self, path):
+        return self.succeed("GET", path)
+
+    def wait(self, path):
+        return self.get(f"{path}{'&' if '?' in path else '?'}wait_s={TIMEOUT_S}")
+
+    def post(self, path, **body):
+        return self.succeed("POST", path, body)
+
+    def succeed(self, method, path, body=None):
+        status, content = self.send(method, path, body)
+        assert status == 200, content
+        return content
+
+    @contextmanager
+    def brokers(self, *ids):
+        """Run simulated brokers, which are unfenced when the block begins."""
+        voters = [HostPort.parse(each.partition("@")[2]) for each in self.get("/")["voters"].split(",")]
+        with running([SimulatedBroker(each, self.ready["cluster_id"], voters[0], controllers=voters) for each in ids]):
+            for each in ids:
+                self.wait(f"/brokers?id={each}&fenced=false")
+            yield
+
+
+@contextmanager
+def remote(directory, *options, exit_code=0):
+    """Run the command until the end of the block."""
+    words = ["controller", "--listen", "127.0.0.1:0", "--control", "127.0.0.1:0", "--data", str(directory), *options]
+    with subprocess.Popen([sys.executable, "-m", "pykraft", *words], stdout=subprocess.PIPE) as process:
+        try:
+            yield Remote(process)
+        finally:
+            process.send_signal(signal.SIGTERM)
+            process.communicate(timeout=TIMEOUT_S)
+    assert process.returncode == exit_code

@@ -1,0 +1,140 @@
+"""/openapi.json is valid, its examples work, and a fuzzer that follows it finds no status 500 and no response outside
+its schema. With PYKRAFT_PROFILE=nightly the fuzzer runs longer."""
+
+from __future__ import annotations
+
+import inspect
+import os
+import re
+from itertools import cycle
+from urllib.parse import urlencode
+
+import pytest
+from hypothesis import HealthCheck, Phase, given, settings
+from jsonschema import Draft202012Validator
+
+from pykraft.control.openapi import document
+from pykraft.control.serve import all_tables
+from pykraft.testing.quorum_handle import Quorum
+from tests.control.process import remote
+
+IS_NIGHTLY = os.environ.get("PYKRAFT_PROFILE") == "nightly"
+ROUTES = [route for table in all_tables() for route in table]
+ENDS_CONTROLLERS = re.compile(r"/restart|/kill_leader|/partition|/controllers/.*|/on_disk|/crash")
+"""After these routes an election may be due, which takes far longer than a request."""
+OVER_HTTP = {
+    "requests": "list_requests", "wait_request": "list_requests", "wait_requests": "list_requests",
+    "find_events": "list_events", "wait_event": "list_events", "wait_events": "list_events",
+    "read": "read_image", "wait": "list_brokers", "wait_end": "list_controllers",
+    "kill": "kill_controller", "stop": "stop_controller", "start": "start_controller",
+}  # fmt: skip
+"""The methods of a handle whose routes have other names."""
+EXISTING = {"topic": "a", "partition": 0, "broker": 12, "node_id": 2}
+"""Every other request names what exists, which random values would never do."""
+ONLY_IN_PYTHON = {"ui", "of", "broker_gate"}
+
+
+@pytest.fixture(scope="module")
+def q(tmp_path_factory):
+    with remote(tmp_path_factory.mktemp("quorum"), "--controllers", "3") as q, q.brokers(12, 13):
+        yield q
+
+
+def validate(value, schema, described):
+    Draft202012Validator({**schema, "components": described["components"]}).validate(value)
+
+
+def test_every_method_of_a_handle_has_a_route():
+    methods = {name for name, _ in inspect.getmembers(Quorum, inspect.isfunction) if not name.startswith("_")}
+    names = {route.name for route in ROUTES}
+    assert len(names) == len(ROUTES)
+    assert {OVER_HTTP.get(name, name) for name in methods - ONLY_IN_PYTHON} - names == set()
+
+
+@pytest.mark.integration
+def test_every_example_fits_its_schema():
+    described = document(all_tables())
+    operations = [each for path in described["paths"].values() for each in path.values()]
+    bodies = [each["requestBody"] for each in operations if "requestBody" in each]
+    responses = [*(each["responses"]["200"] for each in operations), *described["components"]["responses"].values()]
+    parameters = [each for operation in operations for each in operation["parameters"] if "example" in each]
+    assert len(operations) == len(ROUTES)
+    for each in [*(each["content"]["application/json"] for each in bodies + responses), *parameters]:
+        validate(each["example"], each["schema"], described)
+
+
+@pytest.mark.integration
+def test_the_examples_for_rules_and_set_up_succeed_in_their_order(tmp_path):
+    with remote(tmp_path) as c, c.brokers(2, 3):
+        described = c.get("/openapi.json")
+        for table in all_tables()[:3]:
+            for route in table:
+                if route.name in ("clear_rules", "remove_rule", "check"):
+                    continue  # They would take rule 1 from the later examples, or wait for the crash.
+                example = {name: value for name, value in route.example.items() if not route.is_in_path(name)}
+                query = "" if route.has_body else f"?{urlencode(example)}".replace("False", "false")
+                path = route.path.format_map(route.example) + query
+                status, content = c.send(route.method, path, example if route.has_body else None)
+                assert status == 200 or content.get("code") == "ELECTION_NOT_NEEDED", (route.name, content)
+                if status == 200:
+                    operation = described["paths"][route.path][route.method.lower()]
+                    validate(content, operation["responses"]["200"]["content"]["application/json"]["schema"], described)
+
+
+@pytest.mark.integration
+@pytest.mark.timeout(3600 if IS_NIGHTLY else 300)
+def test_a_fuzzer_finds_nothing(q):
+    import schemathesis
+    from schemathesis.specs.openapi.checks import (
+        content_type_conformance,
+        response_schema_conformance,
+        status_code_conformance,
+    )
+
+    schema = schemathesis.openapi.from_dict(q.get("/openapi.json"))
+    schema.validate()
+    q.post("/topics", name="a", assignments=[[12, 13]])
+    statuses, turns = set(), cycle([True, False])
+
+    def send(case):
+        knows_the_cluster = next(turns)
+        for arguments in (case.path_parameters, case.query, case.body):
+            if not isinstance(arguments, dict):
+                continue
+            if "wait_s" in arguments and is_long(arguments["wait_s"]):
+                arguments["wait_s"] = 0.001
+            if knows_the_cluster:
+                arguments.update(
+                    {key: each for key, each in EXISTING.items() if type(arguments.get(key)) is type(each)}
+                )
+        response = case.call(base_url=f"http://{q.ready['control']}")
+        assert response.status_code != 500, case.as_curl_command()
+        checks = [status_code_conformance, content_type_conformance, response_schema_conformance]
+        case.validate_response(response, checks=checks)
+        statuses.add(response.status_code)
+        if response.status_code == 200 and ENDS_CONTROLLERS.fullmatch(case.path):
+            q.post("/reset")
+
+    for route in ROUTES:
+        operation = schema[route.path][route.method]
+        examples = (150 if IS_NIGHTLY else 5) // (5 if ENDS_CONTROLLERS.fullmatch(route.path) else 1)
+        can_be_invalid = route.fields and route.name != "delete_topic"  # Any text is a valid part of a path.
+        for mode in schemathesis.GenerationMode if can_be_invalid else [schemathesis.GenerationMode.POSITIVE]:
+            seeded = settings(
+                max_examples=examples if route.fields else 1,
+                derandomize=True,
+                database=None,
+                deadline=None,
+                phases=[Phase.generate],
+                suppress_health_check=list(HealthCheck),
+            )
+            seeded(given(operation.as_strategy(generation_mode=mode))(lambda case: send(case)))()
+        q.succeed("DELETE", "/rules")
+    assert statuses >= {200, 400, 404, 409}
+
+
+def is_long(wait_s):
+    try:
+        return 0.001 < float(wait_s) <= 600
+    except (TypeError, ValueError, OverflowError):
+        return isinstance(wait_s, list)  # Of a repeated parameter, the last value counts.

@@ -1,0 +1,139 @@
+"""A test over HTTP cannot pass by accident, and sets up what a Python test sets up."""
+
+from __future__ import annotations
+
+import signal
+import subprocess
+import sys
+from contextlib import suppress
+from http.client import HTTPException
+
+import pytest
+
+from tests.control.process import TIMEOUT_S, remote
+
+pytestmark = pytest.mark.integration
+
+
+@pytest.fixture(scope="module")
+def shared(tmp_path_factory):
+    with remote(tmp_path_factory.mktemp("controller")) as c, c.brokers(2, 3):
+        yield c
+
+
+@pytest.fixture
+def c(shared):
+    shared.post("/reset")
+    shared.wait("/brokers?fenced=false&count=2")
+    return shared
+
+
+def test_a_wait_since_a_mark_is_not_satisfied_by_the_past(c):
+    c.post("/fence", broker=2)
+    c.wait("/events?event=broker_unfenced&broker=2")
+    c.post("/fence", broker=2, hold=True)
+    mark = c.get("/mark")["mark"]
+    status, failure = c.send("GET", f"/events?event=broker_unfenced&broker=2&since={mark}&wait_s=0.05")
+    assert (status, failure["error"]) == (404, "no match within 0.05 s")
+    c.post("/unfence", broker=2)
+    assert c.wait(f"/events?event=broker_unfenced&broker=2&since={mark}") == [
+        {"event": "broker_unfenced", "broker_id": 2}
+    ]
+
+
+def test_requests_are_counted_and_filtered_by_their_error(c):
+    c.post("/on", api="BrokerHeartbeat", broker=3, error="REQUEST_TIMED_OUT", times=2)
+    rejected = c.wait("/requests?error=REQUEST_TIMED_OUT&count=2")
+    assert [(each["api"], each["broker"], each["node_id"]) for each in rejected] == [("BrokerHeartbeat", 3, 1)] * 2
+    status, failure = c.send("GET", "/requests?error=REQUEST_TIMED_OUT&count=3")
+    assert (status, failure["error"]) == (404, "only 2 of 3 matches within 0 s")
+    assert c.get(f"/requests?error=REQUEST_TIMED_OUT&since={c.get('/mark')['mark']}") == []
+
+
+def test_a_wait_for_a_rule_is_not_satisfied_by_another(c):
+    fires = c.post("/on", api="BrokerHeartbeat", delay_s=0.001)["rule"]
+    never = c.post("/on", api="BrokerHeartbeat", broker=9, drop=True)["rule"]
+    assert c.wait(f"/rules/{fires}")["applied"] == 1
+    status, failure = c.send("GET", f"/rules/{never}?wait_s=0.01")
+    assert status == 404
+    assert "broker=9, drop=True): applied to 0 of 0" in failure["error"]
+    assert c.get(f"/rules/{never}")["done"] is False
+    status, failure = c.send("GET", "/check")
+    assert (status, "broker=9" in failure["error"]) == (409, True)
+    c.succeed("DELETE", f"/rules/{never}")
+    assert c.get("/check") == {}
+
+
+def test_a_reset_forgets_the_test_and_keeps_the_metadata(c):
+    c.post("/on", api="BrokerHeartbeat", error="REQUEST_TIMED_OUT")
+    c.wait("/requests?error=REQUEST_TIMED_OUT")
+    c.post("/controllers/1/kill")
+    assert c.send("GET", "/brokers")[0] == 503
+    c.post("/reset")
+    assert (c.get("/rules"), c.get("/requests?error=REQUEST_TIMED_OUT")) == ([], [])
+    assert [each["id"] for each in c.get("/brokers")] == [2, 3]
+
+
+def test_topics_are_set_up(c):
+    c.post("/topics", name="orders", assignments=[[2, 3]], configs={"retention.ms": 5, "segment.ms": 60000})
+    assert c.send("POST", "/topics", {"name": "orders"})[1]["code"] == "TOPIC_ALREADY_EXISTS"
+    c.post("/create_partitions", topic="orders", count=2, assignments=[[3, 2]])
+    c.post("/alter_configs", topic="orders", configs={"retention.ms": None, "preallocate": True})
+    c.post("/reassign", topic="orders", partition=0, replicas=[3, 2])
+    assert c.post("/elect_leader", topic="orders", partition=0) == {"leader": 3}
+    [topic] = c.get("/topics?name=orders")
+    assert [each["replicas"] for each in topic["partitions"].values()] == [[3, 2], [3, 2]]
+    assert topic["configs"] == {"preallocate": "true", "segment.ms": "60000"}
+    c.succeed("DELETE", "/topics/orders")
+    assert c.get("/topics") == []
+
+
+def test_the_image_hides_secrets(c):
+    c.post("/alter_configs", broker=2, configs={"listener.name.x.ssl.key.password": "hunter2"})
+    assert c.get("/image")["configs"]["BROKER/2"] == {"listener.name.x.ssl.key.password": "[hidden]"}
+
+
+def test_a_crash_rule_ends_the_process_as_sigkill_does(tmp_path):
+    with remote(tmp_path, exit_code=-signal.SIGKILL) as c:
+        c.wait("/events?event=leader")
+        with suppress(ConnectionError, HTTPException):  # The crash may come before the response.
+            c.post("/crash", at="append")
+        c.process.wait(TIMEOUT_S)  # The next NoOp record meets the rule.
+
+
+def test_rules_and_waits_span_the_failures_of_a_quorum(tmp_path):
+    with remote(tmp_path, "--controllers", "3") as q, q.brokers(7):
+        assert q.post("/broker_properties", node_id=8)["properties"]["controller.quorum.voters"] == q.ready["voters"]
+        assert q.ready["voters"].count("@") == 3
+        dead = q.post("/kill_leader")["node_id"]
+        mark = q.get("/mark")["mark"]
+        rule = q.post("/on", api="BrokerHeartbeat", broker=7, error="REQUEST_TIMED_OUT")["rule"]
+        q.wait(f"/rules/{rule}")
+        [rejected] = q.wait(f"/requests?error=REQUEST_TIMED_OUT&api=BrokerHeartbeat&since={mark}")
+        assert rejected["node_id"] != dead
+        assert [each["node_id"] for each in q.get("/controllers?running=false")] == [dead]
+        q.post(f"/controllers/{dead}/start")
+
+        old = q.wait("/leader")
+        q.post("/partition", sides=[[old["node_id"]]])
+        assert q.wait(f"/leader?other_than={old['node_id']}")["epoch"] > old["epoch"]
+        q.post("/heal")
+        q.wait(f"/controllers?node_id={old['node_id']}&active=false")
+        q.post("/topics", name="kept", assignments=[[7]])
+    with remote(tmp_path, "--controllers", "3") as again:
+        assert again.ready["cluster_id"] == q.ready["cluster_id"]
+        again.wait("/topics?name=kept")
+
+
+@pytest.mark.parametrize(
+    ("words", "message"),
+    [
+        ("--controllers 0", "give a number from 1 to 9"),
+        ("--controllers 3 --override listeners=CONTROLLER://127.0.0.1:0", "remove listeners"),
+        ("--controllers 3 --listen 0.0.0.0:0", "a host that brokers can reach"),
+    ],
+)
+def test_a_quorum_that_cannot_work_is_refused(words, message, tmp_path):
+    command = [sys.executable, "-m", "pykraft", "controller", "--data", str(tmp_path), *words.split()]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
+    assert (done.returncode, message in done.stderr) == (2, True), done.stderr
