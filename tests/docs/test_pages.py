@@ -4,7 +4,8 @@
 - `console`: the commands run in a shell and print what is shown. /var/kafka/metadata is a recorded log, and
   incident/ has the logs of tests/data/incident.
 - `sh`: the commands and options exist. They need a cluster, as their first line says, or would change the checkout.
-  Those that need a controller with the control interface run against one, as do `java` blocks.
+  Those that need a controller with the control interface run against one.
+- `go`, `java`: parts of docs/examples, which test_recipes.py runs, unless they begin with `// not run`.
 - `toml`: a file of fault rules.
 """
 
@@ -220,13 +221,12 @@ def test_a_running_controller_takes_the_commands_shown(tmp_path: Path) -> None:
                     run_with_control(control, tmp_path, ["bash", "-e", "-o", "pipefail", "-c", commands])
 
 
-@pytest.mark.oracle
-@with_blocks("java")
-def test_java_examples_run(page: str, tmp_path: Path) -> None:
-    for block in blocks(PAGES[page], "java"):
-        with controlled(tmp_path) as control:
-            (tmp_path / "Example.java").write_text(block.replace(CONTROL, control))
-            run_with_control(control, tmp_path, ["java", "Example.java"])
+@pytest.mark.parametrize("language", ["go", "java"])
+def test_go_and_java_blocks_are_parts_of_the_examples_that_run(language: str) -> None:
+    sources = [path.read_text("utf-8") for path in (ROOT / "docs/examples").rglob(f"*.{language}")]
+    found = [block for page in PAGES.values() for block in blocks(page, language) if not block.startswith("// not run")]
+    assert found
+    assert [block for block in found if not any(block in source for source in sources)] == []
 
 
 @cache
