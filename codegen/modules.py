@@ -21,7 +21,7 @@ _TYPES: Final = {
     "records": "bytes",
 }
 _RESERVED: Final = frozenset(
-    {"Struct", "FrozenStruct", "Message", "UnknownTaggedFields", "Uuid", "ZERO_UUID", "msgspec"}
+    {"Struct", "FrozenStruct", "Message", "RequestMessage", "UnknownTaggedFields", "Uuid", "ZERO_UUID", "msgspec"}
 )
 
 
@@ -54,6 +54,7 @@ def module_text(message: Message, released: ReleasedClasses) -> str:
             "",
             "from __future__ import annotations",
             "",
+            *(["from typing import TYPE_CHECKING", ""] if _response_class(message) else []),
             *(["import msgspec", ""] if "msgspec.field" in code else []),
             *_imports(message, code, set(bases.values())),
             "",
@@ -62,6 +63,11 @@ def module_text(message: Message, released: ReleasedClasses) -> str:
             "",
         )
     )
+
+
+def _response_class(message: Message) -> str | None:
+    """The name of the class of a request's response; None for other messages."""
+    return f"{message.name.removesuffix('Request')}ResponseData" if message.type == "request" else None
 
 
 def _summary(message: Message) -> str:
@@ -86,7 +92,8 @@ def _frozen(message: Message) -> set[str]:
 
 
 def _imports(message: Message, code: str, bases: set[str]) -> Iterator[str]:
-    names = sorted({"Message", *bases})
+    response = _response_class(message)
+    names = sorted({"RequestMessage" if response else "Message", *bases})
     if "UnknownTaggedFields" in code:
         names.append("UnknownTaggedFields")
     if "AcceptsFormerOrder" in code:
@@ -95,6 +102,9 @@ def _imports(message: Message, code: str, bases: set[str]) -> Iterator[str]:
     uuid = [name for name, used in (("ZERO_UUID", "= ZERO_UUID" in code), ("Uuid", _uses_uuid(message))) if used]
     if uuid:
         yield f"from pykraft.protocol.uuids import {', '.join(uuid)}"
+    if response:
+        module = f"pykraft.protocol.messages.{module_name(message).removesuffix('request')}response"
+        yield f"\nif TYPE_CHECKING:\n    from {module} import {response}"
 
 
 def _uses_uuid(message: Message) -> bool:
@@ -113,7 +123,9 @@ def _class_lines(
     """Yield a class whose attributes are in `order`, and whose `WIRE` text is in the order of the schema."""
     frozen = _frozen(message)
     keywords = ", frozen=True" * (base == "FrozenStruct") + ", metaclass=AcceptsFormerOrder" * bool(former)
-    yield f"class {name}({base}{keywords}):"
+    response = _response_class(message) if base == "Message" else None
+    written = f'RequestMessage["{name}", "{response}"]' if response else base
+    yield f"class {name}({written}{keywords}):"
     if base == "Message":
         if message.api_key is not None:
             yield f"    API_KEY = {message.api_key}"

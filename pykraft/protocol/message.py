@@ -48,8 +48,16 @@ class Message(TopStruct):
 
 
 if TYPE_CHECKING:
-    _RequestT = TypeVar("_RequestT")
-    _ResponseT = TypeVar("_ResponseT")
+    _RequestT_co = TypeVar("_RequestT_co", covariant=True)
+    _ResponseT_co = TypeVar("_ResponseT_co", covariant=True)
 
-    class RequestMessage(Message, Generic[_RequestT, _ResponseT]):
-        """Only for type checkers: the base of a request class, which names that class and the class of its response."""
+    class RequestMessage(Message, Generic[_RequestT_co, _ResponseT_co]):
+        """The base of a request class. It tells type checkers that class and the class of its response."""
+
+else:
+
+    class RequestMessage:
+        """As a base class, `RequestMessage[…]` is `Message`: a running program needs no type parameters."""
+
+        def __class_getitem__(cls, classes):
+            return Message

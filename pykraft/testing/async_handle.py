@@ -9,17 +9,20 @@ from contextlib import AbstractAsyncContextManager, AbstractContextManager, asyn
 from functools import cached_property, partial, wraps
 from inspect import CORO_CREATED, getcoroutinestate
 from pathlib import Path
-from typing import Any, Concatenate, Final, Generic, ParamSpec, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Concatenate, Final, Generic, ParamSpec, TypeVar, cast
 
 import trio
 
 from pykraft.fakes.broker.broker import SimulatedBroker
 from pykraft.faults.rule import Rule, Rules
 from pykraft.journal.journal import Journal
-from pykraft.journal.request import Request
+from pykraft.journal.request import Request, RequestT, ResponseT
+from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.message import RequestMessage
 from pykraft.testing.controller_handle import Controller
 from pykraft.testing.errors import ControllerError
 from pykraft.testing.handle import LEADER_TIMEOUT_S, Handle
+from pykraft.testing.history import Mark
 from pykraft.testing.migration_control import MigrationControl
 from pykraft.testing.quorum_handle import Quorum, quorum
 from pykraft.testing.simulated_group import simulated_brokers
@@ -189,7 +192,57 @@ class AsyncHandle(_Front):
     node_id = Attribute[int]()
     rules = Attribute[Rules]()
 
-    on = _adding(Handle.on)
+    if TYPE_CHECKING:  # Pyright does not apply the defaults of type parameters to a wrapped method.
+
+        def on(
+            self,
+            api: str | type[RequestMessage[RequestT, ResponseT]],
+            *,
+            broker: int | None = None,
+            when: Callable[[Request[RequestT, ResponseT]], bool] | None = None,
+            times: int | None = 1,
+            error: str | ErrorCode | None = None,
+            **options: Any,
+        ) -> AsyncRule:
+            """Inject a fault as `Handle.on` does, and return a rule whose `wait` is awaitable."""
+
+        def requests(
+            self,
+            api: str | type[RequestMessage[RequestT, ResponseT]] | None = None,
+            *,
+            since: Mark | str | None = None,
+            **options: Any,
+        ) -> list[Request[RequestT, ResponseT]]:
+            """Return the requests so far, as `Handle.requests` does."""
+
+        async def wait_request(
+            self,
+            api: str | type[RequestMessage[RequestT, ResponseT]],
+            *,
+            timeout_s: float = 10.0,
+            since: Mark | str | None = None,
+            count: int = 1,
+            **options: Any,
+        ) -> Request[RequestT, ResponseT]:
+            """Wait for a request, as `Handle.wait_request` does."""
+
+        async def wait_requests(
+            self,
+            api: str | type[RequestMessage[RequestT, ResponseT]] | None = None,
+            *,
+            timeout_s: float = 10.0,
+            since: Mark | str | None = None,
+            count: int = 1,
+            **options: Any,
+        ) -> list[Request[RequestT, ResponseT]]:
+            """Wait for `count` requests, as `Handle.wait_requests` does."""
+
+    else:
+        on = _adding(Handle.on)
+        requests = immediate(Handle.requests)
+        wait_request = awaitable(Handle.wait_request)
+        wait_requests = awaitable(Handle.wait_requests)
+
     on_zookeeper = _adding(Handle.on_zookeeper)
     on_disk = _adding(Handle.on_disk)
     crash = _adding(Handle.crash)
@@ -198,9 +251,6 @@ class AsyncHandle(_Front):
     broker_gate = immediate(Handle.broker_gate)
 
     mark = immediate(Handle.mark)
-    requests = immediate(Handle.requests)
-    wait_request = awaitable(Handle.wait_request)
-    wait_requests = awaitable(Handle.wait_requests)
     find_events = immediate(Handle.find_events)
     wait_event = awaitable(Handle.wait_event)
     wait_events = awaitable(Handle.wait_events)

@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, Literal, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, Literal, Never, TypeVar, cast, overload
 
 from pykraft.controller.errors import ApiError
 from pykraft.faults.crash import CrashRule, crash_rule
@@ -289,6 +289,24 @@ class Handle(ABC):
         """
         return self._state.history.mark()
 
+    @overload
+    def requests(
+        self,
+        /,
+        api: str | type[RequestMessage[RequestT, ResponseT]] | None = None,
+        *,
+        since: Mark | str | None = None,
+        error: str | ErrorCode | None = None,
+        broker: int | None = None,
+        version: int | None = None,
+        client_id: str | None = None,
+        when: Callable[[Request[RequestT, ResponseT]], bool] | None = None,
+        **fields: object,
+    ) -> list[Request[RequestT, ResponseT]]: ...
+    @overload  # For Jedi, which does not infer type parameters through a union.
+    def requests(  # type: ignore[overload-cannot-match]
+        self, /, api: type[RequestMessage[RequestT, ResponseT]], **options: Never
+    ) -> list[Request[RequestT, ResponseT]]: ...
     def requests(
         self,
         /,
@@ -310,6 +328,26 @@ class Handle(ABC):
         match = match_requests(api, broker=broker, version=version, client_id=client_id, when=when, **fields)
         return RequestSearch(self._state, match, since, error).so_far()
 
+    @overload
+    def wait_request(
+        self,
+        /,
+        api: str | type[RequestMessage[RequestT, ResponseT]],
+        *,
+        timeout_s: float = 10.0,
+        since: Mark | str | None = None,
+        count: int = 1,
+        error: str | ErrorCode | None = None,
+        broker: int | None = None,
+        version: int | None = None,
+        client_id: str | None = None,
+        when: Callable[[Request[RequestT, ResponseT]], bool] | None = None,
+        **fields: object,
+    ) -> Request[RequestT, ResponseT]: ...
+    @overload  # For Jedi, which does not infer type parameters through a union.
+    def wait_request(  # type: ignore[overload-cannot-match]
+        self, /, api: type[RequestMessage[RequestT, ResponseT]], **options: Never
+    ) -> Request[RequestT, ResponseT]: ...
     def wait_request(
         self,
         /,

@@ -3,10 +3,15 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, UnknownTaggedFields
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.add_offsets_to_txn_response import AddOffsetsToTxnResponseData
 
 
-class AddOffsetsToTxnRequestData(Message):
+class AddOffsetsToTxnRequestData(RequestMessage["AddOffsetsToTxnRequestData", "AddOffsetsToTxnResponseData"]):
     API_KEY = 25
     MAX_VERSION = 4
     FLEXIBLE_FROM = 3

@@ -3,7 +3,12 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, Struct, UnknownTaggedFields
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.add_partitions_to_txn_response import AddPartitionsToTxnResponseData
 
 
 class AddPartitionsToTxnTopic(Struct):
@@ -34,7 +39,7 @@ class AddPartitionsToTxnTransaction(Struct):
     """
 
 
-class AddPartitionsToTxnRequestData(Message):
+class AddPartitionsToTxnRequestData(RequestMessage["AddPartitionsToTxnRequestData", "AddPartitionsToTxnResponseData"]):
     API_KEY = 24
     MAX_VERSION = 5
     FLEXIBLE_FROM = 3

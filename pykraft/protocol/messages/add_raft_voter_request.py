@@ -3,8 +3,13 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, Struct, UnknownTaggedFields
 from pykraft.protocol.uuids import ZERO_UUID, Uuid
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.add_raft_voter_response import AddRaftVoterResponseData
 
 
 class Listener(Struct):
@@ -20,7 +25,7 @@ class Listener(Struct):
     """
 
 
-class AddRaftVoterRequestData(Message):
+class AddRaftVoterRequestData(RequestMessage["AddRaftVoterRequestData", "AddRaftVoterResponseData"]):
     API_KEY = 80
     MAX_VERSION = 1
     FLEXIBLE_FROM = 0

@@ -3,10 +3,15 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, UnknownTaggedFields
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.allocate_producer_ids_response import AllocateProducerIdsResponseData
 
 
-class AllocateProducerIdsRequestData(Message):
+class AllocateProducerIdsRequestData(RequestMessage["AllocateProducerIdsRequestData", "AllocateProducerIdsResponseData"]):
     API_KEY = 67
     MAX_VERSION = 0
     FLEXIBLE_FROM = 0

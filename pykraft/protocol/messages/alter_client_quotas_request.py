@@ -3,7 +3,12 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, Struct, UnknownTaggedFields
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.alter_client_quotas_response import AlterClientQuotasResponseData
 
 
 class EntityData(Struct):
@@ -41,7 +46,7 @@ class EntryData(Struct):
     """
 
 
-class AlterClientQuotasRequestData(Message):
+class AlterClientQuotasRequestData(RequestMessage["AlterClientQuotasRequestData", "AlterClientQuotasResponseData"]):
     API_KEY = 49
     MAX_VERSION = 1
     FLEXIBLE_FROM = 1

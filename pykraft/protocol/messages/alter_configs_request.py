@@ -3,7 +3,12 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, Struct, UnknownTaggedFields
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.alter_configs_response import AlterConfigsResponseData
 
 
 class AlterableConfig(Struct):
@@ -30,7 +35,7 @@ class AlterConfigsResource(Struct):
     """
 
 
-class AlterConfigsRequestData(Message):
+class AlterConfigsRequestData(RequestMessage["AlterConfigsRequestData", "AlterConfigsResponseData"]):
     API_KEY = 33
     MAX_VERSION = 2
     FLEXIBLE_FROM = 2

@@ -3,7 +3,12 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, Struct, UnknownTaggedFields
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.alter_partition_reassignments_response import AlterPartitionReassignmentsResponseData
 
 
 class ReassignablePartition(Struct):
@@ -28,7 +33,7 @@ class ReassignableTopic(Struct):
     """
 
 
-class AlterPartitionReassignmentsRequestData(Message):
+class AlterPartitionReassignmentsRequestData(RequestMessage["AlterPartitionReassignmentsRequestData", "AlterPartitionReassignmentsResponseData"]):
     API_KEY = 45
     MAX_VERSION = 1
     FLEXIBLE_FROM = 0

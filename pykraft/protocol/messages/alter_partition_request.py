@@ -3,8 +3,13 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, Struct, UnknownTaggedFields
 from pykraft.protocol.uuids import ZERO_UUID, Uuid
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.alter_partition_response import AlterPartitionResponseData
 
 
 class BrokerState(Struct):
@@ -50,7 +55,7 @@ class TopicData(Struct):
     """
 
 
-class AlterPartitionRequestData(Message):
+class AlterPartitionRequestData(RequestMessage["AlterPartitionRequestData", "AlterPartitionResponseData"]):
     API_KEY = 56
     MAX_VERSION = 3
     FLEXIBLE_FROM = 0

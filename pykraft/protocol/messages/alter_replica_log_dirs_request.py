@@ -3,7 +3,12 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, Struct, UnknownTaggedFields
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.alter_replica_log_dirs_response import AlterReplicaLogDirsResponseData
 
 
 class AlterReplicaLogDirTopic(Struct):
@@ -28,7 +33,7 @@ class AlterReplicaLogDir(Struct):
     """
 
 
-class AlterReplicaLogDirsRequestData(Message):
+class AlterReplicaLogDirsRequestData(RequestMessage["AlterReplicaLogDirsRequestData", "AlterReplicaLogDirsResponseData"]):
     API_KEY = 34
     MAX_VERSION = 2
     FLEXIBLE_FROM = 2

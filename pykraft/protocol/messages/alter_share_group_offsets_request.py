@@ -3,7 +3,12 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, Struct, UnknownTaggedFields
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.alter_share_group_offsets_response import AlterShareGroupOffsetsResponseData
 
 
 class AlterShareGroupOffsetsRequestPartition(Struct):
@@ -28,7 +33,7 @@ class AlterShareGroupOffsetsRequestTopic(Struct):
     """
 
 
-class AlterShareGroupOffsetsRequestData(Message):
+class AlterShareGroupOffsetsRequestData(RequestMessage["AlterShareGroupOffsetsRequestData", "AlterShareGroupOffsetsResponseData"]):
     API_KEY = 91
     MAX_VERSION = 0
     FLEXIBLE_FROM = 0

@@ -3,7 +3,12 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, Struct, UnknownTaggedFields
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.alter_user_scram_credentials_response import AlterUserScramCredentialsResponseData
 
 
 class ScramCredentialDeletion(Struct):
@@ -34,7 +39,7 @@ class ScramCredentialUpsertion(Struct):
     """
 
 
-class AlterUserScramCredentialsRequestData(Message):
+class AlterUserScramCredentialsRequestData(RequestMessage["AlterUserScramCredentialsRequestData", "AlterUserScramCredentialsResponseData"]):
     API_KEY = 51
     MAX_VERSION = 0
     FLEXIBLE_FROM = 0

@@ -3,10 +3,15 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, UnknownTaggedFields
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.api_versions_response import ApiVersionsResponseData
 
 
-class ApiVersionsRequestData(Message):
+class ApiVersionsRequestData(RequestMessage["ApiVersionsRequestData", "ApiVersionsResponseData"]):
     API_KEY = 18
     MAX_VERSION = 5
     FLEXIBLE_FROM = 3

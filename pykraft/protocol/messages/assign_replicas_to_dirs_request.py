@@ -3,8 +3,13 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, Struct, UnknownTaggedFields
 from pykraft.protocol.uuids import ZERO_UUID, Uuid
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.assign_replicas_to_dirs_response import AssignReplicasToDirsResponseData
 
 
 class PartitionData(Struct):
@@ -38,7 +43,7 @@ class DirectoryData(Struct):
     """
 
 
-class AssignReplicasToDirsRequestData(Message):
+class AssignReplicasToDirsRequestData(RequestMessage["AssignReplicasToDirsRequestData", "AssignReplicasToDirsResponseData"]):
     API_KEY = 73
     MAX_VERSION = 0
     FLEXIBLE_FROM = 0

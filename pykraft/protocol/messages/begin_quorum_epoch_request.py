@@ -3,8 +3,13 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, Struct, UnknownTaggedFields
 from pykraft.protocol.uuids import ZERO_UUID, Uuid
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.begin_quorum_epoch_response import BeginQuorumEpochResponseData
 
 
 class PartitionData(Struct):
@@ -46,7 +51,7 @@ class LeaderEndpoint(Struct):
     """
 
 
-class BeginQuorumEpochRequestData(Message):
+class BeginQuorumEpochRequestData(RequestMessage["BeginQuorumEpochRequestData", "BeginQuorumEpochResponseData"]):
     API_KEY = 53
     MAX_VERSION = 1
     FLEXIBLE_FROM = 1

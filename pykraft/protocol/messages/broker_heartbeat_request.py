@@ -3,11 +3,16 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, UnknownTaggedFields
 from pykraft.protocol.uuids import Uuid
 
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.broker_heartbeat_response import BrokerHeartbeatResponseData
 
-class BrokerHeartbeatRequestData(Message):
+
+class BrokerHeartbeatRequestData(RequestMessage["BrokerHeartbeatRequestData", "BrokerHeartbeatResponseData"]):
     API_KEY = 63
     MAX_VERSION = 2
     FLEXIBLE_FROM = 0

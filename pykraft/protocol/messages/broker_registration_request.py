@@ -3,8 +3,13 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, Struct, UnknownTaggedFields
 from pykraft.protocol.uuids import ZERO_UUID, Uuid
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.broker_registration_response import BrokerRegistrationResponseData
 
 
 class Listener(Struct):
@@ -35,7 +40,7 @@ class Feature(Struct):
     """
 
 
-class BrokerRegistrationRequestData(Message):
+class BrokerRegistrationRequestData(RequestMessage["BrokerRegistrationRequestData", "BrokerRegistrationResponseData"]):
     API_KEY = 62
     MAX_VERSION = 4
     FLEXIBLE_FROM = 0

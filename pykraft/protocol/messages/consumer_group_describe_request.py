@@ -3,10 +3,15 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, UnknownTaggedFields
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.consumer_group_describe_response import ConsumerGroupDescribeResponseData
 
 
-class ConsumerGroupDescribeRequestData(Message):
+class ConsumerGroupDescribeRequestData(RequestMessage["ConsumerGroupDescribeRequestData", "ConsumerGroupDescribeResponseData"]):
     API_KEY = 69
     MAX_VERSION = 1
     FLEXIBLE_FROM = 0

@@ -3,8 +3,13 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, Struct, UnknownTaggedFields
 from pykraft.protocol.uuids import ZERO_UUID, Uuid
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.consumer_group_heartbeat_response import ConsumerGroupHeartbeatResponseData
 
 
 class TopicPartitions(Struct):
@@ -18,7 +23,7 @@ class TopicPartitions(Struct):
     """
 
 
-class ConsumerGroupHeartbeatRequestData(Message):
+class ConsumerGroupHeartbeatRequestData(RequestMessage["ConsumerGroupHeartbeatRequestData", "ConsumerGroupHeartbeatResponseData"]):
     API_KEY = 68
     MAX_VERSION = 1
     FLEXIBLE_FROM = 0

@@ -3,10 +3,15 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, UnknownTaggedFields
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.controlled_shutdown_response import ControlledShutdownResponseData
 
 
-class ControlledShutdownRequestData(Message):
+class ControlledShutdownRequestData(RequestMessage["ControlledShutdownRequestData", "ControlledShutdownResponseData"]):
     API_KEY = 7
     MAX_VERSION = 3
     FLEXIBLE_FROM = 3

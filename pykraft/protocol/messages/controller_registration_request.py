@@ -3,8 +3,13 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, Struct, UnknownTaggedFields
 from pykraft.protocol.uuids import ZERO_UUID, Uuid
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.controller_registration_response import ControllerRegistrationResponseData
 
 
 class Listener(Struct):
@@ -35,7 +40,7 @@ class Feature(Struct):
     """
 
 
-class ControllerRegistrationRequestData(Message):
+class ControllerRegistrationRequestData(RequestMessage["ControllerRegistrationRequestData", "ControllerRegistrationResponseData"]):
     API_KEY = 70
     MAX_VERSION = 0
     FLEXIBLE_FROM = 0

@@ -3,7 +3,12 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, Struct, UnknownTaggedFields
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.create_acls_response import CreateAclsResponseData
 
 
 class AclCreation(Struct):
@@ -27,7 +32,7 @@ class AclCreation(Struct):
     """
 
 
-class CreateAclsRequestData(Message):
+class CreateAclsRequestData(RequestMessage["CreateAclsRequestData", "CreateAclsResponseData"]):
     API_KEY = 30
     MAX_VERSION = 3
     FLEXIBLE_FROM = 2

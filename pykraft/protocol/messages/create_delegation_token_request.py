@@ -3,7 +3,12 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, Struct, UnknownTaggedFields
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.create_delegation_token_response import CreateDelegationTokenResponseData
 
 
 class CreatableRenewers(Struct):
@@ -17,7 +22,7 @@ class CreatableRenewers(Struct):
     """
 
 
-class CreateDelegationTokenRequestData(Message):
+class CreateDelegationTokenRequestData(RequestMessage["CreateDelegationTokenRequestData", "CreateDelegationTokenResponseData"]):
     API_KEY = 38
     MAX_VERSION = 3
     FLEXIBLE_FROM = 2

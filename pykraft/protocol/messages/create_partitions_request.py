@@ -3,7 +3,12 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, Struct, UnknownTaggedFields
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.create_partitions_response import CreatePartitionsResponseData
 
 
 class CreatePartitionsAssignment(Struct):
@@ -28,7 +33,7 @@ class CreatePartitionsTopic(Struct):
     """
 
 
-class CreatePartitionsRequestData(Message):
+class CreatePartitionsRequestData(RequestMessage["CreatePartitionsRequestData", "CreatePartitionsResponseData"]):
     API_KEY = 37
     MAX_VERSION = 3
     FLEXIBLE_FROM = 2

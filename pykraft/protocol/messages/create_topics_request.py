@@ -3,7 +3,12 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, Struct, UnknownTaggedFields
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.create_topics_response import CreateTopicsResponseData
 
 
 class CreatableReplicaAssignment(Struct):
@@ -45,7 +50,7 @@ class CreatableTopic(Struct):
     """
 
 
-class CreateTopicsRequestData(Message):
+class CreateTopicsRequestData(RequestMessage["CreateTopicsRequestData", "CreateTopicsResponseData"]):
     API_KEY = 19
     MAX_VERSION = 7
     FLEXIBLE_FROM = 5

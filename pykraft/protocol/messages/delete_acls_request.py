@@ -3,7 +3,12 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, Struct, UnknownTaggedFields
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.delete_acls_response import DeleteAclsResponseData
 
 
 class DeleteAclsFilter(Struct):
@@ -27,7 +32,7 @@ class DeleteAclsFilter(Struct):
     """
 
 
-class DeleteAclsRequestData(Message):
+class DeleteAclsRequestData(RequestMessage["DeleteAclsRequestData", "DeleteAclsResponseData"]):
     API_KEY = 31
     MAX_VERSION = 3
     FLEXIBLE_FROM = 2

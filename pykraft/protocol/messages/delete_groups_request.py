@@ -3,10 +3,15 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, UnknownTaggedFields
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.delete_groups_response import DeleteGroupsResponseData
 
 
-class DeleteGroupsRequestData(Message):
+class DeleteGroupsRequestData(RequestMessage["DeleteGroupsRequestData", "DeleteGroupsResponseData"]):
     API_KEY = 42
     MAX_VERSION = 3
     FLEXIBLE_FROM = 2

@@ -3,7 +3,12 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, Struct, UnknownTaggedFields
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.delete_records_response import DeleteRecordsResponseData
 
 
 class DeleteRecordsPartition(Struct):
@@ -28,7 +33,7 @@ class DeleteRecordsTopic(Struct):
     """
 
 
-class DeleteRecordsRequestData(Message):
+class DeleteRecordsRequestData(RequestMessage["DeleteRecordsRequestData", "DeleteRecordsResponseData"]):
     API_KEY = 21
     MAX_VERSION = 2
     FLEXIBLE_FROM = 2

@@ -3,7 +3,12 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, Struct, UnknownTaggedFields
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.delete_share_group_offsets_response import DeleteShareGroupOffsetsResponseData
 
 
 class DeleteShareGroupOffsetsRequestTopic(Struct):
@@ -15,7 +20,7 @@ class DeleteShareGroupOffsetsRequestTopic(Struct):
     """
 
 
-class DeleteShareGroupOffsetsRequestData(Message):
+class DeleteShareGroupOffsetsRequestData(RequestMessage["DeleteShareGroupOffsetsRequestData", "DeleteShareGroupOffsetsResponseData"]):
     API_KEY = 92
     MAX_VERSION = 0
     FLEXIBLE_FROM = 0

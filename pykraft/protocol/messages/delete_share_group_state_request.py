@@ -3,8 +3,13 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, Struct, UnknownTaggedFields
 from pykraft.protocol.uuids import ZERO_UUID, Uuid
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.delete_share_group_state_response import DeleteShareGroupStateResponseData
 
 
 class PartitionData(Struct):
@@ -27,7 +32,7 @@ class DeleteStateData(Struct):
     """
 
 
-class DeleteShareGroupStateRequestData(Message):
+class DeleteShareGroupStateRequestData(RequestMessage["DeleteShareGroupStateRequestData", "DeleteShareGroupStateResponseData"]):
     API_KEY = 86
     MAX_VERSION = 0
     FLEXIBLE_FROM = 0

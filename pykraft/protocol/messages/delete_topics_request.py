@@ -3,8 +3,13 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, Struct, UnknownTaggedFields
 from pykraft.protocol.uuids import ZERO_UUID, Uuid
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.delete_topics_response import DeleteTopicsResponseData
 
 
 class DeleteTopicState(Struct):
@@ -18,7 +23,7 @@ class DeleteTopicState(Struct):
     """
 
 
-class DeleteTopicsRequestData(Message):
+class DeleteTopicsRequestData(RequestMessage["DeleteTopicsRequestData", "DeleteTopicsResponseData"]):
     API_KEY = 20
     MAX_VERSION = 6
     FLEXIBLE_FROM = 4

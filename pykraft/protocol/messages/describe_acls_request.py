@@ -3,10 +3,15 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, UnknownTaggedFields
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.describe_acls_response import DescribeAclsResponseData
 
 
-class DescribeAclsRequestData(Message):
+class DescribeAclsRequestData(RequestMessage["DescribeAclsRequestData", "DescribeAclsResponseData"]):
     API_KEY = 29
     MAX_VERSION = 3
     FLEXIBLE_FROM = 2

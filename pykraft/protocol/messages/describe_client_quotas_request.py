@@ -3,7 +3,12 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, Struct, UnknownTaggedFields
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.describe_client_quotas_response import DescribeClientQuotasResponseData
 
 
 class ComponentData(Struct):
@@ -19,7 +24,7 @@ class ComponentData(Struct):
     """
 
 
-class DescribeClientQuotasRequestData(Message):
+class DescribeClientQuotasRequestData(RequestMessage["DescribeClientQuotasRequestData", "DescribeClientQuotasResponseData"]):
     API_KEY = 48
     MAX_VERSION = 1
     FLEXIBLE_FROM = 1

@@ -3,10 +3,15 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, UnknownTaggedFields
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.describe_cluster_response import DescribeClusterResponseData
 
 
-class DescribeClusterRequestData(Message):
+class DescribeClusterRequestData(RequestMessage["DescribeClusterRequestData", "DescribeClusterResponseData"]):
     API_KEY = 60
     MAX_VERSION = 2
     FLEXIBLE_FROM = 0

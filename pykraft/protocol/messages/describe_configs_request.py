@@ -3,7 +3,12 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, Struct, UnknownTaggedFields
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.describe_configs_response import DescribeConfigsResponseData
 
 
 class DescribeConfigsResource(Struct):
@@ -19,7 +24,7 @@ class DescribeConfigsResource(Struct):
     """
 
 
-class DescribeConfigsRequestData(Message):
+class DescribeConfigsRequestData(RequestMessage["DescribeConfigsRequestData", "DescribeConfigsResponseData"]):
     API_KEY = 32
     MAX_VERSION = 4
     FLEXIBLE_FROM = 4

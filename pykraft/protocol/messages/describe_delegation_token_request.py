@@ -3,7 +3,12 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, Struct, UnknownTaggedFields
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.describe_delegation_token_response import DescribeDelegationTokenResponseData
 
 
 class DescribeDelegationTokenOwner(Struct):
@@ -17,7 +22,7 @@ class DescribeDelegationTokenOwner(Struct):
     """
 
 
-class DescribeDelegationTokenRequestData(Message):
+class DescribeDelegationTokenRequestData(RequestMessage["DescribeDelegationTokenRequestData", "DescribeDelegationTokenResponseData"]):
     API_KEY = 41
     MAX_VERSION = 3
     FLEXIBLE_FROM = 2

@@ -3,10 +3,15 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, UnknownTaggedFields
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.describe_groups_response import DescribeGroupsResponseData
 
 
-class DescribeGroupsRequestData(Message):
+class DescribeGroupsRequestData(RequestMessage["DescribeGroupsRequestData", "DescribeGroupsResponseData"]):
     API_KEY = 15
     MAX_VERSION = 6
     FLEXIBLE_FROM = 5

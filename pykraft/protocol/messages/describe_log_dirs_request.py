@@ -3,7 +3,12 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, Struct, UnknownTaggedFields
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.describe_log_dirs_response import DescribeLogDirsResponseData
 
 
 class DescribableLogDirTopic(Struct):
@@ -17,7 +22,7 @@ class DescribableLogDirTopic(Struct):
     """
 
 
-class DescribeLogDirsRequestData(Message):
+class DescribeLogDirsRequestData(RequestMessage["DescribeLogDirsRequestData", "DescribeLogDirsResponseData"]):
     API_KEY = 35
     MAX_VERSION = 5
     FLEXIBLE_FROM = 2

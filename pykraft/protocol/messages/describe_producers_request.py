@@ -3,7 +3,12 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, Struct, UnknownTaggedFields
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.describe_producers_response import DescribeProducersResponseData
 
 
 class TopicRequest(Struct):
@@ -17,7 +22,7 @@ class TopicRequest(Struct):
     """
 
 
-class DescribeProducersRequestData(Message):
+class DescribeProducersRequestData(RequestMessage["DescribeProducersRequestData", "DescribeProducersResponseData"]):
     API_KEY = 61
     MAX_VERSION = 0
     FLEXIBLE_FROM = 0

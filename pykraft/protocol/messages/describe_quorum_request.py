@@ -3,7 +3,12 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, Struct, UnknownTaggedFields
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.describe_quorum_response import DescribeQuorumResponseData
 
 
 class PartitionData(Struct):
@@ -26,7 +31,7 @@ class TopicData(Struct):
     """
 
 
-class DescribeQuorumRequestData(Message):
+class DescribeQuorumRequestData(RequestMessage["DescribeQuorumRequestData", "DescribeQuorumResponseData"]):
     API_KEY = 55
     MAX_VERSION = 2
     FLEXIBLE_FROM = 0

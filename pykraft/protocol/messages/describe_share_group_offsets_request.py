@@ -3,7 +3,12 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, Struct, UnknownTaggedFields
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.describe_share_group_offsets_response import DescribeShareGroupOffsetsResponseData
 
 
 class DescribeShareGroupOffsetsRequestTopic(Struct):
@@ -28,7 +33,7 @@ class DescribeShareGroupOffsetsRequestGroup(Struct):
     """
 
 
-class DescribeShareGroupOffsetsRequestData(Message):
+class DescribeShareGroupOffsetsRequestData(RequestMessage["DescribeShareGroupOffsetsRequestData", "DescribeShareGroupOffsetsResponseData"]):
     API_KEY = 90
     MAX_VERSION = 1
     FLEXIBLE_FROM = 0

@@ -3,7 +3,12 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, Struct, UnknownTaggedFields
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.describe_topic_partitions_response import DescribeTopicPartitionsResponseData
 
 
 class TopicRequest(Struct):
@@ -26,7 +31,7 @@ class Cursor(Struct):
     """
 
 
-class DescribeTopicPartitionsRequestData(Message):
+class DescribeTopicPartitionsRequestData(RequestMessage["DescribeTopicPartitionsRequestData", "DescribeTopicPartitionsResponseData"]):
     API_KEY = 75
     MAX_VERSION = 0
     FLEXIBLE_FROM = 0

@@ -3,10 +3,15 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, UnknownTaggedFields
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.describe_transactions_response import DescribeTransactionsResponseData
 
 
-class DescribeTransactionsRequestData(Message):
+class DescribeTransactionsRequestData(RequestMessage["DescribeTransactionsRequestData", "DescribeTransactionsResponseData"]):
     API_KEY = 65
     MAX_VERSION = 0
     FLEXIBLE_FROM = 0

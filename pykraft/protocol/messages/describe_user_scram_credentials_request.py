@@ -3,7 +3,12 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, Struct, UnknownTaggedFields
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.describe_user_scram_credentials_response import DescribeUserScramCredentialsResponseData
 
 
 class UserName(Struct):
@@ -15,7 +20,7 @@ class UserName(Struct):
     """
 
 
-class DescribeUserScramCredentialsRequestData(Message):
+class DescribeUserScramCredentialsRequestData(RequestMessage["DescribeUserScramCredentialsRequestData", "DescribeUserScramCredentialsResponseData"]):
     API_KEY = 50
     MAX_VERSION = 0
     FLEXIBLE_FROM = 0

@@ -3,7 +3,12 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, Struct, UnknownTaggedFields
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.elect_leaders_response import ElectLeadersResponseData
 
 
 class TopicPartitions(Struct):
@@ -17,7 +22,7 @@ class TopicPartitions(Struct):
     """
 
 
-class ElectLeadersRequestData(Message):
+class ElectLeadersRequestData(RequestMessage["ElectLeadersRequestData", "ElectLeadersResponseData"]):
     API_KEY = 43
     MAX_VERSION = 2
     FLEXIBLE_FROM = 2

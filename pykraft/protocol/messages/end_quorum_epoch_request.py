@@ -3,8 +3,13 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, Struct, UnknownTaggedFields
 from pykraft.protocol.uuids import ZERO_UUID, Uuid
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.end_quorum_epoch_response import EndQuorumEpochResponseData
 
 
 class ReplicaInfo(Struct):
@@ -59,7 +64,7 @@ class LeaderEndpoint(Struct):
     """
 
 
-class EndQuorumEpochRequestData(Message):
+class EndQuorumEpochRequestData(RequestMessage["EndQuorumEpochRequestData", "EndQuorumEpochResponseData"]):
     API_KEY = 54
     MAX_VERSION = 1
     FLEXIBLE_FROM = 1

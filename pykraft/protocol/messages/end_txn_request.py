@@ -3,10 +3,15 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, UnknownTaggedFields
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.end_txn_response import EndTxnResponseData
 
 
-class EndTxnRequestData(Message):
+class EndTxnRequestData(RequestMessage["EndTxnRequestData", "EndTxnResponseData"]):
     API_KEY = 26
     MAX_VERSION = 5
     FLEXIBLE_FROM = 3

@@ -3,10 +3,15 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, UnknownTaggedFields
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.envelope_response import EnvelopeResponseData
 
 
-class EnvelopeRequestData(Message):
+class EnvelopeRequestData(RequestMessage["EnvelopeRequestData", "EnvelopeResponseData"]):
     API_KEY = 58
     MAX_VERSION = 0
     FLEXIBLE_FROM = 0

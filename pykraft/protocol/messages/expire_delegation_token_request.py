@@ -3,10 +3,15 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, UnknownTaggedFields
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.expire_delegation_token_response import ExpireDelegationTokenResponseData
 
 
-class ExpireDelegationTokenRequestData(Message):
+class ExpireDelegationTokenRequestData(RequestMessage["ExpireDelegationTokenRequestData", "ExpireDelegationTokenResponseData"]):
     API_KEY = 40
     MAX_VERSION = 2
     FLEXIBLE_FROM = 2

@@ -3,8 +3,13 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import FrozenStruct, Message, Struct, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import FrozenStruct, RequestMessage, Struct, UnknownTaggedFields
 from pykraft.protocol.uuids import ZERO_UUID, Uuid
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.fetch_response import FetchResponseData
 
 
 class ReplicaState(FrozenStruct, frozen=True):
@@ -67,7 +72,7 @@ class ForgottenTopic(Struct):
     """
 
 
-class FetchRequestData(Message):
+class FetchRequestData(RequestMessage["FetchRequestData", "FetchResponseData"]):
     API_KEY = 1
     MAX_VERSION = 18
     FLEXIBLE_FROM = 12

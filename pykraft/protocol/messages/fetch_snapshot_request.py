@@ -3,10 +3,15 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 import msgspec
 
-from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
+from pykraft.protocol.message import RequestMessage, Struct, UnknownTaggedFields
 from pykraft.protocol.uuids import ZERO_UUID, Uuid
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.fetch_snapshot_response import FetchSnapshotResponseData
 
 
 class SnapshotId(Struct):
@@ -48,7 +53,7 @@ class TopicSnapshot(Struct):
     """
 
 
-class FetchSnapshotRequestData(Message):
+class FetchSnapshotRequestData(RequestMessage["FetchSnapshotRequestData", "FetchSnapshotResponseData"]):
     API_KEY = 59
     MAX_VERSION = 1
     FLEXIBLE_FROM = 0

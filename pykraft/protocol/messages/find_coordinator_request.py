@@ -3,10 +3,15 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, UnknownTaggedFields
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.find_coordinator_response import FindCoordinatorResponseData
 
 
-class FindCoordinatorRequestData(Message):
+class FindCoordinatorRequestData(RequestMessage["FindCoordinatorRequestData", "FindCoordinatorResponseData"]):
     API_KEY = 10
     MAX_VERSION = 6
     FLEXIBLE_FROM = 3

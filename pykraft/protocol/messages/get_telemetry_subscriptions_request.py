@@ -3,11 +3,16 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, UnknownTaggedFields
 from pykraft.protocol.uuids import ZERO_UUID, Uuid
 
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.get_telemetry_subscriptions_response import GetTelemetrySubscriptionsResponseData
 
-class GetTelemetrySubscriptionsRequestData(Message):
+
+class GetTelemetrySubscriptionsRequestData(RequestMessage["GetTelemetrySubscriptionsRequestData", "GetTelemetrySubscriptionsResponseData"]):
     API_KEY = 71
     MAX_VERSION = 0
     FLEXIBLE_FROM = 0

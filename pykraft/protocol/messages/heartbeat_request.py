@@ -3,10 +3,15 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, UnknownTaggedFields
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.heartbeat_response import HeartbeatResponseData
 
 
-class HeartbeatRequestData(Message):
+class HeartbeatRequestData(RequestMessage["HeartbeatRequestData", "HeartbeatResponseData"]):
     API_KEY = 12
     MAX_VERSION = 4
     FLEXIBLE_FROM = 4

@@ -3,7 +3,12 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, Struct, UnknownTaggedFields
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.incremental_alter_configs_response import IncrementalAlterConfigsResponseData
 
 
 class AlterableConfig(Struct):
@@ -32,7 +37,7 @@ class AlterConfigsResource(Struct):
     """
 
 
-class IncrementalAlterConfigsRequestData(Message):
+class IncrementalAlterConfigsRequestData(RequestMessage["IncrementalAlterConfigsRequestData", "IncrementalAlterConfigsResponseData"]):
     API_KEY = 44
     MAX_VERSION = 1
     FLEXIBLE_FROM = 1

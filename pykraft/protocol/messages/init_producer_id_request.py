@@ -3,10 +3,15 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, UnknownTaggedFields
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.init_producer_id_response import InitProducerIdResponseData
 
 
-class InitProducerIdRequestData(Message):
+class InitProducerIdRequestData(RequestMessage["InitProducerIdRequestData", "InitProducerIdResponseData"]):
     API_KEY = 22
     MAX_VERSION = 6
     FLEXIBLE_FROM = 2

@@ -3,8 +3,13 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, Struct, UnknownTaggedFields
 from pykraft.protocol.uuids import ZERO_UUID, Uuid
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.initialize_share_group_state_response import InitializeShareGroupStateResponseData
 
 
 class PartitionData(Struct):
@@ -31,7 +36,7 @@ class InitializeStateData(Struct):
     """
 
 
-class InitializeShareGroupStateRequestData(Message):
+class InitializeShareGroupStateRequestData(RequestMessage["InitializeShareGroupStateRequestData", "InitializeShareGroupStateResponseData"]):
     API_KEY = 83
     MAX_VERSION = 0
     FLEXIBLE_FROM = 0

@@ -3,7 +3,12 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, Struct, UnknownTaggedFields
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.join_group_response import JoinGroupResponseData
 
 
 class JoinGroupRequestProtocol(Struct):
@@ -17,7 +22,7 @@ class JoinGroupRequestProtocol(Struct):
     """
 
 
-class JoinGroupRequestData(Message):
+class JoinGroupRequestData(RequestMessage["JoinGroupRequestData", "JoinGroupResponseData"]):
     API_KEY = 11
     MAX_VERSION = 9
     FLEXIBLE_FROM = 6

@@ -3,8 +3,13 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, Struct, UnknownTaggedFields
 from pykraft.protocol.uuids import ZERO_UUID, Uuid
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.leader_and_isr_response import LeaderAndIsrResponseData
 
 
 class LeaderAndIsrPartitionState(Struct):
@@ -64,7 +69,7 @@ class LeaderAndIsrLiveLeader(Struct):
     """
 
 
-class LeaderAndIsrRequestData(Message):
+class LeaderAndIsrRequestData(RequestMessage["LeaderAndIsrRequestData", "LeaderAndIsrResponseData"]):
     API_KEY = 4
     MAX_VERSION = 7
     FLEXIBLE_FROM = 4

@@ -3,7 +3,12 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, Struct, UnknownTaggedFields
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.leave_group_response import LeaveGroupResponseData
 
 
 class MemberIdentity(Struct):
@@ -19,7 +24,7 @@ class MemberIdentity(Struct):
     """
 
 
-class LeaveGroupRequestData(Message):
+class LeaveGroupRequestData(RequestMessage["LeaveGroupRequestData", "LeaveGroupResponseData"]):
     API_KEY = 13
     MAX_VERSION = 5
     FLEXIBLE_FROM = 4

@@ -3,10 +3,15 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, UnknownTaggedFields
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.list_client_metrics_resources_response import ListClientMetricsResourcesResponseData
 
 
-class ListClientMetricsResourcesRequestData(Message):
+class ListClientMetricsResourcesRequestData(RequestMessage["ListClientMetricsResourcesRequestData", "ListClientMetricsResourcesResponseData"]):
     API_KEY = 74
     MAX_VERSION = 1
     FLEXIBLE_FROM = 0

@@ -3,10 +3,15 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, UnknownTaggedFields
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.list_groups_response import ListGroupsResponseData
 
 
-class ListGroupsRequestData(Message):
+class ListGroupsRequestData(RequestMessage["ListGroupsRequestData", "ListGroupsResponseData"]):
     API_KEY = 16
     MAX_VERSION = 5
     FLEXIBLE_FROM = 3

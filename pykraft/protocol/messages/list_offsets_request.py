@@ -3,7 +3,12 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, Struct, UnknownTaggedFields
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.list_offsets_response import ListOffsetsResponseData
 
 
 class ListOffsetsPartition(Struct):
@@ -32,7 +37,7 @@ class ListOffsetsTopic(Struct):
     """
 
 
-class ListOffsetsRequestData(Message):
+class ListOffsetsRequestData(RequestMessage["ListOffsetsRequestData", "ListOffsetsResponseData"]):
     API_KEY = 2
     MAX_VERSION = 11
     FLEXIBLE_FROM = 6

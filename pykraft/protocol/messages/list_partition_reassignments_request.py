@@ -3,7 +3,12 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, Struct, UnknownTaggedFields
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.list_partition_reassignments_response import ListPartitionReassignmentsResponseData
 
 
 class ListPartitionReassignmentsTopics(Struct):
@@ -17,7 +22,7 @@ class ListPartitionReassignmentsTopics(Struct):
     """
 
 
-class ListPartitionReassignmentsRequestData(Message):
+class ListPartitionReassignmentsRequestData(RequestMessage["ListPartitionReassignmentsRequestData", "ListPartitionReassignmentsResponseData"]):
     API_KEY = 46
     MAX_VERSION = 0
     FLEXIBLE_FROM = 0

@@ -3,10 +3,15 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, UnknownTaggedFields
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.list_transactions_response import ListTransactionsResponseData
 
 
-class ListTransactionsRequestData(Message):
+class ListTransactionsRequestData(RequestMessage["ListTransactionsRequestData", "ListTransactionsResponseData"]):
     API_KEY = 66
     MAX_VERSION = 2
     FLEXIBLE_FROM = 0

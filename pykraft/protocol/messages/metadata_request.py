@@ -3,8 +3,13 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, Struct, UnknownTaggedFields
 from pykraft.protocol.uuids import ZERO_UUID, Uuid
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.metadata_response import MetadataResponseData
 
 
 class MetadataRequestTopic(Struct):
@@ -18,7 +23,7 @@ class MetadataRequestTopic(Struct):
     """
 
 
-class MetadataRequestData(Message):
+class MetadataRequestData(RequestMessage["MetadataRequestData", "MetadataResponseData"]):
     API_KEY = 3
     MAX_VERSION = 13
     FLEXIBLE_FROM = 9

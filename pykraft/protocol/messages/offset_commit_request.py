@@ -3,8 +3,13 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, Struct, UnknownTaggedFields
 from pykraft.protocol.uuids import ZERO_UUID, Uuid
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.offset_commit_response import OffsetCommitResponseData
 
 
 class OffsetCommitRequestPartition(Struct):
@@ -37,7 +42,7 @@ class OffsetCommitRequestTopic(Struct):
     """
 
 
-class OffsetCommitRequestData(Message):
+class OffsetCommitRequestData(RequestMessage["OffsetCommitRequestData", "OffsetCommitResponseData"]):
     API_KEY = 8
     MAX_VERSION = 10
     FLEXIBLE_FROM = 8

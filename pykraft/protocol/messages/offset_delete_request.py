@@ -3,7 +3,12 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, Struct
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, Struct
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.offset_delete_response import OffsetDeleteResponseData
 
 
 class OffsetDeleteRequestPartition(Struct):
@@ -24,7 +29,7 @@ class OffsetDeleteRequestTopic(Struct):
     """
 
 
-class OffsetDeleteRequestData(Message):
+class OffsetDeleteRequestData(RequestMessage["OffsetDeleteRequestData", "OffsetDeleteResponseData"]):
     API_KEY = 47
     MAX_VERSION = 0
 

@@ -3,8 +3,13 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, Struct, UnknownTaggedFields
 from pykraft.protocol.uuids import ZERO_UUID, Uuid
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.offset_fetch_response import OffsetFetchResponseData
 
 
 class OffsetFetchRequestTopic(Struct):
@@ -46,7 +51,7 @@ class OffsetFetchRequestGroup(Struct):
     """
 
 
-class OffsetFetchRequestData(Message):
+class OffsetFetchRequestData(RequestMessage["OffsetFetchRequestData", "OffsetFetchResponseData"]):
     API_KEY = 9
     MAX_VERSION = 10
     FLEXIBLE_FROM = 6

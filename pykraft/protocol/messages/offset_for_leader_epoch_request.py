@@ -3,7 +3,12 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, Struct, UnknownTaggedFields
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.offset_for_leader_epoch_response import OffsetForLeaderEpochResponseData
 
 
 class OffsetForLeaderPartition(Struct):
@@ -30,7 +35,7 @@ class OffsetForLeaderTopic(Struct):
     """
 
 
-class OffsetForLeaderEpochRequestData(Message):
+class OffsetForLeaderEpochRequestData(RequestMessage["OffsetForLeaderEpochRequestData", "OffsetForLeaderEpochResponseData"]):
     API_KEY = 23
     MAX_VERSION = 4
     FLEXIBLE_FROM = 4

@@ -3,8 +3,13 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, Struct, UnknownTaggedFields
 from pykraft.protocol.uuids import ZERO_UUID, Uuid
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.produce_response import ProduceResponseData
 
 
 class PartitionProduceData(Struct):
@@ -31,7 +36,7 @@ class TopicProduceData(Struct):
     """
 
 
-class ProduceRequestData(Message):
+class ProduceRequestData(RequestMessage["ProduceRequestData", "ProduceResponseData"]):
     API_KEY = 0
     MAX_VERSION = 13
     FLEXIBLE_FROM = 9

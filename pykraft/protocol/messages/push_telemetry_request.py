@@ -3,11 +3,16 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, UnknownTaggedFields
 from pykraft.protocol.uuids import ZERO_UUID, Uuid
 
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.push_telemetry_response import PushTelemetryResponseData
 
-class PushTelemetryRequestData(Message):
+
+class PushTelemetryRequestData(RequestMessage["PushTelemetryRequestData", "PushTelemetryResponseData"]):
     API_KEY = 72
     MAX_VERSION = 0
     FLEXIBLE_FROM = 0

@@ -3,8 +3,13 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, Struct, UnknownTaggedFields
 from pykraft.protocol.uuids import ZERO_UUID, Uuid
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.read_share_group_state_response import ReadShareGroupStateResponseData
 
 
 class PartitionData(Struct):
@@ -29,7 +34,7 @@ class ReadStateData(Struct):
     """
 
 
-class ReadShareGroupStateRequestData(Message):
+class ReadShareGroupStateRequestData(RequestMessage["ReadShareGroupStateRequestData", "ReadShareGroupStateResponseData"]):
     API_KEY = 84
     MAX_VERSION = 0
     FLEXIBLE_FROM = 0

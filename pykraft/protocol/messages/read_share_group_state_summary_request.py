@@ -3,8 +3,13 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, Struct, UnknownTaggedFields
 from pykraft.protocol.uuids import ZERO_UUID, Uuid
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.read_share_group_state_summary_response import ReadShareGroupStateSummaryResponseData
 
 
 class PartitionData(Struct):
@@ -29,7 +34,7 @@ class ReadStateSummaryData(Struct):
     """
 
 
-class ReadShareGroupStateSummaryRequestData(Message):
+class ReadShareGroupStateSummaryRequestData(RequestMessage["ReadShareGroupStateSummaryRequestData", "ReadShareGroupStateSummaryResponseData"]):
     API_KEY = 87
     MAX_VERSION = 1
     FLEXIBLE_FROM = 0

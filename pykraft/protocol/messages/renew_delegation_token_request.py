@@ -3,10 +3,15 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, UnknownTaggedFields
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.renew_delegation_token_response import RenewDelegationTokenResponseData
 
 
-class RenewDelegationTokenRequestData(Message):
+class RenewDelegationTokenRequestData(RequestMessage["RenewDelegationTokenRequestData", "RenewDelegationTokenResponseData"]):
     API_KEY = 39
     MAX_VERSION = 2
     FLEXIBLE_FROM = 2

@@ -3,10 +3,15 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, UnknownTaggedFields
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.sasl_authenticate_response import SaslAuthenticateResponseData
 
 
-class SaslAuthenticateRequestData(Message):
+class SaslAuthenticateRequestData(RequestMessage["SaslAuthenticateRequestData", "SaslAuthenticateResponseData"]):
     API_KEY = 36
     MAX_VERSION = 2
     FLEXIBLE_FROM = 2

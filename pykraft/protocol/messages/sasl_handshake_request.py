@@ -3,10 +3,15 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.sasl_handshake_response import SaslHandshakeResponseData
 
 
-class SaslHandshakeRequestData(Message):
+class SaslHandshakeRequestData(RequestMessage["SaslHandshakeRequestData", "SaslHandshakeResponseData"]):
     API_KEY = 17
     MAX_VERSION = 1
 

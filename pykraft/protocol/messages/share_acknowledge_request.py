@@ -3,9 +3,14 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from pykraft.protocol.former_order import AcceptsFormerOrder
-from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
+from pykraft.protocol.message import RequestMessage, Struct, UnknownTaggedFields
 from pykraft.protocol.uuids import ZERO_UUID, Uuid
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.share_acknowledge_response import ShareAcknowledgeResponseData
 
 
 class AcknowledgementBatch(Struct):
@@ -43,7 +48,7 @@ class AcknowledgeTopic(Struct):
     """
 
 
-class ShareAcknowledgeRequestData(Message, metaclass=AcceptsFormerOrder):
+class ShareAcknowledgeRequestData(RequestMessage["ShareAcknowledgeRequestData", "ShareAcknowledgeResponseData"], metaclass=AcceptsFormerOrder):
     API_KEY = 79
     MAX_VERSION = 2
     FLEXIBLE_FROM = 0

@@ -3,9 +3,14 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from pykraft.protocol.former_order import AcceptsFormerOrder
-from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
+from pykraft.protocol.message import RequestMessage, Struct, UnknownTaggedFields
 from pykraft.protocol.uuids import ZERO_UUID, Uuid
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.share_fetch_response import ShareFetchResponseData
 
 
 class AcknowledgementBatch(Struct):
@@ -56,7 +61,7 @@ class ForgottenTopic(Struct):
     """
 
 
-class ShareFetchRequestData(Message, metaclass=AcceptsFormerOrder):
+class ShareFetchRequestData(RequestMessage["ShareFetchRequestData", "ShareFetchResponseData"], metaclass=AcceptsFormerOrder):
     API_KEY = 78
     MAX_VERSION = 2
     FLEXIBLE_FROM = 0

@@ -3,10 +3,15 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, UnknownTaggedFields
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.share_group_describe_response import ShareGroupDescribeResponseData
 
 
-class ShareGroupDescribeRequestData(Message):
+class ShareGroupDescribeRequestData(RequestMessage["ShareGroupDescribeRequestData", "ShareGroupDescribeResponseData"]):
     API_KEY = 77
     MAX_VERSION = 1
     FLEXIBLE_FROM = 0

@@ -3,10 +3,15 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, UnknownTaggedFields
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.share_group_heartbeat_response import ShareGroupHeartbeatResponseData
 
 
-class ShareGroupHeartbeatRequestData(Message):
+class ShareGroupHeartbeatRequestData(RequestMessage["ShareGroupHeartbeatRequestData", "ShareGroupHeartbeatResponseData"]):
     API_KEY = 76
     MAX_VERSION = 1
     FLEXIBLE_FROM = 0

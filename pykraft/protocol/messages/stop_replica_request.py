@@ -3,7 +3,12 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, Struct, UnknownTaggedFields
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.stop_replica_response import StopReplicaResponseData
 
 
 class StopReplicaPartitionV0(Struct):
@@ -52,7 +57,7 @@ class StopReplicaTopicState(Struct):
     """
 
 
-class StopReplicaRequestData(Message):
+class StopReplicaRequestData(RequestMessage["StopReplicaRequestData", "StopReplicaResponseData"]):
     API_KEY = 5
     MAX_VERSION = 4
     FLEXIBLE_FROM = 2

@@ -3,10 +3,15 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, UnknownTaggedFields
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.streams_group_describe_response import StreamsGroupDescribeResponseData
 
 
-class StreamsGroupDescribeRequestData(Message):
+class StreamsGroupDescribeRequestData(RequestMessage["StreamsGroupDescribeRequestData", "StreamsGroupDescribeResponseData"]):
     API_KEY = 89
     MAX_VERSION = 1
     FLEXIBLE_FROM = 0

@@ -3,7 +3,12 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, Struct, UnknownTaggedFields
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.streams_group_heartbeat_response import StreamsGroupHeartbeatResponseData
 
 
 class KeyValue(Struct):
@@ -112,7 +117,7 @@ class Topology(Struct):
     """
 
 
-class StreamsGroupHeartbeatRequestData(Message):
+class StreamsGroupHeartbeatRequestData(RequestMessage["StreamsGroupHeartbeatRequestData", "StreamsGroupHeartbeatResponseData"]):
     API_KEY = 88
     MAX_VERSION = 1
     FLEXIBLE_FROM = 0

@@ -3,9 +3,14 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 import msgspec
 
-from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
+from pykraft.protocol.message import RequestMessage, Struct, UnknownTaggedFields
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.streams_group_topology_description_update_response import StreamsGroupTopologyDescriptionUpdateResponseData
 
 
 class TopologyDescription(Struct):
@@ -60,7 +65,7 @@ class TopologyDescriptionGlobalStore(Struct):
     """
 
 
-class StreamsGroupTopologyDescriptionUpdateRequestData(Message):
+class StreamsGroupTopologyDescriptionUpdateRequestData(RequestMessage["StreamsGroupTopologyDescriptionUpdateRequestData", "StreamsGroupTopologyDescriptionUpdateResponseData"]):
     API_KEY = 93
     MAX_VERSION = 0
     FLEXIBLE_FROM = 0

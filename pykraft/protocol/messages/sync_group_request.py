@@ -3,7 +3,12 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, Struct, UnknownTaggedFields
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.sync_group_response import SyncGroupResponseData
 
 
 class SyncGroupRequestAssignment(Struct):
@@ -17,7 +22,7 @@ class SyncGroupRequestAssignment(Struct):
     """
 
 
-class SyncGroupRequestData(Message):
+class SyncGroupRequestData(RequestMessage["SyncGroupRequestData", "SyncGroupResponseData"]):
     API_KEY = 14
     MAX_VERSION = 5
     FLEXIBLE_FROM = 4

@@ -3,9 +3,14 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from pykraft.protocol.former_order import AcceptsFormerOrder
-from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
+from pykraft.protocol.message import RequestMessage, Struct, UnknownTaggedFields
 from pykraft.protocol.uuids import ZERO_UUID, Uuid
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.txn_offset_commit_response import TxnOffsetCommitResponseData
 
 
 class TxnOffsetCommitRequestPartition(Struct):
@@ -38,7 +43,7 @@ class TxnOffsetCommitRequestTopic(Struct, metaclass=AcceptsFormerOrder):
     """
 
 
-class TxnOffsetCommitRequestData(Message):
+class TxnOffsetCommitRequestData(RequestMessage["TxnOffsetCommitRequestData", "TxnOffsetCommitResponseData"]):
     API_KEY = 28
     MAX_VERSION = 6
     FLEXIBLE_FROM = 3

@@ -3,10 +3,15 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, UnknownTaggedFields
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.unregister_broker_response import UnregisterBrokerResponseData
 
 
-class UnregisterBrokerRequestData(Message):
+class UnregisterBrokerRequestData(RequestMessage["UnregisterBrokerRequestData", "UnregisterBrokerResponseData"]):
     API_KEY = 64
     MAX_VERSION = 0
     FLEXIBLE_FROM = 0

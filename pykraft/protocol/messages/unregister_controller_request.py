@@ -3,10 +3,15 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, UnknownTaggedFields
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.unregister_controller_response import UnregisterControllerResponseData
 
 
-class UnregisterControllerRequestData(Message):
+class UnregisterControllerRequestData(RequestMessage["UnregisterControllerRequestData", "UnregisterControllerResponseData"]):
     API_KEY = 94
     MAX_VERSION = 0
     FLEXIBLE_FROM = 0

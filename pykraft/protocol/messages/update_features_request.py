@@ -3,7 +3,12 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, Struct, UnknownTaggedFields
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.update_features_response import UpdateFeaturesResponseData
 
 
 class FeatureUpdateKey(Struct):
@@ -21,7 +26,7 @@ class FeatureUpdateKey(Struct):
     """
 
 
-class UpdateFeaturesRequestData(Message):
+class UpdateFeaturesRequestData(RequestMessage["UpdateFeaturesRequestData", "UpdateFeaturesResponseData"]):
     API_KEY = 57
     MAX_VERSION = 2
     FLEXIBLE_FROM = 0

@@ -3,8 +3,13 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, Struct, UnknownTaggedFields
 from pykraft.protocol.uuids import ZERO_UUID, Uuid
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.update_metadata_response import UpdateMetadataResponseData
 
 
 class UpdateMetadataPartitionState(Struct):
@@ -77,7 +82,7 @@ class UpdateMetadataBroker(Struct):
     """
 
 
-class UpdateMetadataRequestData(Message):
+class UpdateMetadataRequestData(RequestMessage["UpdateMetadataRequestData", "UpdateMetadataResponseData"]):
     API_KEY = 6
     MAX_VERSION = 8
     FLEXIBLE_FROM = 6

@@ -3,10 +3,15 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 import msgspec
 
-from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
+from pykraft.protocol.message import RequestMessage, Struct, UnknownTaggedFields
 from pykraft.protocol.uuids import ZERO_UUID, Uuid
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.update_raft_voter_response import UpdateRaftVoterResponseData
 
 
 class Listener(Struct):
@@ -33,7 +38,7 @@ class KRaftVersionFeature(Struct):
     """
 
 
-class UpdateRaftVoterRequestData(Message):
+class UpdateRaftVoterRequestData(RequestMessage["UpdateRaftVoterRequestData", "UpdateRaftVoterResponseData"]):
     API_KEY = 82
     MAX_VERSION = 0
     FLEXIBLE_FROM = 0

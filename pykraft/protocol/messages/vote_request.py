@@ -3,8 +3,13 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, Struct, UnknownTaggedFields
 from pykraft.protocol.uuids import ZERO_UUID, Uuid
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.vote_response import VoteResponseData
 
 
 class PartitionData(Struct):
@@ -41,7 +46,7 @@ class TopicData(Struct):
     """
 
 
-class VoteRequestData(Message):
+class VoteRequestData(RequestMessage["VoteRequestData", "VoteResponseData"]):
     API_KEY = 52
     MAX_VERSION = 2
     FLEXIBLE_FROM = 0

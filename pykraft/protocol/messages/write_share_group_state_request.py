@@ -3,9 +3,14 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from pykraft.protocol.former_order import AcceptsFormerOrder
-from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
+from pykraft.protocol.message import RequestMessage, Struct, UnknownTaggedFields
 from pykraft.protocol.uuids import ZERO_UUID, Uuid
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.write_share_group_state_response import WriteShareGroupStateResponseData
 
 
 class StateBatch(Struct):
@@ -55,7 +60,7 @@ class WriteStateData(Struct):
     """
 
 
-class WriteShareGroupStateRequestData(Message):
+class WriteShareGroupStateRequestData(RequestMessage["WriteShareGroupStateRequestData", "WriteShareGroupStateResponseData"]):
     API_KEY = 85
     MAX_VERSION = 1
     FLEXIBLE_FROM = 0

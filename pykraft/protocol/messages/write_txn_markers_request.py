@@ -3,7 +3,12 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
+from typing import TYPE_CHECKING
+
+from pykraft.protocol.message import RequestMessage, Struct, UnknownTaggedFields
+
+if TYPE_CHECKING:
+    from pykraft.protocol.messages.write_txn_markers_response import WriteTxnMarkersResponseData
 
 
 class WritableTxnMarkerTopic(Struct):
@@ -36,7 +41,7 @@ class WritableTxnMarker(Struct):
     """
 
 
-class WriteTxnMarkersRequestData(Message):
+class WriteTxnMarkersRequestData(RequestMessage["WriteTxnMarkersRequestData", "WriteTxnMarkersResponseData"]):
     API_KEY = 27
     MAX_VERSION = 2
     FLEXIBLE_FROM = 1
