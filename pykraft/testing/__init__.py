@@ -6,12 +6,15 @@ Each name is imported when it is first used, so that loading the pytest plugin c
 from typing import TYPE_CHECKING
 
 __all__ = [
+    "AsyncBroker",
+    "AsyncCluster",
     "AsyncController",
     "AsyncHandle",
     "AsyncMigrationControl",
     "AsyncQuorum",
     "AsyncRule",
     "BrokerProperties",
+    "Cluster",
     "ConfigError",
     "Controller",
     "ControllerError",
@@ -35,12 +38,15 @@ __all__ = [
     "Rules",
     "SimulatedBroker",
     "SimulatedBrokerError",
+    "StartBrokers",
     "UnmetRuleError",
     "WaitTimeoutError",
     "ZooKeeperRule",
+    "async_cluster",
     "async_controller",
     "async_quorum",
     "async_simulated_brokers",
+    "cluster",
     "controller",
     "in_thread",
     "kafka_cluster",
@@ -65,6 +71,7 @@ if TYPE_CHECKING:
     from pykraft.journal.journal import Journal
     from pykraft.journal.request import Request
     from pykraft.protocol.errors import ErrorCode
+    from pykraft.testing.async_cluster_handle import AsyncBroker, AsyncCluster, async_cluster
     from pykraft.testing.async_handle import (
         AsyncController,
         AsyncHandle,
@@ -77,6 +84,7 @@ if TYPE_CHECKING:
         in_thread,
     )
     from pykraft.testing.broker_properties import BrokerProperties
+    from pykraft.testing.cluster_handle import Cluster, cluster
     from pykraft.testing.controller_handle import Controller
     from pykraft.testing.errors import ControllerError, RejectedError, WaitTimeoutError
     from pykraft.testing.handle import Handle
@@ -84,16 +92,19 @@ if TYPE_CHECKING:
     from pykraft.testing.migration_control import MigrationControl
     from pykraft.testing.quorum_handle import Quorum, quorum
     from pykraft.testing.real_kafka import KafkaCluster, NoKafkaError, kafka_cluster
-    from pykraft.testing.simulated_group import simulated_brokers
+    from pykraft.testing.simulated_group import StartBrokers, simulated_brokers
     from pykraft.testing.start import controller, serve_controller
 else:
     _MODULES = {
+        "AsyncBroker": "pykraft.testing.async_cluster_handle",
+        "AsyncCluster": "pykraft.testing.async_cluster_handle",
         "AsyncController": "pykraft.testing.async_handle",
         "AsyncHandle": "pykraft.testing.async_handle",
         "AsyncMigrationControl": "pykraft.testing.async_handle",
         "AsyncQuorum": "pykraft.testing.async_handle",
         "AsyncRule": "pykraft.testing.async_handle",
         "BrokerProperties": "pykraft.testing.broker_properties",
+        "Cluster": "pykraft.testing.cluster_handle",
         "ConfigError": "pykraft.config.errors",
         "Controller": "pykraft.testing.controller_handle",
         "ControllerError": "pykraft.testing.errors",
@@ -117,12 +128,15 @@ else:
         "Rules": "pykraft.faults.rule",
         "SimulatedBroker": "pykraft.fakes.broker.broker",
         "SimulatedBrokerError": "pykraft.fakes.broker.broker",
+        "StartBrokers": "pykraft.testing.simulated_group",
         "UnmetRuleError": "pykraft.faults.errors",
         "WaitTimeoutError": "pykraft.testing.errors",
         "ZooKeeperRule": "pykraft.faults.zookeeper",
+        "async_cluster": "pykraft.testing.async_cluster_handle",
         "async_controller": "pykraft.testing.async_handle",
         "async_quorum": "pykraft.testing.async_handle",
         "async_simulated_brokers": "pykraft.testing.async_handle",
+        "cluster": "pykraft.testing.cluster_handle",
         "controller": "pykraft.testing.start",
         "in_thread": "pykraft.testing.async_handle",
         "kafka_cluster": "pykraft.testing.real_kafka",

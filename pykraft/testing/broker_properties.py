@@ -23,6 +23,14 @@ class BrokerProperties(dict[str, str]):
         return properties_text({key: str(value) for key, value in self.items()})
 
 
+def voters_of(services: Services) -> str:
+    """Return the `controller.quorum.voters` for brokers of a controller: that controller and all its fellow voters."""
+    config, endpoint = services.config, services.endpoint
+    voters = {each.id: HostPort(each.host, each.port) for each in config.controller_quorum_voters}
+    voters[config.node_id] = HostPort(endpoint.host, endpoint.port)
+    return ",".join(f"{each}@{voters[each]}" for each in sorted(voters))
+
+
 def broker_properties(
     services: Services, folder: Path, node_id: int, mode: BrokerMode, overrides: Mapping[str, object]
 ) -> BrokerProperties:
@@ -56,13 +64,11 @@ def broker_properties(
             "group.initial.rebalance.delay.ms": "0",
         }
     )
-    voters = {each.id: str(HostPort(each.host, each.port)) for each in config.controller_quorum_voters}
-    voters[config.node_id] = address
     if config.has_dynamic_quorum:
         servers = [str(HostPort(host, port)) for host, port in config.bootstrap_addresses if port]
-        properties["controller.quorum.bootstrap.servers"] = ",".join(dict.fromkeys([*voters.values(), *servers]))
+        properties["controller.quorum.bootstrap.servers"] = ",".join(dict.fromkeys([address, *servers]))
     else:
-        properties["controller.quorum.voters"] = ",".join(f"{each}@{voters[each]}" for each in sorted(voters))
+        properties["controller.quorum.voters"] = voters_of(services)
     if is_kraft:
         properties |= {"process.roles": "broker", "node.id": str(node_id)}
     elif not config.zookeeper_connect:

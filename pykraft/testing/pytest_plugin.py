@@ -5,20 +5,22 @@
 | `kraft_controller` | test | a controller |
 | `kraft_controller_factory` | session | starts controllers for fixtures of any scope |
 | `kraft_quorum` | test | a quorum of three controllers |
+| `kraft_cluster` | test | a controller and brokers that serve Kafka clients |
 | `simulated_brokers` | test | starts simulated brokers |
 | `zookeeper`, `kafka_broker`, `kafka_cluster` | test | real servers, shared by tests with the same options |
 | `zookeeper_factory`, `kafka_cluster_factory` | session | start real servers for fixtures of any scope |
 
 Marks with the same names set options, such as
 `@pytest.mark.kraft_controller(release="3.8-IV0", broker_session_timeout_ms=1000)`.
-The fixtures import pykraft on first use, so that the plugin loads fast.
+The fixtures of one test belong to one cluster. They import pykraft on first use, so that the plugin loads fast.
+Jedi completes the members of a fixture that is annotated as a `Generator`, but not as an `Iterator`.
 """
 
 from __future__ import annotations
 
 import logging
 import sys
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Generator, Iterator
 from contextlib import ExitStack, contextmanager
 from types import ModuleType
 from typing import TYPE_CHECKING, Any, Final
@@ -28,17 +30,24 @@ import pytest
 if TYPE_CHECKING:
     from pykraft.fakes.broker.broker import SimulatedBroker
     from pykraft.lab.cluster import Node, ZooKeeperNode
+    from pykraft.testing.cluster_handle import Cluster
     from pykraft.testing.controller_handle import Controller
+    from pykraft.testing.handle import Handle
     from pykraft.testing.quorum_handle import Quorum
     from pykraft.testing.real_kafka import KafkaCluster, SharedKafka
+    from pykraft.testing.simulated_group import StartBrokers
 
 MARKS: Final = {
     "kraft_controller": "see pykraft.testing.controller",
     "kraft_quorum": "see pykraft.testing.quorum",
+    "kraft_cluster": "see pykraft.testing.cluster",
     "zookeeper": "release; fresh=True for an unshared one",
     "kafka_broker": "release, and settings with _ for .; fresh=True for an unshared one",
     "kafka_cluster": "brokers, release, mode, controller, and settings with _ for .; fresh=True for an unshared one",
 }
+_CLUSTERS: Final = ("kraft_controller", "kraft_quorum", "kraft_cluster")
+"""The fixtures that each start a cluster of their own."""
+_REAL_BROKERS: Final = ("kafka_broker", "kafka_cluster")
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -50,16 +59,16 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 @pytest.fixture
-def kraft_controller(request: pytest.FixtureRequest) -> Iterator[Controller]:
+def kraft_controller(request: pytest.FixtureRequest) -> Generator[Controller, None, None]:
     """A running KRaft controller: `kraft_controller.address`, `.cluster_id`, `.node_id`."""
     from pykraft.testing.start import controller
 
-    with _logs(), controller(**_marked(request, "kraft_controller")) as handle:
+    with _logs(), controller(**_cluster_options(request, "kraft_controller")) as handle:
         yield handle
 
 
 @pytest.fixture(scope="session")
-def kraft_controller_factory() -> Iterator[Callable[..., Controller]]:
+def kraft_controller_factory() -> Generator[Callable[..., Controller], None, None]:
     """A function that starts a controller with the options of `pykraft.testing.controller`.
 
     The controller runs until the end of the session, or until its `stop()`.
@@ -75,30 +84,44 @@ def kraft_controller_factory() -> Iterator[Callable[..., Controller]]:
 
 
 @pytest.fixture
-def kraft_quorum(request: pytest.FixtureRequest) -> Iterator[Quorum]:
-    """A quorum of three controllers: `kraft_quorum.leader`, `.kill_leader()`."""
+def kraft_quorum(request: pytest.FixtureRequest) -> Generator[Quorum, None, None]:
+    """A quorum of three controllers: the members of `kraft_controller`, and `.leader`, `.kill_leader()`."""
     from pykraft.testing.quorum_handle import quorum
 
-    with _logs(), quorum(**_marked(request, "kraft_quorum")) as controllers:
+    with _logs(), quorum(**_cluster_options(request, "kraft_quorum")) as controllers:
         yield controllers
 
 
 @pytest.fixture
-def simulated_brokers(request: pytest.FixtureRequest) -> Iterator[Callable[..., list[SimulatedBroker]]]:
-    """A function that starts brokers with the options of `pykraft.testing.simulated_brokers`.
+def kraft_cluster(request: pytest.FixtureRequest) -> Generator[Cluster, None, None]:
+    """A cluster without Java for Kafka clients: `kraft_cluster.bootstrap_servers`, `.broker(id)`."""
+    from pykraft.testing.cluster_handle import cluster
 
-    They run until the end of the test, and register with `kraft_controller` unless `controller=` is given.
+    with _logs(), cluster(**_cluster_options(request, "kraft_cluster")) as handle:
+        yield handle
+
+
+@pytest.fixture
+def simulated_brokers(request: pytest.FixtureRequest) -> Generator[StartBrokers, None, None]:
+    """A function that starts brokers with the arguments of `pykraft.testing.simulated_brokers`.
+
+    They run until the end of the test. Without a controller among the arguments they join the test's cluster, such as
+    `kraft_quorum`, or else `kraft_controller`.
     """
     with ExitStack() as stack:
 
-        def start(
-            brokers: int | Iterable[int] = 1, *, controller: Controller | Quorum | None = None, **options: Any
-        ) -> list[SimulatedBroker]:
-            from pykraft.testing import simulated_brokers
+        def start(*arguments: Any, controller: Handle | None = None, **options: Any) -> list[SimulatedBroker]:
+            from pykraft.testing import Handle, simulated_brokers
 
+            if controller is None and arguments and isinstance(arguments[0], Handle):
+                controller, arguments = arguments[0], arguments[1:]
+            controller = controller or _cluster_of(request)
             if controller is None:
+                if real := [name for name in _REAL_BROKERS if name in request.fixturenames]:
+                    message = f"simulated brokers cannot join {real[0]}, whose controller is not pykraft's"
+                    pytest.fail(f"{message}: say with controller= where they are to register", pytrace=False)
                 controller = request.getfixturevalue("kraft_controller")
-            return stack.enter_context(simulated_brokers(controller, brokers, **options))
+            return stack.enter_context(simulated_brokers(controller, *arguments, **options))
 
         yield start
 
@@ -162,7 +185,7 @@ def kafka_cluster_factory(_shared_kafka: SharedKafka) -> Callable[..., KafkaClus
 
 
 @pytest.fixture
-def zookeeper(request: pytest.FixtureRequest, _shared_kafka: SharedKafka) -> Iterator[ZooKeeperNode]:
+def zookeeper(request: pytest.FixtureRequest, _shared_kafka: SharedKafka) -> Generator[ZooKeeperNode, None, None]:
     """A running ZooKeeper; `zookeeper.address` is its connect string. Shared with other tests."""
     from pykraft.testing import real_kafka
 
@@ -171,27 +194,28 @@ def zookeeper(request: pytest.FixtureRequest, _shared_kafka: SharedKafka) -> Ite
 
 
 @pytest.fixture
-def kafka_cluster(request: pytest.FixtureRequest, _shared_kafka: SharedKafka) -> Iterator[KafkaCluster]:
-    """A running Kafka cluster: `.bootstrap_servers`, `.brokers`, `.controller`. Shared with other tests."""
+def kafka_cluster(request: pytest.FixtureRequest, _shared_kafka: SharedKafka) -> Generator[KafkaCluster, None, None]:
+    """A running Kafka cluster: `.bootstrap_servers`, `.brokers`, `.controller`. Shared as `kafka_broker` is."""
     from pykraft.testing import real_kafka
 
-    options = _marked(request, "kafka_cluster")
+    options = _real_options(request, "kafka_cluster")
     with _skips_without_kafka(), _shared_kafka.use(real_kafka.kafka_cluster, **options) as cluster:
         yield cluster
 
 
 @pytest.fixture
-def kafka_broker(request: pytest.FixtureRequest, _shared_kafka: SharedKafka) -> Iterator[Node]:
+def kafka_broker(request: pytest.FixtureRequest, _shared_kafka: SharedKafka) -> Generator[Node, None, None]:
     """A running Kafka broker; `kafka_broker.address` is its bootstrap.servers.
 
-    In a test that also uses `kraft_controller`, a new broker registers with that controller. Otherwise the broker is
-    shared with other tests.
+    In a test that also has a controller or a quorum, a new broker registers there. Otherwise the broker is shared with
+    other tests.
     """
     from pykraft.testing import real_kafka
 
-    options = _marked(request, "kafka_broker")
-    if "kraft_controller" in request.fixturenames:
-        options |= {"fresh": True, "controller": request.getfixturevalue("kraft_controller")}
+    if "kafka_cluster" in request.fixturenames and not _marked(request, "kafka_broker") and not _named(request):
+        yield request.getfixturevalue("kafka_cluster").brokers[0]
+        return
+    options = _real_options(request, "kafka_broker")
     with _skips_without_kafka(), _shared_kafka.use(real_kafka.kafka_cluster, **options) as cluster:
         yield cluster.brokers[0]
 
@@ -217,6 +241,60 @@ def _marked(request: pytest.FixtureRequest, name: str) -> dict[str, Any]:
             f"@pytest.mark.{name}({given}): give options by name, such as release={marker.args[0]!r}", pytrace=False
         )
     return dict(marker.kwargs)
+
+
+# -- one cluster for a test --------------------------------------------------------------------------------------
+
+
+def _named(request: pytest.FixtureRequest) -> list[str]:
+    return [name for name in _CLUSTERS if name in request.fixturenames]
+
+
+def _cluster_options(request: pytest.FixtureRequest, name: str) -> dict[str, Any]:
+    """Return the options for one of `_CLUSTERS`. Fails a test that has another one too, or the mark of another one."""
+    if len(_named(request)) > 1:
+        pytest.fail(
+            f"{' and '.join(_named(request))} are separate clusters, so the rules and waits of one would miss the"
+            " brokers of the other. Use one of them, which has the same members; for a second cluster on purpose,"
+            " call kraft_controller_factory()",
+            pytrace=False,
+        )
+    for mark in request.node.own_markers:
+        if mark.name in _CLUSTERS and mark.name != name:
+            pytest.fail(
+                f"@pytest.mark.{mark.name} would have no effect, because this test uses {name}: give the options to"
+                f" @pytest.mark.{name}, or use the fixture {mark.name}",
+                pytrace=False,
+            )
+    return _marked(request, name)
+
+
+def _cluster_of(request: pytest.FixtureRequest) -> Handle | None:
+    """Return the handle of the test's cluster, if it has one. Fails a test that has several."""
+    if names := _named(request):
+        handle: Handle = request.getfixturevalue(names[0])
+        return handle
+    watching = _loaded()
+    found: list[Handle] = watching.clusters_of_test(request.node.funcargs.values()) if watching else []
+    if len(found) > 1:
+        pytest.fail(
+            f"this test has several clusters, {' and '.join(sorted(map(repr, found)))}: say with controller= which one"
+            f" {request.fixturename} is to join",
+            pytrace=False,
+        )
+    return found[0] if found else None
+
+
+def _real_options(request: pytest.FixtureRequest, name: str) -> dict[str, Any]:
+    """Return the options for real brokers, which join the test's cluster unless their mark asks for another kind."""
+    options = _marked(request, name)
+    if options.get("controller", "pykraft") != "pykraft" or options.get("mode", "kraft") != "kraft":
+        return options
+    if (handle := _cluster_of(request)) is not None:
+        return options | {"fresh": True, "controller": handle}
+    uses = [each for each in (*_REAL_BROKERS, "simulated_brokers") if each in request.fixturenames]
+    is_joined = "simulated_brokers" in uses or (len(uses) > 1 and bool(_marked(request, "kafka_broker")))
+    return options | {"fresh": True} if is_joined else options
 
 
 # -- rules and reports -------------------------------------------------------------------------------------------

@@ -16,7 +16,11 @@ from pykraft.lab import jars
 from pykraft.lab.cluster import Lab, Node, ZooKeeperNode, new_cluster_id
 from pykraft.lab.errors import LabError
 from pykraft.log.meta_properties import MetaProperties, write_meta_properties
+from pykraft.testing.broker_properties import voters_of
 from pykraft.testing.controller_handle import Controller
+from pykraft.testing.handle import Handle
+from pykraft.testing.quorum_handle import Quorum
+from pykraft.testing.simulated_group import free_broker_ids
 from pykraft.testing.start import controller as run_controller
 
 T = TypeVar("T", "KafkaCluster", ZooKeeperNode)
@@ -42,7 +46,7 @@ class KafkaCluster:
     """
 
     lab: Lab
-    controller: Controller | Node | None
+    controller: Controller | Quorum | Node | None
     zookeeper: ZooKeeperNode | None = None
     brokers: list[Node] = field(default_factory=list)
 
@@ -89,20 +93,20 @@ def kafka_cluster(
     brokers: int = 1,
     release: str = jars.DEFAULT_VERSION,
     mode: BrokerMode = "kraft",
-    controller: Controller | Literal["pykraft", "kafka"] = "pykraft",
+    controller: Controller | Quorum | Literal["pykraft", "kafka"] = "pykraft",
     **overrides: object,
 ) -> Iterator[KafkaCluster]:
     """Run real Kafka brokers with their data in `folder`; the block begins when all of them have started.
 
-    `mode` is `kraft`, or `zk` or `zookeeper` for ZooKeeper mode. In KRaft mode `controller` is a running `Controller`,
-    `pykraft` for a new one, or `kafka` for Apache Kafka's. `overrides` are broker settings, with `_` for `.`.
-    Raises NoKafkaError, LabError, and ValueError for an unknown mode or controller.
+    `mode` is `kraft`, or `zk` or `zookeeper` for ZooKeeper mode. In KRaft mode `controller` is a running `Controller`
+    or `Quorum`, `pykraft` for a new one, or `kafka` for Apache Kafka's. `overrides` are broker settings, with `_` for
+    `.`. Raises NoKafkaError, LabError, and ValueError for an unknown mode or controller.
     """
     is_zookeeper = is_zookeeper_mode(mode)
     if "kind" in overrides:
         raise ValueError(f"kind is not a broker setting: use mode={overrides['kind']!r}")
-    if not isinstance(controller, Controller) and controller not in ("pykraft", "kafka"):
-        raise ValueError(f"controller={controller!r}: use 'pykraft', 'kafka' or a running pykraft.testing.Controller")
+    if not isinstance(controller, Handle) and controller not in ("pykraft", "kafka"):
+        raise ValueError(f"controller={controller!r}: use 'pykraft', 'kafka' or a running Controller or Quorum")
     version = require_kafka(release)
     extra = {name.replace("_", "."): value for name, value in overrides.items()}
     with ExitStack() as stack:
@@ -114,14 +118,18 @@ def kafka_cluster(
             cluster_id = new_cluster_id()
             node = lab.kraft_controller(KAFKA_CONTROLLER_ID, cluster_id)
             cluster = KafkaCluster(lab, node)
-            _add_brokers(cluster, brokers, cluster_id, KAFKA_CONTROLLER_ID, node.address, extra)
+            ids = list(islice(count(KAFKA_CONTROLLER_ID + 1), brokers))
+            _add_brokers(cluster, ids, cluster_id, f"{KAFKA_CONTROLLER_ID}@{node.address}", extra)
         else:
-            if isinstance(controller, Controller):
+            if isinstance(controller, Handle):
                 handle = controller
             else:
                 handle = stack.enter_context(run_controller(release=jars.release(version)))
             cluster = KafkaCluster(lab, handle)
-            _add_brokers(cluster, brokers, handle.cluster_id, handle.node_id, handle.address, extra)
+            ids, taken = free_broker_ids(handle, brokers), handle._state.history.external_broker_ids
+            taken.update(ids)
+            stack.callback(taken.difference_update, ids)
+            _add_brokers(cluster, ids, handle.cluster_id, voters_of(handle._threads[0].node.services), extra)
         for broker in cluster.brokers:
             broker.process.wait_log(STARTED, START_TIMEOUT_S)
         yield cluster
@@ -133,13 +141,10 @@ def _zookeeper_cluster(lab: Lab, brokers: int, extra: dict[str, object]) -> Kafk
     return KafkaCluster(lab, None, server, started)
 
 
-def _add_brokers(
-    cluster: KafkaCluster, brokers: int, cluster_id: str, controller_id: int, address: str, extra: dict[str, object]
-) -> None:
-    """Start brokers, whose ids follow the controller's."""
-    for broker_id in islice(count(controller_id + 1), brokers):
+def _add_brokers(cluster: KafkaCluster, ids: list[int], cluster_id: str, voters: str, extra: dict[str, object]) -> None:
+    for broker_id in ids:
         _format(cluster.lab.folder / f"broker-{broker_id}/data", cluster_id, broker_id)
-        broker = cluster.lab.kraft_broker(broker_id, cluster_id, f"{controller_id}@{address}", extra=extra, wait=False)
+        broker = cluster.lab.kraft_broker(broker_id, cluster_id, voters, extra=extra, wait=False)
         cluster.brokers.append(broker)
 
 

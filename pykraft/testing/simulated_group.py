@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from itertools import count, islice
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 from pykraft.address import HostPort
 from pykraft.controller.releases import Release
@@ -26,6 +26,13 @@ HEARTBEATS_IN_SESSION_MIN: Final = 4
 
 _running: Final[Counter[tuple[str, int]]] = Counter()
 """The number of running brokers by cluster id and broker id."""
+
+
+class StartBrokers(Protocol):
+    """The type of the fixture `simulated_brokers`, whose options are those of the function of that name."""
+
+    def __call__(self, *controller_and_brokers: Handle | int | Iterable[int], **options: Any) -> list[SimulatedBroker]:
+        """Start brokers that run until the end of the test."""
 
 
 @contextmanager
@@ -65,8 +72,7 @@ def simulated_brokers(
         settings["controllers"] = [HostPort.parse(each.address) for each in controller.controllers.values()]
         address = controller.leader.address
     if isinstance(brokers, int):
-        following = count(max(history.controller_ids) + 1)
-        brokers = islice((each for each in following if not _running[cluster, each] and each not in external), brokers)
+        brokers = free_broker_ids(controller, brokers)
     ids = _checked_ids(list(brokers), history.controller_ids, fetches=settings.get("fetches", True))
     keys = {(cluster, each): each for each in ids}
     if release is None:
@@ -96,6 +102,14 @@ def simulated_brokers(
             yield started
     finally:
         _running.subtract(keys.keys())
+
+
+def free_broker_ids(controller: Handle, number: int) -> list[int]:
+    """Return the lowest ids above the controllers' that neither a simulated nor a real broker of the test has."""
+    history = controller._state.history
+    following = count(max(history.controller_ids) + 1)
+    external, cluster = history.external_broker_ids, controller.cluster_id
+    return list(islice((each for each in following if not _running[cluster, each] and each not in external), number))
 
 
 def _check_settings(settings: Iterable[str]) -> None:

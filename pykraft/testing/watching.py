@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from contextlib import ExitStack
 from itertools import islice
 from typing import Any, Final
-from weakref import WeakKeyDictionary
+from weakref import WeakKeyDictionary, WeakSet
 
 from pykraft.faults.rule import Rule
 from pykraft.journal.text import one_line
@@ -21,6 +21,8 @@ LOG_LINES_SHOWN_MAX: Final = 30
 
 _rules: Final[WeakKeyDictionary[Handle, tuple[Rule[Any], ...]]] = WeakKeyDictionary()
 """The rules that each running controller had when the test began."""
+_earlier: Final[WeakSet[Handle]] = WeakSet()
+"""The handles that were started before the set-up of this test."""
 
 
 def forget_stopped() -> None:
@@ -28,6 +30,17 @@ def forget_stopped() -> None:
     for controller in list(started):
         if not controller.is_running:
             started.discard(controller)
+    _earlier.clear()
+    _earlier.update(started)
+
+
+def clusters_of_test(fixture_values: Collection[object]) -> list[Handle]:
+    """Return a handle for each running cluster that is among a test's fixtures, or that the test has started."""
+    inner = [getattr(each, "sync", None) for each in fixture_values if type(each).__module__.startswith("pykraft.")]
+    handles = [each for each in (*fixture_values, *inner) if isinstance(each, Handle)]
+    handles += [each for each in started if each not in _earlier]
+    handles.sort(key=lambda each: not isinstance(each, Controller))  # A quorum replaces its controllers.
+    return list({each.cluster_id: each for each in handles if each.is_running}.values())
 
 
 def begin_test() -> None:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import assert_type
+from typing import Any, assert_type
 
 import pykraft
 import pykraft.testing
@@ -18,6 +18,8 @@ from pykraft.protocol.api import ApiKey, ApiSpec, Decoder, Encoder, message_clas
 from pykraft.protocol.errors import DecodeError, EncodeError, ErrorCode, ProtocolError, UnsupportedVersionError
 from pykraft.protocol.frame import decode_request, encode_request
 from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData
+from pykraft.protocol.messages.broker_heartbeat_request import BrokerHeartbeatRequestData
+from pykraft.protocol.messages.broker_heartbeat_response import BrokerHeartbeatResponseData
 from pykraft.protocol.messages.metadata_response import (
     MetadataResponseBroker,
     MetadataResponseData,
@@ -29,6 +31,7 @@ from pykraft.protocol.messages.response_header import ResponseHeaderData
 from pykraft.protocol.record_frame import ApiMessageAndVersion, decode_record, encode_record
 from pykraft.protocol.records.partition_record import PartitionRecord
 from pykraft.protocol.uuids import ZERO_UUID, Uuid, uuid_from_text, uuid_to_text
+from pykraft.testing import Handle, Mark, Request, RequestRule, StartBrokers
 
 
 def library(path: Path) -> None:
@@ -142,6 +145,25 @@ def testing() -> None:
         assert_type(brokers, list[pykraft.testing.SimulatedBroker])
         assert_type(brokers[0].read(lambda image: image.offset), int)
         assert_type(c.read(lambda image: sorted(image.brokers)), list[int])
+        requests_and_rules(c)
+
+
+def requests_and_rules(c: Handle) -> None:
+    mark = c.mark()
+    assert_type(mark, Mark)
+    rule = c.on(
+        BrokerHeartbeatRequestData, error=ErrorCode.NOT_CONTROLLER, when=lambda each: each.message.broker_id > 0
+    )
+    assert_type(rule, RequestRule[BrokerHeartbeatRequestData, BrokerHeartbeatResponseData])
+    rule.wait(60)
+    assert_type(rule.requests[0].response.error_code, int)
+    request = c.wait_request(BrokerHeartbeatRequestData, since=mark, broker=2, timeout_s=60)
+    assert_type(request.message, BrokerHeartbeatRequestData)
+    assert_type(request.response, BrokerHeartbeatResponseData)
+    assert_type(c.requests(BrokerHeartbeatRequestData)[0].response.is_fenced, bool)
+    by_name: Request = c.wait_request("BrokerHeartbeat")
+    assert_type(by_name.message, Any)
+    assert_type(c.wait_request("BrokerHeartbeat").response, Any)
 
 
 async def testing_in_a_loop() -> None:
@@ -152,11 +174,20 @@ async def testing_in_a_loop() -> None:
         assert_type(c, pykraft.testing.AsyncController)
         assert_type(await c.wait_event("leader", timeout_s=5), dict[str, object])
         assert_type(await c.read(lambda image: image.offset), int)
+        assert_type((await c.wait_request(BrokerHeartbeatRequestData)).response, BrokerHeartbeatResponseData)
+        assert_type((await c.wait_request("BrokerHeartbeat", broker=2)).response, Any)
+        assert_type(c.on("Vote", drop=True, optional=True), pykraft.testing.AsyncRule)
+        assert_type(c.address, str)
         assert_type(brokers, list[pykraft.testing.SimulatedBroker])
         assert_type(await pykraft.testing.in_thread(lambda: brokers[0].epoch), int)
 
 
-def mistakes() -> None:
+def mistakes(c: Handle, simulated_brokers: StartBrokers) -> None:
+    str(c.wait_request(BrokerHeartbeatRequestData).message.want_shutdown)  # type: ignore[attr-defined]
+    c.on(BrokerHeartbeatRequestData, error=ErrorCode.NOT_CONTROLER)  # type: ignore[attr-defined]
+    c.on(BrokerHeartbeatResponseData, drop=True)  # type: ignore[arg-type]
+    c.wait_request(BrokerHeartbeatRequestData, timeout_s="1")  # type: ignore[call-overload]
+    simulated_brokers(c, 3)[0].kil()  # type: ignore[attr-defined]
     str(pykraft.no_such_name)  # type: ignore[attr-defined]
     MetadataResponseData(controller_id="1")  # type: ignore[arg-type]
     MetadataResponseData(no_such_field=1)  # type: ignore[call-arg]

@@ -38,9 +38,12 @@ RETURNED: Final = {
 }
 """Classes that only a real Kafka hands out: their members are public, their names are not."""
 
-NOT_CONSTRUCTED: Final = frozenset(
-    {"AsyncController", "Controller", "KafkaCluster", "Node", "PykraftNode", "ZooKeeperNode"}
-)
+NOT_CONSTRUCTED: Final = frozenset({
+    "AsyncBroker", "AsyncCluster", "AsyncController", "AsyncHandle", "AsyncMigrationControl", "AsyncQuorum",
+    "AsyncRule", "BrokerProperties", "Cluster", "Controller", "CrashRule", "DiskRule", "Handle", "Journal",
+    "KafkaCluster", "Mark", "MigrationControl", "Node", "PykraftNode", "Request", "RequestRule", "Rule", "Rules",
+    "StartBrokers", "ZooKeeperNode", "ZooKeeperRule",
+})  # fmt: skip
 """Users get these from a function or a fixture. The constructors take internal objects."""
 
 DOCUMENTED: Final = {

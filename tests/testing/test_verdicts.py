@@ -1,0 +1,241 @@
+"""Tests as users write them, which must neither pass without testing anything nor fail for no reason."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from dataclasses import dataclass
+
+import pytest
+
+import pykraft.testing
+from pykraft.faults.errors import FaultError, UnmetRuleError
+from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.messages.broker_heartbeat_request import BrokerHeartbeatRequestData
+from pykraft.protocol.messages.broker_heartbeat_response import BrokerHeartbeatResponseData
+from pykraft.testing import ControllerError
+
+DEADLINE_S = 60
+pytestmark = pytest.mark.integration
+
+
+@pytest.fixture
+def c(kraft_controller):
+    return kraft_controller
+
+
+# -- one cluster -------------------------------------------------------------------------------------------------
+
+
+def test_simulated_brokers_join_the_quorum(kraft_quorum, simulated_brokers):
+    brokers = simulated_brokers(3)
+    assert kraft_quorum.leader.read(lambda image: sorted(image.brokers)) == [4, 5, 6]
+    assert {each.cluster_id for each in brokers} == {kraft_quorum.cluster_id}
+
+
+def test_the_fixture_takes_the_arguments_of_the_function(kraft_quorum, simulated_brokers):
+    assert [each.broker_id for each in simulated_brokers(kraft_quorum, 2)] == [4, 5]
+    assert [each.broker_id for each in simulated_brokers(kraft_quorum.leader, brokers=1)] == [6]
+
+
+@pytest.fixture(scope="module")
+def shared(kraft_controller_factory):
+    controller = kraft_controller_factory()
+    yield controller
+    controller.stop()
+
+
+def test_simulated_brokers_join_a_shared_controller(shared, simulated_brokers):
+    assert simulated_brokers(1)[0].cluster_id == shared.cluster_id
+
+
+def test_simulated_brokers_join_the_controller_of_a_block(simulated_brokers):
+    with pykraft.testing.controller() as first:
+        assert simulated_brokers(1)[0].cluster_id == first.cluster_id
+        with pykraft.testing.controller(), pytest.raises(pytest.fail.Exception, match="several clusters"):
+            simulated_brokers(1)
+
+
+def test_fixtures_of_two_clusters_fail_the_test(tmp_path):
+    (tmp_path / "test_it.py").write_text(
+        """
+import pytest
+
+def test_both(kraft_controller, kraft_quorum):
+    pass
+
+@pytest.mark.kraft_controller(release="3.6")
+def test_wrong_mark(kraft_quorum):
+    pass
+
+@pytest.mark.kraft_quorum(controllers=5)
+def test_only_a_mark(simulated_brokers):
+    simulated_brokers(1)
+"""
+    )
+    command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "."]
+    printed = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False).stdout
+    assert "1 failed, 2 errors" in printed
+    assert "kraft_controller and kraft_quorum are separate clusters" in printed
+    assert "@pytest.mark.kraft_controller would have no effect, because this test uses kraft_quorum" in printed
+    assert "@pytest.mark.kraft_quorum would have no effect" in printed
+
+
+def test_a_broker_knows_all_voters(kraft_quorum):
+    q = kraft_quorum
+    for handle in (q.leader, q):
+        assert handle.broker_properties(node_id=7)["controller.quorum.voters"] == q.voters
+
+
+def test_a_simulated_broker_leaves_a_real_broker_its_id(c, simulated_brokers):
+    c.broker_properties(2)
+    assert simulated_brokers(1)[0].broker_id == 3
+
+
+# -- waits -------------------------------------------------------------------------------------------------------
+
+
+def test_a_wait_since_a_mark_is_not_satisfied_by_the_past(c, simulated_brokers):
+    simulated_brokers(1)
+    c.fence(2, hold=True)
+    assert c.wait_event("broker_unfenced", broker_id=2)
+    m = c.mark()
+    heartbeats = c.wait_requests("BrokerHeartbeat", since=m, count=2, timeout_s=DEADLINE_S)
+    assert heartbeats[0].number > m.last_request
+    assert [each.response.is_fenced for each in heartbeats] == [True, True]
+    with pytest.raises(ControllerError, match=r"no event broker_unfenced broker_id=2 .* since the mark there were no"):
+        c.wait_event("broker_unfenced", broker=2, since=m, timeout_s=0)
+    with pytest.raises(ControllerError, match="only 1 of 2 events broker_unfenced"):
+        c.wait_event("broker_unfenced", count=2, timeout_s=0)
+    assert c.requests("BrokerRegistration", since=m) == []
+    c.unfence(2)
+    next_one = c.wait_event("broker_unfenced", DEADLINE_S, broker=2, since=str(m))
+    assert c.wait_event("broker_unfenced", count=2) is next_one
+
+
+def test_a_condition_waits_for_what_is_not_there_yet(c, simulated_brokers):
+    with pytest.raises(ControllerError, match="not true within 0 s, but raised KeyError: 2") as failure:
+        c.wait(lambda image: not image.brokers[2].fenced, timeout_s=0)
+    assert isinstance(failure.value.__cause__, KeyError)
+    registration = c.on("BrokerRegistration", hold=True)
+    simulated_brokers(1, wait=False)
+
+    def is_unfenced(image):
+        registration.release()
+        return not image.brokers[2].fenced
+
+    assert c.wait(is_unfenced, DEADLINE_S)
+
+
+@dataclass(frozen=True)
+class Snapshot:
+    topics: dict
+
+
+def test_the_result_of_read_never_changes(c, simulated_brokers):
+    [broker] = simulated_brokers(1)
+    broker.create_topic("first")
+    reads = [
+        (lambda image: image, lambda image: image.topics_by_name),
+        (lambda image: image.topics_by_name, dict),
+        (lambda image: image.topics_by_name.keys(), list),
+        (lambda image: image.topics_by_name.items(), dict),
+        (lambda image: image.topics_by_name.values(), lambda topics: [each.name for each in topics]),
+        (lambda image: (name for name in image.topics_by_name), list),
+        (lambda image: [(1, {"a": image.topics_by_name})], lambda nested: nested[0][1]["a"]),
+        (lambda image: Snapshot(image.topics_by_name), lambda snapshot: snapshot.topics),
+    ]
+    results = [c.read(read) for read, _ in reads]
+    waited = c.wait(lambda image: image.topics_by_name["first"])
+    broker.create_topic("second")
+    assert [list(names(result)) for (_, names), result in zip(reads, results, strict=True)] == [["first"]] * len(reads)
+    c.fence(2, hold=True)
+    assert waited.partitions[0].leader == results[0].topics_by_name["first"].partitions[0].leader == 2
+    assert results[0].topics_by_id[waited.id] is results[0].topics_by_name["first"]
+
+
+def test_a_held_broker_stays_fenced_whatever_other_rules_do(c, simulated_brokers):
+    simulated_brokers(1)
+    c.fence(2, hold=True)
+    c.rules.clear()  # As at the end of a test with a shared controller.
+    c.fence(2, hold=True)
+    delayed = c.on("BrokerHeartbeat", delay_s=0.001, times=2)
+    delayed.wait(DEADLINE_S)
+    assert [each.response.is_fenced for each in delayed.requests] == [True, True]
+
+
+def test_a_search_says_when_the_journal_has_dropped_requests(c, simulated_brokers, monkeypatch, caplog):
+    monkeypatch.setattr("pykraft.journal.journal.BYTES_KEPT_MAX", 1)
+    m = c.mark()
+    simulated_brokers(1)
+    with pytest.raises(ControllerError, match="has dropped older BrokerRegistration requests since this mark"):
+        c.requests("BrokerRegistration", since=m)
+    assert c.requests("BrokerRegistration") == []
+    assert "the result is incomplete" in caplog.text
+    assert c.requests("CreateTopics", since=m) == c.requests("BrokerRegistration", since=c.mark()) == []
+
+
+# -- words -------------------------------------------------------------------------------------------------------
+
+
+async def never(_):
+    return False
+
+
+SLIPS = {
+    "did you mean 'broker_unfenced'": lambda c: c.wait_event("broker_unfence", 0),
+    "did you mean 'timeout_s'": lambda c: c.wait_event("broker_unfenced", 0, timeout=1),
+    "'broker' is not a known option or field of leader": lambda c: c.wait_event("leader", 0, broker=2),
+    "did you mean 'DUAL_WRITE'": lambda c: c.wait_event("migration_state", 0, state="DUALWRITE"),
+    "broker='2': give the id": lambda c: c.requests("BrokerHeartbeat", broker="2"),
+    "broker_id='2': give the id": lambda c: c.wait_event("broker_fenced", 0, broker_id="2"),
+    "want_fence='true' can never match": lambda c: c.requests("BrokerHeartbeat", want_fence="true"),
+    "incarnation_id='AAAA' can never match": lambda c: c.requests("BrokerRegistration", incarnation_id="AAAA"),
+    "did you mean 'NOT_CONTROLLER'": lambda c: c.requests("Fetch", error="NOT_CONTROLER"),
+    "give a class such as BrokerHeartbeatRequestData": lambda c: c.requests(BrokerHeartbeatResponseData),
+    "count=0: give": lambda c: c.wait_request("Fetch", count=0, timeout_s=0),
+    r"since=1\.5: give the result of mark": lambda c: c.requests("Fetch", since=1.5),
+    "belongs to another cluster": lambda c: c.requests("Fetch", since="00000000-0-0"),
+    "when=.* give a plain function": lambda c: c.requests("Fetch", when=never),
+    "condition=.* give a plain function": lambda c: c.wait(never),
+    "returns an iterator, which is always true": lambda c: c.wait(lambda image: (False for _ in image.brokers)),
+    "1 is the id of a controller": lambda c: c.broker_properties(1),
+    r"the controllers have \[1\], so use another id": lambda c: start(c, [1, 2]),
+    "broker 5 is listed twice": lambda c: start(c, [5, 5]),
+    "did you mean 'racks'": lambda c: start(c, 1, rakcs=["a"]),
+    "racks='ab': give a list": lambda c: start(c, 1, racks="ab"),
+    "not a broker mode": lambda c: start(c, 1, mode="zookeper"),
+}
+
+
+def start(c, *arguments, **options):
+    with pykraft.testing.simulated_brokers(c, *arguments, wait=False, **options):
+        pass
+
+
+@pytest.mark.parametrize("message", SLIPS)
+def test_a_slip_is_refused_at_once(shared, message):
+    with pytest.raises(ValueError, match=message):
+        SLIPS[message](shared)
+
+
+def test_broker_is_the_word_for_events_too(c, simulated_brokers):
+    simulated_brokers(2)
+    assert c.wait_event("broker_unfenced", 0, broker=3)["broker_id"] == 3
+
+
+def test_a_class_stands_for_its_api(c, simulated_brokers):
+    rule = c.on(BrokerHeartbeatRequestData, error=ErrorCode.NOT_CONTROLLER)
+    assert rule.description == "on('BrokerHeartbeat', error='NOT_CONTROLLER')"
+    simulated_brokers(1)
+    rejected = c.wait_request(BrokerHeartbeatRequestData, error=ErrorCode.NOT_CONTROLLER)
+    assert c.requests("BrokerHeartbeat", error="any") == [rejected]
+    assert rejected.sent is rule.requests[0].sent
+
+
+def test_the_types_that_a_test_receives_can_be_imported():
+    from pykraft.testing import Request, RequestRule
+
+    assert (pykraft.testing.UnmetRuleError, pykraft.testing.FaultError) == (UnmetRuleError, FaultError)
+    assert (Request.__name__, RequestRule.__name__) == ("Request", "RequestRule")
+    assert all(getattr(pykraft.testing, name) for name in pykraft.testing.__all__)
