@@ -1,5 +1,7 @@
 """Requests for records without a client, for what clients hide or never send. Batches are built by kafka-python."""
 
+import warnings
+
 from pykraft.fakes.broker.record_batch import decode_records, split_batches
 from pykraft.log.batch import read_header
 from pykraft.protocol.messages.fetch_request import FetchPartition, FetchRequestData, FetchTopic
@@ -16,7 +18,8 @@ LONG_MS = 50_000
 
 def batch(*values, producer=(-1, -1, -1), codec=0, key=None, timestamps_ms=None):
     """Build a batch; `producer` has the producer id, its epoch and the first sequence number."""
-    from kafka.record.default_records import DefaultRecordBatchBuilder
+    with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
+        from kafka.record.default_records import DefaultRecordBatchBuilder
 
     builder = DefaultRecordBatchBuilder(2, codec, False, *producer, 1 << 30)
     for offset, value in enumerate(values):

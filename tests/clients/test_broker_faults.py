@@ -168,9 +168,10 @@ def test_fault_rules_and_the_journal_cover_the_requests_of_clients(target, clien
 
 
 @pytest.mark.pykraft_only
-def test_a_transactional_producer_fails_with_a_clear_error(target, clients):
-    from confluent_kafka import KafkaException
+def test_a_transactional_producer_fails_with_a_clear_error(target):
+    from confluent_kafka import KafkaException, Producer
 
-    with pytest.raises(KafkaException) as raised:
-        clients.confluent_producer({"transactional.id": "t"}).init_transactions(DEADLINE_S)
+    producer = Producer({"bootstrap.servers": target.bootstrap_servers, "transactional.id": "t"})
+    with pytest.raises(KafkaException, match="do not support transactions") as raised:
+        producer.init_transactions(DEADLINE_S)
     assert raised.value.args[0].fatal()

@@ -9,13 +9,14 @@ from contextlib import suppress
 from functools import cache
 
 import pytest
+from msgspec import Struct
+from msgspec.structs import replace
 
 from pykraft.journal.request import Request
 from pykraft.log.crc import crc32c
 from pykraft.protocol.api import ApiKey, api_name, request_class
 from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.frame import encode_request
-from pykraft.protocol.message import Struct
 from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData
 from pykraft.protocol.messages.request_header import RequestHeaderData
 from pykraft.transport import KafkaRequest
@@ -24,6 +25,7 @@ from tests.fakes.serving import DEADLINE_S, serving
 
 pytestmark = pytest.mark.integration
 
+SEED = 1
 REQUESTS_PER_VERSION = 4
 NUMBERS = (0, 0, 0, 1, 1, -1, -1, 2, -2, -3, 100, 2**15 - 1, 2**31 - 1, -(2**31), 2**63 - 1)
 TEXTS = ("fuzz", "fuzz", "fuzz", "", "1", "__consumer_offsets", "é\0", "x" * 300)
@@ -34,6 +36,8 @@ CHANGES_THE_CLUSTER = (
     ApiKey.UPDATE_FEATURES,
 )
 """Valid requests of these would take away what the test checks at its end."""
+HAS_NO_PLACE = [("DESCRIBE_LOG_DIRS", version) for version in range(3)]
+"""Responses in which Kafka has no place for an error either."""
 
 
 @cache
@@ -48,11 +52,8 @@ def arbitrary(rng, kind, name, topic_id):
     if typing.get_origin(kind) is list:
         return [arbitrary(rng, kind.__args__[0], name, topic_id) for _ in range(rng.choice((0, 1, 1, 1, 2)))]
     if isinstance(kind, type) and issubclass(kind, Struct):
-        value = kind()
-        for field in kind.__struct_fields__:
-            if field != "unknown_tagged_fields" and rng.random() < 0.7:
-                setattr(value, field, arbitrary(rng, field_types(kind)[field], field, topic_id))
-        return value
+        fields = [each for each in kind.__struct_fields__ if each != "unknown_tagged_fields" and rng.random() < 0.7]
+        return kind(**{each: arbitrary(rng, field_types(kind)[each], each, topic_id) for each in fields})
     if kind is int and (name.endswith(("timeout_ms", "wait_ms")) or name in ("num_partitions", "count")):
         return rng.choice((-1, 0, 1, 5))
     choices = {
@@ -84,8 +85,7 @@ def with_a_default(rng, value):
         return None
     name = rng.choice(value.__struct_fields__)
     inner = with_a_default(rng, getattr(value, name)) if rng.random() < 0.9 else None
-    setattr(value, name, getattr(type(value)(), name) if inner is None else inner)
-    return value
+    return replace(value, **{name: getattr(type(value)(), name) if inner is None else inner})
 
 
 def damaged(rng, data):
@@ -115,8 +115,8 @@ def errors_logged(caplog):
 
 
 @pytest.mark.parametrize("release", ["3.9", "4.4"])
-def test_random_and_damaged_requests_leave_the_brokers_working(caplog, release, seed=1):
-    rng = random.Random(seed)
+def test_random_and_damaged_requests_leave_the_brokers_working(caplog, release):
+    rng = random.Random(SEED)
     with serving(2, release=release, properties={"offsets.topic.replication.factor": "1"}) as cluster:
         cluster.create_topic("fuzz", (1, 2))
         broker = cluster.brokers[1]
@@ -136,8 +136,8 @@ def test_random_and_damaged_requests_leave_the_brokers_working(caplog, release, 
     assert errors_logged(caplog) == []
 
 
-def test_damaged_batches_with_a_valid_crc_are_rejected_or_stored(caplog, seed=1):
-    rng, stored = random.Random(seed), 0
+def test_damaged_batches_with_a_valid_crc_are_rejected_or_stored(caplog):
+    rng, stored = random.Random(SEED), 0
     with serving(2) as cluster:
         for topic, policy in ("plain", "delete"), ("read", "compact"):
             cluster.create_topic(topic, (1, 2), configs={"cleanup.policy": policy})
@@ -198,4 +198,4 @@ def test_an_injected_error_appears_in_the_response_of_every_api_and_version(rele
             if errors != ["REQUEST_TIMED_OUT"]:
                 missing.append((key.name, version, errors))
     assert len(versions) > 100
-    assert missing == []
+    assert [each for each in missing if each[:2] not in HAS_NO_PLACE] == []

@@ -8,7 +8,6 @@ from typing import Final
 
 import trio
 
-from pykraft.controller.releases import Release
 from pykraft.fakes.broker.channel import ControllerChannel
 from pykraft.fakes.broker.context import BrokerServices
 from pykraft.fakes.broker.dispatch import Dispatcher
@@ -20,7 +19,7 @@ from pykraft.fakes.broker.registry import registry
 from pykraft.fakes.broker.replica_fetcher import ReplicaFetcher
 from pykraft.fakes.broker.replica_manager import ReplicaManager
 from pykraft.fakes.broker.replica_reports import alter_isrs, assign_directory
-from pykraft.fakes.broker.settings import broker_config
+from pykraft.fakes.broker.settings import broker_config, with_listener
 from pykraft.fakes.broker.state import BrokerState
 from pykraft.image.metadata_version import KRAFT_VERSION
 from pykraft.protocol.api import ApiKey
@@ -46,7 +45,7 @@ class ClientService:
         """Raises ConfigError."""
         self.channel, self.lifecycle, self.listener = channel, lifecycle, listener
         self.metadata_fetcher = metadata_fetcher
-        self.config = config = broker_config(broker.broker_id, Release.from_text(broker.release), properties)
+        self.config = config = broker_config(broker, properties)
         self.replicas = ReplicaManager(broker, config)
         self.replica_fetcher = ReplicaFetcher(broker, config, self.replicas)
         self.forwarder = Forwarder(channel, broker.release)
@@ -68,7 +67,9 @@ class ClientService:
         broker, replicas, directory = self._broker, self.replicas, self.lifecycle.directory
         if not broker.is_zk_broker:
             replicas.stop()
-        services = BrokerServices(broker, self.config, replicas, self.forwarder, directory, nursery)
+        services = BrokerServices(
+            broker, with_listener(self.config, broker), replicas, self.forwarder, directory, nursery
+        )
         for part in registry().parts:
             services.part(part)
         broker.metadata_log.subscriber = services.publish

@@ -10,6 +10,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from pykraft.address import HostPort
 from pykraft.config.errors import ConfigError
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS
@@ -17,6 +18,7 @@ from pykraft.controller.configs.controller_config import SETTINGS, ControllerCon
 from pykraft.controller.configs.kafka_checks import invalid_values
 from pykraft.controller.releases import DEFAULT_RELEASE, Release
 from pykraft.fakes.broker.registry import registry
+from pykraft.fakes.broker.state import BrokerState
 
 STORED_BYTES_MAX: Final = 512 * 1024 * 1024
 """The default limit of the record batches on one broker."""
@@ -40,15 +42,18 @@ WITHOUT_EFFECT: Final[Mapping[str, tuple[str, ...]]] = {
     "records stay until they are deleted or their topic is": (
         "log.retention.*", "log.local.retention.*", "log.cleaner.*", "producer.id.expiration.*",
     ),
+    "committed offsets stay until they, their group or their topic are deleted": ("offsets.retention.*",),
     "records are kept in memory, not in segment files": (
         "log.segment.*", "log.roll.*", "log.index.*", "log.flush.*", "log.preallocate", "offsets.topic.segment.bytes",
         "replica.high.watermark.checkpoint.interval.ms",
     ),
-    "batches are stored as producers send them": ("compression.*", "log.message.downconversion.enable"),
+    "batches are stored as producers send them": (
+        "compression.*", "log.message.downconversion.enable", "offsets.topic.compression.codec",
+    ),
     "there are no transactions": ("transaction.*", "transactional.*"),
     "the brokers have no thread pools and no buffers to tune": (
         "num.*.threads*", "num.replica.fetchers", "background.threads", "queued.max.*", "*socket.*.buffer.bytes",
-        "*.purgatory.purge.interval.requests",
+        "*.purgatory.purge.interval.requests", "offsets.load.buffer.size",
     ),
     "only the controller limits its connections": ("max.connections*", "connections.max.idle.ms"),
 }  # fmt: skip
@@ -89,12 +94,24 @@ def check_settings(properties: Mapping[str, str], release: Release = DEFAULT_REL
             raise ConfigError(f"{config.shown(key)}: give {' or '.join(sorted(choices))}")
 
 
-def broker_config(broker_id: int, release: Release, properties: Mapping[str, str]) -> ControllerConfig:
+def broker_config(broker: BrokerState, properties: Mapping[str, str]) -> ControllerConfig:
     """Return a broker's configuration, in the type that the controller's checks take. Raises ConfigError."""
+    release = Release.from_text(broker.release)
     check_settings(properties, release, warn=False)
-    given = KafkaConfig.of(properties) | {"node.id": str(broker_id)}
+    rack = {} if broker.rack is None else {"broker.rack": broker.rack}
+    given = rack | KafkaConfig.of(properties) | {"node.id": str(broker.broker_id)}
     version = {"inter.broker.protocol.version": release.metadata_versions[-1].text}
-    return replace(ControllerConfig.from_properties(version | given, str(release)), properties=given)
+    config = ControllerConfig.from_properties(version | given, str(release))
+    return replace(config, properties=given | ({} if broker.is_zk_broker else {"process.roles": "broker"}))
+
+
+def with_listener(config: ControllerConfig, broker: BrokerState) -> ControllerConfig:
+    """Return the configuration with the addresses of a broker that has bound its port."""
+    listeners = {
+        "listeners": f"{broker.listener_name}://{HostPort(broker.host, broker.port)}",
+        "advertised.listeners": f"{broker.listener_name}://{broker.address}",
+    }
+    return replace(config, properties=config.properties | listeners)
 
 
 def number(config: ControllerConfig, key: str) -> int:
