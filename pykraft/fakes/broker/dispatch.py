@@ -38,6 +38,8 @@ class Dispatcher:
         lowest, highest = api.min_version, api.max_version - api.latest_version_unstable
         if ("zkBroker" if broker.is_zk_broker else "broker") not in api.listeners:
             return range(0)
+        if handler is not None and handler.versions is not None:
+            return handler.versions
         if handler is not None:
             lowest, highest = max(lowest, handler.min_version), min(highest, handler.max_version)
         if handler is None or api.key in forwarder.forwardable:

@@ -28,6 +28,7 @@ class ClientHandler(NamedTuple):
     needs: AclOperation | None
     min_version: int
     max_version: int
+    versions: range | None
 
 
 @dataclass
@@ -48,18 +49,20 @@ def handles(
     needs: AclOperation | None = None,
     min_version: int = 0,
     max_version: int = _ANY_VERSION,
+    versions: range | None = None,
     settings: Iterable[str] = (),
 ) -> Callable[[HandleT], HandleT]:
     """Register `handle(context, request)`, which returns the response or raises ApiError.
 
     `place_error(context, request, error)` builds the response for an error of the whole request; by default the error
     is where the controller has it for a forwarded API, and otherwise at the top. `needs` is the cluster operation
-    that the client must be allowed. The versions narrow those of the release. `settings` are the keys that it obeys.
+    that the client must be allowed. `min_version` and `max_version` narrow the versions of the release, and
+    `versions` replaces them. `settings` are the Kafka settings that the handler obeys.
     """
 
     def register(handle: HandleT) -> HandleT:
         for key in keys:
-            _registry.handlers[key] = ClientHandler(handle, place_error, needs, min_version, max_version)
+            _registry.handlers[key] = ClientHandler(handle, place_error, needs, min_version, max_version, versions)
         _registry.settings.update(settings)
         return handle
 
