@@ -34,5 +34,5 @@ def migration_page() -> Iterator[str]:
     with in_dual_write() as cluster:
         for name in ("orders", "payments"):
             cluster.create(name)
-        write(cluster, "/config/topics/old", '{"config":{"a":"by hand"}}')
+        write(cluster, "/config/topics/old", '{"version":1,"config":{"retention.ms":"86400000"}}')
         yield cluster.c.ui()
