@@ -103,7 +103,7 @@ class FastForward:
             before = partitions[number]
             try:
                 change = known(value[size:]) or self._decoded(value)
-                if type(change) is tuple:
+                if isinstance(change, tuple):
                     (isr, leader), is_isr_or_leader = change, True
                     if isr is None:
                         isr = before.isr

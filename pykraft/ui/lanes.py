@@ -14,7 +14,9 @@ LABELS: Final = 6
 NAME_PERCENT_MIN: Final = 9.0
 """How wide a span is that has its text in it."""
 BAD_PERCENT_MIN: Final = 0.2
-"""How wide a bad span is at least, so that a short outage in a long log can be seen."""
+"""How wide a bad or warning span is at least, so that a short outage in a long log can be seen."""
+_KEPT: Final = ("bad", "warn")
+"""The tones that are drawn however short their span is, in front of their neighbours."""
 DAY: Final = len("2024-05-01")
 MINUTE: Final = len("2024-05-01 12:00")
 
@@ -29,7 +31,7 @@ class Span(NamedTuple):
 def lane(label: str, spans: Sequence[Span], size: int, tones: Mapping[str, str] | None = None) -> Element:
     """Spans in the tones of their texts. Without `tones` they are names, which stand in them.
 
-    Of those on one point of the screen the first is drawn, and what is `bad`.
+    Of those on one point of the screen the first is drawn, and what is `bad` or `warn`.
     """
     shapes: list[Element] = []
     drawn_to = -1
@@ -39,15 +41,15 @@ def lane(label: str, spans: Sequence[Span], size: int, tones: Mapping[str, str] 
         end = min(spans[number + 1].start, size) if number + 1 < len(spans) else size
         tone = ("pale", "calm")[number % 2] if tones is None else tones.get(text, "calm")
         column = end * COLUMNS_MAX // size
-        if not text or (column == drawn_to and tone != "bad"):
+        if not text or (column == drawn_to and tone not in _KEPT):
             continue
         drawn_to = column
         x, width = 100 * start / size, 100 * (end - start) / size
-        width = max(width, BAD_PERCENT_MIN) if tone == "bad" else width
+        width = max(width, BAD_PERCENT_MIN) if tone in _KEPT else width
         shapes.append(e("rect", e("title", text), x=percent(x), width=percent(width), height="100%", class_=tone))
         if tones is None and width >= NAME_PERCENT_MIN:
             shapes.append(e("text", text, x=percent(x), dx=4, y="50%", dy="0.35em"))
-    shapes.sort(key=lambda shape: shape.attributes.get("class") == "bad")  # They stand in front of their neighbours.
+    shapes.sort(key=lambda shape: [shape.attributes.get("class") == tone for tone in _KEPT])
     return e("div", e("span", e("bdi", label), class_="label", title=label), e("svg", *shapes), class_="lane")
 
 
