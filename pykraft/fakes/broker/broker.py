@@ -21,7 +21,7 @@ from pykraft.controller.releases import Release
 from pykraft.descriptors import require_descriptors
 from pykraft.errors import root_causes
 from pykraft.fakes.background import BackgroundLoop
-from pykraft.fakes.broker.channel import BACKOFF_S_MIN, REQUEST_TIMEOUT_S, ControllerChannel
+from pykraft.fakes.broker.channel import BACKOFF_S_MIN, REQUEST_TIMEOUT_S, ControllerChannel, is_from_standby
 from pykraft.fakes.broker.isr import expand_isrs
 from pykraft.fakes.broker.lifecycle import BrokerLifecycle
 from pykraft.fakes.broker.listener import BrokerListener
@@ -31,7 +31,7 @@ from pykraft.fakes.broker.state import SimulatedBrokerError as SimulatedBrokerEr
 from pykraft.faults.requests import api_key
 from pykraft.gate import Gate
 from pykraft.protocol.api import ApiKey, releases, response_class
-from pykraft.protocol.errors import ErrorCode, error_name
+from pykraft.protocol.errors import error_name
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages.create_topics_request import (
     CreatableReplicaAssignment,
@@ -270,7 +270,7 @@ class SimulatedBroker(BrokerState):
             with suppress(*() if is_last else (OSError,)):
                 with BlockingConnection(*tried, str(self.broker_id), timeout_s) as connection:
                     response = connection.ask(request, version, response_class(request.API_KEY))
-                if is_last or not _is_from_standby(response):
+                if is_last or not is_from_standby(response):
                     return response
             self._channel.try_next_controller(tried)
             time.sleep(BACKOFF_S_MIN)
@@ -350,13 +350,6 @@ def running(brokers: Iterable[SimulatedBroker]) -> Iterator[None]:
     for broker in brokers:
         if failure := broker.failure or broker._unreported:
             raise SimulatedBrokerError(failure) from broker._error
-
-
-def _is_from_standby(response: Any) -> bool:
-    """Return whether a response has NOT_CONTROLLER, at the top or in the entries of a list."""
-    lists = (each for name in response.__struct_fields__ if isinstance(each := getattr(response, name), list))
-    places = [response, *(entry for entries in lists for entry in entries)]
-    return any(getattr(each, "error_code", None) == ErrorCode.NOT_CONTROLLER for each in places)
 
 
 def _start(loop: BackgroundLoop, brokers: Sequence[SimulatedBroker]) -> None:

@@ -36,6 +36,13 @@ CONNECTION_ERRORS: Final = (
 """The errors after which a broker closes a connection and opens a new one."""
 
 
+def is_from_standby(response: Any) -> bool:
+    """Return whether a response has NOT_CONTROLLER, at the top or in the entries of a list."""
+    lists = (each for name in response.__struct_fields__ if isinstance(each := getattr(response, name), list))
+    places = [response, *(entry for entries in lists for entry in entries)]
+    return any(getattr(each, "error_code", None) == ErrorCode.NOT_CONTROLLER for each in places)
+
+
 class ControllerChannel:
     """Connects to the controller, negotiates API versions, and reconnects after errors."""
 
@@ -111,10 +118,15 @@ class ControllerChannel:
             )
         return version
 
-    async def send(self, connection: Connection, request: Message, version: int | None = None) -> Any:
-        """Send a request, by default in the highest version, and return the response. Raises CONNECTION_ERRORS."""
+    async def send(
+        self, connection: Connection, request: Message, version: int | None = None, *, wait_s: float = 0.0
+    ) -> Any:
+        """Send a request, by default in the highest version, and return the response. Raises CONNECTION_ERRORS.
+
+        `wait_s` extends the timeout.
+        """
         version = self.version(request.API_KEY) if version is None else version
-        with trio.fail_after(self.request_timeout_s):
+        with trio.fail_after(self.request_timeout_s + wait_s):
             return await connection.ask(request, version, response_class(request.API_KEY))
 
     def require_leader(self, error_code: int) -> None:

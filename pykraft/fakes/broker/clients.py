@@ -26,6 +26,8 @@ from pykraft.protocol.api import ApiKey
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages.api_versions_response import FinalizedFeatureKey, SupportedFeatureKey
 
+IDLE_METADATA_WAIT_MS: Final = 5_000
+"""The longer wait of a metadata Fetch in a cluster without NoOp records, which would otherwise never rest."""
 _FEATURES_FROM_LEVEL_0_SINCE: Final = 4
 """The version of ApiVersions; older clients reject such features. Source: ApiVersionsResponse.json."""
 
@@ -56,6 +58,8 @@ class ClientService:
         # Clients wait for this broker, so it has to notice soon that the active controller has changed.
         channel.request_timeout_s = config.controller_quorum_request_timeout_ms / 1000
         metadata_fetcher.voters = {}
+        if config.metadata_max_idle_interval_ms == 0:
+            metadata_fetcher.extra_wait_ms = IDLE_METADATA_WAIT_MS
         listener.request_bytes_max = config.socket_request_max_bytes
         if not broker.is_zk_broker:
             listener.wait_ready = lifecycle.wait_unfenced

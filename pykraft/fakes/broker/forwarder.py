@@ -17,6 +17,7 @@ from pykraft.fakes.broker.channel import (
     CONNECTION_ERRORS,
     REQUEST_TIMEOUT_S,
     ControllerChannel,
+    is_from_standby,
 )
 from pykraft.gate import NoResponseError
 from pykraft.protocol.api import ApiKey, response_class
@@ -71,7 +72,7 @@ class Forwarder:
                             response: Any = await connection.ask(
                                 request, self._channel.version(key), response_class(key)
                             )
-                        if response.error_code != ErrorCode.NOT_CONTROLLER:
+                        if not is_from_standby(response):
                             return response
                 await trio.sleep(backoff_s)
                 backoff_s = min(2 * backoff_s, BACKOFF_S_MAX)

@@ -24,10 +24,12 @@ class MetadataFetcher:
     """Keeps a broker's copy of the metadata log up to date.
 
     With `voters`, the addresses of the controllers by id, the broker moves to the leader that a Fetch response names.
-    The mapping may be empty where responses have the endpoints.
+    The mapping may be empty where responses have the endpoints. `extra_wait_ms` extends the wait and the timeout
+    of each Fetch.
     """
 
     def __init__(self, broker: BrokerState, channel: ControllerChannel, lifecycle: BrokerLifecycle) -> None:
+        self.extra_wait_ms = 0
         self.voters: dict[int, tuple[str, int]] | None = None
         self._broker, self._channel, self._lifecycle = broker, channel, lifecycle
         self._followed_epoch = -1
@@ -41,6 +43,7 @@ class MetadataFetcher:
         # A controller rejects a request whose leader epoch is below its last fetched epoch as invalid.
         leader_epoch, version = log.last_epoch, self._channel.version(ApiKey.FETCH)
         wait_ms = min(metadata_log.FETCH_WAIT_MS, int(self._channel.request_timeout_s * 1000) // WAITS_IN_TIMEOUT)
+        wait_ms += self.extra_wait_ms
         while True:
             request = metadata_log.fetch_request(
                 leader_epoch, log.end_offset, log.last_epoch, max_wait_ms=wait_ms, partition_max_bytes=0,
@@ -48,7 +51,7 @@ class MetadataFetcher:
             )  # fmt: skip
             request.cluster_id = broker.cluster_id
             metadata_log.set_replica(request, version, broker.broker_id)
-            response = await self._channel.send(connection, request, version)
+            response = await self._channel.send(connection, request, version, wait_s=self.extra_wait_ms / 1000)
             partition = metadata_log.fetched_partition(response)
             self._follow_leader(response, partition)
             self._channel.require_leader(partition.error_code)
