@@ -26,17 +26,18 @@ func RunBroker(ctx context.Context, clusterID string, properties map[string]stri
 	}
 }
 
-// registration encodes version 0 of the request.
+// registration encodes version 2 of the request.
 func registration(id int, clusterID string) []byte {
-	incarnation := make([]byte, 16)
-	rand.Read(incarnation)
-	frame := []byte{0, 62, 0, 0, 0, 0, 0, 1, 0, 0, 0} // API key, version, correlation id, client id, tags
+	uuids := make([]byte, 32)
+	rand.Read(uuids)
+	frame := []byte{0, 62, 0, 2, 0, 0, 0, 1, 0, 0, 0} // API key, version, correlation id, client id, tags
 	frame = binary.BigEndian.AppendUint32(frame, uint32(id))
 	frame = append(append(frame, byte(len(clusterID)+1)), clusterID...)
-	frame = append(frame, incarnation...)
+	frame = append(frame, uuids[:16]...)                                           // incarnation id
 	frame = append(frame, "\x02\x0aPLAINTEXT\x0alocalhost\x23\x84\x00\x00\x00"...) // one listener
 	frame = append(frame, "\x02\x11metadata.version\x00\x01\x00\x7f\x00"...)       // one feature
-	frame = append(frame, 0, 0)                                                    // rack, tags
+	frame = append(frame, 0, 0, 2)                                                 // no rack, not in ZooKeeper mode, one log directory
+	frame = append(append(frame, uuids[16:]...), 0)
 	return append(binary.BigEndian.AppendUint32(nil, uint32(len(frame))), frame...)
 }
 

@@ -7,7 +7,7 @@ import java.net.Socket;
 import java.nio.ByteBuffer;
 import java.util.Arrays;
 import java.util.Properties;
-import java.util.UUID;
+import java.util.Random;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 
@@ -26,17 +26,21 @@ final class Broker implements AutoCloseable {
         });
     }
 
-    /** Encodes version 0 of BrokerRegistration. */
+    /** Encodes version 2 of BrokerRegistration. */
     private static byte[] registration(int id, String clusterId) {
-        var incarnation = UUID.randomUUID();
         var frame = ByteBuffer.allocate(256).putInt(0);
-        frame.put(new byte[] {0, 62, 0, 0, 0, 0, 0, 1, 0, 0, 0}); // API key, version, correlation id, client id, tags
-        frame.putInt(id).put(compact(clusterId));
-        frame.putLong(incarnation.getMostSignificantBits()).putLong(incarnation.getLeastSignificantBits());
+        frame.put(new byte[] {0, 62, 0, 2, 0, 0, 0, 1, 0, 0, 0}); // API key, version, correlation id, client id, tags
+        frame.putInt(id).put(compact(clusterId)).put(uuid());
         frame.put((byte) 2).put(compact("PLAINTEXT")).put(compact("localhost")).putShort((short) 9092).put(new byte[3]);
         frame.put((byte) 2).put(compact("metadata.version")).put(new byte[] {0, 1, 0, 127, 0});
-        frame.put(new byte[2]); // rack, tags
+        frame.put(new byte[] {0, 0, 2}).put(uuid()).put((byte) 0); // no rack, not in ZooKeeper mode, one log directory
         return Arrays.copyOf(frame.putInt(0, frame.position() - 4).array(), frame.position());
+    }
+
+    private static byte[] uuid() {
+        byte[] bytes = new byte[16];
+        new Random().nextBytes(bytes);
+        return bytes;
     }
 
     private static byte[] compact(String text) {
