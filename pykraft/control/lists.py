@@ -60,7 +60,7 @@ def selector(arguments: Waiting, given: Given) -> Callable[[Iterable[Item]], lis
         if name not in arguments.__struct_fields__:
             raise unknown("field", name, arguments.__struct_fields__)
         if name not in Waiting.__struct_fields__:
-            wanted[name] = getattr(arguments, name), value_from_text(text)
+            wanted[name] = getattr(arguments, name), None if text == "null" else value_from_text(text)
     return lambda items: [item for item in items if all(item[name] in values for name, values in wanted.items())]
 
 

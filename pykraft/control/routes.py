@@ -112,6 +112,8 @@ class Route:
             raise FaultError(f"{next(iter(misplaced))}: {self.method} {self.path} takes its arguments in {place}")
         known = [name for name in self.fields if name not in in_path]
         for name in given:
+            if name == "timeout_s" and "wait_s" in known:
+                raise FaultError("timeout_s: over HTTP, give wait_s")
             if name not in known and not self.is_open:
                 raise unknown("argument", name, known) if known else FaultError(f"{name}: there are no arguments")
         values = {}

@@ -49,16 +49,21 @@ class Controlled:
             task_status.started()
 
     @property
+    def reported(self) -> dict[str, Any]:
+        """The event `ready`. A migration that has read ZooKeeper quickly reports its state before that."""
+        return next(each for each in self.events if each["event"] == "ready")
+
+    @property
     def address(self) -> tuple[str, int]:
-        host, _, port = self.events[0]["control"].rpartition(":")
+        host, _, port = self.reported["control"].rpartition(":")
         return host, int(port)
 
     async def ask(self, method: str, path: str, body: object = None, token: str | None = None) -> Any:
         return await trio.to_thread.run_sync(send, self.address, method, path, body, token, abandon_on_cancel=True)
 
     def broker(self, number: int) -> SimulatedBroker:
-        host, _, port = self.events[0]["listener"].rpartition(":")
-        return SimulatedBroker(number, self.events[0]["cluster_id"], (host, int(port)))
+        host, _, port = self.reported["listener"].rpartition(":")
+        return SimulatedBroker(number, self.reported["cluster_id"], (host, int(port)))
 
 
 @pytest.fixture
@@ -86,7 +91,7 @@ async def test_a_rule_is_added_and_seen(c: Controlled, nursery: trio.Nursery) ->
     refused, *_ = await c.ask("GET", "/requests?api=BrokerHeartbeat&broker=2&wait_s=10")
     assert (refused["errors"], refused["response"]["errorCode"]) == (["NOT_CONTROLLER"], 41)
     assert (refused["request"]["brokerId"], refused["faults"]) == (2, [rule["description"]])
-    [broker] = await c.ask("GET", "/brokers?id=2&fenced=false&wait_s=10")
+    [broker] = await c.ask("GET", "/brokers?id=2&fenced=false&rack=null&wait_s=10")
     assert broker["rack"] is None
 
 
@@ -188,6 +193,7 @@ async def test_a_wait_in_vain_says_what_came(c: Controlled, nursery: trio.Nurser
         (("GET", "/requests?want_fence=true"), "want_fence: also name the API that has this field"),
         (("GET", "/rules?rule=1&wait_s=soon"), "wait_s='soon': Expected `float | null`"),
         (("GET", "/rules?wait_s=601"), "wait_s='601': Expected `float` <= 600"),
+        (("GET", "/events?event=leader&timeout_s=1"), "over HTTP, give wait_s"),
         (("GET", "/brokers?fence=true"), "did you mean 'fenced'"),
         (("GET", "/brokers?fenced=flase"), "fenced='flase': Expected `bool`"),
         (("GET", "/events?event=broker_unfence"), "did you mean 'broker_unfenced'"),
