@@ -33,3 +33,8 @@ def test_every_way_to_print_is_guarded(capsys):
         "a\\u001b[31m\tb\nc\\u009b\nd\\ne\n",
         "f\\u0007\\u000d\n\rg\\x1b\x1b[Kpykraft test: h\\u001b]52\n",
     )
+
+
+def test_arrows_stay_beside_controls_that_begin_with_the_same_byte():
+    assert escaped("1 → 2 …".encode()) == "1 → 2 …".encode()
+    assert escaped("1 → \u202e2 \u2066".encode()) == "1 → \\u202e2 \\u2066".encode()

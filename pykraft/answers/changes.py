@@ -207,41 +207,30 @@ def line_of(change: Change) -> str:
     return f"{clock(change.timestamp_ms, with_day=True, with_ms=True)} {change.offset:>8}  {one_line(change.text)}\n"
 
 
-def partition_lines(steps: Iterable[PartitionStep]) -> str:
-    """Return the `line_of` the `partition_change` of each step, in a quarter of their time."""
-    lines: list[str] = []
-    ids, named, name, shown_ms, shown_s, when, second = _IDS, None, "", None, None, "", ""
-    for offset, time_ms, topic, number, before, after, is_leader_or_isr in steps:
-        if time_ms != shown_ms:
-            shown_ms = time_ms
-            if time_ms // 1000 != shown_s:
-                shown_s, second = time_ms // 1000, clock(time_ms, with_day=True)
-            when = second + _MILLISECONDS[time_ms % 1000]
-        if topic is not named:
-            named, name = topic, one_line(topic.name)
-        at = str(offset).rjust(8)
-        if is_leader_or_isr and before.leader == after.leader and before.isr != after.isr:  # Most of all changes.
-            lines.append(f"{when} {at}  {name}-{number}: in sync {ids[before.isr]} → {ids[after.isr]}\n")
-        elif is_leader_or_isr and (text := _leader_and_isr(before, after)):
-            lines.append(f"{when} {at}  {name}-{number}: {text}\n")
-        else:
-            lines.append(f"{when} {at}  {partition_change(name, number, before, after).text}\n")
-    return "".join(lines)
+def changes_of(entry: Change | list[PartitionStep]) -> list[Change]:
+    """Return the changes in an entry of a history, with their offsets and times."""
+    if isinstance(entry, Change):
+        return [entry]
+    found = []
+    for offset, time_ms, topic, number, before, after in entry:
+        change = partition_change(topic.name, number, before, after)
+        change.offset, change.timestamp_ms = offset, time_ms
+        found.append(change)
+    return found
 
 
 def _leader_and_isr(before: PartitionRegistration, after: PartitionRegistration) -> str:
     """Describe an election from the ISR or a change of the ISR, as nearly all changes of a real log are; else ""."""
     was, isr, leader = before.isr, after.isr, after.leader
     if before.leader == leader:
-        return "" if was == isr else f"in sync {_IDS[was]} → {_IDS[isr]}"
+        return "" if was == isr else f"in sync {IDS[was]} → {IDS[isr]}"
     if leader not in was and leader != NO_LEADER:
         return ""
-    text = f"leader {_IDS[before.leader]} → {_IDS[leader]}"
-    return text if was == isr else f"{text}, in sync {_IDS[was]} → {_IDS[isr]}"
+    text = f"leader {IDS[before.leader]} → {IDS[leader]}"
+    return text if was == isr else f"{text}, in sync {IDS[was]} → {IDS[isr]}"
 
 
 _OTHER_FIELDS: Final = attrgetter("replicas", "elr", "adding_replicas", "removing_replicas", "leader_recovery_state")
-_MILLISECONDS: Final = [f".{number:03}" for number in range(1000)]
 _NEW_EPOCH: Final = "same leader, new epoch"
 _PARTITION_FIELDS: Final = (
     ("leader", "leader"), ("isr", "in sync"), ("replicas", "replicas"), ("elr", "ELR"), ("adding_replicas", ""),
@@ -266,7 +255,8 @@ def _ids(found: int | tuple[int, ...]) -> str:
     return "none" if found == NO_LEADER else str(found)
 
 
-_IDS: Final = Cached(_ids)
+IDS: Final = Cached(_ids)
+"""The text of a broker id or of a list of them."""
 
 
 def _configs(delta: MetadataDelta, image: MetadataImage) -> Iterator[Change]:

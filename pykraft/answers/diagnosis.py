@@ -128,12 +128,13 @@ def diagnose(
             is_inside = True
 
     for step in playback.steps():
+        assert not isinstance(step, str)
         if not isinstance(step, list):
             if not is_inside:
                 reach(image.offset, step.time_ms)
             witness.add(step, playback.offset_of)
             continue
-        for offset, time_ms, of_topic, number, before, after, _ in step:
+        for offset, time_ms, of_topic, number, before, after in step:
             if topic in (None, of_topic.name):
                 if not is_inside:
                     reach(offset, time_ms)

@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterator
 from difflib import get_close_matches
 from typing import NamedTuple
 
-from pykraft.answers.changes import Change, changes, partition_change
+from pykraft.answers.changes import Change, changes, changes_of, partition_change
 from pykraft.answers.playback import Batches, Playback
 from pykraft.image.fast_forward import PartitionStep
 from pykraft.image.model import PartitionRegistration
@@ -64,19 +64,8 @@ def history(
     Raises SubjectError, LogError, OSError.
     """
     for entry in entries(source, selection, window, progress, batches=batches):
+        assert not isinstance(entry, str)
         yield from changes_of(entry)
-
-
-def changes_of(entry: Change | list[PartitionStep]) -> list[Change]:
-    """Return the changes in an item of `entries`."""
-    if isinstance(entry, Change):
-        return [entry]
-    found = []
-    for offset, time_ms, topic, number, before, after, _ in entry:
-        change = partition_change(topic.name, number, before, after)
-        change.offset, change.timestamp_ms = offset, time_ms
-        found.append(change)
-    return found
 
 
 def entries(
@@ -86,8 +75,12 @@ def entries(
     progress: Progress | None = None,
     *,
     batches: Batches | None = None,
-) -> Iterator[Change | list[PartitionStep]]:
-    """Yield what `history` does, but consecutive PartitionChangeRecords as a list that is not yet put into words."""
+    as_lines: bool = False,
+) -> Iterator[Change | list[PartitionStep] | str]:
+    """Yield what `history` does, but consecutive PartitionChangeRecords as a list that is not yet put into words.
+
+    With `as_lines` they may come as their lines of text instead, which is faster.
+    """
     topic, partition, broker, _ = selection
     if partition is not None and topic is None:
         raise SubjectError(f"partition {partition} of which topic? Name the topic too")
@@ -100,7 +93,10 @@ def entries(
     partitions = None if found is None else found.partitions
     first, _, first_ms, _ = window
     is_all = selection == Selection() and first == 0 and first_ms == Window().first_ms
-    for step in playback.steps(batches):
+    for step in playback.steps(batches, as_lines=as_lines and is_all):
+        if isinstance(step, str):
+            yield step
+            continue
         if isinstance(step, list):
             chosen = step if is_all else _selected_steps(step, selection, first, first_ms)
             if chosen:
@@ -130,7 +126,7 @@ def _selected_steps(steps: list[PartitionStep], selection: Selection, first: int
     return [
         step
         for step in (steps if topic is None else [each for each in steps if each[2].name == topic])
-        for offset, time_ms, _, number, before, after, _ in [step]
+        for offset, time_ms, _, number, before, after in [step]
         if offset >= first and time_ms >= first_ms and partition in (None, number)
         if broker is None or _concerns(broker, before, after)
     ]

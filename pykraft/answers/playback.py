@@ -10,11 +10,12 @@ import logging
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from itertools import islice
-from typing import Final, TypeAlias
+from typing import Any, Final, TypeAlias
 
+from pykraft.answers.partition_lines import PartitionLines
 from pykraft.answers.words import clock
 from pykraft.image.delta import MetadataDelta
-from pykraft.image.fast_forward import FastForward, PartitionStep
+from pykraft.image.fast_forward import WITHOUT_PARTITIONS, FastForward, PartitionStep
 from pykraft.log.checkpoint import last_contained_timestamp_ms
 from pykraft.log.joined import Joined
 from pykraft.protocol.records.config_record import ConfigRecord
@@ -68,9 +69,12 @@ class Playback:
         self._first = 0
         self._fast = FastForward(self.image)
 
-    def steps(self, batches: Batches | None = None) -> Iterator[Step | list[PartitionStep]]:
+    def steps(
+        self, batches: Batches | None = None, *, as_lines: bool = False
+    ) -> Iterator[Step | list[PartitionStep] | str]:
         """Yield the steps. Most records of a real log change one partition. Outside transactions they come as lists,
         with their times, and bypass the image's deltas and its counts of leaders and replicas, which go stale.
+        With `as_lines` they come as lines of text, and the leaders, ISRs and epochs of the image go stale too.
 
         The steps of a batch are yielded before the next batch is taken from `batches`. Raises LogError, OSError.
         """
@@ -78,9 +82,10 @@ class Playback:
         if self.time_ms > self._window.last_ms:
             raise self._too_early(self.time_ms)
         if replay.place is not None and image.offset < last:
+            lines = PartitionLines(self._fast) if as_lines else None
             read = batches or partial(self._window.batches, self._log, self._progress, joined=True)
             for logged in read(replay.place):
-                yield from self._batch(logged, last)
+                yield from self._batch(logged, last, lines)
         self._window.require_reached(self._log, image.offset)
         if image.offset < 0 and self._window.last_ms != NEVER and (first := next(self._log.batches(), None)):
             raise self._too_early(first.batch.header.max_timestamp_ms)
@@ -88,7 +93,9 @@ class Playback:
             start = image.transaction_start_offset
             log.warning("the transaction that begins at offset %s has not ended, so its changes are left out", start)
 
-    def _batch(self, logged: LoggedBatch, last: int) -> Iterator[Step | list[PartitionStep]]:
+    def _batch(
+        self, logged: LoggedBatch, last: int, lines: PartitionLines | None
+    ) -> Iterator[Step | list[PartitionStep] | str]:
         header, values, control_types = logged.batch
         image, base = self.image, header.base_offset
         end = min(base + len(values), last + 1)
@@ -97,16 +104,18 @@ class Playback:
         while image.offset + 1 < end and unread < end:
             if (applied := image.offset + 1 - unread) > 0:
                 next(islice(rows, applied, applied), None)
-            found: list[PartitionStep] = []
-            left = next(rows) if control_types or image.in_transaction else self._fast.change(rows, found)
+            found: list[Any] = []
+            left = next(rows) if control_types or image.in_transaction else (lines or self._fast).change(rows, found)
             offset = end if left is None else left[0]
             if offset > max(unread, image.offset + 1):
                 image.offset, self.time_ms = offset - 1, times[offset - 1 - base]
             if found:
-                yield found
+                yield found if lines is None else "".join(found)
             unread = offset + 1
             if left is not None:
                 self.time_ms = left[1]
+                if lines is not None and left[2][:2] not in WITHOUT_PARTITIONS:
+                    lines.flush()
                 step = self._apply(logged, offset, last)
                 if step is None or step.delta.topics:
                     self._fast.forget()

@@ -141,7 +141,7 @@ class Witness:
 
     def add_series(self, series: Series) -> None:
         """Follow steps that change one partition each."""
-        for offset, time_ms, topic, number, before, after, _ in series.steps:
+        for offset, time_ms, topic, number, before, after in series.steps:
             self.add_partition(topic, number, before, after, series.image, Mark(offset, time_ms))
 
     def _add_broker(

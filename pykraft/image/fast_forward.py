@@ -36,7 +36,7 @@ CHANGE_HEAD: Final = struct.Struct(">3si16s")
 """The frame, partition and topic id of a PartitionChangeRecord. All its other fields are tagged, and follow these."""
 CACHED_VALUE_BYTES_MAX: Final = 256
 
-_WITHOUT_PARTITIONS: Final = frozenset(
+WITHOUT_PARTITIONS: Final = frozenset(
     bytes((FRAME_VERSION, cls.API_KEY))
     for cls in (NoOpRecord, BrokerRegistrationChangeRecord, RegisterBrokerRecord, ProducerIdsRecord, ConfigRecord)
 )
@@ -47,9 +47,8 @@ _PLACES_MAX: Final = 2 * SHARED_MAX
 
 Row: TypeAlias = tuple[int, int, bytes]
 """The offset of a record, a number of the caller's such as its time, and its value."""
-PartitionStep: TypeAlias = tuple[int, int, TopicImage, int, PartitionRegistration, PartitionRegistration, bool]
-"""The two numbers of a PartitionChangeRecord's row, its topic and partition, the states before and after it, and
-whether it has no fields but the ISR and the leader."""
+PartitionStep: TypeAlias = tuple[int, int, TopicImage, int, PartitionRegistration, PartitionRegistration]
+"""The two numbers of a PartitionChangeRecord's row, its topic and partition, and the states before and after."""
 _Place: TypeAlias = tuple[TopicImage, dict[int, PartitionRegistration], int]
 _IsrAndLeader: TypeAlias = tuple[tuple[int, ...] | None, int]
 
@@ -77,7 +76,7 @@ class FastForward:
                 image.offset, image.epoch = offsets[first - 1], epoch
             end = next((at for at in range(first + 1, count) if values[at][:3] in CHANGE_FRAMES), count)
             others = values[first:end]
-            if self._before and not _WITHOUT_PARTITIONS.issuperset([value[:2] for value in others]):
+            if self._before and not WITHOUT_PARTITIONS.issuperset([value[:2] for value in others]):
                 self.flush()
             apply_values(image, others, offsets[first:end], epoch)
             if end == count:
@@ -97,14 +96,14 @@ class FastForward:
             if place is None:
                 if value == _NO_OP:
                     continue
-                if (place := self._place(value)) is None:
+                if (place := self.place(value)) is None:
                     return offset, mark, value
             topic, partitions, number = place
             before = partitions[number]
             try:
-                change = known(value[size:]) or self._decoded(value)
+                change = known(value[size:]) or self.decoded(value)
                 if isinstance(change, tuple):
-                    (isr, leader), is_isr_or_leader = change, True
+                    isr, leader = change
                     if isr is None:
                         isr = before.isr
                     if leader == NO_LEADER_CHANGE:
@@ -113,12 +112,12 @@ class FastForward:
                         after = replace(before, isr=isr, leader=leader, leader_epoch=before.leader_epoch + 1,
                                         partition_epoch=before.partition_epoch + 1)  # fmt: skip
                 else:
-                    after, is_isr_or_leader = change_partition(topic, before, change, offset), False
+                    after = change_partition(topic, before, change, offset)
             except (ReplayError, ProtocolError):
                 return offset, mark, value
             partitions[number] = after
             if steps is not None:
-                steps.append((offset, mark, topic, number, before, after, is_isr_or_leader))
+                steps.append((offset, mark, topic, number, before, after))
         return None
 
     def flush(self) -> None:
@@ -135,7 +134,8 @@ class FastForward:
         self._before.clear()
         self._places.clear()
 
-    def _place(self, value: bytes) -> _Place | None:
+    def place(self, value: bytes) -> _Place | None:
+        """Return the topic, its partitions and the number that a PartitionChangeRecord names, if they exist."""
         if value[:3] not in CHANGE_FRAMES or len(value) <= CHANGE_HEAD.size:
             return None
         _, number, topic_id = CHANGE_HEAD.unpack_from(value)
@@ -148,8 +148,11 @@ class FastForward:
         place = self._places[value[: CHANGE_HEAD.size]] = topic, topic.partitions, number
         return place
 
-    def _decoded(self, value: bytes) -> _IsrAndLeader | PartitionChangeRecord:
-        """Return the changes of a record, perhaps as the record of another partition. Raises ProtocolError."""
+    def decoded(self, value: bytes) -> _IsrAndLeader | PartitionChangeRecord:
+        """Return the ISR and leader of a record without other fields, else the record, perhaps of another partition.
+
+        Raises ProtocolError.
+        """
         tail = value[CHANGE_HEAD.size :]
         if (known := self._records.get(value[:3] + tail)) is not None:
             return known

@@ -67,7 +67,7 @@ class Chronicle:
         """Append steps that change one partition each. Raises OSError."""
         lines = [
             _ENCODER.encode(_line(step, partition_change(topic.name, number, before, after))) + b"\n"
-            for step, (_, _, topic, number, before, after, _) in enumerate(series.steps, series.number)
+            for step, (_, _, topic, number, before, after) in enumerate(series.steps, series.number)
         ]
         self._file.write(b"".join(lines))
         self.counts.extend([1] * len(lines))

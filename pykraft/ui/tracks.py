@@ -67,7 +67,7 @@ class Tracks:
     def add_series(self, series: Series) -> None:
         """Note steps that change one partition each."""
         behind, leaderless = self.behind[-1], self.leaderless[-1]
-        for _, _, _, _, before, after, _ in series.steps:
+        for _, _, _, _, before, after in series.steps:
             behind += is_behind(after) - is_behind(before)
             leaderless += (after.leader == NO_LEADER) - (before.leader == NO_LEADER)
             self.behind.append(behind)

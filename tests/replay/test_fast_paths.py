@@ -6,6 +6,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from pykraft import open_log
+from pykraft.answers.partition_lines import PartitionLines
 from pykraft.cli.main import main
 from pykraft.image.errors import ReplayError
 from pykraft.image.fast_forward import FastForward
@@ -69,6 +70,7 @@ def without_fast_paths(patch):
     patch.setattr(segment, "join", lambda *_: None)
     patch.setattr(dump, "join", lambda *_: None)
     patch.setattr(FastForward, "change", lambda _, rows, steps=None: next(rows, None))
+    patch.setattr(PartitionLines, "change", lambda _, rows, lines: next(rows, None))
     patch.setattr(dump.Dump, "_plain_batch", lambda *_: None)
     patch.setattr(batch, "_SINGLE_HEADS", {})
 

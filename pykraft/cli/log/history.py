@@ -8,8 +8,8 @@ from typing import Final
 
 import msgspec
 
-from pykraft.answers.changes import Change, line_of, partition_lines
-from pykraft.answers.history import Selection, changes_of, entries
+from pykraft.answers.changes import Change, changes_of, line_of
+from pykraft.answers.history import Selection, entries
 from pykraft.answers.words import clock
 from pykraft.cli.colour import Painter
 from pykraft.cli.common import DONE, json_option, say
@@ -18,8 +18,6 @@ from pykraft.cli.log.points import window_of, window_options
 from pykraft.cli.progress import Bar
 from pykraft.image.fast_forward import PartitionStep
 
-BLOCK_LINES: Final = 250
-"""How many lines go to a pipe in one write."""
 _ENCODER: Final = msgspec.json.Encoder()
 
 
@@ -60,7 +58,8 @@ def run_history(options: argparse.Namespace) -> int:
     is_terminal, has_changes = sys.stdout.isatty(), False
     with Bar("replay") as bar:
         # On a terminal the bar would stand between the lines.
-        for entry in entries(log, selection, window_of(log, options), None if is_terminal else bar):
+        progress, as_lines = None if is_terminal else bar, not is_terminal and not options.json
+        for entry in entries(log, selection, window_of(log, options), progress, as_lines=as_lines):
             has_changes = True
             print_entry(entry, as_json=options.json)
     if not has_changes:
@@ -68,17 +67,16 @@ def run_history(options: argparse.Namespace) -> int:
     return DONE
 
 
-def print_entry(entry: Change | list[PartitionStep], *, as_json: bool) -> None:
+def print_entry(entry: Change | list[PartitionStep] | str, *, as_json: bool) -> None:
     """Print a line for each change of an entry."""
-    if as_json:
+    if isinstance(entry, str):
+        sys.stdout.write(entry)
+    elif as_json:
         sys.stdout.write(_ENCODER.encode_lines(changes_of(entry)).decode())
     elif sys.stdout.isatty():
         paint = Painter()
         for each in changes_of(entry):
             when = clock(each.timestamp_ms, with_day=True, with_ms=True)
             paint.line((f"{when} {each.offset:>8}  ", "quiet"), (each.text, each.tone))
-    elif isinstance(entry, Change):
-        sys.stdout.write(line_of(entry))
     else:
-        for first in range(0, len(entry), BLOCK_LINES):
-            sys.stdout.write(partition_lines(entry[first : first + BLOCK_LINES]))
+        sys.stdout.write("".join(map(line_of, changes_of(entry))))
