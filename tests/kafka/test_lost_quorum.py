@@ -48,8 +48,9 @@ class Cluster:
         return [f"{HOST}:{self.ports[each]}" for each in voters]
 
     def quorum(self, voters):
-        prefixes = ["" if self.is_dynamic else f"{each}@" for each in voters]
-        return ",".join(map(str.__add__, prefixes, self.addresses(voters)))
+        if self.is_dynamic:
+            return ",".join(self.addresses(CONTROLLERS))
+        return ",".join(f"{each}@{HOST}:{self.ports[each]}" for each in voters)
 
     def configure(self, node_id, voters, directory):
         data = self.lab.folder / directory

@@ -94,7 +94,7 @@ def _steps(found: Recovery) -> Iterator[str]:
     yield "Never start a controller on its old directory again: old controllers can elect a second leader."
     yield "On every broker, move __cluster_metadata-0 out of its data directory. The broker fetches the log again."
     if found.kraft_version:
-        setting = f"controller.quorum.bootstrap.servers={found.endpoint}"
+        setting = f"controller.quorum.bootstrap.servers={found.endpoint},… with the addresses of all future controllers"
         last = "Format new controllers with --no-initial-controllers, and add each with kafka-metadata-quorum.sh."
     else:
         setting = f"controller.quorum.voters={found.node_id}@HOST:PORT"
