@@ -53,7 +53,6 @@ class LiveLog:
         self.failure: Exception | None = None
         """The error that ended `following`."""
         self._addresses, self._security = list(addresses), security
-        self._epoch = 0
         self._has_trouble = False
         self._may_describe = True
         self._progress_at = 0.0
@@ -153,17 +152,17 @@ class LiveLog:
     async def _read(self, node: NodeClient, is_done: Callable[[], bool]) -> bool:
         """Read until `is_done` and return True, or until the leader commits nothing. Raises NodeRequestError."""
         copy, since = self.copy, trio.current_time()
-        self._epoch = max(self._epoch, copy.last_fetched_epoch)
+        epoch = copy.last_fetched_epoch  # Not that of another node: an isolated candidate's exceeds the leader's.
         await self._describe(node)
         while True:
             before, began = copy.end, trio.current_time()
             node.extend_deadline(RESPONSE_TIMEOUT_S if copy.is_current else TRANSFER_TIMEOUT_S)
             try:
-                await copy.advance(node, self._epoch)
+                await copy.advance(node, epoch)
             except FetchError as error:
                 self._add(error.addresses)
-                if error.error_code == ErrorCode.FENCED_LEADER_EPOCH and error.leader_epoch > self._epoch:
-                    self._epoch = error.leader_epoch
+                if error.error_code == ErrorCode.FENCED_LEADER_EPOCH and error.leader_epoch > epoch:
+                    epoch = error.leader_epoch
                 elif error.error_code != ErrorCode.SNAPSHOT_NOT_FOUND:
                     raise _failure(node.address, error) from error
                 continue

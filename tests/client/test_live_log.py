@@ -8,11 +8,14 @@ import pytest
 import trio
 
 import pykraft
+from pykraft.cli.log import follow
 from pykraft.cli.main import main
 from pykraft.client import live_log, log_copy
 from pykraft.client.live_log import LiveLog
 from pykraft.client.log_copy import CopyError, LogCopy
 from pykraft.controller.configs.controller_config import STANDARD_AUTHORIZER
+from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.messages.fetch_response import LeaderIdAndEpoch
 from pykraft.server import snapshots
 from pykraft.testing import controller, quorum
 from tests.client.live_readers import LiveReaders, require_only_cluster_action, set_quota, until
@@ -61,6 +64,44 @@ def test_follow_and_view_miss_and_repeat_nothing_in_a_failover(tmp_path):
             set_quota(addresses, "last")
             changes = readers.require_same_as(q.leader.data_directory, "first", "last")
     assert any(each["kind"] == "controller-election" for each in changes)
+
+
+def test_follow_begins_at_the_end_and_discards_what_it_has_read(monkeypatch, capsys):
+    monkeypatch.setattr(log_copy, "SEGMENT_BYTES", 1)
+    printed, segments = [], []
+
+    def on_change(change, *, as_json):
+        printed.append(change.text.split()[3])
+        if len(printed) == 3:
+            raise KeyboardInterrupt
+        set_quota([c.address], f"user-{len(printed)}")
+
+    def discard_before(copy, segment, discard=LogCopy.discard_before):
+        discard(copy, segment)
+        segments.append(min(copy.directory.glob("*.log")) == segment)
+
+    monkeypatch.setattr(follow, "say", lambda text: set_quota([c.address], "user-0"))
+    monkeypatch.setattr(follow, "print_entry", on_change)
+    monkeypatch.setattr(LogCopy, "discard_before", discard_before)
+    with controller(**SNAPSHOTS) as c:
+        write_until(c, lambda: snapshot_ends(c.data_directory), "earlier")
+        run(capsys, "follow", "--bootstrap-controller", c.address, "--config", "producer_byte_rate")
+    assert printed == ["user-0,", "user-1,", "user-2,"]
+    assert all(segments)
+
+
+def test_the_epoch_of_an_isolated_candidate_does_not_hide_the_leader(tmp_path):
+    def stand_for_election(request, response):
+        partition = response.responses[0].partitions[0]
+        is_known = request.message.topics[0].partitions[0].current_leader_epoch == 99
+        partition.error_code = ErrorCode.NOT_LEADER_OR_FOLLOWER if is_known else ErrorCode.FENCED_LEADER_EPOCH
+        partition.current_leader, response.node_endpoints = LeaderIdAndEpoch(-1, 99), []
+
+    with controller() as leader, controller(cluster_id=leader.cluster_id) as candidate:
+        candidate.on("Fetch", change=stand_for_election, times=2)
+        live = LiveLog([candidate.address, leader.address], None, LogCopy(tmp_path, has_history=True))
+        caught_up(live)
+    assert live.leader == leader.address
 
 
 def test_each_command_reads_the_quorum_as_it_reads_the_disk(tmp_path, capsys):
@@ -113,7 +154,7 @@ def test_a_copy_continues_behind_a_snapshot_of_a_later_epoch(tmp_path):
         with controller(data_directory=data, **SNAPSHOTS) as later:
             write_until(later, lambda: snapshot_ends(data), "later")
             assert users(caught_up(LiveLog([later.address], None, live.copy))) == users(data) != []
-    assert live.copy.start_offset == 0
+            assert not later.requests("FetchSnapshot")
 
 
 def test_a_copy_begins_again_after_a_deletion(tmp_path, monkeypatch):
