@@ -137,9 +137,9 @@ def test_a_fetch_waits_for_min_bytes_and_no_longer(target, topic):
     with connect(target) as connection:
         connection.send(fetch_request(topic, max_wait_ms=LONG_MS, min_bytes=500), 12)
         produce(target, topic, batch(b"a"))
-        produce(target, topic, batch(b"b" * 500))
+        produce(target, topic, batch(b"b" * 5000))
         response = decode_response(connection.receive(), ApiKey.FETCH, 12).body
-    assert values(response.responses[0].partitions[0]) == [b"a", b"b" * 500]
+    assert values(response.responses[0].partitions[0]) == [b"a", b"b" * 5000]
     empty = fetch(target, topic, 2, max_wait_ms=10)
     assert (empty.error_code, values(empty)) == (0, [])
 

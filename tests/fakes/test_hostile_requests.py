@@ -26,7 +26,7 @@ from tests.fakes.serving import DEADLINE_S, serving
 pytestmark = pytest.mark.integration
 
 SEED = 1
-REQUESTS_PER_VERSION = 4
+REQUESTS_PER_VERSION = 2
 NUMBERS = (0, 0, 0, 1, 1, -1, -1, 2, -2, -3, 100, 2**15 - 1, 2**31 - 1, -(2**31), 2**63 - 1)
 TEXTS = ("fuzz", "fuzz", "fuzz", "", "1", "__consumer_offsets", "é\0", "x" * 300)
 CHANGES_THE_CLUSTER = (

@@ -36,6 +36,13 @@ def test_an_unknown_error_code_is_retried():
             assert broker.refusals == {"999": 1}
 
 
+def test_a_shutdown_that_the_broker_has_not_requested_is_ignored():
+    with controller() as c, simulated_brokers(c) as [broker]:
+        rule = c.on("BrokerHeartbeat", change=lambda _, response: setattr(response, "should_shut_down", True), times=2)
+        until(lambda: rule.applied == 2, "a second heartbeat", deadline_s=DEADLINE_S, poll_s=0.01)
+        assert broker.running
+
+
 def test_a_restart_does_not_erase_a_failure_that_nobody_has_seen(caplog):
     def fail_and_restart(broker):
         with running([broker]):

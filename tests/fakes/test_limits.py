@@ -40,13 +40,14 @@ def change(cluster, request):
 
 @pytest.mark.integration
 def test_a_full_broker_rejects_records_until_some_are_deleted():
-    records = batch(b"x" * 600)
+    first, records = batch(b"x" * 600, producer=(7, 0, 0)), batch(b"x" * 600)
     with serving(stored_bytes_max=1000) as cluster:
         for topic in "a", "b":
             cluster.create_topic(topic)
-        assert not produce(cluster, "a", records).error_code
+        assert not produce(cluster, "a", first).error_code
         full = produce(cluster, "b", records)
         assert (full.error_code, "limit of 1000 bytes" in full.error_message) == (ErrorCode.POLICY_VIOLATION, True)
+        assert produce(cluster, "a", first).base_offset == 0
         assert values(fetch(cluster, "a")) == [b"x" * 600]
         delete_records(cluster, "a")
         assert [produce(cluster, each, records).error_code for each in "ba"] == [0, ErrorCode.POLICY_VIOLATION]
@@ -65,7 +66,8 @@ def test_the_nearest_config_applies_at_once():
         cluster.create_topic("t")
         assert produce(cluster, "t", batch(b"x" * 600)).error_code == ErrorCode.MESSAGE_TOO_LARGE
         assert limit(4, "", "message.max.bytes", 1000) == ErrorCode.NONE
-        assert limit(2, "t", "max.message.bytes", 100) == ErrorCode.MESSAGE_TOO_LARGE
+        assert limit(4, "1", "message.max.bytes", "many") == ErrorCode.NONE
+        assert limit(2, "t", "max.message.bytes", "100\0") == ErrorCode.MESSAGE_TOO_LARGE
 
 
 @pytest.mark.integration
@@ -85,6 +87,25 @@ def test_acls_decide_who_writes_reads_and_deletes():
         assert allow(write) == [True, True, False, False]
         assert allow(read) == [True, True, True, False]
         assert allow(delete) == [True, True, True, True]
+
+
+@pytest.mark.integration
+def test_a_follower_fetches_a_corrupt_batch_again():
+    with serving(2) as cluster:
+        cluster.create_topic("t", (1, 2))
+        cluster.brokers[2].pause_replication()
+        produce(cluster, "t", batch(b"intact"), acks=1)
+
+        def damage(request, response):
+            result = response.responses[0].partitions[0]
+            result.records = result.records.replace(b"intact", b"broken")
+
+        def has_no_records(request):
+            return request.message.topics[0].partitions[0].fetch_offset == 0
+
+        cluster.c.on("Fetch", client_id="broker-2-fetcher-0", when=has_no_records, change=damage, times=1)
+        cluster.brokers[2].resume_replication()
+        assert values(fetch(cluster, "t", via=2, max_wait_ms=DEADLINE_S * 1000)) == [b"intact"]
 
 
 @pytest.mark.integration
@@ -118,6 +139,7 @@ def test_a_setting_without_effect_gets_a_warning(caplog):
     assert [each.split(":")[0] for each in caplog.messages] == ["log.retention.ms has no effect on the brokers"]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("codec", [1, 2, 3, 4])
 def test_records_that_decompress_past_the_limit_are_not_read(monkeypatch, codec):
     monkeypatch.setattr(compression, "DECOMPRESSED_BYTES_MAX", 50_000)

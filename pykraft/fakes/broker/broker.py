@@ -7,6 +7,7 @@ release sends. They work with pykraft and with Apache Kafka's controller.
 from __future__ import annotations
 
 import logging
+import socket
 import sys
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -83,7 +84,7 @@ class SimulatedBroker(BrokerState):
     _error: BaseException | None = field(init=False, default=None, repr=False)
     _unreported: str | None = field(init=False, default=None, repr=False)
     """A failure that no `wait` has raised; a restart does not erase it."""
-    _stopped: trio.CancelScope = field(init=False, default_factory=trio.CancelScope, repr=False)
+    _port_holder: ExitStack = field(init=False, default_factory=ExitStack, repr=False)
     _scope: trio.CancelScope = field(init=False, default_factory=trio.CancelScope, repr=False)
     _loop: BackgroundLoop | None = field(init=False, default=None, repr=False)
     _peers: Sequence[SimulatedBroker] = field(init=False, default=(), repr=False)
@@ -164,21 +165,21 @@ class SimulatedBroker(BrokerState):
 
         The stopped broker keeps its port bound, without listening, so that no other socket gets it before a restart.
         """
-        self._stopped.cancel()
-        with trio.CancelScope() as self._stopped, suppress(OSError):
-            try:
-                await self.serve(task_status=task_status)
-            except* Exception as errors:
-                self._error = errors
-                causes = ", ".join(map(repr, root_causes(errors)))
-                self.failure = self._unreported = self.failure or f"broker {self.broker_id} failed: {causes}"
-                log.error("%s", self.failure)
-                self.notify()
-            if self.failure is None:
-                with trio.socket.socket(trio.socket.AF_INET6 if ":" in self.host else trio.socket.AF_INET) as holder:
-                    holder.setsockopt(trio.socket.SOL_SOCKET, trio.socket.SO_REUSEADDR, 1)
-                    await holder.bind((self.host, self.port))
-                    await trio.sleep_forever()
+        self._port_holder.close()
+        try:
+            await self.serve(task_status=task_status)
+        except* Exception as errors:
+            self._error = errors
+            causes = ", ".join(map(repr, root_causes(errors)))
+            self.failure = self._unreported = self.failure or f"broker {self.broker_id} failed: {causes}"
+            log.error("%s", self.failure)
+            self.notify()
+        with suppress(OSError):
+            holder = self._port_holder.enter_context(
+                socket.socket(socket.AF_INET6 if ":" in self.host else socket.AF_INET)
+            )
+            holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            holder.bind((self.host, self.port))
 
     # -- from any thread -----------------------------------------------------------------------------------------
 
@@ -347,6 +348,8 @@ def running(brokers: Iterable[SimulatedBroker]) -> Iterator[None]:
     finally:
         loop.close()
         sys.setswitchinterval(switch_interval_s)
+        for broker in brokers:
+            broker._port_holder.close()
     for broker in brokers:
         if failure := broker.failure or broker._unreported:
             raise SimulatedBrokerError(failure) from broker._error

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import mmap
+import sys
 import zlib
 from enum import IntEnum
+from importlib.util import find_spec
 from typing import Final
 
 from pykraft.controller.errors import ApiError
@@ -26,6 +28,11 @@ class Compression(IntEnum):
     SNAPPY = 2
     LZ4 = 3
     ZSTD = 4
+
+
+def can_decompress(codec: Compression) -> bool:
+    """Return whether the library for a codec is installed."""
+    return codec <= Compression.GZIP or "cramjam" in sys.modules or find_spec("cramjam") is not None
 
 
 def decompress(codec: Compression, data: bytes) -> bytes:

@@ -69,12 +69,23 @@ class Dispatcher:
                 context.check_cluster_operation(handler.needs)
             response: Message = await handler.handle(context, body)
         except ApiError as error:
-            response = self._placement(key)(context, body, RequestError(error.code, error.message))
+            response = self._reject(context, body, RequestError(error.code, error.message))
         except (NoResponseError, OneWayRequestError):
             raise
         except Exception:
             log.exception("Broker %d: unexpected error in %s", services.broker.broker_id, api_name(key))
-            response = self._placement(key)(context, body, RequestError(ErrorCode.UNKNOWN_SERVER_ERROR, None))
+            response = self._reject(context, body, RequestError(ErrorCode.UNKNOWN_SERVER_ERROR, None))
+        return response
+
+    def _reject(self, context: ClientContext, request: Message, error: RequestError) -> Message:
+        """Return the response with an error of the whole request. Raises NoResponseError if there is none."""
+        try:
+            response: Message = self._placement(context.api_key)(context, request, error)
+        except NoResponseError:
+            raise
+        except Exception as cause:
+            log.exception("Unexpected error while rejecting %s", api_name(context.api_key))
+            raise NoResponseError(closes=True) from cause
         return response
 
     def _placement(self, key: ApiKey) -> PlaceError:
@@ -86,9 +97,9 @@ class Dispatcher:
         return _at_the_top
 
 
-def _at_the_top(context: ClientContext, request: Message, error: RequestError) -> Message:
+def _at_the_top(context: ClientContext, request: Message, error: RequestError) -> Any:
     response: Any = response_class(context.api_key)()
     if not hasattr(response, "error_code"):
         raise NoResponseError(closes=True)
     response.error_code = error.code
-    return response  # type: ignore[no-any-return]  # It is a Message.
+    return response

@@ -102,7 +102,7 @@ class BrokerLifecycle:
             elif not broker.silent or self._is_shutting_down:
                 had_caught_up = self._has_caught_up
                 response = await self._heartbeat(connection)
-                if response.should_shut_down:
+                if response.should_shut_down and self._is_shutting_down:
                     return
                 if self._has_caught_up and not had_caught_up:
                     continue  # The next heartbeat requests unfencing.

@@ -8,8 +8,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 
+from pykraft.config.values import parse_integer, trim
 from pykraft.controller.errors import ApiError
-from pykraft.fakes.broker.compression import Compression
+from pykraft.fakes.broker.compression import Compression, can_decompress
 from pykraft.fakes.broker.record_batch import COMPRESSION_MASK, TRANSACTIONAL_ATTRIBUTE, decode_records
 from pykraft.log.batch import HEADER_SIZE, MAGIC, BatchHeader, batch_crc, read_header
 from pykraft.protocol.errors import ErrorCode
@@ -34,15 +35,18 @@ class LogConfig(NamedTuple):
     @classmethod
     def of(cls, configs: Mapping[str, str]) -> LogConfig:
         """Read a topic's effective configs, which the controller has validated."""
-        policies = {each.strip() for each in configs["cleanup.policy"].split(",")}
-        difference_ms = int(configs.get("message.timestamp.difference.max.ms", _UNLIMITED_MS))
-        before_ms, after_ms = (
-            int(configs.get(f"message.timestamp.{side}.max.ms", _UNLIMITED_MS)) for side in ("before", "after")
+
+        def number(key: str) -> int:
+            return parse_integer(trim(configs[key]), 64) if key in configs else _UNLIMITED_MS
+
+        policies = set(map(trim, configs["cleanup.policy"].split(",")))
+        difference_ms, before_ms, after_ms = (
+            number(f"message.timestamp.{each}.max.ms") for each in ("difference", "before", "after")
         )
         return cls(
-            int(configs["min.insync.replicas"]),
-            int(configs["max.message.bytes"]),
-            configs["message.timestamp.type"].strip() == "LogAppendTime",
+            number("min.insync.replicas"),
+            number("max.message.bytes"),
+            trim(configs["message.timestamp.type"]) == "LogAppendTime",
             difference_ms if before_ms == _UNLIMITED_MS else before_ms,
             difference_ms if after_ms == _UNLIMITED_MS else after_ms,
             "compact" in policies,
@@ -83,7 +87,7 @@ def only_batch(records: bytes, version: int) -> bytes:
 def validate(batch: bytes, config: LogConfig, partition: str, now_ms: int) -> BatchHeader:
     """Return the header of a batch that a leader may append to `partition`, such as `orders-0`. Raises ApiError.
 
-    The records are read only where the topic's configs restrict them.
+    The records are read only where the topic's configs restrict them, and their codec is installed.
     """
     header = read_header(batch)
     if len(batch) > config.max_message_bytes:
@@ -101,7 +105,7 @@ def validate(batch: bytes, config: LogConfig, partition: str, now_ms: int) -> Ba
     may_be_untimely = not config.has_log_append_time and (
         config.timestamp_before_max_ms < now_ms or header.max_timestamp_ms - now_ms > config.timestamp_after_max_ms
     )
-    if config.is_compacted or may_be_untimely:
+    if (config.is_compacted or may_be_untimely) and can_decompress(Compression(header.attributes & COMPRESSION_MASK)):
         _validate_records(batch, config, partition, now_ms)
     return header
 

@@ -18,7 +18,7 @@ from pykraft.fakes.broker.log_validator import LogConfig, validate
 from pykraft.fakes.broker.record_batch import split_batches, stamped
 from pykraft.fakes.broker.replica_log import SimulatedLog, Storage
 from pykraft.image.model import NO_LEADER, PartitionRegistration
-from pykraft.log.batch import read_header
+from pykraft.log.batch import check_crc, read_header
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import alter_partition_response
 from pykraft.protocol.messages.fetch_request import FetchPartition
@@ -43,6 +43,12 @@ class ReplicaHost(Protocol):
 
     def now_s(self) -> float:
         """Return the monotonic time."""
+
+    def wall_time_ms(self) -> int:
+        """Return the time since 1970."""
+
+    def check_room(self, topic: str, size: int) -> None:
+        """Raise ApiError if the broker has no room for that many bytes of a topic."""
 
     def is_isr_eligible(self, broker_id: int, broker_epoch: int) -> bool:
         """Return whether a broker that fetches with this broker epoch may join ISRs."""
@@ -152,7 +158,7 @@ class SimulatedPartition:
 
     # -- the leader's log ----------------------------------------------------------------------------------------
 
-    def append(self, batch: bytes, now_ms: int, *, needs_min_isr: bool) -> Appended:
+    def append(self, batch: bytes, *, needs_min_isr: bool) -> Appended:
         """Append a producer's batch; a repeated batch gets its first offsets. Raises ApiError."""
         self.check_leader()
         if needs_min_isr and len(self.state.isr) < self._min_isr:
@@ -161,10 +167,12 @@ class SimulatedPartition:
                 f"The size of the current ISR {list(self.state.isr)} is insufficient to satisfy the min.isr requirement"
                 f" of {self._min_isr} for partition {self}",
             )
+        now_ms = self._host.wall_time_ms()
         log, append_time_ms = self.log, now_ms if self.config.has_log_append_time else -1
         stored = log.producers.check(validate(batch, self.config, str(self), now_ms), str(self))
         if stored is not None:
             return Appended(stored.base_offset, stored.next_offset, stored.max_timestamp_ms)
+        self._host.check_room(self.topic, len(batch))
         base_offset = log.end_offset
         for follower in self.followers.values():
             if follower.waiting:
@@ -313,14 +321,15 @@ class SimulatedPartition:
         )
 
     def append_fetched(self, response: PartitionData) -> None:
-        """Apply the leader's Fetch response, which has no error."""
+        """Apply the leader's Fetch response, which has no error. Raises CorruptBatchError."""
         log, diverging = self.log, response.diverging_epoch
         if diverging.end_offset >= 0:
             own_end_offset = log.end_of_epoch(diverging.epoch)[1]
             log.truncate(diverging.end_offset if own_end_offset < 0 else min(diverging.end_offset, own_end_offset))
         else:
             for batch in split_batches(response.records or b""):
-                if read_header(batch).next_offset > log.end_offset:
+                check_crc(batch, header := read_header(batch), 0)
+                if header.next_offset > log.end_offset:
                     log.append(batch)
             log.high_watermark = max(log.start_offset, min(response.high_watermark, log.end_offset))
             log.delete_before(response.log_start_offset)

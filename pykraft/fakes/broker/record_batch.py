@@ -20,6 +20,9 @@ COMPRESSION_MASK: Final = 0x07
 LOG_APPEND_TIME_ATTRIBUTE: Final = 0x08
 TRANSACTIONAL_ATTRIBUTE: Final = 0x10
 
+RECORDS_READ_MAX: Final = 250_000
+"""The number of records in a batch that is looked into; 1 MB holds at most 150,000 without compression."""
+
 _HEADER: Final = struct.Struct(">qiibIhiqqqhii")
 _VARLONG_BITS: Final = 70
 
@@ -78,15 +81,19 @@ def split_batches(data: bytes) -> Iterator[bytes]:
 def decode_records(batch: bytes) -> list[Record]:
     """Return the records of a batch with a known codec. Raises ApiError as `decompress` does, and INVALID_RECORD."""
     header = read_header(batch)
+    if header.record_count > RECORDS_READ_MAX:
+        raise ApiError(ErrorCode.INVALID_RECORD, f"A batch of more than {RECORDS_READ_MAX} records cannot be read.")
     data = decompress(Compression(header.attributes & COMPRESSION_MASK), batch[HEADER_SIZE:])
     has_append_time = header.attributes & LOG_APPEND_TIME_ATTRIBUTE
     records, position = [], 0
     try:
         for offset in range(header.base_offset, header.next_offset):
             record, position = _read_bytes(data, position)
-            delta_ms, at = _read_number(record or b"", 1)
-            key, at = _read_bytes(record or b"", _read_number(record or b"", at)[1])
-            value, _ = _read_bytes(record or b"", at)
+            record = record or b""
+            delta_ms, at = _read_number(record, 1)
+            _, at = _read_number(record, at)  # The offset delta.
+            key, at = _read_bytes(record, at)
+            value, _ = _read_bytes(record, at)
             timestamp_ms = header.max_timestamp_ms if has_append_time else header.base_timestamp_ms + delta_ms
             records.append(Record(offset, timestamp_ms, key, value))
     except IndexError:

@@ -13,7 +13,7 @@ from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.controller.configs.effective import broker_configs, topic_defaults
 from pykraft.controller.errors import ApiError, default_error
 from pykraft.fakes.broker.log_validator import LogConfig
-from pykraft.fakes.broker.partition import Appended, SimulatedPartition
+from pykraft.fakes.broker.partition import SimulatedPartition
 from pykraft.fakes.broker.record_batch import encode_batch
 from pykraft.fakes.broker.replica_log import Storage
 from pykraft.fakes.broker.settings import STORED_BYTES_MAX, number
@@ -21,7 +21,7 @@ from pykraft.fakes.broker.state import BrokerState
 from pykraft.fakes.broker.wakeup import Wakeup
 from pykraft.image.delta import MetadataDelta
 from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import PartitionRegistration, TopicPartition
+from pykraft.image.model import PartitionRegistration, ResourceType, TopicPartition
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.uuids import Uuid
 
@@ -87,21 +87,9 @@ class ReplicaManager:
 
     # -- appending -----------------------------------------------------------------------------------------------
 
-    def append(self, replica: SimulatedPartition, batch: bytes, *, needs_min_isr: bool) -> Appended:
-        """Append a batch on the leader. Raises ApiError, with POLICY_VIOLATION if the broker is full."""
-        replica.check_leader()
-        reserved = RESERVED_BYTES if replica.topic in INTERNAL_TOPICS else 0
-        if self.storage.used_bytes + len(batch) > self.stored_bytes_max + reserved:
-            raise ApiError(
-                ErrorCode.POLICY_VIOLATION,
-                f"Broker {self.broker_id} keeps its records in memory and has reached its limit of"
-                f" {self.stored_bytes_max} bytes: delete topics or records, or raise the limit.",
-            )
-        return replica.append(batch, time.time_ns() // 1_000_000, needs_min_isr=needs_min_isr)
-
     def append_records(self, replica: SimulatedPartition, records: Sequence[tuple[bytes | None, bytes | None]]) -> int:
         """Append the broker's own (key, value) pairs as one batch, and return its end offset. Raises ApiError."""
-        return self.append(replica, encode_batch(records, time.time_ns() // 1_000_000), needs_min_isr=True).end_offset
+        return replica.append(encode_batch(records, self.wall_time_ms()), needs_min_isr=True).end_offset
 
     async def wait_committed(self, replica: SimulatedPartition, end_offset: int, timeout_s: float) -> None:
         """Wait until the ISR has the records that were just appended, as for acks=all. Raises ApiError."""
@@ -138,9 +126,11 @@ class ReplicaManager:
                     else:
                         self.remove(TopicPartition(topic_id, index))
         if delta is None or delta.configs:
-            configs = {name: LogConfig.of({**defaults, **image.topic_configs(name)}) for name in self.topic_ids}
+            is_for_all = delta is None or any(each.type == ResourceType.BROKER for each in delta.configs)
+            names = self.topic_ids if delta is None or is_for_all else [each.name for each in delta.configs]
+            configs = {name: LogConfig.of({**defaults, **image.topic_configs(name)}) for name in names}
             for replica in self.partitions.values():
-                replica.config = configs[replica.topic]
+                replica.config = configs.get(replica.topic, replica.config)
         for replica in self.partitions.values():
             replica.expand_isr()
         self.check_isrs_by(-math.inf)
@@ -183,6 +173,20 @@ class ReplicaManager:
     def now_s(self) -> float:
         """Return the time of the event loop."""
         return trio.current_time()
+
+    def wall_time_ms(self) -> int:
+        """Return the time since 1970."""
+        return time.time_ns() // 1_000_000
+
+    def check_room(self, topic: str, size: int) -> None:
+        """Raise ApiError POLICY_VIOLATION, which clients do not retry, if that many more bytes exceed the limit."""
+        reserved = RESERVED_BYTES if topic in INTERNAL_TOPICS else 0
+        if self.storage.used_bytes + size > self.stored_bytes_max + reserved:
+            raise ApiError(
+                ErrorCode.POLICY_VIOLATION,
+                f"Broker {self.broker_id} keeps its records in memory and has reached its limit of"
+                f" {self.stored_bytes_max} bytes: delete topics or records, or raise the limit.",
+            )
 
     def is_isr_eligible(self, broker_id: int, broker_epoch: int) -> bool:
         """Return whether a broker is active, and fetches as its current incarnation (KIP-841, KIP-903)."""

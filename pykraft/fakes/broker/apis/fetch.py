@@ -8,6 +8,7 @@ Sources: KafkaApis.handleFetchRequest, ReplicaManager.fetchMessages, DelayedFetc
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Final
 
@@ -77,13 +78,14 @@ class _Read:
             raise ApiError(code, f"Replica {self.follower_id} is not recognized as a valid replica of {replica}.")
         return replica.divergence(self.wanted)
 
+    def _readable(self, replica: SimulatedPartition) -> Iterator[bytes]:
+        log = replica.log
+        return log.batches(self.wanted.fetch_offset, log.high_watermark if self.follower_id < 0 else log.end_offset)
+
     def batches(self, replica: SimulatedPartition, bytes_max: int, *, is_first: bool) -> list[bytes]:
         """Return the batches that fit; the first one of a response need not."""
-        log, found = replica.log, list[bytes]()
-        room = min(bytes_max, self.wanted.partition_max_bytes)
-        for batch in log.batches(
-            self.wanted.fetch_offset, log.high_watermark if self.follower_id < 0 else log.end_offset
-        ):
+        found, room = list[bytes](), min(bytes_max, self.wanted.partition_max_bytes)
+        for batch in self._readable(replica):
             room -= len(batch)
             if room < 0 and (found or not is_first):
                 break
@@ -100,7 +102,12 @@ class _Read:
             return min_bytes
         if self.follower_id >= 0 and 0 <= self.wanted.log_start_offset < replica.log.start_offset:
             return min_bytes
-        return sum(map(len, self.batches(replica, 2 * min_bytes, is_first=True)))
+        size = 0
+        for batch in self._readable(replica):
+            size = min(size + len(batch), max(size or len(batch), self.wanted.partition_max_bytes))
+            if size >= min(min_bytes, self.wanted.partition_max_bytes):
+                break
+        return size
 
     def result(self, bytes_max: int, *, is_first: bool) -> m.PartitionData:
         """Read the partition."""

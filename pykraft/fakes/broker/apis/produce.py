@@ -97,4 +97,4 @@ def _append(
     if topic in INTERNAL_TOPICS:
         raise ApiError(ErrorCode.INVALID_TOPIC_EXCEPTION, f"Cannot append to internal topic {topic}")
     replica = replicas.find(topic, data.index)
-    return replica, replicas.append(replica, batch, needs_min_isr=acks == _ACKS_ALL)
+    return replica, replica.append(batch, needs_min_isr=acks == _ACKS_ALL)
