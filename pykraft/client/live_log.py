@@ -30,6 +30,8 @@ PAUSE_S: Final = 0.1
 SEARCH_PAUSE_S: Final = 0.5
 SILENCE_S: Final = 10.0
 """After this time without a commit the other controllers are tried: before Kafka 3.7 an isolated leader stays one."""
+DESCRIBE_INTERVAL_S: Final = 30.0
+"""How often the controllers' addresses are read again: one that is added later may become the leader."""
 ADDRESSES_MAX: Final = 64
 _ELECTION: Final = frozenset(
     {ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.FENCED_LEADER_EPOCH, ErrorCode.UNKNOWN_LEADER_EPOCH}
@@ -153,8 +155,11 @@ class LiveLog:
         """Read until `is_done` and return True, or until the leader commits nothing. Raises NodeRequestError."""
         copy, since = self.copy, trio.current_time()
         epoch = copy.last_fetched_epoch  # Not that of another node: an isolated candidate's exceeds the leader's.
-        await self._describe(node)
+        describe_at = since
         while True:
+            if trio.current_time() >= describe_at:
+                await self._describe(node)
+                describe_at = trio.current_time() + DESCRIBE_INTERVAL_S
             before, began = copy.end, trio.current_time()
             node.extend_deadline(RESPONSE_TIMEOUT_S if copy.is_current else TRANSFER_TIMEOUT_S)
             try:
