@@ -43,6 +43,13 @@ def test_a_shutdown_that_the_broker_has_not_requested_is_ignored():
         assert broker.running
 
 
+def test_a_corrupt_metadata_batch_is_fetched_again():
+    with controller() as c:
+        c.on("Fetch", corrupt="crc", times=1)
+        with simulated_brokers(c) as [broker]:
+            assert broker.live_brokers == {broker.broker_id}
+
+
 def test_a_restart_does_not_erase_a_failure_that_nobody_has_seen(caplog):
     def fail_and_restart(broker):
         with running([broker]):

@@ -114,7 +114,7 @@ def test_transactions_and_the_newer_group_protocols_are_not_offered():
         response = cluster.send(1, ApiVersionsRequestData("test", "1"), 4)
     keys = {each.api_key for each in response.api_keys}
     assert {ApiKey.PRODUCE, ApiKey.CREATE_TOPICS} <= keys
-    assert not keys & {ApiKey.END_TXN, ApiKey.CONSUMER_GROUP_HEARTBEAT, ApiKey.SHARE_FETCH, ApiKey.BROKER_HEARTBEAT}
+    assert not keys & {ApiKey.END_TXN, ApiKey.CONSUMER_GROUP_DESCRIBE, ApiKey.SHARE_FETCH, ApiKey.BROKER_HEARTBEAT}
     assert {"metadata.version", "kraft.version"} <= {each.name for each in response.finalized_features}
 
 

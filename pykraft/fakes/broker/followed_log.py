@@ -11,7 +11,15 @@ from pykraft.client.metadata_log import replay_snapshot
 from pykraft.image.delta import MetadataDelta
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.replay import apply_values
-from pykraft.log.batch import Batch, ControlRecordType, decode_batch, iter_batches, iter_headers, whole_batches
+from pykraft.log.batch import (
+    Batch,
+    ControlRecordType,
+    check_crc,
+    decode_batch,
+    iter_batches,
+    iter_headers,
+    whole_batches,
+)
 from pykraft.protocol.messages.fetch_response import SnapshotId
 from pykraft.protocol.messages.kraft_version_record import KRaftVersionRecord
 from pykraft.protocol.records.abort_transaction_record import AbortTransactionRecord
@@ -64,6 +72,7 @@ class FollowedLog:
         records = whole_batches(records)
         for position, header in iter_headers(records):
             if keep:
+                check_crc(records, header, position)
                 with self._lock:
                     self._pending.append((header.next_offset, records, position))
             self.end_offset, self.last_epoch = header.next_offset, header.leader_epoch
