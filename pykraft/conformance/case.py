@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Any, Final, Generic, TypeAlias, TypeVar
 
 import trio
 
+from pykraft.conformance.needs import Need, joined, parse_needs
+from pykraft.conformance.rows import Comparison, OneOf, compared, matches, path_of, rows_of
 from pykraft.controller.releases import Release
-from pykraft.errors import PykraftError
-from pykraft.protocol.errors import error_name
+from pykraft.errors import PykraftError, is_expected, root_causes
 from pykraft.protocol.layout import layout
 from pykraft.protocol.message import AnyStruct
 
@@ -56,23 +58,69 @@ class Option(StrEnum):
 
 
 class FailedError(PykraftError):
-    """The target did not do what the case expects. `expected` and `got` are values, or fields by Kafka's names."""
+    """The target did not do what the case expects. `expected` and `got` are the values of `field`, or several fields.
 
-    def __init__(self, expected: object, got: object) -> None:
-        super().__init__(f"expected {expected}, got {got}")
+    `cause` describes a fault that other cases meet, too, and `missing` names the APIs whose absence is the failure.
+    """
+
+    def __init__(
+        self, expected: object, got: object, field: str = "", *,
+        rows: Sequence[Comparison] = (), cause: str | None = None, missing: Sequence[str] = (),
+    ) -> None:  # fmt: skip
+        self.rows = list(rows) or rows_of(field, expected, got)
+        super().__init__("; ".join(str(row) for row in self.rows if row.differs))
         self.expected = expected
         self.got = got
+        self.field = field
+        self.cause = cause
+        self.missing = missing
+        self.step: str | None = None
+        """The step of the set-up that failed, or None if the case's own check failed."""
 
 
 class SkippedError(PykraftError):
-    """The case cannot run against this target. The message says what is missing."""
+    """The case cannot run against this target. The message says why, and `cause` names a fault that is to blame."""
+
+    def __init__(self, reason: str, *, cause: str | None = None) -> None:
+        super().__init__(reason)
+        self.cause = cause
+        self.missing: Sequence[str] = ()
+
+
+class MissingApiError(SkippedError):
+    """The target does not list the APIs, or versions of them, that are named in `missing`."""
+
+    def __init__(self, *missing: str) -> None:
+        super().__init__(f"needs {joined(missing)}")
+        self.missing = missing
+
+
+@contextmanager
+def setting_up(step: str) -> Iterator[None]:
+    """Mark a failure in the block as one of the set-up, such as "registering a broker". The innermost step counts."""
+    try:
+        yield
+    except FailedError as failure:
+        failure.step = failure.step or step
+        raise
+
+
+@contextmanager
+def own_check() -> Iterator[None]:
+    """Count a failure in the block as the case's own, where a step of the usual set-up is what the case tests."""
+    try:
+        yield
+    except FailedError as failure:
+        failure.step = None
+        raise
 
 
 @dataclass(frozen=True, slots=True)
 class Case(Generic[T]):
-    """One test case. `source` names the class and method of Kafka, or the KIP, that has or tests the behaviour.
+    """One test case. `source` names the class and method of Kafka that has or tests the behaviour, and maybe a KIP.
 
-    The case applies to the releases from `since` to `until`. An id is never reused for another case.
+    `rule` is the behaviour as a sentence that stands alone. The case applies to the releases from `since` to `until`,
+    and to a target that lists `apis`. An id is never reused for another case.
     """
 
     id: str
@@ -84,6 +132,12 @@ class Case(Generic[T]):
     since: Release
     until: Release | None
     needs: Option | None
+    rule: str = ""
+    apis: Sequence[Need] = ()
+    tests_listener: bool = False
+    """Whether the target itself must list `apis`, so that no broker can take the admin requests."""
+    symptom: str = ""
+    """Words of the row in which a broker case differs with its mutant."""
 
     def applies_to(self, release: Release) -> bool:
         """Return whether the case applies to a controller or broker of this release."""
@@ -97,6 +151,7 @@ class Group(Generic[T]):
     id: str
     title: str
     cases: list[Case[T]] = field(default_factory=list)
+    tests_listener: bool = False
 
     def __iter__(self) -> Iterator[Case[T]]:
         return iter(self.cases)
@@ -112,14 +167,21 @@ class Group(Generic[T]):
         since: str = "3.4",
         until: str | None = None,
         needs: Option | None = None,
+        rule: str = "",
+        apis: str = "",
+        symptom: str = "",
     ) -> Callable[[Check[T]], Check[T]]:
         """Add the decorated function as a case. Raises ValueError for an id that is taken or of another group."""
         if not id.startswith(f"{self.id}-") or any(each.id == id for each in self.cases):
             raise ValueError(f"{id} cannot be a new case of {self.id}")
-        releases = Release.from_text(since), None if until is None else Release.from_text(until)
+        first, last = Release.from_text(since), None if until is None else Release.from_text(until)
 
         def add(check: Check[T]) -> Check[T]:
-            self.cases.append(Case(id, level, title, check, source, mutant, *releases, needs))
+            case = Case(
+                id, level, title, check, source, mutant, first, last, needs, rule, parse_needs(apis),
+                self.tests_listener, symptom,
+            )  # fmt: skip
+            self.cases.append(case)
             return check
 
         return add
@@ -130,15 +192,6 @@ def on(api: str, **options: object) -> Mutant:
     return {"api": api, "times": None, **options}
 
 
-class OneOf(tuple[object, ...]):
-    """Several acceptable values."""
-
-    __slots__ = ()
-
-    def __str__(self) -> str:
-        return " or ".join(map(str, self))
-
-
 def one_of(*values: object) -> OneOf:
     """Return a value for `expect` that matches any of `values`."""
     return OneOf(values)
@@ -147,23 +200,29 @@ def one_of(*values: object) -> OneOf:
 def expect(response: AnyStruct, **wanted: object) -> None:
     """Compare fields of a response, or of a struct in it. Raises FailedError with all of these fields."""
     found = {name: getattr(response, name) for name in wanted}
-    if not all(
-        found[name] in value if isinstance(value, OneOf) else found[name] == value for name, value in wanted.items()
-    ):
-        names = {each.attr: each.name for each in layout(type(response))}
-        raise FailedError(*({names[name]: value for name, value in fields.items()} for fields in (wanted, found)))
+    if not all(matches(value, found[name]) for name, value in wanted.items()):
+        raise fields_differ(type(response), wanted, found)
 
 
-def require(condition: object, expected: object, got: object) -> None:
-    """Raises FailedError unless the condition holds."""
+def fields_differ(struct: Any, wanted: Mapping[str, object], found: Mapping[str, object]) -> FailedError:
+    """Return the failure for fields of a struct, which are keyed by attribute, with a row for each."""
+    names, path = {each.attr: each.name for each in layout(struct)}, path_of(struct)
+    rows = [compared(f"{path}.{names[name]}", value, found[name]) for name, value in wanted.items()]
+    expected, got = ({names[name]: value for name, value in each.items()} for each in (wanted, found))
+    return FailedError(expected, got, rows=rows)
+
+
+def require(condition: object, field: str, expected: object, got: object) -> None:
+    """Raises FailedError unless the condition holds. Two mappings or structs get a row for each key, after `field`."""
     if not condition:
-        raise FailedError(expected, got)
+        raise FailedError(expected, got, field)
 
 
 def expect_errors(wanted: Mapping[str, object], found: Mapping[str, int]) -> None:
     """Compare error codes, keyed by a label for each request. Raises FailedError with all of them."""
-    if not all(found.get(label) in (code if isinstance(code, OneOf) else (code,)) for label, code in wanted.items()):
-        raise FailedError(*({label: _error_names(code) for label, code in codes.items()} for codes in (wanted, found)))
+    rows = [compared("errorCode", code, found.get(label), label) for label, code in wanted.items()]
+    if any(row.differs for row in rows):
+        raise FailedError({row.part: row.expected for row in rows}, {row.part: row.actual for row in rows}, rows=rows)
 
 
 def expect_error_pairs(pairs: Mapping[str, tuple[int, object]]) -> None:
@@ -171,13 +230,8 @@ def expect_error_pairs(pairs: Mapping[str, tuple[int, object]]) -> None:
     expect_errors({label: each[1] for label, each in pairs.items()}, {label: each[0] for label, each in pairs.items()})
 
 
-def _error_names(code: Any) -> str:
-    codes: Sequence[Any] = code if isinstance(code, OneOf) else (code,)
-    return " or ".join(f"{int(each)} {error_name(each)}" for each in codes)
-
-
 async def concurrently(*tasks: Callable[[], Awaitable[T]]) -> list[T]:
-    """Run the tasks concurrently and return their results in order. Raises the FailedError of a task that fails."""
+    """Run the tasks concurrently and return their results in order. Raises the error of a task that fails."""
     results: dict[int, T] = {}
 
     async def run(index: int) -> None:
@@ -187,12 +241,20 @@ async def concurrently(*tasks: Callable[[], Awaitable[T]]) -> list[T]:
         async with trio.open_nursery() as nursery:
             for index in range(len(tasks)):
                 nursery.start_soon(run, index)
-    except* FailedError as failures:
-        raise failures.exceptions[0] from None
+    except ExceptionGroup as errors:
+        raise decisive(errors) from None
     return [results[index] for index in range(len(tasks))]
+
+
+def decisive(error: Exception) -> BaseException:
+    """Return the error that decides a verdict, of those in an exception group: a bug, else a failure, else a skip."""
+    return min(root_causes(error), key=lambda each: (isinstance(each, SkippedError), is_expected(each)))
 
 
 def only(entries: Sequence[T]) -> T:
     """Return the single entry of a list in a response. Raises FailedError when there are none or several."""
-    require(len(entries) == 1, "a response with one entry", f"{len(entries)} entries")
+    if len(entries) != 1:
+        struct: Any = type(entries[0]) if entries else None
+        field = path_of(struct).removesuffix("[]") if entries else "list in the response"
+        raise FailedError("one entry", f"{len(entries)} entries", field)
     return entries[0]

@@ -8,7 +8,8 @@ from itertools import groupby
 from typing import Final
 from xml.etree import ElementTree as ET
 
-from pykraft.conformance.report import Report, Result, Verdict, reason, text
+from pykraft.conformance.report import Report, Result, Verdict, differences, outcome, reason
+from pykraft.conformance.rows import table
 from pykraft.conformance.transcript import text_lines
 
 _NOT_IN_XML: Final = re.compile("[^\t\n\r\x20-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
@@ -17,6 +18,7 @@ _NOT_IN_XML: Final = re.compile("[^\t\n\r\x20-\ud7ff\ue000-\ufffd\U00010000-\U00
 def junit_xml(report: Report) -> bytes:
     """Return a `testsuite` for each group with a `testcase` for each case. Warnings go to `system-out`."""
     root = ET.Element("testsuites", {"name": f"pykraft conformance {report.target.kind}", **_totals(report.cases)})
+    causes = {id_: cause.title for cause in reversed(report.causes) if len(cause.cases) > 1 for id_ in cause.cases}
     for group, results in groupby(report.cases, key=lambda each: each.group):
         found = list(results)
         suite = ET.SubElement(root, "testsuite", {"name": f"{group} {report.groups[group]}", **_totals(found)})
@@ -28,7 +30,7 @@ def junit_xml(report: Report) -> bytes:
                 name=clean(f"{result.id} {result.title}"),
                 time=f"{result.seconds:.3f}",
             )
-            _add_outcome(case, result)
+            _add_outcome(case, result, causes.get(result.id))
     ET.indent(root)
     return b'<?xml version="1.0" encoding="utf-8"?>\n' + ET.tostring(root, "unicode").encode() + b"\n"
 
@@ -44,11 +46,14 @@ def _totals(results: Iterable[Result]) -> dict[str, str]:
     }
 
 
-def _add_outcome(case: ET.Element, result: Result) -> None:
-    comparison = f"expected {text(result.expected)}\ngot {text(result.got)}\n{result.source} (Kafka)"
+def _add_outcome(case: ET.Element, result: Result, cause: str | None) -> None:
+    rows = differences(result)
+    facts = {"while": result.step, "cause": cause, "source": f"{result.source} (Kafka)"}
+    lines = [*map("".join, table(rows) if rows else ()), *(f"{name}: {fact}" for name, fact in facts.items() if fact)]
+    comparison = "\n".join(lines)
     match result.verdict:
         case Verdict.FAIL:
-            message = result.reason or f"{text(result.got)} instead of {text(result.expected)}"
+            message = "\n".join(map(str, rows)) or result.reason
             failure = ET.SubElement(case, "failure", type=result.level, message=clean(message))
             failure.text = clean("\n".join([comparison, *text_lines(result.wire)]))
         case Verdict.ERROR:
@@ -56,9 +61,9 @@ def _add_outcome(case: ET.Element, result: Result) -> None:
         case Verdict.SKIP:
             ET.SubElement(case, "skipped", message=clean(reason(result)))
         case Verdict.KNOWN:
-            ET.SubElement(case, "skipped", message=clean(f"known failure: {result.reason or comparison}"))
+            ET.SubElement(case, "skipped", message=clean(f"known failure: {result.reason or outcome(result)}"))
         case Verdict.WARN:
-            ET.SubElement(case, "system-out").text = clean(f"warning: {comparison}")
+            ET.SubElement(case, "system-out").text = clean(f"warning:\n{comparison}")
         case Verdict.PASS:
             pass
 

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, Self
 
-from pykraft.conformance.report import Result, Target, Verdict, text
+from pykraft.conformance.report import Result, Target, Verdict, outcome
 from pykraft.formats import check_format_version
 from pykraft.user_files import read_text
 
@@ -59,7 +59,7 @@ class KnownFailures:
         notes = {id_: note for id_, note in self.listed.items() if id_ not in tested}
         for each in results:
             if each.verdict is Verdict.KNOWN:
-                note = each.reason or f"expected {text(each.expected)}, got {text(each.got)}"
+                note = each.reason or outcome(each)
                 notes[each.id] = " ".join(note.splitlines())
         lines = [f"{id_}  # {note}" if note else id_ for id_, note in sorted(notes.items())]
         path.write_text("\n".join([f"{HEADER} {FORMAT}", *lines, ""]), "utf-8")

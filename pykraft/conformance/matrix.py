@@ -9,7 +9,7 @@ from typing import Any, Final, NamedTuple
 from msgspec.structs import replace
 
 from pykraft.conformance.case import Group
-from pykraft.conformance.report import Report, Result, Verdict, applicable, reason, text
+from pykraft.conformance.report import Report, Result, Verdict, applicable, outcome
 
 SYMBOLS: Final[Mapping[Verdict, str]] = {
     Verdict.PASS: "✔",
@@ -84,13 +84,6 @@ class Matrix:
                 names.setdefault(outcome(result), []).append(name)
         for description, found in names.items():
             yield f"- {', '.join(found)}: {_plain(description)}"
-
-
-def outcome(result: Result) -> str:
-    """Return the actual and expected values of a case in one line, or the reason why the case has none."""
-    if (result.expected, result.got) == (None, None):
-        return " ".join(reason(result).split())
-    return f"{text(result.got)} instead of {text(result.expected)}"
 
 
 def share(results: Sequence[Result | None]) -> str:

@@ -8,8 +8,8 @@ from typing import Final
 
 from pykraft.conformance.case import Level
 from pykraft.conformance.junit import clean
-from pykraft.conformance.matrix import LEGEND, SYMBOLS, Matrix, Row, outcome, share
-from pykraft.conformance.report import Result, releases
+from pykraft.conformance.matrix import LEGEND, SYMBOLS, Matrix, Row, share
+from pykraft.conformance.report import Result, outcome, releases
 from pykraft.conformance.transcript import transcript
 from pykraft.ui.elements import Element, e, to_html
 

@@ -14,12 +14,14 @@ from typing import Annotated, Any, Final
 import msgspec
 
 from pykraft.conformance.case import Case
-from pykraft.conformance.wire import Sent, frames
+from pykraft.conformance.rows import Comparison, OneOf, rows_of
+from pykraft.conformance.wire import Sent, framed, frames
 from pykraft.documents import read_json
 from pykraft.errors import PykraftError
 from pykraft.formats import check_format_version
 from pykraft.journal.request import Request
-from pykraft.protocol.errors import ProtocolError, error_name
+from pykraft.journal.secrets import blank_response
+from pykraft.protocol.errors import ProtocolError
 from pykraft.transport import KafkaRequest
 from pykraft.user_files import MIB
 
@@ -63,7 +65,7 @@ class Exchange(msgspec.Struct, omit_defaults=True):
 
 
 class Result(msgspec.Struct):
-    """A case and its verdict. `expected` and `got` are texts, or fields by Kafka's names."""
+    """A case and its verdict. `rows` has each compared part; `expected` and `got` have the same values in one piece."""
 
     id: Annotated[str, msgspec.Meta(pattern=r"^(?!(?i:index)\Z)[\w-]{1,100}\Z")]
     """Also the file name of the case's page, beside index.html."""
@@ -79,6 +81,43 @@ class Result(msgspec.Struct):
     got: Any = None
     reason: str | None = None
     wire: list[Exchange] = []
+    rows: list[Comparison] = []
+    step: str | None = None
+    """The step of the set-up that failed, so that the case's own check never ran."""
+    cause: str | None = None
+    """A fault of the target that fails or blocks this case, and maybe others."""
+    missing: list[str] = []
+    """The APIs, or versions of them, for whose absence the case was skipped or failed."""
+    checked_s: float | None = None
+    """The time of the last frame before the check failed. Later frames belong to the clean-up."""
+
+
+class CauseKind(StrEnum):
+    """Why cases did not pass."""
+
+    MISSING = "missing"
+    """The target does not list an API or a version."""
+    FAULT = "fault"
+    """A fault that cases meet on their way, such as an API without a response or a log that cannot be read."""
+    DIFFERENCE = "difference"
+    """A wrong value."""
+
+
+class Cause(msgspec.Struct):
+    """One thing to fix, and the ids of the cases that it fails or blocks."""
+
+    kind: CauseKind
+    title: str
+    cases: list[str]
+
+
+class Ability(msgspec.Struct):
+    """Something that the target can do or cannot do yet, according to `cases`. `works` is None if it was not tested."""
+
+    name: str
+    works: bool | None
+    reason: str
+    cases: list[str]
 
 
 class Target(msgspec.Struct):
@@ -108,6 +147,9 @@ class Report(msgspec.Struct):
     """The title of each group."""
     cases: list[Result]
     format: int = FORMAT
+    abilities: list[Ability] = []
+    causes: list[Cause] = []
+    """Most cases first. Like `abilities`, it is derived from `cases`, and empty in the reports of pykraft 0.1.0."""
 
 
 class _Header(msgspec.Struct):
@@ -156,35 +198,50 @@ def summary(results: Iterable[Result]) -> dict[str, int]:
     return {verdict.value: counted[verdict] for verdict in Verdict}
 
 
-def text(value: object) -> str:
-    """Format an expected or actual value in one line, with the names of error codes."""
-    if isinstance(value, Mapping):
-        return ", ".join(
-            f"{name}{':' * isinstance(each, str)} {_field(str(name), each)}" for name, each in value.items()
-        )
-    return "nothing" if value is None else str(value)
+def differences(result: Result) -> list[Comparison]:
+    """Return the rows of a result that differ. For a report without rows, they are derived from its values."""
+    rows = result.rows
+    if not rows and (result.expected, result.got) != (None, None):
+        expected = result.expected
+        if isinstance(expected, Mapping) and isinstance(expected.get("errorCode"), list):
+            expected = {**expected, "errorCode": OneOf(expected["errorCode"])}
+        rows = rows_of("", expected, result.got)
+    return [row for row in rows if row.differs]
 
 
-def _field(name: str, value: object) -> str:
-    if name.lower().endswith("errorcode"):
-        codes = value if isinstance(value, list | tuple) else [value]
-        return " or ".join(f"{code:d} {error_name(code)}" if isinstance(code, int) else str(code) for code in codes)
-    return str(value)
+def outcome(result: Result) -> str:
+    """Return the differing rows of a case in one line, or the reason why the case has none."""
+    return " ".join(("; ".join(map(str, differences(result))) or reason(result)).split())
 
 
 def exchanges(sent: Iterable[Sent], bytes_max: float = math.inf) -> list[Exchange]:
-    """Return the frames in order of time, with the API of each request, up to a total of `bytes_max` bytes."""
+    """Return the frames in order of time, with the API of each request, up to a total of `bytes_max` bytes.
+
+    The target's responses lose their secrets, as in a journal. Its requests come from a journal, and the requests of
+    the suite have only made-up values, so they stay as they are for `replay`.
+    """
     found, size = [], 0
+    requests: dict[tuple[int, bytes], bytes] = {}
     for each in sorted(frames(list(sent)), key=lambda each: each.time_s):
         size += len(each.data)
         if size > bytes_max:
             break
-        exchange = Exchange(
-            round(each.time_s, 4), each.connection, "target" if each.to_target else "suite", each.data.hex()
-        )
-        if each.is_request and each.data:
-            request = Request(KafkaRequest(each.data[4:], "", is_incoming=True), 0)
+        data, api, version = each.data, "", -1
+        if each.is_request and data:
+            requests[each.connection, data[8:12]] = data[4:]
+            request = Request(KafkaRequest(data[4:], "", is_incoming=True), 0)
             with suppress(ProtocolError):  # Some cases send malformed requests on purpose.
-                exchange.api, exchange.version = request.api, request.version
-        found.append(exchange)
+                api, version = request.api, request.version
+        elif data and not each.to_target:
+            data = _without_secrets(requests.get((each.connection, data[4:8])), data)
+        to = "target" if each.to_target else "suite"
+        found.append(Exchange(round(each.time_s, 4), each.connection, to, data.hex(), api, version))
     return found
+
+
+def _without_secrets(request: bytes | None, response: bytes) -> bytes:
+    """Blank a response with its size prefix. Of a response to no known request, only size and correlation id stay."""
+    if request is None:
+        return response[:8].ljust(len(response), b"\0")
+    blanked = blank_response(request, response[4:])
+    return response[:4] + blanked if len(blanked) == len(response) - 4 else framed(blanked)

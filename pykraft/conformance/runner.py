@@ -14,9 +14,10 @@ from typing import Any, Final, Protocol, TypeVar
 import trio
 
 from pykraft.conformance import report
-from pykraft.conformance.case import Case, FailedError, Group, Level, Option, SkippedError
+from pykraft.conformance.case import Case, FailedError, Group, Level, Option, SkippedError, decisive
 from pykraft.conformance.known import KnownFailures
 from pykraft.conformance.report import Result, Verdict, applicable, exchanges, result
+from pykraft.conformance.rows import plain
 from pykraft.conformance.wire import Sent
 from pykraft.controller.releases import Release
 from pykraft.errors import PykraftError
@@ -30,6 +31,7 @@ PASSED_BYTES_MAX: Final = 1 << 16
 """The traffic kept for a case that did not fail: some cases read the whole metadata log of a large cluster."""
 NO_CONNECTION: Final = "no connection"
 """The reason for skipping all cases after one that could not connect to the target."""
+UNREACHABLE: Final = "the target accepts no more connections"
 
 
 class Target(Protocol):
@@ -49,6 +51,10 @@ class Target(Protocol):
 
     def case(self) -> AbstractAsyncContextManager[Iterable[Sent]]:
         """Set up and clean up a case around the block. Yields the traffic, including that of the clean-up."""
+        ...
+
+    def require_apis(self, case: Case[Any]) -> None:
+        """Raises SkippedError when the target is known to lack what the case needs."""
         ...
 
     async def facts(self) -> report.Target:
@@ -136,8 +142,9 @@ async def run(
     selection: Selection,
     known: KnownFailures | None = None,
     watcher: Watcher | None = None,
+    attempts: int = ATTEMPTS,
 ) -> list[Result]:
-    """Run the selected cases."""
+    """Run the selected cases. A case that fails while it is disturbed runs again, up to `attempts` times in all."""
     known, watcher = known or KnownFailures(), watcher or Watcher()
     results: list[Result] = []
     is_unreachable = False
@@ -148,9 +155,10 @@ async def run(
             watcher.begins(group, case, number, len(chosen))
             reason = selection.missing(case, target.release) or (NO_CONNECTION if is_unreachable else None)
             if reason is not None:
-                found.append(result(case, Verdict.SKIP, reason=reason))
+                cause = UNREACHABLE if reason == NO_CONNECTION else None
+                found.append(result(case, Verdict.SKIP, reason=reason, cause=cause))
                 continue
-            found.append(await _run_with_retries(case, target, strict=selection.strict))
+            found.append(await _run_with_retries(case, target, attempts, strict=selection.strict))
             is_unreachable = found[-1].reason == NO_CONNECTION
             known.apply(found[-1])
         if found:
@@ -159,8 +167,13 @@ async def run(
     return results
 
 
-async def _run_with_retries(case: Case[T], target: T, *, strict: bool) -> Result:
-    for _ in range(ATTEMPTS):
+async def _run_with_retries(case: Case[T], target: T, attempts: int, *, strict: bool) -> Result:
+    try:
+        target.require_apis(case)
+    except SkippedError as skipped:
+        verdict, fields = _judged(skipped)
+        return result(case, verdict, **fields)
+    for _ in range(attempts):
         epoch = target.leader_epoch
         async with _stalls() as stalls:
             found = await _run(case, target)
@@ -177,22 +190,38 @@ async def _run(case: Case[T], target: T) -> Result:
     begun_s = trio.current_time()
     verdict, fields = Verdict.PASS, dict[str, Any]()
     traffic: Iterable[Sent] = ()
+    checked_s = None
     try:
         async with target.case() as traffic:
-            with trio.fail_after(CASE_TIMEOUT_S):
-                await case.check(target)
-    except FailedError as failure:
-        verdict, fields = Verdict.FAIL, {"expected": failure.expected, "got": failure.got}
-    except OSError as error:
-        verdict = Verdict.FAIL
-        fields = {"expected": "a connection to the target", "got": str(error), "reason": NO_CONNECTION}
-    except SkippedError as skipped:
-        verdict, fields = Verdict.SKIP, {"reason": str(skipped)}
+            try:
+                with trio.fail_after(CASE_TIMEOUT_S):
+                    await case.check(target)
+            except Exception as error:
+                checked_s = round(max((each.time_s for each in traffic), default=0), 4)
+                if isinstance(error, ExceptionGroup):
+                    raise decisive(error) from None
+                raise
     except Exception as error:
-        verdict, fields = Verdict.ERROR, {"reason": "".join(traceback.format_exception(error))}
+        verdict, fields = _judged(decisive(error))
     seconds = round(trio.current_time() - begun_s, 3)
     wire = exchanges(traffic, math.inf if verdict in (Verdict.FAIL, Verdict.ERROR) else PASSED_BYTES_MAX)
-    return result(case, verdict, seconds=seconds, wire=wire, **fields)
+    return result(case, verdict, seconds=seconds, wire=wire, checked_s=checked_s, **fields)
+
+
+def _judged(error: BaseException) -> tuple[Verdict, dict[str, Any]]:
+    """Return the verdict of a case that raised this error, and the fields of its result."""
+    match error:
+        case FailedError():
+            values = {"expected": plain(error.expected), "got": plain(error.got), "rows": error.rows}
+            return Verdict.FAIL, {**values, "step": error.step, "cause": error.cause, "missing": list(error.missing)}
+        case SkippedError():
+            return Verdict.SKIP, {"reason": str(error), "cause": error.cause, "missing": list(error.missing)}
+        case OSError():
+            verdict, fields = _judged(FailedError("a connection", str(error), "listener", cause=UNREACHABLE))
+            return verdict, {**fields, "reason": NO_CONNECTION}
+        case trio.BrokenResourceError():
+            return _judged(FailedError("an open connection", "a connection reset", "connection"))
+    return Verdict.ERROR, {"reason": "".join(traceback.format_exception(error))}
 
 
 @asynccontextmanager

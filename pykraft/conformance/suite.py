@@ -5,7 +5,8 @@ from __future__ import annotations
 import shlex
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import redirect_stdout
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
@@ -13,13 +14,16 @@ from typing import Final
 import msgspec
 import trio
 
+from pykraft.conformance.abilities import abilities
 from pykraft.conformance.case import Group, Option
+from pykraft.conformance.causes import causes
 from pykraft.conformance.junit import junit_xml
 from pykraft.conformance.known import KnownFailures
 from pykraft.conformance.report import SUITE, Report, Verdict, summary
 from pykraft.conformance.runner import Selection, T, run
-from pykraft.conformance.terminal import TerminalReporter
+from pykraft.conformance.terminal import Line, Progress, print_plain, report_lines
 from pykraft.journal.text import utc
+from pykraft.log.files import open_private
 
 PASSED: Final = 0
 FAILED: Final = 1
@@ -36,6 +40,8 @@ class Output:
     report: Path | None = None
     known_failures: Path | None = None
     rewrite_known: bool = False
+    show: Callable[[Iterable[Line]], None] = print_plain
+    """Prints lines to stdout."""
 
 
 async def run_suite(
@@ -46,9 +52,11 @@ async def run_suite(
     `target_arguments` name the target on the command line. Raises SelectionError, UserFileError,
     FormatVersionError, and OSError for a file that cannot be written.
     """
-    for path in (output.junit_xml, output.report, output.known_failures if output.rewrite_known else None):
-        if path is not None:
-            path.open("a").close()  # Fail before the run, not after it.
+    # Fail before the run, not after it.
+    for path in filter(None, (output.junit_xml, output.report)):
+        _write_private(path, b"", "ab")
+    if output.rewrite_known and output.known_failures is not None:
+        output.known_failures.open("a").close()
     facts = await target.facts()
     if output.known_failures is None:
         known = KnownFailures.of_kafka(facts)
@@ -59,32 +67,40 @@ async def run_suite(
     def command(selection: Selection, *more: str) -> str:
         return shlex.join(["pykraft", "conformance", facts.kind, *selection.arguments(), *more, *target_arguments])
 
-    terminal = TerminalReporter(
-        sys.stderr if output.json else sys.stdout,
-        lambda id_: command(replace(selection, run=[id_], skip=[]), "-v"),
-        verbose=output.verbose,
-    )
-    terminal.target(facts)
-    began_ms, begun_s = int(time.time() * 1000), trio.current_time()
-    results = await run(groups, target, selection, known, terminal)
-    report = Report(
-        suite=SUITE, time=utc(began_ms), command=command(selection), target=facts,
-        options={option.name.lower(): option in selection.allowed for option in Option}
-        | {"strict": selection.strict, "like_kafka": selection.like_kafka and str(selection.like_kafka)},
-        seconds=round(trio.current_time() - begun_s, 3), summary=summary(results),
-        groups={group.id: group.title for group in groups}, cases=results,
-    )  # fmt: skip
-    terminal.summary(report)
+    def again(case_id: str) -> str:
+        return command(replace(selection, run=[case_id], skip=[]), "-v")
+
+    progress = Progress(sys.stderr, sum(selection.includes(case) for group in groups for case in group))
+    began_ms, begun_s, results = int(time.time() * 1000), trio.current_time(), progress.results
+    try:
+        await run(groups, target, selection, known, progress)
+    finally:  # An interrupted run prints the groups that it has finished.
+        report = Report(
+            suite=SUITE, time=utc(began_ms), command=command(selection), target=facts,
+            options={option.name.lower(): option in selection.allowed for option in Option}
+            | {"strict": selection.strict, "like_kafka": selection.like_kafka and str(selection.like_kafka)},
+            seconds=round(trio.current_time() - begun_s, 3), summary=summary(results),
+            groups={group.id: group.title for group in groups}, cases=results,
+            abilities=abilities(results), causes=causes(results),
+        )  # fmt: skip
+        with redirect_stdout(sys.stderr if output.json else sys.stdout):
+            output.show(report_lines(report, again, verbose=output.verbose))
     encoded = msgspec.json.encode(report)
     if output.json:
         print(encoded.decode())  # noqa: T201 - the output of --json
     if output.report is not None:
-        output.report.write_bytes(encoded + b"\n")
+        _write_private(output.report, encoded + b"\n")
     if output.junit_xml is not None:
-        output.junit_xml.write_bytes(junit_xml(report))
+        _write_private(output.junit_xml, junit_xml(report))
     if output.rewrite_known and output.known_failures is not None:
         known.write(output.known_failures, results)
     return exit_code(report)
+
+
+def _write_private(path: Path, data: bytes, mode: str = "wb") -> None:
+    """Write a file with recorded frames. Like a journal, a new one can be read only by its owner. Raises OSError."""
+    with open(path, mode, opener=open_private) as file:
+        file.write(data)
 
 
 def exit_code(report: Report) -> int:

@@ -1,80 +1,94 @@
-"""Prints a run: a line for each group, the details of each failure, and a summary."""
+"""A run as text: its progress, and then abilities, causes, groups, the rows of each failure, and a summary."""
 
 from __future__ import annotations
 
-import textwrap
+import sys
+import time
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import Any, Final, TextIO
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from itertools import groupby
+from typing import Any, Final, TextIO, TypeAlias
 
 from pykraft.conformance.case import Case, Group
-from pykraft.conformance.report import Report, Result, Target, Verdict, reason, text
+from pykraft.conformance.report import Cause, CauseKind, Report, Result, Target, Verdict, differences, reason
+from pykraft.conformance.rows import table
 from pykraft.conformance.runner import Watcher
 from pykraft.conformance.transcript import text_lines
 from pykraft.image.metadata_version import MetadataVersion
-from pykraft.terminal import show_status
+from pykraft.terminal import one_line, show_status
 
-_SHOWN: Final[Mapping[Verdict, str]] = {
-    Verdict.PASS: "passed",
-    Verdict.WARN: "warnings",
-    Verdict.FAIL: "failed",
-    Verdict.KNOWN: "known failures",
-    Verdict.SKIP: "skipped",
-    Verdict.ERROR: "suite errors",
+Line: TypeAlias = Sequence[tuple[str, str]]
+"""Texts with their tones: bad, good, warn, quiet, title, or empty."""
+
+_SHOWN: Final[Mapping[Verdict, tuple[str, str]]] = {
+    Verdict.PASS: ("passed", "good"),
+    Verdict.WARN: ("warnings", "warn"),
+    Verdict.FAIL: ("failed", "bad"),
+    Verdict.KNOWN: ("known failures", "warn"),
+    Verdict.SKIP: ("skipped", "quiet"),
+    Verdict.ERROR: ("suite errors", "bad"),
 }
 _IN_FULL: Final = (Verdict.WARN, Verdict.FAIL, Verdict.ERROR)
-_LABEL_WIDTH: Final = 10
+_INDENT: Final = " " * 6
+_WIDTH: Final = 100
 REASONS_MAX: Final = 4
 """The number of skip reasons in the summary. The rarest reasons are left out."""
+NEXT_MAX: Final = 6
+"""The number of causes at the top of a report."""
+PROGRESS_INTERVAL_S: Final = 10.0
+"""The time between two lines of progress where the output is no terminal."""
 
 
-class TerminalReporter(Watcher):
-    """Prints the progress and results of a run. `again` returns the command that runs one case alone."""
+class Progress(Watcher):
+    """Shows which of `total` cases runs, and keeps the results of the finished groups."""
 
-    def __init__(self, out: TextIO, again: Callable[[str], str], *, verbose: bool = False) -> None:
+    def __init__(self, out: TextIO, total: int) -> None:
+        self.results: list[Result] = []
         self._out = out
-        self._again = again
-        self._verbose = verbose
+        self._total = total
+        self._shown_s = time.monotonic()
 
     def begins(self, group: Group[Any], case: Case[Any], number: int, count: int) -> None:
+        status = f"{group.title}, case {len(self.results) + number} of {self._total}: {case.id}"
         if self._out.isatty():
-            show_status(self._out, f"{group.id} {group.title} {number} of {count}: {case.id}")
+            show_status(self._out, status)
+        elif time.monotonic() - self._shown_s > PROGRESS_INTERVAL_S:
+            self._shown_s = time.monotonic()
+            self._out.write(f"{status}\n")
+            self._out.flush()
 
     def ends(self, group: Group[Any], results: Sequence[Result]) -> None:
+        self.results += results
         if self._out.isatty():
             show_status(self._out, "")
-        seconds = sum(each.seconds for each in results)
-        self._print(f"{f'{group.id} {group.title}':<48} {counts(results):<40} {seconds:6.1f} s")
-        for result in results:
-            if result.verdict in _IN_FULL:
-                self._print(*details(result, self._again(result.id)))
-                if self._verbose:
-                    self._print(*(f"      {line}" for line in text_lines(result.wire)))
-            elif self._verbose:
-                self._print(brief(result))
 
-    def target(self, target: Target) -> None:
-        """Print a description of the target."""
-        known = {
-            "of cluster ": target.cluster_id,
-            "at ": target.address,
-            "metadata.version ": _level(target.metadata_version),
-            f"looks like {(target.name or '').capitalize()} ": target.version,
-        }
-        name = target.kind if target.node_id is None else f"{target.kind} {target.node_id}"
-        self._print(f"{name} {', '.join(f'{label}{value}' for label, value in known.items() if value is not None)}")
 
-    def summary(self, report: Report) -> None:
-        """Print the summary."""
-        reasons = Counter(reason(each) for each in report.cases if each.verdict is Verdict.SKIP)
-        shown = [f"{why}: {count}" for why, count in reasons.most_common(REASONS_MAX)]
-        shown += ["…"] * (len(reasons) > REASONS_MAX)
-        why = f" ({'; '.join(shown)})" if shown else ""
-        self._print(f"{len(report.cases)} cases: {counts(report.cases)}{why}   {report.seconds:.0f} s")
+def print_plain(lines: Iterable[Line]) -> None:
+    """Print lines to stdout without colour."""
+    sys.stdout.writelines(one_line("".join(text for text, _ in line)) + "\n" for line in lines)
 
-    def _print(self, *lines: str) -> None:
-        self._out.write("".join(f"{line}\n" for line in lines))
-        self._out.flush()
+
+def report_lines(report: Report, again: Callable[[str], str], *, verbose: bool = False) -> Iterator[Line]:
+    """Yield the whole report. `again` returns the command that runs one case alone."""
+    yield [(_described(report.target), "title")]
+    for section in (
+        _abilities(report), _next(report.causes), _groups(report, verbose=verbose),
+        _failures(report, again, verbose=verbose), _summary(report),
+    ):  # fmt: skip
+        if lines := list(section):
+            yield []
+            yield from lines
+
+
+def _described(target: Target) -> str:
+    known = {
+        "of cluster ": target.cluster_id,
+        "at ": target.address,
+        "metadata.version ": _level(target.metadata_version),
+        f"looks like {(target.name or '').capitalize()} ": target.version,
+    }
+    name = target.kind if target.node_id is None else f"{target.kind} {target.node_id}"
+    return f"{name} {', '.join(f'{label}{value}' for label, value in known.items() if value is not None)}"
 
 
 def _level(metadata_version: int | None) -> str | None:
@@ -85,30 +99,121 @@ def _level(metadata_version: int | None) -> str | None:
         return str(metadata_version)
 
 
-def counts(results: Sequence[Result]) -> str:
+def _abilities(report: Report) -> Iterator[Line]:
+    for label, works, tone in ("Can", True, "good"), ("Cannot yet", False, "bad"), ("Not tested", None, "quiet"):
+        found = [each for each in report.abilities if each.works is works]
+        names = [f"{each.name} ({each.reason})" if works is None else each.name for each in found]
+        for number, line in enumerate(_wrapped(names)):
+            yield [(f"{'' if number else label:<12}", tone), (line, "")]
+
+
+def _wrapped(items: Sequence[str]) -> Iterator[str]:
+    """Yield lines of items with commas between them. No item is split."""
+    line = ""
+    for item in items:
+        if line and len(line) + len(item) > _WIDTH - 15:
+            yield f"{line},"
+            line = ""
+        line += f", {item}" if line else item
+    if line:
+        yield line
+
+
+def _next(causes: Sequence[Cause]) -> Iterator[Line]:
+    if causes:
+        yield [("Fix next", "title")]
+    for cause in causes[:NEXT_MAX]:
+        yield [(f"  {len(cause.cases):>3} {'cases' if len(cause.cases) > 1 else 'case '}  ", "bad"), (cause.title, "")]
+    if len(causes) > NEXT_MAX:
+        yield [(f"  and {len(causes) - NEXT_MAX} more, below", "quiet")]
+
+
+def _groups(report: Report, *, verbose: bool) -> Iterator[Line]:
+    for group, found in groupby(report.cases, key=lambda each: each.group):
+        results = list(found)
+        seconds = sum(each.seconds for each in results)
+        yield [(f"{f'{group} {report.groups[group]}':<48}", ""), (f"{seconds:6.1f} s  ", "quiet"), *_counts(results)]
+        if verbose:
+            yield from (_brief(each) for each in results if each.verdict not in _IN_FULL)
+
+
+def _failures(report: Report, again: Callable[[str], str], *, verbose: bool) -> Iterator[Line]:
+    """Yield each cause with its cases. Of a shared fault only one case is in full, unless `verbose`."""
+    left = {each.id: each for each in report.cases if each.verdict in _IN_FULL}
+
+    def in_full(result: Result) -> Iterator[Line]:
+        yield from _details(left.pop(result.id), again(result.id))
+        if verbose:
+            yield from ([(f"{_INDENT}{line}", "")] for line in text_lines(result.wire))
+
+    for position, cause in enumerate(report.causes):
+        if position:
+            yield []
+        failed = [left[id_] for id_ in cause.cases if id_ in left]
+        if cause.kind is not CauseKind.DIFFERENCE or len(cause.cases) > 1:
+            yield [(cause.title, "title")]
+            if cause.cases != [each.id for each in failed[:1]]:
+                yield from ([(f"  {line}", "quiet")] for line in _wrapped(cause.cases))
+        is_alike = cause.kind is CauseKind.FAULT or all(each.step for each in failed)
+        for number, result in enumerate(failed):
+            if number and is_alike and not verbose:
+                del left[result.id]
+            else:
+                yield from in_full(result)
+    for result in list(left.values()):
+        yield from in_full(result)
+
+
+def _summary(report: Report) -> Iterator[Line]:
+    if report.causes:  # The top of a long report has scrolled away by now.
+        yield [("Fix first: ", "title"), (report.causes[0].title, "")]
+    missing = [each.title.removesuffix(" is missing") for each in report.causes if each.kind is CauseKind.MISSING]
+    for number, line in enumerate(_wrapped(missing)):
+        yield [(f"{'' if number else 'Missing:':<11}", "title"), (line, "")]
+    skipped = [each for each in report.cases if each.verdict is Verdict.SKIP]
+    reasons = Counter("needs a missing API" if each.missing else reason(each) for each in skipped)
+    shown = [f"{why}: {count}" for why, count in reasons.most_common(REASONS_MAX)]
+    shown += ["…"] * (len(reasons) > REASONS_MAX)
+    why = f" ({'; '.join(shown)})" if shown else ""
+    yield [(f"{len(report.cases)} cases: ", ""), *_counts(report.cases), (f"{why}   {report.seconds:.0f} s", "")]
+
+
+def _counts(results: Sequence[Result]) -> Line:
     """Return the counts by verdict, such as `16 passed, 1 failed`."""
     counted = Counter(each.verdict for each in results)
-    found = ((counted[verdict], word) for verdict, word in _SHOWN.items() if counted[verdict])
-    return ", ".join(f"{count} {word.removesuffix('s') if count == 1 else word}" for count, word in found)
+    parts: list[tuple[str, str]] = []
+    for verdict, (word, tone) in _SHOWN.items():
+        if count := counted[verdict]:
+            parts += (", ", ""), (f"{count} {word.removesuffix('s') if count == 1 else word}", tone)
+    return parts[1:]
 
 
-def brief(result: Result) -> str:
+def _brief(result: Result) -> Line:
     """Return one line for a case that needs no attention."""
+    word, tone = _SHOWN[result.verdict]
     why = f" ({reason(result)})" if result.reason else ""
-    return f"  {result.id:<9} {_SHOWN[result.verdict].removesuffix('s')}: {result.title}{why}"
+    return [(f"  {result.id:<9} ", ""), (word.removesuffix("s"), tone), (f": {result.title}{why}", "")]
 
 
-def details(result: Result, again: str) -> Iterator[str]:
-    """Yield the expected and actual values of a case. `again` is the command that runs the case alone."""
-    yield f"  {result.id}  {result.level}  {result.title}"
-    is_compared = (result.expected, result.got) != (None, None)
+def _details(result: Result, again: str) -> Iterator[Line]:
+    yield [(f"  {result.id}  {result.level}", _SHOWN[result.verdict][1]), (f"  {result.title}", "")]
+    rows = differences(result)
+    for number, (subject, expected, actual) in enumerate(table(rows) if rows else ()):
+        first, *more = actual.splitlines() or [""]
+        tones = ("", "good", "bad") if number else ("quiet",) * 3
+        yield [(_INDENT, ""), *zip((subject, expected, first), tones, strict=True)]
+        yield from ([(f"{_INDENT}  {line}", "")] for line in more)
     facts = {
-        "expected": text(result.expected) if is_compared else None,
-        "got": text(result.got) if is_compared else None,
+        "while": result.step and f"{result.step}, before the case's own check",
         "reason": result.reason,
         "source": f"{result.source} (Kafka)",
         "rerun": again,
     }
     for label, fact in facts.items():
-        if fact:
-            yield f"      {label:<{_LABEL_WIDTH}}{textwrap.indent(fact, ' ' * (_LABEL_WIDTH + 6)).lstrip()}"
+        for number, line in enumerate((fact or "").splitlines()):
+            yield [(f"{_INDENT}{'' if number else label:<8}", "quiet"), (line, "")]
+
+
+def details(result: Result, again: str) -> Iterator[str]:
+    """Yield the differing rows of a case as plain text. `again` is the command that runs the case alone."""
+    return ("".join(text for text, _ in line) for line in _details(result, again))

@@ -13,7 +13,7 @@ import trio
 
 from pykraft.address import HostPort
 from pykraft.conformance.case import FailedError
-from pykraft.protocol.api import ApiKey, response_class
+from pykraft.protocol.api import ApiKey, api_name
 from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.frame import decode_response, encode_request
 from pykraft.protocol.message import Message
@@ -117,6 +117,7 @@ class WireConnection:
     def __init__(self, stream: RecordedStream, timeout_s: float, client_id: str = CLIENT_ID) -> None:
         self.stream = stream
         self.is_usable = True
+        self.has_timed_out = False
         self._frames = FrameStream(stream)
         self._timeout_s = timeout_s
         self._client_id = client_id
@@ -137,15 +138,20 @@ class WireConnection:
         self, key: ApiKey, version: int, correlation_id: int | None = None, timeout_s: float | None = None
     ) -> Any:
         """Read the next response, to a request of this API and version. Raises FailedError."""
-        frame = await self.frame(timeout_s)
-        name = response_class(key).__name__.removesuffix("Data")
+        name, field = api_name(key), f"{api_name(key)} v{version}"
+        try:
+            frame = await self.frame(timeout_s)
+        except FailedError as failure:
+            cause = unanswered(key) if self.has_timed_out else f"the connection closes after {name}"
+            raise FailedError(failure.expected, failure.got, field, cause=cause) from None
         try:
             header, _, body = decode_response(frame, key, version)
         except ProtocolError as error:
-            raise FailedError(f"{name} v{version}", f"{len(frame)} bytes that cannot be decoded: {error}") from error
+            got = f"{len(frame)} bytes that cannot be decoded: {error}"
+            raise FailedError("a response", got, field, cause=f"{name} responses cannot be decoded") from error
         if correlation_id is not None and header.correlation_id != correlation_id:
             self.is_usable = False
-            raise FailedError(f"correlation id {correlation_id}", f"correlation id {header.correlation_id}")
+            raise FailedError(correlation_id, header.correlation_id, "ResponseHeader.correlationId")
         return body
 
     async def send_bytes(self, data: bytes) -> None:
@@ -159,7 +165,7 @@ class WireConnection:
         """Read the next frame. Raises FailedError when the connection closes or the timeout passes."""
         timeout_s = self._timeout_s if timeout_s is None else timeout_s
         got = f"no response within {timeout_s:g} s"
-        with trio.move_on_after(timeout_s):
+        with trio.move_on_after(timeout_s) as waiting:
             try:
                 frame = await self._frames.read()
                 if frame is not None:
@@ -167,8 +173,8 @@ class WireConnection:
                 got = "a closed connection"
             except (FrameError, trio.BrokenResourceError) as error:
                 got = str(error) or "a connection reset"
-        self.is_usable = False
-        raise FailedError("a response", got)
+        self.is_usable, self.has_timed_out = False, waiting.cancelled_caught
+        raise FailedError("a response", got, "connection")
 
     async def closes(self) -> None:
         """Wait until the target closes the connection. Raises FailedError when it responds or keeps it open."""
@@ -180,10 +186,15 @@ class WireConnection:
                 data = await self.stream.receive_some()
                 if not data:
                     return
-                got = f"a response: {data[:32].hex()}"
+                got = "a response"
             except trio.BrokenResourceError:
                 return
-        raise FailedError("a closed connection", got)
+        raise FailedError("a closed connection", got, "connection")
+
+
+def unanswered(key: int) -> str:
+    """Return the cause of the failures in which a request of this API timed out."""
+    return f"{api_name(key)} gets no response"
 
 
 @asynccontextmanager

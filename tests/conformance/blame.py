@@ -5,13 +5,23 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Any
 
-from pykraft.conformance.case import Case, Group
-from pykraft.conformance.report import Result, Verdict
+from pykraft.conformance.case import Case, Group, Mutant
+from pykraft.conformance.report import Result, Verdict, differences
 from pykraft.conformance.runner import Watcher
 
 FAILED = (Verdict.FAIL, Verdict.ERROR)
 OBSERVED_IN = dict.fromkeys(("C-TIM-02", "C-TIM-03", "C-TIM-07"), "C-TIM-01")
 """Cases that say nothing themselves: they check what was seen in another one."""
+
+
+def unrelated_to(mutant: Mutant, result: Result) -> str | None:
+    """Say why the result of a controller case does not count as the discovery of its mutant, or return None."""
+    if result.verdict is not Verdict.FAIL:
+        return f"the verdict is {result.verdict}"
+    if result.step is not None:
+        return f"the case failed in its set-up, while {result.step}"
+    has_timed_out = any(row.actual.startswith("no response within") for row in differences(result))
+    return "the case timed out, but the mutant withholds nothing" if has_timed_out and "drop" not in mutant else None
 
 
 class Changes(Watcher):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -10,8 +11,9 @@ import trio
 from pykraft.conformance import broker, zk_broker
 from pykraft.conformance.broker.target import RESPONSE_TIMEOUT_S, Broker, Settings
 from pykraft.conformance.case import Group, Mutant, Option
+from pykraft.conformance.needs import Need
 from pykraft.conformance.report import Result
-from pykraft.conformance.runner import Selection, run
+from pykraft.conformance.runner import ATTEMPTS, Selection, run
 from pykraft.conformance.zk_broker.target import ZkBroker
 from pykraft.controller.releases import Release
 from pykraft.fakes.zookeeper.fake import FakeZooKeeper
@@ -35,6 +37,19 @@ class Outcome(NamedTuple):
     results: list[Result]
     changes: int
     wrongly_blamed: list[str]
+    needs: dict[str, set[Need]]
+    """The narrowest versions of each API that a case has asked of the client listener."""
+
+
+def _noting_needs(group: Group[Any], needs: dict[str, set[Need]]) -> Group[Any]:
+    def noting(case):
+        async def check(target):
+            await case.check(target)
+            needs[case.id] = set({need.key: need for need in sorted(target.client.needs, key=lambda n: n[:2])}.values())
+
+        return replace(case, check=check)
+
+    return replace(group, cases=[noting(case) for case in group])
 
 
 async def run_cases(
@@ -43,6 +58,7 @@ async def run_cases(
     mutant: Mutant | None = None,
     timeout_s: float = RESPONSE_TIMEOUT_S,
     quiet_s: float = QUIET_PERIOD_S,
+    attempts: int = ATTEMPTS,
 ) -> Outcome:
     """Run a case or some groups against a simulated broker, with a mutant if there is one."""
     await trio.Path(directory).mkdir(parents=True, exist_ok=True)
@@ -51,11 +67,14 @@ async def run_cases(
         process = SimulatedProcess(nursery, str(RELEASE), mutant, zookeeper, quiet_s)
         settings = Settings(process, directory, RELEASE, timeout_s, quiet_s, STARTS * timeout_s, zookeeper)
         kind = Broker if zookeeper is None else ZkBroker
+        needs: dict[str, set[Need]] = {}
         changes = Changes(lambda: process.changes)
         async with kind.started(settings) as target:
             selection = Selection(run=[run_only], like_kafka=RELEASE, strict=True, allowed=list(Option))
-            results = await run(GROUPS, target, selection, watcher=changes)
+            results = await run(
+                [_noting_needs(group, needs) for group in GROUPS], target, selection, watcher=changes, attempts=attempts
+            )
         nursery.cancel_scope.cancel()
     words = mutant or {}
     is_stored = words.get("api") == "Fetch" and "change" in words  # It has these records after a restart, too.
-    return Outcome(results, process.changes, changes.wrongly_blamed(results, words.get("api"), lasts=is_stored))
+    return Outcome(results, process.changes, changes.wrongly_blamed(results, words.get("api"), lasts=is_stored), needs)

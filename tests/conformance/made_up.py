@@ -32,6 +32,9 @@ class Nothing:
     async def case(self) -> AsyncIterator[Iterable[Sent]]:
         yield [Sent(0.1, 1, True, b"\0\0\0\1x"), Sent(0.2, 1, False, b"")]
 
+    def require_apis(self, case) -> None:
+        """Offer every API."""
+
     async def facts(self) -> Target:
         return Target("controller", 1, "127.0.0.1:9093", "cluster", self.name, "3.9", 21, {18: (0, 4)})
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from pathlib import Path
 from typing import Any
 
@@ -19,6 +19,7 @@ from pykraft.faults.rule import Rules
 from pykraft.gate import Gate, NoResponseError
 from pykraft.journal.request import Request
 from pykraft.lab.ports import is_open
+from pykraft.protocol.frame import encode_response
 from pykraft.protocol.uuids import random_uuid
 from pykraft.server.proxy.relay import Route, run_proxy
 from tests.conformance.simulated_zk import ZkModeApis, zookeeper_session
@@ -48,13 +49,15 @@ class SimulatedProcess:
         self._nursery = nursery
         self._release = release
         self._mutant = _GivesUp(mutant) if mutant and "gives_up" in mutant else RequestFaults(self.rules)
+        if mutant and "assumes" in mutant:
+            self._mutant = _Assumes(mutant, nursery)
         self._gate = Gate(self._mutant)
         self._broker: SimulatedBroker | None = None
         self._data = "", ""
         self._scope = trio.CancelScope()
         self._gone = trio.Event()
         self._gone.set()
-        if mutant is None or "gives_up" in mutant:
+        if mutant is None or not isinstance(self._mutant, RequestFaults):
             return
         if any(map(callable, mutant.values())):
             request_rule(self.rules, optional=True, **mutant)  # type: ignore[arg-type]  # its words are checked there
@@ -64,7 +67,7 @@ class SimulatedProcess:
     @property
     def changes(self) -> int:
         """How often the mutant has changed something."""
-        if isinstance(self._mutant, _GivesUp):
+        if isinstance(self._mutant, _GivesUp | _Assumes):
             return self._mutant.changes
         return sum(each.applied for each in self.rules)
 
@@ -150,3 +153,27 @@ class _GivesUp:
             raise
         self._waiting -= 1
         return request.answer
+
+
+class _Assumes:
+    """The interceptor for `pykraft.conformance.broker.mutants.assumes`. Only the first request is passed on."""
+
+    def __init__(self, mutant: Mutant, nursery: trio.Nursery) -> None:
+        self._api, self._response = mutant["assumes"], mutant["response"]
+        self._nursery = nursery
+        self.changes = 0
+
+    async def __call__(self, message: Any, /, deliver: Callable[[Any], Awaitable[Any]]) -> Any:
+        async def deliver_unheard() -> None:
+            with suppress(Exception):  # The connection may be gone by now.
+                await deliver(message)
+
+        request = Request(message, 0)
+        if request.api != self._api:
+            return await deliver(message)
+        if not self.changes:
+            self._nursery.start_soon(deliver_unheard)
+        self.changes += 1
+        await trio.sleep(0.05)  # A broker that retries at once must not keep the others from running.
+        header = request.header
+        return encode_response(header.request_api_key, request.version, header.correlation_id, self._response(request))

@@ -5,7 +5,7 @@ Those for brokers in ZooKeeper mode, too.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
@@ -13,13 +13,16 @@ from typing import Any, Final
 import pytest
 import trio
 
+from pykraft.conformance.broker import client
 from pykraft.conformance.broker.target import Broker, Settings
 from pykraft.conformance.broker.topic import Topic
-from pykraft.conformance.case import FailedError, Group, Level, Mutant, concurrently, on
-from pykraft.conformance.report import Result, Verdict
+from pykraft.conformance.case import Case, FailedError, Group, Level, concurrently, on, setting_up
+from pykraft.conformance.causes import causes
+from pykraft.conformance.report import Result, Verdict, differences, outcome
+from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages.alter_partition_request import AlterPartitionRequestData, TopicData
 from tests.conformance import broker_runs
-from tests.conformance.broker_runs import CASES, GROUPS, RELEASE, TIMINGS, Outcome, run_cases
+from tests.conformance.broker_runs import CASES, GROUPS, RELEASE, TIMINGS, run_cases
 from tests.conformance.simulated import SimulatedProcess
 
 AT_ONCE: Final = 8
@@ -27,45 +30,45 @@ AT_ONCE: Final = 8
 pytestmark = pytest.mark.integration
 
 
-async def with_mutant(directory: Path, case_id: str, mutant: Mutant) -> Outcome:
-    """Run a case with its mutant, and assert that the mutant is the reason why the case fails.
+async def with_mutant(directory: Path, case: Case[Any]) -> None:
+    """Run a case with its mutant, and assert that the case fails at its own check, with the mutant's symptom.
 
     A control run without the mutant has the same timeouts and, as it runs concurrently, the same load. It must pass.
     The timeouts are raised while they are too short for the control run, or for the mutant to take effect.
+    The mutated broker gets one attempt, because a second one would begin with the damage of the first.
     """
+    assert case.symptom, f"{case.id} must name the symptom of its mutant"
     for timing in TIMINGS:
         control, mutated = await concurrently(
-            partial(run_cases, directory / f"{case_id}-{timing[0]}-control", case_id, None, *timing),
-            partial(run_cases, directory / f"{case_id}-{timing[0]}", case_id, mutant, *timing),
+            partial(run_cases, directory / f"{case.id}-{timing[0]}-control", case.id, None, *timing),
+            partial(run_cases, directory / f"{case.id}-{timing[0]}", case.id, case.mutant, *timing, attempts=1),
         )
+        (result,) = mutated.results
         problems = [f"also without the mutant: {each}" for each in not_so(control.results, Verdict.PASS)]
         problems += [f"before the mutant changed anything: {each}" for each in mutated.wrongly_blamed]
         problems += [f"with the mutant: {each}" for each in not_so(mutated.results, Verdict.FAIL)]
+        if result.step is not None:
+            problems.append(f"in the set-up, while {result.step}")
+        if not any(case.symptom in str(row) for row in differences(result)):
+            problems.append(f"without the symptom {case.symptom!r}: {outcome(result)}")
         if not problems:
-            return mutated
-    raise AssertionError(f"{case_id} does not fail because of the mutant {mutant}: {problems}")
+            return
+    raise AssertionError(f"{case.id} does not fail because of the mutant {case.mutant}: {problems}")
 
 
-def at_once(directory: Path, runs: Iterable[tuple[str, Mutant | None]]) -> list[Result]:
-    """The results of several runs. They run concurrently, because they mostly wait."""
-    results: list[Result] = []
+def at_once(runs: Iterable[Callable[[], Awaitable[Any]]]) -> list[Any]:
+    """Return the results of several runs. They run concurrently, because they mostly wait."""
 
-    async def run_one(limit: trio.CapacityLimiter, run_only: str, mutant: Mutant | None) -> None:
-        async with limit:
-            if mutant is None:
-                found = await run_cases(directory / run_only, run_only)
-            else:
-                found = await with_mutant(directory, run_only, mutant)
-            results.extend(found.results)
-
-    async def run_all() -> None:
+    async def run_all() -> list[Any]:
         limit = trio.CapacityLimiter(AT_ONCE)
-        async with trio.open_nursery() as nursery:
-            for each in runs:
-                nursery.start_soon(run_one, limit, *each)
 
-    trio.run(run_all)
-    return results
+        async def run_one(run):
+            async with limit:
+                return await run()
+
+        return await concurrently(*(partial(run_one, run) for run in runs))
+
+    return trio.run(run_all)
 
 
 def not_so(results: Iterable[Result], verdict: Verdict) -> list[str]:
@@ -77,10 +80,29 @@ def not_so(results: Iterable[Result], verdict: Verdict) -> list[str]:
     ]
 
 
-def test_a_simulated_broker_passes(tmp_path: Path) -> None:
-    results = at_once(tmp_path, [(group.id, None) for group in GROUPS])
+def test_a_simulated_broker_passes_and_is_asked_for_the_declared_apis(tmp_path: Path) -> None:
+    outcomes = at_once(partial(run_cases, tmp_path / group.id, group.id) for group in GROUPS)
+    results = [result for each in outcomes for result in each.results]
     assert len(results) == len(CASES)
     assert not_so(results, Verdict.PASS) == []
+    needs = {id_: found for each in outcomes for id_, found in each.needs.items()}
+    assert needs == {case.id: set(case.apis) for case in CASES}
+
+
+async def test_a_broker_without_produce_skips_the_cases_that_need_it(tmp_path, monkeypatch):
+    request_api_versions = client.request_api_versions
+
+    async def without_produce(*arguments):
+        response = await request_api_versions(*arguments)
+        response.api_keys = [each for each in response.api_keys if each.api_key != ApiKey.PRODUCE]
+        return response
+
+    monkeypatch.setattr(client, "request_api_versions", without_produce)
+    results = (await run_cases(tmp_path, "B-APP-0[1689]")).results
+    assert [each.reason or each.verdict for each in results] == ["needs Produce", "needs Produce", "pass", "pass"]
+    assert results[0].wire
+    assert not results[1].wire, "the second case is skipped without a restart"
+    assert [each.title for each in causes(results)] == ["Produce is missing"]
 
 
 async def test_a_late_request_for_the_topic_of_an_earlier_case_is_left_alone(
@@ -99,20 +121,28 @@ async def test_a_late_request_for_the_topic_of_an_earlier_case_is_left_alone(
 
 @pytest.mark.parametrize("group", GROUPS, ids=lambda group: group.id)
 def test_every_mutant_is_found(tmp_path: Path, group: Group[Any]) -> None:
-    results = at_once(tmp_path, [(case.id, case.mutant) for case in group])
-    assert not_so(results, Verdict.FAIL) == []
+    at_once(partial(with_mutant, tmp_path, case) for case in group)
 
 
-@pytest.mark.parametrize(("fails", "problem"), [(True, "also without the mutant"), (False, "with the mutant: .*pass")])
-async def test_a_harmless_mutant_does_not_count_as_found(tmp_path, monkeypatch, fails, problem):
-    group, harmless = Group[Broker]("B-TMP", "of a test"), on("BrokerHeartbeat", change={"throttle_time_ms": 0})
+@pytest.mark.parametrize(
+    ("field", "step", "always", "problem"),
+    [
+        ("throttle", None, True, "also without the mutant"),
+        (None, None, False, "with the mutant: .*pass"),
+        ("another field", None, False, "without the symptom"),
+        ("throttle", "starting", False, "in the set-up"),
+    ],
+)
+async def test_a_mutant_counts_as_found_only_for_its_own_reason(tmp_path, monkeypatch, field, step, always, problem):
+    group, mutant = Group[Broker]("B-TMP", "of a test"), on("BrokerHeartbeat", change={"throttle_time_ms": 0})
 
-    @group.case("B-TMP-01", Level.MUST, "ignores its mutant", source="", mutant=harmless)
+    @group.case("B-TMP-01", Level.MUST, "misses its mutant", source="", mutant=mutant, symptom="throttle")
     async def check(target):
         await target.serving()
-        if fails:
-            raise FailedError("this", "that")
+        if field and (always or target.settings.process.changes):
+            with setting_up(step):
+                raise FailedError("this", "that", field)
 
     monkeypatch.setattr(broker_runs, "GROUPS", [group])
     with pytest.raises(AssertionError, match=problem):
-        await with_mutant(tmp_path, "B-TMP-01", harmless)
+        await with_mutant(tmp_path, *group)

@@ -101,6 +101,26 @@ def test_a_broker_that_does_not_start(capsys: pytest.CaptureFixture[str]) -> Non
     assert conformance("broker", "--attach", "--", "{properties}") == 2
 
 
+@pytest.mark.integration
+def test_a_broker_command_that_cannot_be_run_has_the_error_of_the_system(tmp_path, capsys):
+    assert conformance("broker", "--", str(tmp_path / "mybroker"), "{properties}") == 2
+    assert "No such file or directory" in capsys.readouterr().err
+    (tmp_path / "mybroker").touch()
+    assert conformance("broker", "--", str(tmp_path / "mybroker"), "{properties}") == 2
+    assert "Permission denied" in capsys.readouterr().err
+
+
+def test_a_terminal_gets_colour(controller, capsys, monkeypatch):
+    command_line = "controller", "--bootstrap-controller", controller.address, "--case", "C-REG-01"
+    conformance(*command_line)
+    assert "\x1b" not in capsys.readouterr().out
+    monkeypatch.setenv("TERM", "xterm")
+    monkeypatch.delenv("NO_COLOR", raising=False)
+    monkeypatch.setattr(sys.stdout.buffer, "isatty", lambda: True)
+    conformance(*command_line)
+    assert "\x1b[32m1 passed" in capsys.readouterr().out
+
+
 @pytest.mark.parametrize("command", ["controller --bootstrap-controller 127.0.0.1:9093", "broker --folder data"])
 def test_the_released_flags_are_aliases(command):
     old = f"conformance {command} --run A --case B --like-kafka 3.9 --patience 7 --silence 2"

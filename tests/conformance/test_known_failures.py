@@ -56,7 +56,8 @@ async def test_the_list_is_written_anew(tmp_path: Path) -> None:
     path = tmp_path / "known.txt"
     assert (await run_cases(tmp_path, known_failures=path, rewrite_known=True))[0] == 0
     written = (
-        "# pykraft known failures, format 1\nC-MUP-02  # expected errorCode 0 NONE, got errorCode 41 NOT_CONTROLLER\n"
+        "# pykraft known failures, format 1\n"
+        "C-MUP-02  # BrokerHeartbeatResponse.errorCode: expected 0 NONE, got 41 NOT_CONTROLLER\n"
     )
     assert path.read_text() == written
     path.write_text("C-MUP-01\nC-MUP-02  # my own words\nC-MUP-07\n")

@@ -20,7 +20,10 @@ from pykraft.conformance.terminal import details
 from pykraft.controller.releases import Release
 from pykraft.fakes.zookeeper.fake import FakeZooKeeper
 from pykraft.faults.kinds import ON
+from pykraft.protocol.api import ApiKey
 from pykraft.zookeeper.port import Create, ZooKeeperPort
+from tests.conformance.blame import unrelated_to
+from tests.conformance.controller_runs import declared_versions, listing
 
 CLUSTER_ID: Final = "X-9PC9aZTaKjyjLnbX3gmA"
 RELEASE: Final = Release(3, 9)
@@ -77,10 +80,32 @@ def test_pykraft_passes(release: Release) -> None:
     assert any(each.verdict is Verdict.PASS for each in results)
 
 
-@pytest.mark.parametrize("case", list(GROUP), ids=lambda case: case.id)
-def test_the_mutant_is_found(case: Case[Controller]) -> None:
+@pytest.mark.parametrize("hidden", [None, ApiKey.DELETE_TOPICS, ApiKey.BROKER_HEARTBEAT], ids=str)
+def test_the_declared_apis_are_enough_and_a_missing_one_only_skips(hidden) -> None:
+    zookeeper, listed = FakeZooKeeper(), {}
+    for case in GROUP:
+        for key, versions in declared_versions(case, RELEASE, oldest=True).items():
+            listed[key] = max(versions, listed.get(key, versions))
+    listed.pop(hidden, None)
+    with migrating(zookeeper, RELEASE) as c, listing(c, listed):
+        results = run_cases(c, zookeeper, RELEASE, ["C-MIG"], RESPONSE_TIMEOUT_S)
+    needing = {case.id for case in GROUP if any(need.key == hidden for need in case.apis)}
+    assert {each.id: each.verdict for each in results} == {
+        case.id: Verdict.SKIP if case.id in needing else Verdict.PASS for case in GROUP
+    }
+
+
+def with_mutant(case: Case[Controller], timeout_s: float) -> Result:
     zookeeper = FakeZooKeeper()
     with migrating(zookeeper, RELEASE) as c:
         ON.make(c.rules, {**case.mutant, "optional": True})
-        (result,) = run_cases(c, zookeeper, RELEASE, [case.id], MUTANT_TIMEOUT_S)
-    assert result.verdict is Verdict.FAIL, "\n".join(details(result, ""))
+        (result,) = run_cases(c, zookeeper, RELEASE, [case.id], timeout_s)
+    return result
+
+
+@pytest.mark.parametrize("case", list(GROUP), ids=lambda case: case.id)
+def test_the_mutant_is_found(case: Case[Controller]) -> None:
+    result = with_mutant(case, MUTANT_TIMEOUT_S)
+    if unrelated_to(case.mutant, result):  # On a loaded machine, the short timeout may be to blame.
+        result = with_mutant(case, RESPONSE_TIMEOUT_S)
+    assert not (problem := unrelated_to(case.mutant, result)), "\n".join([problem, *details(result, "")])

@@ -1,6 +1,8 @@
 """The published reports in docs/conformance/ fit the current cases, and their page is up to date."""
 
+from pykraft.client.api_versions import NodeApiVersions
 from pykraft.conformance.catalog import all_groups
+from pykraft.conformance.needs import unmet
 from pykraft.conformance.report import SUITE, load
 from tools.conformance_matrix import PUBLISHED, page
 
@@ -15,3 +17,11 @@ def test_every_published_case_keeps_its_id_and_level():
     assert {report.suite for report in reports} == {SUITE}
     for result in (each for report in reports for each in report.cases):
         assert cases[result.id].level == result.level, result.id
+
+
+def test_no_case_declares_an_api_that_a_release_lacks_which_passed_it():
+    cases = {case.id: case for group in all_groups() for case in group}
+    for report in map(load, PUBLISHED.glob("controllers/*.json.gz")):
+        versions = NodeApiVersions(report.target.api_versions)
+        lacking = {each.id: unmet(cases[each.id].apis, versions) for each in report.cases if each.verdict != "skip"}
+        assert not {id_: names for id_, names in lacking.items() if names}, report.command

@@ -24,6 +24,7 @@ SUMMARY = (
     "7 cases: 1 passed, 1 warning, 1 failed, 4 skipped"
     " (needs --release: 1; not here: 1; only for Kafka 4.0 and later: 1; needs --disruptive: 1)"
 )
+DIFFERENCE = "BrokerHeartbeatResponse.errorCode: expected 0 NONE, got 41 NOT_CONTROLLER"
 
 
 async def report_to(folder: Path, selection: Selection | None = None, **output: object) -> Path:
@@ -41,10 +42,11 @@ async def test_the_terminal_has_failures_in_full_and_passed_cases_on_demand(
     first = "controller 1 of cluster cluster, at 127.0.0.1:9093, metadata.version 3.9-IV0, looks like Kafka 3.9"
     assert lines[0] == first
     assert lines[-1].startswith(SUMMARY)
-    assert "      expected  errorCode 0 NONE" in lines
-    assert "      got       errorCode 41 NOT_CONTROLLER" in lines
+    assert "      field                              expected  actual" in lines
+    assert "      BrokerHeartbeatResponse.errorCode  0 NONE    41 NOT_CONTROLLER" in lines
+    assert lines[2:4] == ["Fix next", f"    1 case   C-MUP-02: {DIFFERENCE}"]
     again = "pykraft conformance controller --case C-MUP-02 -v --bootstrap-controller 127.0.0.1:9093"
-    assert f"      rerun     {again}" in lines
+    assert f"      rerun   {again}" in lines
     assert not any("C-MUP-01" in line or "\r" in line for line in lines)
     await report_to(tmp_path, verbose=True)
     lines = capsys.readouterr().out.splitlines()
@@ -55,7 +57,7 @@ async def test_the_terminal_has_failures_in_full_and_passed_cases_on_demand(
 async def test_a_terminal_shows_which_case_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     terminal = io.StringIO()
     monkeypatch.setattr(terminal, "isatty", lambda: True)
-    monkeypatch.setattr("sys.stdout", terminal)
+    monkeypatch.setattr("sys.stderr", terminal)
     await report_to(tmp_path)
     assert "2 of 7: C-MUP-02\x1b[K" in terminal.getvalue()
 
@@ -70,6 +72,8 @@ async def test_json_is_alone_on_stdout(tmp_path: Path, capsys: pytest.CaptureFix
     assert report.command == "pykraft conformance controller --bootstrap-controller 127.0.0.1:9093"
     failed = report.cases[1]
     assert (failed.expected, failed.got) == ({"errorCode": 0}, {"errorCode": 41})
+    assert [str(row) for row in failed.rows] == [DIFFERENCE]
+    assert [each.cases for each in report.causes] == [["C-MUP-02"], ["C-MUP-03"]]
     assert [(each.to, each.hex) for each in failed.wire] == [("target", "0000000178"), ("suite", "")]
 
 
@@ -82,7 +86,8 @@ async def test_junit_xml_has_the_right_element_for_each_ending(tmp_path: Path) -
     assert suite.get("name") == "C-MUP made up <for tests>"
     assert [[each.tag for each in case] for case in suite] == [[], ["failure"], ["system-out"], *[["skipped"]] * 4]
     assert str(suite[0].get("name")) == f"C-MUP-01 it {MARKUP}".replace("\0", "\ufffd")
-    assert str(suite[1][0].get("message")).startswith("errorCode 41 NOT_CONTROLLER instead of errorCode 0")
+    assert suite[1][0].get("message") == DIFFERENCE
+    assert "BrokerHeartbeatResponse.errorCode  0 NONE    41 NOT_CONTROLLER\n" in str(suite[1][0].text)
     assert "→ 5 bytes 0000000178" in str(suite[1][0].text), "the frames"
 
 
@@ -94,7 +99,7 @@ async def test_reports_stand_side_by_side(tmp_path: Path) -> None:
     assert lines[0] == "| | one | other |"
     assert "| **C-MUP made up \\<for tests\\>** | 1/3 | 1/2 |" in lines
     assert sum(line.startswith("| C-MUP-") for line in lines) == 2, "only what did not pass"
-    assert "- one, other: errorCode 41 NOT\\_CONTROLLER instead of errorCode 0 NONE" in lines
+    assert f"- one, other: {DIFFERENCE}".replace("_", "\\_") in lines
 
 
 class Page(HTMLParser):
@@ -124,7 +129,7 @@ async def test_pages_need_nothing_from_elsewhere_and_escape_everything(tmp_path:
         assert not {"script", "i"} & set(page.tags)
         assert all((tmp_path / "pages" / link.partition("#")[0]).is_file() for link in page.links)
     assert MARKUP.replace("\0", "\ufffd") in pages["index.html"].text
-    assert "errorCode 41 NOT_CONTROLLER instead of errorCode 0 NONE" in pages["C-MUP-02.html"].text
+    assert DIFFERENCE in pages["C-MUP-02.html"].text
     assert "0000000178" in pages["C-MUP-02.html"].text
 
 

@@ -10,7 +10,7 @@ import trio
 import trio.testing
 
 from pykraft.conformance import runner
-from pykraft.conformance.case import FailedError, Group, Level, Option
+from pykraft.conformance.case import FailedError, Group, Level, MissingApiError, Option
 from pykraft.conformance.known import KnownFailures
 from pykraft.conformance.report import Result, Verdict
 from pykraft.conformance.runner import NO_CONNECTION, STALL_S, Selection, SelectionError, run
@@ -128,6 +128,19 @@ async def test_a_defect_of_the_suite_is_no_failure_of_the_target() -> None:
     (result,) = await run_cases(ZeroDivisionError("oh"))
     assert result.verdict is Verdict.ERROR
     assert "ZeroDivisionError: oh" in str(result.reason)
+
+
+@pytest.mark.parametrize(
+    ("errors", "verdict"),
+    [
+        ([MissingApiError("Vote"), MissingApiError("Vote")], Verdict.SKIP),
+        ([MissingApiError("Vote"), FailedError("this", "that")], Verdict.FAIL),
+        ([FailedError("this", "that"), KeyError()], Verdict.ERROR),
+    ],
+)
+async def test_the_errors_of_concurrent_tasks_give_one_verdict(errors, verdict):
+    (result,) = await run_cases(ExceptionGroup("outer", [ExceptionGroup("inner", errors)]))
+    assert result.verdict is verdict
 
 
 async def test_of_a_case_that_passes_only_the_beginning_is_kept(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -17,12 +17,18 @@ def add_list(parser: argparse.ArgumentParser) -> None:
         " data), SHOULD (a warning unless --strict), KAFKA (the exact behaviour of one release; needs --release)."
     )
     parser.epilog = "example: pykraft conformance list"
-    json_option(parser, "print one JSON object for each case")
+    json_option(parser, "print one JSON object for each case, with its rule, source, releases and needed APIs")
     parser.set_defaults(func=_print_cases)
 
 
 def _print_cases(options: argparse.Namespace) -> int:
     for case in (case for group in all_groups() for case in group):
         facts = {"id": case.id, "level": case.level, "title": case.title, "source": case.source}
-        print(msgspec.json.encode(facts).decode() if options.json else f"{case.id:<9} {case.level:<6} {case.title}")
+        more = {
+            "rule": case.rule, "since": str(case.since), "until": case.until and str(case.until),
+            "apis": [str(each) for each in case.apis], "option": case.needs,
+        }  # fmt: skip
+        print(
+            msgspec.json.encode(facts | more).decode() if options.json else f"{case.id:<9} {case.level:<6} {case.title}"
+        )
     return DONE

@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import argparse
 import math
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Final
 
+from pykraft.cli.colour import Painter
 from pykraft.cli.common import UsageError, alias, json_option
 from pykraft.conformance.case import Group, Option
 from pykraft.conformance.known import KnownFailures
 from pykraft.conformance.runner import Selection, T
 from pykraft.conformance.suite import Output
+from pykraft.conformance.terminal import Line
 from pykraft.controller.releases import Release
 
 EXIT_CODES: Final = "Exit code: 0 when no case failed, 1 when a case failed, 2 when the tests could not run."
@@ -36,7 +38,7 @@ def add_run_options(parser: argparse.ArgumentParser, group: str, timeout_s: floa
            " Without it, an Apache Kafka target uses a built-in list, whose cases may also pass")  # fmt: skip
     option("--rewrite-known", action="store_true", help="write the failures of this run to --known-failures")
     option("-v", "--verbose", action="store_true",
-           help="also print passed and skipped cases, and the requests and responses of failed cases")  # fmt: skip
+           help="also print passed and skipped cases, and every failure with its requests and responses")  # fmt: skip
     option("--report", type=Path, metavar="FILE", help="write the JSON report, for the commands matrix and replay")
     option("--junit-xml", type=Path, metavar="FILE", help="write a JUnit XML report, for CI systems")
     json_option(parser, "print the report as one JSON object; all other output goes to stderr")
@@ -74,8 +76,14 @@ def output(options: argparse.Namespace) -> Output:
         KnownFailures.of_file(options.known_failures, rewrite=options.rewrite_known)
     return Output(
         verbose=options.verbose, json=options.json, junit_xml=options.junit_xml, report=options.report,
-        known_failures=options.known_failures, rewrite_known=options.rewrite_known,
+        known_failures=options.known_failures, rewrite_known=options.rewrite_known, show=_paint,
     )  # fmt: skip
+
+
+def _paint(lines: Iterable[Line]) -> None:
+    painter = Painter()
+    for line in lines:
+        painter.line(*line)
 
 
 def given(options: argparse.Namespace, *flags: str) -> list[str]:

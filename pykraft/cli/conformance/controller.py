@@ -27,6 +27,9 @@ def add_controller(parser: argparse.ArgumentParser) -> None:
     option = parser.add_argument
     option("--bootstrap-controller", required=True, metavar="HOST:PORT,…",
            help="controllers of the quorum; list several to test the followers too")  # fmt: skip
+    option("--bootstrap-server", metavar="HOST:PORT,…",
+           help="a broker of the cluster: topics are created through it, and it gets the admin requests that the"
+           " controller's listener does not offer")  # fmt: skip
     command_config_option(parser)
     option("--cluster-id", metavar="ID", help="the cluster id; needed before 3.7, where controllers do not report it")
     option("--disruptive", action="store_true", help="also run the cases that force a quorum election")
@@ -48,6 +51,7 @@ async def _test_controller(options: argparse.Namespace) -> int:
     selected, results = selection(options, groups()), output(options)
     settings = Settings(
         options.bootstrap_controller.split(","),
+        brokers=() if options.bootstrap_server is None else options.bootstrap_server.split(","),
         cluster_id=options.cluster_id,
         like_kafka=selected.like_kafka,
         timeout_s=options.timeout,
@@ -58,5 +62,12 @@ async def _test_controller(options: argparse.Namespace) -> int:
         security=client_security(options),
         zookeeper=options.zookeeper and partial(open_zookeeper, ZooKeeperConfig(connect=options.zookeeper)),
     )
-    flags = "--bootstrap-controller", "--command-config", "--cluster-id", "--restart-command", "--zookeeper"
+    flags = (
+        "--bootstrap-controller",
+        "--bootstrap-server",
+        "--command-config",
+        "--cluster-id",
+        "--restart-command",
+        "--zookeeper",
+    )
     return await run_suite(groups(), await Controller.find(settings), selected, results, given(options, *flags))

@@ -7,9 +7,9 @@ from contextlib import AsyncExitStack
 from typing import Any
 
 from pykraft.client.api_versions import NodeApiVersions, request_api_versions
-from pykraft.conformance.case import FailedError
+from pykraft.conformance.case import FailedError, MissingApiError
+from pykraft.conformance.needs import Need
 from pykraft.conformance.wire import Traffic, WireConnection, connected
-from pykraft.protocol.api import api_name
 from pykraft.protocol.message import Message
 
 
@@ -22,7 +22,10 @@ class BrokerClient:
         self._timeout_s = timeout_s
         self._exits = exits
         self._connection: WireConnection | None = None
-        self._versions = NodeApiVersions()
+        self.versions: NodeApiVersions | None = None
+        """The broker's API versions, which are known after the first `send`."""
+        self.needs: set[Need] = set()
+        """What the case has asked for, which must be what it declares."""
 
     async def connect(self) -> WireConnection:
         """Open a connection, which lasts until the case ends. Raises FailedError."""
@@ -30,19 +33,19 @@ class BrokerClient:
         try:
             return await self._exits.enter_async_context(connected(address, self._traffic, self._timeout_s))
         except OSError as error:
-            raise FailedError(f"a connection to {address}", str(error)) from error
+            raise FailedError(f"a connection to {address}", str(error), "client listener") from error
 
-    async def send(self, request: Message, at_most: int | None = None) -> Any:
-        """Send a request in the highest common version up to `at_most`, and return the response. Raises FailedError."""
+    async def send(self, request: Message, at_least: int = 0, at_most: int | None = None) -> Any:
+        """Send a request in the highest common version of a range. Raises FailedError, MissingApiError."""
         if self._connection is None or not self._connection.is_usable:
             self._connection = await self.connect()
-            self._versions = NodeApiVersions.of(await request_api_versions(self._connection.send, 0))
-        return await self._connection.send(request, self.version(request, at_most))
+            self.versions = NodeApiVersions.of(await request_api_versions(self._connection.send, 0))
+        return await self._connection.send(request, self.version(request, at_least, at_most))
 
-    def version(self, request: Message, at_most: int | None = None) -> int:
-        """Return the highest common version, which is known after the first `send`. Raises FailedError for none."""
-        key = request.API_KEY
-        version = self._versions.latest_usable(key, at_most)
-        if version is None:
-            raise FailedError(f"a usable version of {api_name(key)} in ApiVersions", self._versions.get(key))
+    def version(self, request: Message, at_least: int = 0, at_most: int | None = None) -> int:
+        """Return the highest common version of a range, after the first `send`. Raises MissingApiError for none."""
+        need, versions = Need(request.API_KEY, at_least, at_most), self.versions or NodeApiVersions()
+        self.needs.add(need)
+        if (version := need.version(versions)) is None:
+            raise MissingApiError(need.lacking(versions))
         return version

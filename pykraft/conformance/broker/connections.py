@@ -9,7 +9,8 @@ import trio
 from pykraft.conformance.broker.mutants import gives_up
 from pykraft.conformance.broker.replicas import catching_up
 from pykraft.conformance.broker.target import Broker
-from pykraft.conformance.case import Group, Level, on, require
+from pykraft.conformance.case import Group, Level, on, own_check, require
+from pykraft.controller.releases import Release
 from pykraft.journal.request import Request
 from pykraft.lab.ports import free_port
 from pykraft.protocol.api import ApiKey, api_name
@@ -47,11 +48,15 @@ def offer(key: ApiKey, more: int) -> Any:
 
 @GROUP.case(
     "B-CON-01", Level.MUST, "the broker retries a controller that is unavailable at startup",
-    source="NetworkClient; KafkaNetworkChannel", mutant=gives_up("ApiVersions", ""),
+    rule="When the controller closes a starting broker's connections, the broker must keep reconnecting until it can "
+    "register.",
+    source="NetworkClient.initiateConnect; NetworkClient.handleDisconnections",
+    mutant=gives_up("ApiVersions", ""), symptom="expected BrokerRegistration",
 )  # fmt: skip
 async def late_controller(broker: Broker) -> None:
     rule = broker.on("ApiVersions", close=True, times=CLOSED_CONNECTIONS)
-    await broker.restart()
+    with own_check():
+        await broker.restart()
     await broker.fired(rule, CLOSED_CONNECTIONS)
 
 
@@ -66,19 +71,29 @@ def on_connection(broker: Broker, heartbeat: Request) -> list[Request]:
     return [each for each in broker.controller.journal if each.sent.peer == heartbeat.sent.peer]
 
 
+def _assumed_versions(_: Request) -> ApiVersionsResponseData:
+    """Mutate the broker so that it takes the versions of Kafka 3.9 for granted, and never asks."""
+    return ApiVersionsResponseData(api_keys=[ApiVersion(key, *each) for key, each in Release(3, 9).apis.items()])
+
+
 @GROUP.case(
     "B-CON-02", Level.SHOULD, "the first request on a connection is ApiVersions",
-    source="NetworkClient.handleInitiateApiVersionRequests", mutant=on("ApiVersions", drop=True),
+    rule="A broker should send ApiVersions as the first request on each connection to the controller.",
+    source="NetworkClient.handleInitiateApiVersionRequests",
+    mutant=on("ApiVersions", respond=_assumed_versions), symptom="got BrokerHeartbeat",
 )  # fmt: skip
 async def begins(broker: Broker) -> None:
     await broker.serving()
     first = on_connection(broker, await connects_again(broker))[0].api
-    require(first == "ApiVersions", "ApiVersions", first)
+    require(first == "ApiVersions", "first request on a new connection", "ApiVersions", first)
 
 
 @GROUP.case(
     "B-CON-03", Level.MUST, "the broker retries ApiVersions with a lower version after UNSUPPORTED_VERSION",
-    source="NetworkClient.handleApiVersionsResponse; KIP-511", mutant=on("ApiVersions", version=KNOWN, drop=True),
+    rule="When ApiVersions gets UNSUPPORTED_VERSION in a version 0 response, a broker must send it again on the same "
+    "connection, in a version that the response lists.",
+    source="NetworkClient.handleApiVersionsResponse; KIP-511",
+    mutant=on("ApiVersions", version=KNOWN, drop=True), symptom="expected BrokerHeartbeat",
 )  # fmt: skip
 async def unknown_api_versions(broker: Broker) -> None:
     own = ApiVersion(ApiKey.API_VERSIONS, 0, KNOWN)
@@ -90,12 +105,18 @@ async def unknown_api_versions(broker: Broker) -> None:
     broker.on("ApiVersions", when=lambda request: request.version > KNOWN, respond=reject, times=None)
     requested = on_connection(broker, await connects_again(broker))
     versions = [each.version for each in requested if each.api == "ApiVersions"]
-    require(len(versions) > 1, f"ApiVersions v{KNOWN} on the same connection", f"only v{versions}")
+    require(
+        len(versions) > 1, "ApiVersions requests", f"ApiVersions v{KNOWN} on the same connection", f"only v{versions}"
+    )
 
 
 @GROUP.case(
     "B-CON-04", Level.MUST, "the broker uses no API version above the controller's MaxVersion",
-    source="NodeApiVersions.latestUsableVersion", mutant=on("ApiVersions", change=offer(OLDER, 1)),
+    rule="A broker must send no request in a version above the MaxVersion that the controller lists on that "
+    "connection.",
+    apis="Metadata v10+, Produce v3-12",
+    source="NodeApiVersions.latestUsableVersion",
+    mutant=on("ApiVersions", change=offer(OLDER, 1)), symptom="version of AlterPartition",
 )  # fmt: skip
 async def older_controller(broker: Broker) -> None:
     await broker.serving()
@@ -104,12 +125,20 @@ async def older_controller(broker: Broker) -> None:
     closed = broker.on("AlterPartition", close=True)
     await catching_up(broker)
     version = (await broker.next("AlterPartition", await broker.fired(closed))).version
-    require(version <= highest, f"{api_name(OLDER)} v{highest} at most", f"v{version}")
+    require(version <= highest, "version of AlterPartition", f"{api_name(OLDER)} v{highest} at most", f"v{version}")
+
+
+def _rejects_unknown_apis(_: Request, response: Any) -> None:
+    if any(each.api_key == UNKNOWN for each in response.api_keys):
+        response.api_keys = []
 
 
 @GROUP.case(
     "B-CON-06", Level.MUST, "the broker ignores unknown API keys and tagged fields in the ApiVersions response",
-    source="KIP-482", mutant=on("ApiVersions", change={"api_keys": []}),
+    rule="A broker must ignore API keys and tagged fields that it does not know in the controller's ApiVersions "
+    "response.",
+    source="NetworkClient.handleApiVersionsResponse; KIP-482",
+    mutant=on("ApiVersions", change=_rejects_unknown_apis), symptom="expected BrokerHeartbeat",
 )  # fmt: skip
 async def unknown_apis(broker: Broker) -> None:
     def change(_: Request, response: Any) -> None:
@@ -119,7 +148,7 @@ async def unknown_apis(broker: Broker) -> None:
     await broker.serving()
     rule = broker.on("ApiVersions", change=change, times=None)
     await connects_again(broker)
-    require(rule.requests, "ApiVersions", "none")
+    require(rule.requests, "requests on a new connection", "ApiVersions", "none")
 
 
 def _versions(key: ApiKey, lowest: int, highest: int) -> Any:
@@ -133,8 +162,11 @@ def _versions(key: ApiKey, lowest: int, highest: int) -> Any:
 
 @GROUP.case(
     "B-CON-05", Level.SHOULD, "without a common BrokerRegistration version the broker neither registers nor exits",
-    source="BrokerLifecycleManager (versionMismatch)",
+    rule="When the controller lists no version of BrokerRegistration that the broker supports, the broker should send "
+    "no registration and keep running.",
+    source="BrokerLifecycleManager.BrokerRegistrationResponseEvent",
     mutant=on("ApiVersions", change=_versions(ApiKey.BROKER_REGISTRATION, 0, FUTURE_VERSION)),
+    symptom="no BrokerRegistration",
 )  # fmt: skip
 async def later_controller(broker: Broker) -> None:
     broker.on("ApiVersions", change=_versions(ApiKey.BROKER_REGISTRATION, FUTURE_VERSION, FUTURE_VERSION), times=None)
@@ -142,17 +174,26 @@ async def later_controller(broker: Broker) -> None:
     await broker.next("Fetch", within_s=broker.settings.start_timeout_s)
     await trio.sleep(2 * broker.settings.quiet_s)
     sent = [each.version for each in broker.requests.sent("BrokerRegistration")]
-    require(not sent, f"no BrokerRegistration, as the controller supports only v{FUTURE_VERSION}", f"v{sent}")
-    require(broker.settings.process.ended is None, "a running broker", broker.settings.process.ended)
+    require(
+        not sent,
+        "BrokerRegistration requests",
+        f"no BrokerRegistration, as the controller supports only v{FUTURE_VERSION}",
+        f"v{sent}",
+    )
+    require(broker.settings.process.ended is None, "broker process", "a running broker", broker.settings.process.ended)
     await broker.kill()  # The broker has cached these versions.
 
 
 @GROUP.case(
     "B-CON-07", Level.MUST, "the broker finds the leader while another voter is down",
-    source="KafkaRaftClient.pollUnattachedAsObserver", mutant=on("Fetch", drop=True),
+    rule="A broker must find the quorum leader and start when another voter in controller.quorum.voters refuses "
+    "connections.",
+    source="KafkaRaftClient.pollUnattachedAsObserver",
+    mutant=on("Fetch", drop=True), symptom="unfences the broker",
 )  # fmt: skip
 async def voter_down(broker: Broker) -> None:
     voters = f"{OFFLINE_VOTER}@127.0.0.1:{free_port()},{broker.controller.node_id}@{broker.controller.address}"
     await broker.restart(controller_quorum_voters=voters, log_dirs=broker.new_directory())
-    await broker.serving()
+    with own_check():
+        await broker.serving()
     await broker.kill()  # The broker's quorum state names these voters.

@@ -22,7 +22,12 @@ async def serve_with_two_dirs(broker: Broker) -> list[Uuid]:
         await broker.restart(log_dirs=",".join(str(broker.new_directory()) for _ in range(DIRECTORIES)))
     await broker.serving()
     ids = _directories(broker)
-    require(len(ids) == DIRECTORIES, f"{DIRECTORIES} log directories", list(map(uuid_to_text, ids)))
+    require(
+        len(ids) == DIRECTORIES,
+        "BrokerRegistrationRequest.logDirs",
+        f"{DIRECTORIES} log directories",
+        list(map(uuid_to_text, ids)),
+    )
     return ids
 
 
@@ -36,15 +41,23 @@ async def is_assigned(broker: Broker, topic: Topic, ids: list[Uuid]) -> None:
 
     async def check() -> None:
         found = await broker.controller.read(lambda image: image.topics_by_id[topic.id].partitions[0].directories)
-        require(found and found[0] in ids, f"one of {list(map(uuid_to_text, ids))}", list(map(uuid_to_text, found)))
+        require(
+            found and found[0] in ids,
+            "directory of the replica",
+            f"one of {list(map(uuid_to_text, ids))}",
+            list(map(uuid_to_text, found)),
+        )
 
     await broker.eventually(check)
 
 
 @GROUP.case(
     "B-DIR-01", Level.MUST, "the broker sends AssignReplicasToDirs for a new replica",
-    source="AssignmentsManager; KIP-858", since="3.7",
+    rule="A broker with several log directories must tell the controller the directory of each new replica, with an "
+    "AssignReplicasToDirs that has its BrokerEpoch.",
+    source="AssignmentsManager.onAssignment; KIP-858", since="3.7",
     mutant=on("AssignReplicasToDirs", change_request={"directories": {"id": "AAAAAAAAAAAAAAAAAAAAAg"}}),
+    symptom="directory of the replica",
 )  # fmt: skip
 async def assigns_replica(broker: Broker) -> None:
     ids = await serve_with_two_dirs(broker)
@@ -57,8 +70,9 @@ async def assigns_replica(broker: Broker) -> None:
 
 @GROUP.case(
     "B-DIR-02", Level.MUST, "the broker retries AssignReplicasToDirs after NOT_CONTROLLER",
-    source="AssignmentsManagerTest; KIP-858", since="3.7",
-    mutant=gives_up("AssignReplicasToDirs", "NOT_CONTROLLER"),
+    rule="A broker must send an AssignReplicasToDirs again after NOT_CONTROLLER.",
+    source="AssignmentsManager.handleResponse; KIP-858", since="3.7",
+    mutant=gives_up("AssignReplicasToDirs", "NOT_CONTROLLER"), symptom="directory of the replica",
 )  # fmt: skip
 async def not_controller(broker: Broker) -> None:
     ids = await serve_with_two_dirs(broker)
@@ -70,8 +84,11 @@ async def not_controller(broker: Broker) -> None:
 
 @GROUP.case(
     "B-DIR-03", Level.SHOULD, "the broker reports a failed directory in OfflineLogDirs and keeps using the other one",
+    rule="When one of its log directories fails, a broker should list that directory in the OfflineLogDirs of its "
+    "heartbeats, and keep serving from the others.",
+    apis="Produce v3-12",
     source="BrokerLifecycleManagerTest.testAlwaysSendsAccumulatedOfflineDirs; KIP-858", since="3.7",
-    mutant=on("BrokerHeartbeat", change_request={"offline_log_dirs": []}),
+    mutant=on("BrokerHeartbeat", change_request={"offline_log_dirs": []}), symptom="OfflineLogDirs",
 )  # fmt: skip
 async def offline_directory(broker: Broker) -> None:
     ids = await serve_with_two_dirs(broker)
@@ -89,6 +106,11 @@ async def offline_directory(broker: Broker) -> None:
         )
 
     offline = await broker.until(reported, "a heartbeat with OfflineLogDirs")
-    require(len(offline) == 1 and offline[0] in ids, f"one of {list(map(uuid_to_text, ids))}", offline)
+    require(
+        len(offline) == 1 and offline[0] in ids,
+        "BrokerHeartbeatRequest.offlineLogDirs",
+        f"one of {list(map(uuid_to_text, ids))}",
+        list(map(uuid_to_text, offline)),
+    )
     await (await Topic.create(broker)).accepts()
     await broker.kill()

@@ -26,7 +26,11 @@ GROUP: Final = Group[Broker]("B-LDR", "controller failover")
 
 @GROUP.case(
     "B-LDR-01", Level.MUST, "the broker follows the controller into a higher epoch without registering again",
-    source="RaftControllerNodeProvider; KafkaRaftClient.maybeHandleCommonResponse", mutant=gives_up("Fetch", ""),
+    rule="When the controller continues in a higher epoch, a broker must fetch in that epoch, and keep its BrokerEpoch "
+    "without registering again.",
+    apis="Metadata v10+",
+    source="RaftControllerNodeProvider.getControllerInfo; KafkaRaftClient.maybeHandleCommonResponse",
+    mutant=gives_up("Fetch", ""), symptom="a Fetch of epoch",
 )  # fmt: skip
 async def next_epoch(broker: Broker) -> None:
     await broker.serving()
@@ -41,7 +45,12 @@ async def next_epoch(broker: Broker) -> None:
 
     await broker.until(fetches, f"a Fetch of epoch {after}")
     expect((await broker.next("BrokerHeartbeat", broker.requests.latest)).message, broker_epoch=epoch, want_fence=False)
-    require(not broker.requests.sent("BrokerRegistration", latest), "no new BrokerRegistration", "a BrokerRegistration")
+    require(
+        not broker.requests.sent("BrokerRegistration", latest),
+        "requests after the failover",
+        "no new BrokerRegistration",
+        "a BrokerRegistration",
+    )
     await (await Topic.create(broker)).shown(leader_id=broker.id)
 
 
@@ -53,7 +62,11 @@ def _trusts_stale_leader(_: Request, response: Any) -> None:
 
 @GROUP.case(
     "B-LDR-02", Level.MUST, "the broker ignores a CurrentLeader with a stale epoch",
-    source="KafkaRaftClient.maybeHandleCommonResponse", mutant=on("Fetch", change=_trusts_stale_leader),
+    rule="A broker must ignore a CurrentLeader whose epoch is lower than the one it knows, and keep fetching in the "
+    "known epoch.",
+    apis="Metadata v10+",
+    source="KafkaRaftClient.maybeHandleCommonResponse",
+    mutant=on("Fetch", change=_trusts_stale_leader), symptom="currentLeaderEpoch",
 )  # fmt: skip
 async def earlier_leader(broker: Broker) -> None:
     def change(_: Request, response: Any) -> None:
@@ -74,7 +87,11 @@ def _ignores_divergence(_: Request, response: Any) -> None:
 
 @GROUP.case(
     "B-LDR-04", Level.MUST, "the broker truncates its log at the DivergingEpoch, and never applies those records",
-    source="KafkaRaftClientTest.testFollowerLogReconciliation", mutant=on("Fetch", change=_ignores_divergence),
+    rule="When a Fetch response has a DivergingEpoch, a broker must truncate its metadata log to that end offset, "
+    "fetch from there, and not apply the truncated records.",
+    apis="Metadata v10+",
+    source="KafkaRaftClientTest.testFollowerLogReconciliation",
+    mutant=on("Fetch", change=_ignores_divergence), symptom="fetchOffset",
 )  # fmt: skip
 async def lost_records(broker: Broker) -> None:
     def change(_: Request, response: Any) -> None:
@@ -93,7 +110,11 @@ async def lost_records(broker: Broker) -> None:
 
 @GROUP.case(
     "B-LDR-03", Level.MUST, "the broker serves Produce and Fetch while the controller is down, and reconnects",
-    source="KIP-500; BrokerLifecycleManager", mutant=gives_up("BrokerHeartbeat", ""),
+    rule="While no controller can be reached, a broker must keep serving Produce and Fetch, and must resume its "
+    "heartbeats and metadata fetches afterwards.",
+    apis="Fetch v9-12, Metadata v10+, Produce v3-12",
+    source="BrokerLifecycleManager.scheduleNextCommunicationAfterFailure; KIP-500",
+    mutant=gives_up("BrokerHeartbeat", ""), symptom="expected BrokerHeartbeat",
 )  # fmt: skip
 async def no_controller(broker: Broker) -> None:
     await broker.serving()
@@ -111,7 +132,10 @@ async def no_controller(broker: Broker) -> None:
 
 @GROUP.case(
     "B-LDR-05", Level.MUST, "the broker follows NodeEndpoints to a leader outside controller.quorum.voters",
-    source="KafkaRaftClient.handleFetchResponse; KIP-853", since="3.9", mutant=on("Fetch", change=ignores_new_leader),
+    rule="When a Fetch response names a leader that is not in controller.quorum.voters, a broker must fetch from the "
+    "address in NodeEndpoints.",
+    source="KafkaRaftClient.handleFetchResponse; KIP-853", since="3.9",
+    mutant=on("Fetch", change=ignores_new_leader), symptom="where node 2 leads",
 )  # fmt: skip
 async def address_of_leader(broker: Broker) -> None:
     await broker.restart(log_dirs=broker.new_directory())

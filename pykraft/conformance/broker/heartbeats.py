@@ -10,7 +10,7 @@ import trio
 from pykraft.conformance.broker.mutants import gives_up
 from pykraft.conformance.broker.target import Broker
 from pykraft.conformance.broker.topic import Topic
-from pykraft.conformance.case import FailedError, Group, Level, expect, on, require
+from pykraft.conformance.case import FailedError, Group, Level, expect, on, own_check, require
 from pykraft.journal.request import Request
 from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData
 
@@ -25,8 +25,10 @@ INTERVAL_S_MAX: Final = 3.0
 
 @GROUP.case(
     "B-HB-01", Level.MUST, "the first heartbeat has the assigned BrokerEpoch and WantFence",
+    rule="A broker's first heartbeat must have the BrokerEpoch of its registration and WantFence, and must not have "
+    "WantShutDown.",
     source="BrokerLifecycleManagerTest.testSuccessfulRegistration",
-    mutant=on("BrokerHeartbeat", change_request={"want_fence": False}),
+    mutant=on("BrokerHeartbeat", change_request={"want_fence": False}), symptom="wantFence",
 )  # fmt: skip
 async def first(broker: Broker) -> None:
     await broker.starting()
@@ -36,8 +38,9 @@ async def first(broker: Broker) -> None:
 
 @GROUP.case(
     "B-HB-02", Level.MUST, "heartbeats have WantFence until the broker has caught up",
-    source="BrokerLifecycleManager.BrokerHeartbeatResponseEvent (STARTING)",
-    mutant=on("BrokerHeartbeat", nth=3, change_request={"want_fence": False}),
+    rule="A starting broker must keep sending WantFence as long as the controller responds without IsCaughtUp.",
+    source="BrokerLifecycleManager.BrokerHeartbeatResponseEvent",
+    mutant=on("BrokerHeartbeat", nth=3, change_request={"want_fence": False}), symptom="wantFence",
 )  # fmt: skip
 async def behind(broker: Broker) -> None:
     await broker.starting()
@@ -51,8 +54,9 @@ async def behind(broker: Broker) -> None:
 
 @GROUP.case(
     "B-HB-04", Level.KAFKA, "the broker responds to no client before it is unfenced",
-    source="BrokerServer.startup (enableRequestProcessing)", since="3.5",
-    mutant=on("BrokerHeartbeat", change={"is_fenced": False}),
+    rule="Kafka's broker responds to no client until a heartbeat response has told it that it is unfenced.",
+    source="BrokerServer.startup; SocketServer.enableRequestProcessing", since="3.5",
+    mutant=on("BrokerHeartbeat", change={"is_fenced": False}), symptom="fenced broker",
 )  # fmt: skip
 async def not_unfenced(broker: Broker) -> None:
     def change(_: Request, response: Any) -> None:
@@ -69,23 +73,29 @@ async def not_unfenced(broker: Broker) -> None:
         responses.append(
             await (await broker.client.connect()).send(ApiVersionsRequestData(), 0, broker.settings.quiet_s)
         )
-    require(not responses, "no response to a client", "an ApiVersions response")
+    require(not responses, "client listener of the fenced broker", "no response to a client", "an ApiVersions response")
 
 
 @GROUP.case(
     "B-HB-03", Level.MUST, "the broker clears WantFence once it has caught up, and then serves clients",
-    source="BrokerServer.startup", mutant=on("BrokerHeartbeat", change_request={"want_fence": True}),
+    rule="Once the controller has responded with IsCaughtUp, a broker must stop sending WantFence, and must accept "
+    "clients when it is unfenced.",
+    source="BrokerServer.startup",
+    mutant=on("BrokerHeartbeat", change_request={"want_fence": True}), symptom="unfences the broker",
 )  # fmt: skip
 async def caught_up(broker: Broker) -> None:
     await broker.starting()
-    await broker.serving()
+    with own_check():
+        await broker.serving()
     expect(broker.requests.sent("BrokerHeartbeat")[-1].message, want_fence=False, want_shut_down=False)
 
 
 @GROUP.case(
     "B-HB-05", Level.MUST, "the broker sends heartbeats often enough to keep its session",
+    rule="A running broker must send a heartbeat with its BrokerEpoch at least every 3 seconds, a third of the default "
+    "session timeout.",
     source="BrokerLifecycleManager.scheduleNextCommunicationAfterSuccess",
-    mutant=on("BrokerHeartbeat", want_fence=False, nth=2, drop=True),
+    mutant=on("BrokerHeartbeat", want_fence=False, nth=2, drop=True), symptom="expected BrokerHeartbeat",
 )  # fmt: skip
 async def regular(broker: Broker) -> None:
     await broker.serving()
@@ -97,8 +107,11 @@ async def regular(broker: Broker) -> None:
 
 @GROUP.case(
     "B-HB-06", Level.MUST, "CurrentMetadataOffset follows the log, never decreases and never exceeds the log end",
+    rule="A broker's CurrentMetadataOffset must reach the last record of the metadata log, never decrease, and never "
+    "exceed that record's offset.",
     source="MetadataLoader.lastAppliedOffset",
     mutant=on("BrokerHeartbeat", want_fence=False, change_request={"current_metadata_offset": 2**40}),
+    symptom="currentMetadataOffset",
 )  # fmt: skip
 async def metadata_offset(broker: Broker) -> None:
     await broker.serving()
@@ -111,13 +124,21 @@ async def metadata_offset(broker: Broker) -> None:
 
     offsets = await broker.until(reported, f"CurrentMetadataOffset {offset}")
     end = await broker.controller.read(lambda image: image.offset)
-    require(offsets == sorted(offsets) and offsets[-1] <= end, f"non-decreasing offsets up to {end}", offsets)
+    require(
+        offsets == sorted(offsets) and offsets[-1] <= end,
+        "BrokerHeartbeatRequest.currentMetadataOffset",
+        f"non-decreasing offsets up to {end}",
+        offsets,
+    )
 
 
 @GROUP.case(
     "B-HB-07", Level.KAFKA, "a running broker keeps serving after a heartbeat response with IsFenced",
-    source="BrokerLifecycleManager.BrokerHeartbeatResponseEvent (RUNNING)",
-    mutant=on("BrokerHeartbeat", want_fence=False, nth=3, change_request={"want_fence": True}),
+    rule="When a running Kafka broker gets a heartbeat response with IsFenced, it keeps serving clients and does not "
+    "ask to be fenced.",
+    apis="Produce v3-12",
+    source="BrokerLifecycleManager.BrokerHeartbeatResponseEvent",
+    mutant=on("BrokerHeartbeat", want_fence=False, nth=3, change_request={"want_fence": True}), symptom="wantFence",
 )  # fmt: skip
 async def fenced(broker: Broker) -> None:
     def change(_: Request, response: Any) -> None:
@@ -132,8 +153,10 @@ async def fenced(broker: Broker) -> None:
 
 @GROUP.case(
     "B-HB-08", Level.SHOULD, "the broker recovers after some heartbeats get STALE_BROKER_EPOCH",
+    rule="After heartbeats that got STALE_BROKER_EPOCH, a broker should keep running, and either send further "
+    "heartbeats or register again.",
     source="BrokerLifecycleManager.BrokerHeartbeatResponseEvent",
-    mutant=gives_up("BrokerHeartbeat", "STALE_BROKER_EPOCH"),
+    mutant=gives_up("BrokerHeartbeat", "STALE_BROKER_EPOCH"), symptom="request 3",
 )  # fmt: skip
 async def stale_epoch(broker: Broker) -> None:
     await broker.serving()
@@ -153,7 +176,9 @@ async def stale_epoch(broker: Broker) -> None:
 
 @GROUP.case(
     "B-HB-09", Level.MUST, "the broker sends another heartbeat when one gets no response",
-    source="BrokerServer.startup (retryTimeoutMs of the heartbeat's channel)", mutant=gives_up("BrokerHeartbeat", ""),
+    rule="When a heartbeat gets no response, a broker must give up on it and send another one.",
+    source="NetworkClient.handleTimedOutRequests; BrokerLifecycleManager.BrokerHeartbeatResponseHandler",
+    mutant=gives_up("BrokerHeartbeat", ""), symptom="expected BrokerHeartbeat",
 )  # fmt: skip
 async def no_response(broker: Broker) -> None:
     await broker.serving()
@@ -163,8 +188,10 @@ async def no_response(broker: Broker) -> None:
 
 @GROUP.case(
     "B-HB-10", Level.SHOULD, "the broker sends no burst of heartbeats after delayed responses",
-    source="BrokerLifecycleManager (communicationInFlight)",
-    mutant=on("BrokerHeartbeat", want_fence=False, nth=4, drop=True),
+    rule="After delayed heartbeat responses, a broker should return to its usual interval, and not send the missed "
+    "heartbeats in a burst.",
+    source="BrokerLifecycleManager.CommunicationEvent",
+    mutant=on("BrokerHeartbeat", want_fence=False, nth=4, drop=True), symptom="BrokerHeartbeat",
 )  # fmt: skip
 async def no_burst(broker: Broker) -> None:
     async def count() -> int:
@@ -177,4 +204,6 @@ async def no_burst(broker: Broker) -> None:
     late = await broker.fired(broker.on("BrokerHeartbeat", delay_s=2 * broker.settings.quiet_s, times=2), 2)
     await broker.next("BrokerHeartbeat", late)
     found = await count()
-    require(found < 2 * usual + BURST_MIN, f"about {usual} heartbeats, as before", found)
+    require(
+        found < 2 * usual + BURST_MIN, "heartbeats in one quiet period", f"about {usual} heartbeats, as before", found
+    )

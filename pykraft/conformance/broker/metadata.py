@@ -24,7 +24,11 @@ TOPICS: Final = 200
 
 @GROUP.case(
     "B-APP-01", Level.MUST, "the leader of a new partition serves Metadata, Produce and Fetch for it",
-    source="BrokerMetadataPublisher.onMetadataUpdate", mutant=misreads("PartitionRecord", leader=-1),
+    rule="When the metadata log makes a broker the leader of a new partition, the broker must show the partition in "
+    "Metadata, accept Produce for it, and return the records in Fetch.",
+    apis="Fetch v9-12, Metadata v10+, Produce v3-12",
+    source="BrokerMetadataPublisher.onMetadataUpdate",
+    mutant=misreads("PartitionRecord", leader=-1), symptom="leaderId",
 )  # fmt: skip
 async def leader(broker: Broker) -> None:
     await broker.serving()
@@ -35,7 +39,11 @@ async def leader(broker: Broker) -> None:
 
 @GROUP.case(
     "B-APP-02", Level.MUST, "after a leader change the broker rejects Produce and fetches from the new leader",
-    source="ReplicaManager.applyDelta; KIP-903", mutant=misreads("PartitionChangeRecord"),
+    rule="When another replica becomes the leader, a broker must reject Produce with NOT_LEADER_OR_FOLLOWER, and fetch "
+    "from the new leader with the new leader epoch, its own id, and from Fetch v15 on its broker epoch.",
+    apis="Metadata v10+, Produce v3-12",
+    source="ReplicaManager.applyDelta; KIP-903",
+    mutant=misreads("PartitionChangeRecord"), symptom="leaderId: expected 102",
 )  # fmt: skip
 async def follower(broker: Broker) -> None:
     await broker.serving()
@@ -75,7 +83,11 @@ def _is_fetch_of(fetch: Request, topic: Topic, epoch: int) -> bool:
 
 @GROUP.case(
     "B-APP-03", Level.MUST, "a re-elected leader accepts Produce and rejects Fetch with other leader epochs",
-    source="Partition.makeLeader; KIP-320", mutant=misreads("PartitionChangeRecord", leader=PEER_ID),
+    rule="A broker that becomes the leader again must continue at the next offset, and reject a Fetch with "
+    "FENCED_LEADER_EPOCH for an earlier leader epoch and UNKNOWN_LEADER_EPOCH for a later one.",
+    apis="Fetch v9-12, Metadata v10+, Produce v3-12",
+    source="Partition.makeLeader; KIP-320",
+    mutant=misreads("PartitionChangeRecord", leader=PEER_ID), symptom="leaderId: expected 101",
 )  # fmt: skip
 async def leader_again(broker: Broker) -> None:
     await broker.serving()
@@ -86,14 +98,18 @@ async def leader_again(broker: Broker) -> None:
     await topic.shown(leader_id=PEER_ID)
     await topic.lead(broker.id, PEER_ID)
     await topic.shown(leader_id=broker.id, leader_epoch=2)
-    require(await topic.accepts() == first + 1, f"offset {first + 1}", "another offset")
+    require(await topic.accepts() == first + 1, "offset of the next record", f"offset {first + 1}", "another offset")
     expect(await topic.fetch(leader_epoch=1), error_code=ErrorCode.FENCED_LEADER_EPOCH)
     expect(await topic.fetch(leader_epoch=3), error_code=ErrorCode.UNKNOWN_LEADER_EPOCH)
 
 
 @GROUP.case(
     "B-APP-06", Level.MUST, "the broker removes a deleted topic, and a recreated topic starts at offset 0",
-    source="ReplicaManager.applyDelta; LogManager.asyncDelete", mutant=misreads("RemoveTopicRecord"),
+    rule="After a RemoveTopicRecord, a broker must respond to Metadata and Produce for the topic with "
+    "UNKNOWN_TOPIC_OR_PARTITION, and a new topic of the same name must begin at offset 0.",
+    apis="Metadata v10+, Produce v3-12",
+    source="ReplicaManager.applyDelta; LogManager.asyncDelete",
+    mutant=misreads("RemoveTopicRecord"), symptom="expected 3 UNKNOWN_TOPIC",
 )  # fmt: skip
 async def deleted(broker: Broker) -> None:
     await broker.serving()
@@ -108,18 +124,21 @@ async def deleted(broker: Broker) -> None:
     await broker.eventually(gone)
     again = await Topic.create(broker, name=topic.name)
     await again.shown(leader_id=broker.id)
-    require(await again.accepts() == 0, "offset 0 for the first record", "another offset")
+    require(await again.accepts() == 0, "offset of the first record", 0, "another offset")
 
 
 @GROUP.case(
     "B-APP-08", Level.SHOULD, "Metadata lists the unfenced brokers and no fenced broker",
-    source="KRaftMetadataCache.getAliveBrokers", mutant=misreads("BrokerRegistrationChangeRecord"),
+    rule="A broker's Metadata responses should list exactly the brokers that are registered and unfenced.",
+    apis="Metadata",
+    source="KRaftMetadataCache.getAliveBrokers",
+    mutant=misreads("BrokerRegistrationChangeRecord", fenced=-1), symptom="got [101, 102]",
 )  # fmt: skip
 async def live_brokers(broker: Broker) -> None:
     async def shows(*ids: int) -> None:
         async def check() -> None:
             shown = sorted(each.node_id for each in (await broker.client.send(MetadataRequestData())).brokers)
-            require(shown == sorted(ids), f"brokers {sorted(ids)}", shown)
+            require(shown == sorted(ids), "MetadataResponse.brokers", sorted(ids), shown)
 
         await broker.eventually(check)
 
@@ -132,7 +151,11 @@ async def live_brokers(broker: Broker) -> None:
 
 @GROUP.case(
     "B-APP-09", Level.MUST, "Metadata has LEADER_NOT_AVAILABLE for a leaderless partition only",
-    source="KRaftMetadataCache.getPartitionMetadata", mutant=misreads("PartitionChangeRecord"),
+    rule="A broker's Metadata responses must have leader -1 and LEADER_NOT_AVAILABLE for a partition without a leader, "
+    "and no error for the other partitions.",
+    apis="Metadata v10+",
+    source="KRaftMetadataCache.getPartitionMetadata",
+    mutant=misreads("PartitionChangeRecord"), symptom="expected 5 LEADER_NOT_AVAILABLE",
 )  # fmt: skip
 async def no_leader(broker: Broker) -> None:
     await broker.serving()
@@ -146,7 +169,10 @@ async def no_leader(broker: Broker) -> None:
 
 @GROUP.case(
     "B-APP-11", Level.SHOULD, "the broker keeps sending heartbeats while it applies 200 new topics",
-    source="BrokerMetadataPublisher.onMetadataUpdate", mutant=misreads("TopicRecord"),
+    rule="A broker should apply the creation and the deletion of 200 topics in one batch, and keep sending heartbeats.",
+    apis="Metadata",
+    source="BrokerMetadataPublisher.onMetadataUpdate",
+    mutant=misreads("RemoveTopicRecord"), symptom="got 200 topics",
 )  # fmt: skip
 async def many_topics(broker: Broker) -> None:
     names = [f"many-{number}" for number in range(TOPICS)]
@@ -159,7 +185,7 @@ async def many_topics(broker: Broker) -> None:
     async def shows(wanted: int) -> None:
         found = {each.name for each in (await broker.client.send(MetadataRequestData(topics=None))).topics}
         count = len(found.intersection(names))
-        require(count == wanted, f"{wanted} topics", f"{count} topics")
+        require(count == wanted, "MetadataResponse.topics", f"{wanted} topics", f"{count} topics")
 
     await broker.serving()
     begun = broker.requests.sent("BrokerHeartbeat")[-1]

@@ -7,15 +7,18 @@ from typing import Any, Final
 import trio
 
 from pykraft.address import HostPort
-from pykraft.conformance.broker.mutants import gives_up, misreads
+from pykraft.conformance.broker.mutants import gives_up
 from pykraft.conformance.broker.target import Broker
 from pykraft.conformance.broker.topic import Topic
 from pykraft.conformance.case import Group, Level, expect, on, require
 from pykraft.journal.journal import Journal
 from pykraft.journal.request import Request
+from pykraft.log.batch import encode_batch, read_header
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.fetch_request import FetchPartition
 from pykraft.protocol.messages.fetch_response import LeaderIdAndEpoch, NodeEndpoint
+from pykraft.protocol.record_frame import encode_record
+from pykraft.protocol.records.no_op_record import NoOpRecord
 from pykraft.protocol.uuids import METADATA_TOPIC_ID
 from pykraft.testing.async_handle import AsyncRule
 
@@ -26,28 +29,40 @@ ADDRESSES_FROM: Final = 16
 """The first version of Fetch whose responses have NodeEndpoints. Source: FetchResponse.json."""
 WAIT_MS_MAX: Final = 5_000
 CUT_BYTES: Final = 5
+FIRST_AFTER_API_VERSIONS: Final = 2
 OTHER_LEADER: Final = 2
 """The node id that a modified response names as the leader."""
 
 
 @GROUP.case(
     "B-FET-01", Level.MUST, "Fetch has the ClusterId and requests only the metadata partition, by topic id",
-    source="KafkaRaftClient.buildFetchRequest", mutant=on("Fetch", change_request={"cluster_id": "another"}),
+    rule="A broker must fetch the metadata log with Fetch v13 or above, with its ClusterId, only partition 0 of the "
+    "topic with id 1, and a MaxWaitMs of at most 5 seconds.",
+    source="KafkaRaftClient.buildFetchRequest",
+    mutant=on("Fetch", change_request={"cluster_id": "another"}), symptom="clusterId",
 )  # fmt: skip
 async def first(broker: Broker) -> None:
     await broker.running()
     fetch = await broker.next("Fetch")
     expect(fetch.message, cluster_id=broker.controller.cluster_id)
-    require(fetch.version >= TOPIC_IDS_FROM, f"a version from {TOPIC_IDS_FROM} on", fetch.version)
-    require(fetch.message.max_wait_ms <= WAIT_MS_MAX, f"maxWaitMs up to {WAIT_MS_MAX}", fetch.message.max_wait_ms)
+    require(fetch.version >= TOPIC_IDS_FROM, "version of Fetch", f"a version from {TOPIC_IDS_FROM} on", fetch.version)
+    require(
+        fetch.message.max_wait_ms <= WAIT_MS_MAX,
+        "FetchRequest.maxWaitMs",
+        f"at most {WAIT_MS_MAX}",
+        fetch.message.max_wait_ms,
+    )
     requested = [(topic.topic_id, part.partition) for topic in fetch.message.topics for part in topic.partitions]
-    require(requested == [(METADATA_TOPIC_ID, 0)], "partition 0 of topic id 1", requested)
+    require(requested == [(METADATA_TOPIC_ID, 0)], "FetchRequest.topics", "partition 0 of topic id 1", requested)
 
 
 @GROUP.case(
     "B-FET-03", Level.MUST, "Fetch has the offset after the broker's last record, and its epoch as LastFetchedEpoch",
+    rule="A broker must fetch from the offset after its last metadata record, with the leader epoch of that record as "
+    "LastFetchedEpoch.",
     source="KafkaRaftClientTest.testObserverReplication",
     mutant=on("Fetch", change_request={"topics": {"partitions": {"last_fetched_epoch": 0}}}),
+    symptom="lastFetchedEpoch",
 )  # fmt: skip
 async def fetch_position(broker: Broker) -> None:
     await broker.serving()
@@ -60,8 +75,12 @@ async def fetch_position(broker: Broker) -> None:
 
 @GROUP.case(
     "B-FET-04", Level.MUST, "the broker applies no record until the high watermark has passed it",
+    rule="A broker must not apply metadata records at or above the HighWatermark, and must apply them once the "
+    "HighWatermark has passed them.",
+    apis="Metadata v10+",
     source="KafkaRaftClientTest.testHandleCommitCallbackFiresAfterFollowerHighWatermarkAdvances",
     mutant=on("Fetch", change={"responses": {"partitions": {"high_watermark": 2**40}}}),
+    symptom="expected 3 UNKNOWN_TOPIC",
 )  # fmt: skip
 async def uncommitted(broker: Broker) -> None:
     await broker.serving()
@@ -130,7 +149,11 @@ async def expect_redirect(broker: Broker, address: HostPort, journal: Journal) -
 
 @GROUP.case(
     "B-FET-09", Level.MUST, "the broker discards the records of a Fetch response with a stale leader epoch",
-    source="KafkaRaftClient.maybeHandleCommonResponse", mutant=on("Fetch", change=_trusts_any_epoch),
+    rule="A broker must discard the records of a Fetch response whose leader epoch is lower than the one it knows, and "
+    "fetch the same offset again.",
+    apis="Metadata v10+",
+    source="KafkaRaftClient.maybeHandleCommonResponse",
+    mutant=on("Fetch", change=_trusts_any_epoch), symptom="fetchOffset",
 )  # fmt: skip
 async def earlier_epoch(broker: Broker) -> None:
     altered: list[Request] = []
@@ -151,9 +174,26 @@ async def earlier_epoch(broker: Broker) -> None:
     expect(partition_of(requested[0]), fetch_offset=found)
 
 
+def _skips_partial_batch(_: Request, response: Any) -> None:
+    """Mutate the broker so that it counts the offsets of a partial batch as fetched."""
+    for partition in (each for topic in response.responses for each in topic.partitions):
+        data, position = partition.records or b"", 0
+        while position < len(data) and position + (header := read_header(data, position)).size <= len(data):
+            position += header.size
+        if position < len(data):
+            nothing = [encode_record(NoOpRecord(), 0)] * header.record_count
+            partition.records = data[:position] + encode_batch(
+                nothing, base_offset=header.base_offset, leader_epoch=header.leader_epoch, timestamp_ms=0
+            )
+
+
 @GROUP.case(
     "B-FET-16", Level.MUST, "the broker ignores a partial batch at the end of a response and fetches it again",
-    source="UnifiedLog.analyzeAndValidateRecords", since="3.9", mutant=misreads("TopicRecord"),
+    rule="When the records of a Fetch response end inside a batch, a broker must ignore the partial batch and fetch it "
+    "again.",
+    apis="Metadata v10+",
+    source="UnifiedLog.analyzeAndValidateRecords", since="3.9",
+    mutant=on("Fetch", change=_skips_partial_batch), symptom="got 3 UNKNOWN_TOPIC",
 )  # fmt: skip
 async def cut_batch(broker: Broker) -> None:
     def cut(_: Request, response: Any) -> None:
@@ -168,30 +208,34 @@ async def cut_batch(broker: Broker) -> None:
     has_cut.clear()
     topic = await Topic.create(broker)
     await topic.shown(leader_id=broker.id)
-    require(has_cut, "a Fetch response with records", "none")
+    require(has_cut, "Fetch responses", "a Fetch response with records", "none")
 
 
 def _forgets_log(request: Request) -> None:
     for partition in (each for topic in request.message.topics for each in topic.partitions):
-        if not partition.current_leader_epoch:  # The broker has just started.
+        if request.header.correlation_id == FIRST_AFTER_API_VERSIONS:  # The broker has just connected.
             partition.fetch_offset = partition.last_fetched_epoch = 0
 
 
 @GROUP.case(
     "B-FET-15", Level.KAFKA, "after a restart the broker resumes fetching from its local metadata log",
-    source="KafkaRaftClient.initialize", mutant=on("Fetch", change_request=_forgets_log),
+    rule="Kafka's broker keeps the metadata log on its disk, and after a restart fetches from the end of that copy "
+    "instead of offset 0.",
+    source="KafkaRaftClient.initialize",
+    mutant=on("Fetch", change_request=_forgets_log), symptom="fetchOffset",
 )  # fmt: skip
 async def own_log(broker: Broker) -> None:
     await broker.serving()
     await broker.restart()
     found = partition_of(await broker.next("Fetch")).fetch_offset
-    require(found > 0, "a FetchOffset above 0", f"offset {found}")
+    require(found > 0, "fetchOffset after a restart", "above 0", found)
 
 
 @GROUP.case(
     "B-FET-11", Level.SHOULD, "the broker retries a Fetch after transient errors",
+    rule="A broker should keep fetching the metadata log after BROKER_NOT_AVAILABLE and UNKNOWN_SERVER_ERROR.",
     source="KafkaRaftClientTest.testObserverLeaderRediscoveryAfterBrokerNotAvailableError",
-    mutant=gives_up("Fetch", "UNKNOWN_SERVER_ERROR"),
+    mutant=gives_up("Fetch", "UNKNOWN_SERVER_ERROR"), symptom="expected Fetch",
 )  # fmt: skip
 async def errors(broker: Broker) -> None:
     await broker.serving()
@@ -201,7 +245,11 @@ async def errors(broker: Broker) -> None:
 
 @GROUP.case(
     "B-FET-13", Level.MUST, "the broker retries a Fetch that gets no response",
-    source="KafkaRaftClientTest.testObserverSendDiscoveryFetchAfterFetchTimeout", mutant=gives_up("Fetch", ""),
+    rule="When a Fetch of the metadata log gets no response, a broker must send another one and continue to apply new "
+    "records.",
+    apis="Metadata v10+",
+    source="KafkaRaftClientTest.testObserverSendDiscoveryFetchAfterFetchTimeout",
+    mutant=gives_up("Fetch", ""), symptom="expected Fetch",
 )  # fmt: skip
 async def no_response(broker: Broker) -> None:
     await broker.serving()
@@ -211,7 +259,10 @@ async def no_response(broker: Broker) -> None:
 
 @GROUP.case(
     "B-FET-08", Level.MUST, "the broker fetches from another voter when CurrentLeader names that voter",
-    source="KafkaRaftClient.maybeHandleCommonResponse", mutant=on("Fetch", change=ignores_new_leader),
+    rule="When a Fetch response has NOT_LEADER_OR_FOLLOWER and names another voter with a higher epoch in "
+    "CurrentLeader, a broker must fetch from that voter.",
+    source="KafkaRaftClient.maybeHandleCommonResponse",
+    mutant=on("Fetch", change=ignores_new_leader), symptom="where node 2 leads",
 )  # fmt: skip
 async def another_leader(broker: Broker) -> None:
     address, journal = await broker.cluster.second_address()
@@ -222,8 +273,11 @@ async def another_leader(broker: Broker) -> None:
 
 @GROUP.case(
     "B-FET-05", Level.MUST, "the broker applies no record while HighWatermark is -1",
+    rule="A broker must apply no fetched record while the HighWatermark is -1, which means that the leader does not "
+    "know yet what is committed.",
     source="KafkaRaftClient.updateFollowerHighWatermark",
     mutant=on("Fetch", change={"responses": {"partitions": {"high_watermark": 2**40}}}),
+    symptom="currentMetadataOffset",
 )  # fmt: skip
 async def no_high_watermark(broker: Broker) -> None:
     def change(_: Request, response: Any) -> None:
@@ -238,7 +292,12 @@ async def no_high_watermark(broker: Broker) -> None:
         each.message.topics[0].partitions[0].snapshot_id.end_offset for each in broker.requests.sent("FetchSnapshot")
     ]
     end = max(snapshots, default=0)
-    require(applied < end, f"metadata before offset {end}, where the snapshot ends", f"up to offset {applied}")
+    require(
+        applied < end,
+        "BrokerHeartbeatRequest.currentMetadataOffset",
+        f"metadata before offset {end}, where the snapshot ends",
+        f"up to offset {applied}",
+    )
     rule.remove()
     await broker.serving()
 
@@ -246,5 +305,5 @@ async def no_high_watermark(broker: Broker) -> None:
 def partition_of(fetch: Request) -> FetchPartition:
     """Return the first partition of a Fetch request. Raises FailedError when the request has none."""
     partitions: list[FetchPartition] = [each for topic in fetch.message.topics for each in topic.partitions]
-    require(partitions, "a Fetch of a partition", "a Fetch without partitions")
+    require(partitions, "FetchRequest.topics", "a Fetch of a partition", "a Fetch without partitions")
     return partitions[0]

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from pykraft.conformance.broker.records import instead_of
 from pykraft.conformance.case import Mutant, on
+from pykraft.journal.request import Request
 from pykraft.protocol.message import Message
 from pykraft.protocol.record_frame import encode_record
 from pykraft.protocol.records.no_op_record import NoOpRecord
@@ -12,6 +15,11 @@ from pykraft.protocol.records.no_op_record import NoOpRecord
 def gives_up(api: str, after: str) -> Mutant:
     """Return a mutant that stops sending an API after the error `after`, or after a lost response if `after` is ""."""
     return {"gives_up": api, "after": after}
+
+
+def assumes(api: str, response: Callable[[Request], Message]) -> Mutant:
+    """Return a mutant that sends an API's requests, but acts on `response` at once instead of the controller's."""
+    return {"assumes": api, "response": response}
 
 
 def misreads(record: str, **fields: object) -> Mutant:

@@ -56,11 +56,12 @@ class CommandProcess:
         self._process: Process | None = None
 
     async def start(self, values: Mapping[str, str]) -> None:
-        """Run the command. Raises LabError."""
+        """Run the command. Raises LabError, with the operating system's error when the command cannot be run."""
         self._values = values
         command = [filled_in(word, values) for word in self._command]
-        self._process = Process("broker", command, self._directory, directory=Path.cwd())
-        await trio.to_thread.run_sync(self._process.start)
+        self._process = None
+        process = Process("broker", command, self._directory, directory=Path.cwd())
+        self._process = await trio.to_thread.run_sync(process.start)
 
     async def stop(self) -> None:
         process = self._process

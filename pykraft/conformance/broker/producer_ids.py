@@ -39,7 +39,7 @@ async def some_ids(broker: Broker) -> list[int]:
 
     async def check() -> list[int]:
         ids = await new_ids(broker, PRODUCERS)
-        require(ids, "producer ids", "COORDINATOR_LOAD_IN_PROGRESS")
+        require(ids, "InitProducerId responses", "producer ids", "COORDINATOR_LOAD_IN_PROGRESS")
         return ids
 
     return await broker.eventually(check)
@@ -47,7 +47,11 @@ async def some_ids(broker: Broker) -> list[int]:
 
 @GROUP.case(
     "B-PID-01", Level.MUST, "the broker sends AllocateProducerIds with its BrokerEpoch",
-    source="ProducerIdManager.sendRequest", mutant=on("AllocateProducerIds", change_request={"broker_epoch": 0}),
+    rule="A broker must get the ids for InitProducerId from the controller, with an AllocateProducerIds that has its "
+    "BrokerEpoch.",
+    apis="InitProducerId",
+    source="ProducerIdManager.sendRequest",
+    mutant=on("AllocateProducerIds", change_request={"broker_epoch": 0}), symptom="expected producer ids",
 )  # fmt: skip
 async def block(broker: Broker) -> None:
     await broker.serving()
@@ -57,22 +61,33 @@ async def block(broker: Broker) -> None:
 
 @GROUP.case(
     "B-PID-02", Level.MUST, "InitProducerId returns unique ids from the allocated blocks",
+    rule="A broker must give each producer an id of its own, from the blocks that the controller has allocated to the "
+    "broker.",
+    apis="InitProducerId",
     source="ProducerIdManager.generateProducerId",
-    mutant=on("AllocateProducerIds", change={"producer_id_start": 2**40}),
+    mutant=on("AllocateProducerIds", change={"producer_id_start": 2**40}), symptom="ids of the allocated blocks",
 )  # fmt: skip
 async def unique(broker: Broker) -> None:
     await broker.serving()
     ids = await some_ids(broker)
-    require(len(set(ids)) == len(ids), "unique producer ids", sorted(ids))
+    require(len(set(ids)) == len(ids), "InitProducerIdResponse.producerId", "unique producer ids", sorted(ids))
     blocks = [each.response for each in broker.requests.sent("AllocateProducerIds") if each.answer is not None]
     given = {each.producer_id_start + number for each in blocks for number in range(each.producer_id_len)}
-    require(given.issuperset(ids), "only ids of the allocated blocks", sorted(set(ids) - given))
+    require(
+        given.issuperset(ids),
+        "InitProducerIdResponse.producerId",
+        "only ids of the allocated blocks",
+        sorted(set(ids) - given),
+    )
 
 
 @GROUP.case(
     "B-PID-03", Level.MUST, "InitProducerId returns no id twice when a block overlaps the previous one",
+    rule="When the controller allocates a block that overlaps the previous one, a broker must not use it, and must ask "
+    "for another block.",
+    apis="InitProducerId",
     source="ProducerIdManager.handleAllocateProducerIdsResponse",
-    mutant=on("AllocateProducerIds", nth=2, drop=True),
+    mutant=on("AllocateProducerIds", nth=2, drop=True), symptom="InitProducerId",
 )  # fmt: skip
 async def overlapping(broker: Broker) -> None:
     def overlap(_: Request, response: Any) -> None:
@@ -86,5 +101,7 @@ async def overlapping(broker: Broker) -> None:
     await broker.fired(rule)
     ids += await some_ids(broker)
     twice = {each for each in ids if ids.count(each) > 1} if len(set(ids)) < len(ids) else set()
-    require(not twice, "unique producer ids", f"{len(twice)} duplicates")
-    require(max(ids) >= ids[0] + BLOCK, "ids of a later block", f"{max(ids)} at most")
+    require(not twice, "InitProducerIdResponse.producerId", "unique producer ids", f"{len(twice)} duplicates")
+    require(
+        max(ids) >= ids[0] + BLOCK, "InitProducerIdResponse.producerId", "ids of a later block", f"{max(ids)} at most"
+    )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from pykraft.conformance.broker.mutants import gives_up
 from pykraft.conformance.broker.target import Broker
 from pykraft.conformance.case import Group, Level, SkippedError, expect, on, require
 from pykraft.image.metadata_version import FEATURE_NAME
@@ -27,43 +28,68 @@ def metadata_version_ranges(registration: BrokerRegistrationRequestData) -> list
 
 @GROUP.case(
     "B-REG-01", Level.MUST, "BrokerRegistration has ClusterId, BrokerId, IncarnationId and a metadata.version range",
+    rule="A broker's registration must have its node id, the ClusterId of its storage, a random IncarnationId, and a "
+    "range of metadata.version that includes the cluster's level.",
     source="BrokerLifecycleManagerTest.testSuccessfulRegistration",
-    mutant=on("BrokerRegistration", change_request={"cluster_id": "another"}),
+    mutant=on("BrokerRegistration", change_request={"cluster_id": "another"}), symptom="clusterId",
 )  # fmt: skip
 async def request(broker: Broker) -> None:
     registration = (await broker.registering()).message
     expect(registration, broker_id=broker.id, cluster_id=broker.controller.cluster_id)
-    require(registration.incarnation_id != ZERO_UUID, "a random IncarnationId", "the zero UUID")
+    require(
+        registration.incarnation_id != ZERO_UUID,
+        "BrokerRegistrationRequest.incarnationId",
+        "a random IncarnationId",
+        "the zero UUID",
+    )
     level = await broker.controller.read(lambda image: image.metadata_version)
     ranges = metadata_version_ranges(registration)
     includes = any(lowest <= level <= highest for lowest, highest in ranges)
-    require(includes, f"a range of {FEATURE_NAME} that includes {int(level)}", ranges)
+    require(
+        includes, "BrokerRegistrationRequest.features", f"a range of {FEATURE_NAME} that includes {int(level)}", ranges
+    )
 
 
 @GROUP.case(
     "B-REG-02", Level.MUST, "BrokerRegistration has the client listeners and no controller listener",
+    rule="A broker's registration must have at least one listener, and none that is named in "
+    "controller.listener.names.",
     source="BrokerServer.startup",
-    mutant=on("BrokerRegistration", change_request={"listeners": {"name": "CONTROLLER"}}),
+    mutant=on("BrokerRegistration", change_request={"listeners": {"name": "CONTROLLER"}}), symptom="got [CONTROLLER]",
 )  # fmt: skip
 async def listeners(broker: Broker) -> None:
     names = [each.name for each in (await broker.registering()).message.listeners]
-    require(names and "CONTROLLER" not in names, "listeners, but not CONTROLLER", names)
+    require(
+        names and "CONTROLLER" not in names,
+        "BrokerRegistrationRequest.listeners",
+        "listeners, but not CONTROLLER",
+        names,
+    )
 
 
 @GROUP.case(
     "B-REG-03", Level.MUST, "BrokerRegistration has unique, unreserved ids in LogDirs",
+    rule="A broker's registration must have the id of each of its log directories in LogDirs, none twice and none of "
+    "the 100 reserved ids.",
     source="BrokerLifecycleManagerTest.testRegistrationIncludesDirs; KIP-858", since="3.7",
-    mutant=on("BrokerRegistration", change_request={"log_dirs": []}),
+    mutant=on("BrokerRegistration", change_request={"log_dirs": []}), symptom="logDirs",
 )  # fmt: skip
 async def log_directories(broker: Broker) -> None:
     ids = (await broker.registering()).message.log_dirs
     are_free = all(int.from_bytes(each) >= RESERVED_IDS_MAX for each in ids)
-    require(ids and are_free and len(set(ids)) == len(ids), "unique, unreserved ids", list(map(uuid_to_text, ids)))
+    require(
+        ids and are_free and len(set(ids)) == len(ids),
+        "BrokerRegistrationRequest.logDirs",
+        "unique, unreserved ids",
+        list(map(uuid_to_text, ids)),
+    )
 
 
 @GROUP.case(
     "B-REG-06", Level.MUST, "the broker retries its registration after NOT_CONTROLLER, with the same IncarnationId",
-    source="NodeToControllerRequestThread.handleResponse", mutant=on("BrokerRegistration", nth=2, drop=True),
+    rule="A broker must retry its registration after NOT_CONTROLLER, with the same IncarnationId.",
+    source="NodeToControllerRequestThread.handleResponse",
+    mutant=gives_up("BrokerRegistration", "NOT_CONTROLLER"), symptom="expected BrokerRegistration",
 )  # fmt: skip
 async def not_controller(broker: Broker) -> None:
     await broker.registering()
@@ -74,8 +100,10 @@ async def not_controller(broker: Broker) -> None:
 
 @GROUP.case(
     "B-REG-07", Level.SHOULD, "the broker retries its registration after transient errors",
+    rule="A broker should retry its registration after REQUEST_TIMED_OUT, UNKNOWN_SERVER_ERROR and other transient "
+    "errors.",
     source="BrokerLifecycleManager.scheduleNextCommunicationAfterFailure",
-    mutant=on("BrokerRegistration", nth=3, drop=True),
+    mutant=gives_up("BrokerRegistration", "UNKNOWN_SERVER_ERROR"), symptom="expected BrokerRegistration",
 )  # fmt: skip
 async def other_errors(broker: Broker) -> None:
     await broker.registering()
@@ -86,7 +114,10 @@ async def other_errors(broker: Broker) -> None:
 
 @GROUP.case(
     "B-REG-09", Level.MUST, "heartbeats have all 64 bits of the assigned BrokerEpoch",
-    source="BrokerHeartbeatRequest.json", mutant=on("BrokerHeartbeat", change_request={"broker_epoch": 0}),
+    rule="A broker must keep the BrokerEpoch of the registration response as a 64-bit number, and send it unchanged in "
+    "its heartbeats.",
+    source="BrokerLifecycleManager.sendBrokerHeartbeat",
+    mutant=on("BrokerHeartbeat", change_request={"broker_epoch": 0}), symptom="brokerEpoch",
 )  # fmt: skip
 async def long_epoch(broker: Broker) -> None:
     def change(_: Request, response: BrokerRegistrationResponseData) -> None:
@@ -100,8 +131,9 @@ async def long_epoch(broker: Broker) -> None:
 
 @GROUP.case(
     "B-REG-08", Level.KAFKA, "the broker exits after initial.broker.registration.timeout.ms without a registration",
+    rule="Kafka's broker exits when no registration has been accepted within initial.broker.registration.timeout.ms.",
     source="BrokerLifecycleManagerTest.testRegistrationTimeout",
-    mutant=on("BrokerRegistration", change={"error_code": "NONE"}),
+    mutant=on("BrokerRegistration", change={"error_code": "NONE"}), symptom="expected an exit",
 )  # fmt: skip
 async def never_registered(broker: Broker) -> None:
     if not broker.settings.process.sees_end:
@@ -114,21 +146,25 @@ async def never_registered(broker: Broker) -> None:
 
 @GROUP.case(
     "B-REG-04", Level.MUST, "the broker has a new IncarnationId after each restart",
+    rule="A broker must choose a new IncarnationId each time its process starts.",
     source="BrokerLifecycleManager.incarnationId",
     mutant=on("BrokerRegistration", change_request={"incarnation_id": "AAAAAAAAAAAAAAAAAAAAAQ"}),
+    symptom="incarnationId",
 )  # fmt: skip
 async def incarnations(broker: Broker) -> None:
     await broker.registering()
     if len(broker.incarnations) == 1:
         await broker.restart()
     earlier, latest = broker.incarnations[-2:]
-    require(earlier != latest, "a new IncarnationId", uuid_to_text(latest))
+    require(earlier != latest, "BrokerRegistrationRequest.incarnationId", "a new IncarnationId", uuid_to_text(latest))
 
 
 @GROUP.case(
     "B-REG-05", Level.MUST, "the broker retries after DUPLICATE_BROKER_REGISTRATION until it is registered",
+    rule="A broker must keep retrying its registration after DUPLICATE_BROKER_REGISTRATION, which it gets until the "
+    "session of its previous incarnation has expired.",
     source="BrokerLifecycleManager.BrokerRegistrationResponseEvent; KIP-631",
-    mutant=on("BrokerRegistration", nth=3, drop=True),
+    mutant=gives_up("BrokerRegistration", "DUPLICATE_BROKER_REGISTRATION"), symptom="request 3",
 )  # fmt: skip
 async def duplicate(broker: Broker) -> None:
     await broker.registering()

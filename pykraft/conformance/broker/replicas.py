@@ -7,7 +7,7 @@ from typing import Any, Final
 import trio
 
 from pykraft.conformance.broker.cluster import PEER_ID
-from pykraft.conformance.broker.mutants import gives_up, misreads
+from pykraft.conformance.broker.mutants import assumes, gives_up, misreads
 from pykraft.conformance.broker.target import Broker
 from pykraft.conformance.broker.topic import ALL, Topic
 from pykraft.conformance.case import Group, Level, expect, on, require
@@ -82,8 +82,11 @@ async def catching_up(broker: Broker) -> tuple[Topic, Request]:
 
 @GROUP.case(
     "B-ISR-01", Level.MUST, "the leader sends AlterPartition to add a caught-up follower to the ISR",
+    rule="When a follower has caught up, the leader must ask to add it to the ISR with an AlterPartition that has its "
+    "BrokerEpoch, the partition's current epochs, and from v3 on the broker epoch of each member.",
+    apis="Metadata v10+, Produce v3-12",
     source="AlterPartitionManagerTest.testBasicWithBrokerEpoch; Partition.maybeExpandIsr",
-    mutant=on("AlterPartition", change_request={"broker_epoch": 0}),
+    mutant=on("AlterPartition", change_request={"broker_epoch": 0}), symptom="brokerEpoch",
 )  # fmt: skip
 async def joins(broker: Broker) -> None:
     request = await expect_isr_expansion(broker)
@@ -91,7 +94,7 @@ async def joins(broker: Broker) -> None:
         epochs = await broker.controller.read(lambda image: {each.id: each.epoch for each in image.brokers.values()})
         isr = request.message.topics[0].partitions[0].new_isr_with_epochs
         named = {each.broker_id: each.broker_epoch for each in isr}
-        require(named == epochs, epochs, named)
+        require(named == epochs, "brokerEpoch of ISR member", epochs, named)
 
 
 async def expect_isr_expansion(broker: Broker) -> Request:
@@ -102,29 +105,37 @@ async def expect_isr_expansion(broker: Broker) -> Request:
     if request.version >= TOPIC_IDS_FROM:
         expect(request.message.topics[0], topic_id=topic.id)
     expect(request.message.topics[0].partitions[0], leader_epoch=0, partition_epoch=0)
-    require(isr_of(request) == [broker.id, PEER_ID], [broker.id, PEER_ID], isr_of(request))
+    require(isr_of(request) == [broker.id, PEER_ID], "new ISR of AlterPartition", [broker.id, PEER_ID], isr_of(request))
     await topic.shown(isr_nodes=[broker.id, PEER_ID])
     return request
 
 
 @GROUP.case(
     "B-ISR-02", Level.MUST, "the leader sends AlterPartition to remove a lagging follower from the ISR",
-    source="Partition.maybeShrinkIsr", mutant=on("AlterPartition", drop=True),
+    rule="When a follower lags for replica.lag.time.max.ms, the leader must ask to remove it from the ISR, and "
+    "afterwards acknowledge acks=all without it.",
+    apis="Metadata v10+, Produce v3-12",
+    source="Partition.maybeShrinkIsr",
+    mutant=on("AlterPartition", drop=True), symptom="expected AlterPartition",
 )  # fmt: skip
 async def leaves(broker: Broker) -> None:
     topic, latest = await followed(broker)
     (await broker.cluster.peer()).replica_fetcher.is_enabled = False
     await topic.accepts()  # Without this record the follower is caught up.
     request = await broker.next("AlterPartition", latest)
-    require(isr_of(request) == [broker.id], [broker.id], isr_of(request))
+    require(isr_of(request) == [broker.id], "new ISR of AlterPartition", [broker.id], isr_of(request))
     await topic.shown(isr_nodes=[broker.id])
     await topic.accepts(acks=ALL)
 
 
 @GROUP.case(
     "B-ISR-03", Level.MUST, "acks=all waits for a lagging follower until the controller confirms the ISR shrink",
+    rule="Until the controller has accepted the removal of a follower from the ISR, the leader must not acknowledge an "
+    "acks=all record that this follower lacks.",
+    apis="Metadata v10+, Produce v3-12",
     source="Partition.maybeIncrementLeaderHW; KIP-497",
-    mutant=on("AlterPartition", respond=lambda request: response_to(request, ErrorCode.NONE)),
+    mutant=assumes("AlterPartition", lambda request: response_to(request, ErrorCode.NONE)),
+    symptom="expected 7 REQUEST_TIMED_OUT",
 )  # fmt: skip
 async def shrink_in_flight(broker: Broker) -> None:
     topic, latest = await followed(broker)
@@ -139,14 +150,20 @@ async def shrink_in_flight(broker: Broker) -> None:
 
 @GROUP.case(
     "B-ISR-04", Level.MUST, "acks=all waits for a joining follower as soon as the ISR expansion is requested",
+    rule="As soon as the leader has asked to add a follower to the ISR, it must not acknowledge an acks=all record "
+    "that this follower lacks, because the controller may already have made it electable.",
+    apis="Metadata v10+, Produce v3-12",
     source="Partition.maybeIncrementLeaderHW; KIP-497",
-    mutant=on("AlterPartition", respond=lambda request: response_to(request, ErrorCode.INELIGIBLE_REPLICA)),
+    mutant=assumes("AlterPartition", lambda request: response_to(request, ErrorCode.INELIGIBLE_REPLICA)),
+    symptom="expected 7 REQUEST_TIMED_OUT",
 )  # fmt: skip
 async def expansion_in_flight(broker: Broker) -> None:
     held = broker.on("AlterPartition", hold=True, times=None)
     topic, latest = await catching_up(broker)
     await broker.next("AlterPartition", latest)
     (await broker.cluster.peer()).replica_fetcher.is_enabled = False
+    # For replica.lag.time.max.ms, the leader waits for a follower that was caught up in any case.
+    await trio.sleep(2 * broker.settings.quiet_s)
     await not_acknowledged(topic)
     held.remove()
     await topic.accepts(acks=ALL)
@@ -168,7 +185,10 @@ async def retries_expansion(broker: Broker, **fault: Any) -> None:
 
 @GROUP.case(
     "B-ISR-06", Level.MUST, "the leader retries AlterPartition after NOT_CONTROLLER",
-    source="NodeToControllerRequestThread.handleResponse", mutant=gives_up("AlterPartition", "NOT_CONTROLLER"),
+    rule="A leader must send an AlterPartition again after NOT_CONTROLLER.",
+    apis="Metadata v10+, Produce v3-12",
+    source="NodeToControllerRequestThread.handleResponse",
+    mutant=gives_up("AlterPartition", "NOT_CONTROLLER"), symptom="expected AlterPartition",
 )  # fmt: skip
 async def not_controller(broker: Broker) -> None:
     await retries_expansion(broker, error="NOT_CONTROLLER")
@@ -176,7 +196,10 @@ async def not_controller(broker: Broker) -> None:
 
 @GROUP.case(
     "B-ISR-07", Level.SHOULD, "the leader retries AlterPartition after STALE_BROKER_EPOCH",
-    source="AlterPartitionManagerTest.testStaleBrokerEpoch", mutant=gives_up("AlterPartition", "STALE_BROKER_EPOCH"),
+    rule="A leader should send an AlterPartition again after a top-level STALE_BROKER_EPOCH.",
+    apis="Metadata v10+, Produce v3-12",
+    source="AlterPartitionManagerTest.testStaleBrokerEpoch",
+    mutant=gives_up("AlterPartition", "STALE_BROKER_EPOCH"), symptom="expected AlterPartition",
 )  # fmt: skip
 async def stale_epoch(broker: Broker) -> None:
     await retries_expansion(broker, error="STALE_BROKER_EPOCH")
@@ -184,7 +207,11 @@ async def stale_epoch(broker: Broker) -> None:
 
 @GROUP.case(
     "B-ISR-08", Level.MUST, "the leader retries an ISR expansion after INELIGIBLE_REPLICA",
-    source="Partition.handleAlterPartitionError; KIP-841", mutant=gives_up("AlterPartition", "INELIGIBLE_REPLICA"),
+    rule="After INELIGIBLE_REPLICA, a leader must ask again to add the follower to the ISR while that follower stays "
+    "caught up.",
+    apis="Metadata v10+, Produce v3-12",
+    source="Partition.handleAlterPartitionError; KIP-841",
+    mutant=gives_up("AlterPartition", "INELIGIBLE_REPLICA"), symptom="expected AlterPartition",
 )  # fmt: skip
 async def ineligible(broker: Broker) -> None:
     await retries_expansion(broker, respond=lambda request: response_to(request, ErrorCode.INELIGIBLE_REPLICA))
@@ -192,15 +219,24 @@ async def ineligible(broker: Broker) -> None:
 
 @GROUP.case(
     "B-ISR-09", Level.SHOULD, "the leader does not retry AlterPartition after NEW_LEADER_ELECTED",
+    rule="After NEW_LEADER_ELECTED, a leader should send no further AlterPartition for the partition, and wait for the "
+    "change in the metadata log.",
+    apis="Metadata v10+, Produce v3-12",
     source="Partition.handleAlterPartitionError",
     mutant=on("AlterPartition", change={"topics": {"partitions": {"error_code": "INELIGIBLE_REPLICA"}}}),
+    symptom="got a retry",
 )  # fmt: skip
 async def another_leader(broker: Broker) -> None:
     rejected = broker.on("AlterPartition", respond=lambda request: response_to(request, ErrorCode.NEW_LEADER_ELECTED))
     await catching_up(broker)
     latest = await broker.fired(rejected)
     await trio.sleep(3 * broker.settings.quiet_s)
-    require(not broker.requests.sent("AlterPartition", latest), "no further AlterPartition", "a retry")
+    require(
+        not broker.requests.sent("AlterPartition", latest),
+        "requests after NEW_LEADER_ELECTED",
+        "no further AlterPartition",
+        "a retry",
+    )
 
 
 def _one_topic(request: Request) -> None:
@@ -209,7 +245,11 @@ def _one_topic(request: Request) -> None:
 
 @GROUP.case(
     "B-ISR-10", Level.KAFKA, "ISR changes during an in-flight AlterPartition are batched into the next request",
-    source="AlterPartitionManagerTest.testOneInFlight", mutant=on("AlterPartition", change_request=_one_topic),
+    rule="Kafka's broker has one AlterPartition in flight at a time, and sends all ISR changes that came up meanwhile "
+    "in the next request.",
+    apis="Metadata v10+, Produce v3-12",
+    source="AlterPartitionManagerTest.testOneInFlight",
+    mutant=on("AlterPartition", change_request=_one_topic), symptom="two requests at most",
 )  # fmt: skip
 async def together(broker: Broker) -> None:
     topics = [(await followed(broker))[0] for _ in range(TOPICS)]
@@ -224,13 +264,16 @@ async def together(broker: Broker) -> None:
     for topic in topics:
         await topic.shown(isr_nodes=[broker.id])
     named = [len(each.message.topics) for each in broker.requests.sent("AlterPartition", latest)]
-    require(len(named) <= 2, "two requests at most", f"{len(named)}, with {named} topics")
+    require(len(named) <= 2, "AlterPartition requests", "two requests at most", f"{len(named)}, with {named} topics")
 
 
 @GROUP.case(
     "B-ISR-11", Level.SHOULD, "the leader does not try to add a fenced broker to the ISR",
+    rule="A leader should not ask to add a follower to the ISR while the metadata log says that this broker is fenced, "
+    "even if it has caught up.",
+    apis="Metadata v10+, Produce v3-12",
     source="Partition.isReplicaIsrEligible; KIP-841",
-    mutant=misreads("BrokerRegistrationChangeRecord", fenced=-1),
+    mutant=misreads("BrokerRegistrationChangeRecord", fenced=-1), symptom="expected no AlterPartition",
 )  # fmt: skip
 async def fenced(broker: Broker) -> None:
     topic, _ = await followed(broker)
@@ -243,4 +286,4 @@ async def fenced(broker: Broker) -> None:
     await broker.until(lambda: True if log.end_offset > offset else None, "replication to the fenced broker")
     await trio.sleep(broker.settings.quiet_s)
     requested = [isr_of(each) for each in broker.requests.sent("AlterPartition", latest)]
-    require(not requested, "no AlterPartition", f"requests for the ISRs {requested}")
+    require(not requested, "AlterPartition requests", "no AlterPartition", f"requests for the ISRs {requested}")

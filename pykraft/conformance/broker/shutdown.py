@@ -26,7 +26,11 @@ async def stopped(broker: Broker) -> None:
 
 @GROUP.case(
     "B-SHD-05", Level.MUST, "produced records survive a controlled shutdown",
-    source="LogManager.shutdown", mutant=on("BrokerHeartbeat", change={"should_shut_down": False}),
+    rule="After a controlled shutdown and a restart, a broker must still serve the records that it had acknowledged, "
+    "at the same offsets.",
+    apis="Fetch v9-12, Metadata v10+, Produce v3-12",
+    source="LogManager.shutdown",
+    mutant=on("BrokerHeartbeat", change={"should_shut_down": False}), symptom="expected an exit",
 )  # fmt: skip
 async def keeps_records(broker: Broker) -> None:
     await broker.serving()
@@ -40,8 +44,10 @@ async def keeps_records(broker: Broker) -> None:
 
 @GROUP.case(
     "B-SHD-06", Level.SHOULD, "PreviousBrokerEpoch is the last epoch after a clean shutdown, and -1 after a crash",
-    source="CleanShutdownFileHandler; KIP-966", since="3.7",
-    mutant=on("BrokerRegistration", change_request={"previous_broker_epoch": -1}),
+    rule="A broker should register with its last BrokerEpoch as PreviousBrokerEpoch after a clean shutdown, and with "
+    "-1 after a crash, so that the controller knows whether it may have lost records.",
+    source="CleanShutdownFileHandler.read; KIP-966", since="3.7",
+    mutant=on("BrokerRegistration", change_request={"previous_broker_epoch": -1}), symptom="previousBrokerEpoch",
 )  # fmt: skip
 async def previous_epoch(broker: Broker) -> None:
     await broker.serving()
@@ -54,8 +60,11 @@ async def previous_epoch(broker: Broker) -> None:
 
 @GROUP.case(
     "B-SHD-01", Level.MUST, "on SIGTERM the broker sends WantShutDown and serves until it gets ShouldShutDown",
+    rule="On SIGTERM, a broker must send heartbeats with WantShutDown, and keep running and responding to clients "
+    "until it gets ShouldShutDown.",
+    apis="Metadata v10+, Produce v3-12",
     source="BrokerLifecycleManagerTest.testControlledShutdown",
-    mutant=on("BrokerHeartbeat", change_request={"want_shut_down": False}),
+    mutant=on("BrokerHeartbeat", change_request={"want_shut_down": False}), symptom="want_shut_down",
 )  # fmt: skip
 async def controlled_shutdown(broker: Broker) -> None:
     await broker.serving()
@@ -65,7 +74,9 @@ async def controlled_shutdown(broker: Broker) -> None:
     await broker.stop()
     await broker.next("BrokerHeartbeat", want_shut_down=True)
     await trio.sleep(broker.settings.quiet_s)
-    require(broker.settings.process.ended is None, "a running broker", "an exit before ShouldShutDown")
+    require(
+        broker.settings.process.ended is None, "broker process", "a running broker", "an exit before ShouldShutDown"
+    )
     latest = await broker.next("BrokerHeartbeat", broker.requests.latest)
     expect(latest.message, want_shut_down=True)
     await topic.metadata()
@@ -73,7 +84,9 @@ async def controlled_shutdown(broker: Broker) -> None:
 
 @GROUP.case(
     "B-SHD-03", Level.MUST, "the broker exits after ShouldShutDown",
-    source="BrokerServer.shutdown", mutant=on("BrokerHeartbeat", change={"should_shut_down": False}),
+    rule="A broker's process must exit after a heartbeat response with ShouldShutDown.",
+    source="BrokerServer.shutdown",
+    mutant=on("BrokerHeartbeat", change={"should_shut_down": False}), symptom="expected an exit",
 )  # fmt: skip
 async def ends(broker: Broker) -> None:
     await stopped(broker)

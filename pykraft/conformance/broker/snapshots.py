@@ -8,7 +8,7 @@ from pykraft.conformance.broker.cluster import PEER_ID
 from pykraft.conformance.broker.mutants import gives_up
 from pykraft.conformance.broker.target import Broker
 from pykraft.conformance.broker.topic import Topic
-from pykraft.conformance.case import Group, Level, on, require
+from pykraft.conformance.case import Group, Level, on, own_check, require
 from pykraft.journal.request import Request
 from pykraft.log.checkpoint import list_checkpoints
 from pykraft.log.epochs import OffsetAndEpoch
@@ -60,17 +60,27 @@ async def starts(broker: Broker, topic: Topic, snapshot: OffsetAndEpoch) -> None
     Raises FailedError.
     """
     await broker.restart(log_dirs=broker.new_directory())
-    await broker.serving()
+    with own_check():
+        await broker.serving()
     fetches = [each.message.topics[0].partitions[0] for each in broker.requests.sent("Fetch")]
-    behind = next(each for each in fetches if each.fetch_offset >= snapshot.offset)
+    behind = next((each for each in fetches if each.fetch_offset >= snapshot.offset), fetches[-1])
     found = behind.fetch_offset, behind.last_fetched_epoch
-    require(found == snapshot, f"a Fetch from offset {snapshot.offset}, epoch {snapshot.epoch}", found)
+    require(
+        found == snapshot,
+        "first Fetch after the snapshot",
+        f"a Fetch from offset {snapshot.offset}, epoch {snapshot.epoch}",
+        found,
+    )
     await topic.shown(leader_id=PEER_ID)
 
 
 @GROUP.case(
     "B-SNP-02", Level.MUST, "the broker fetches a snapshot in chunks, and then the log from the snapshot's end offset",
-    source="KafkaRaftClient.handleFetchSnapshotResponse", mutant=on("FetchSnapshot", nth=2, drop=True),
+    rule="When a Fetch response has a SnapshotId, a broker must fetch that snapshot chunk by chunk, each from the "
+    "position after the last, load it, and then fetch the log from the snapshot's end offset and epoch.",
+    apis="Metadata v10+",
+    source="KafkaRaftClient.handleFetchSnapshotResponse",
+    mutant=on("FetchSnapshot", nth=2, drop=True), symptom="unfences the broker",
 )  # fmt: skip
 async def chunks(broker: Broker) -> None:
     topic, snapshot = await begins_with_snapshot(broker)
@@ -79,14 +89,22 @@ async def chunks(broker: Broker) -> None:
     for request in broker.requests.sent("FetchSnapshot"):
         requested = request.message.topics[0].partitions[0]
         found = requested.snapshot_id.end_offset, requested.snapshot_id.epoch, requested.position
-        require(found == (*snapshot, position), f"position {position} of {snapshot}", found)
+        require(
+            found == (*snapshot, position),
+            "snapshotId and position of FetchSnapshot",
+            f"position {position} of {snapshot}",
+            found,
+        )
         position += len(request.response.topics[0].partitions[0].unaligned_records)
 
 
 @GROUP.case(
     "B-SNP-03", Level.MUST, "the broker starts over after SNAPSHOT_NOT_FOUND",
+    rule="When FetchSnapshot gets SNAPSHOT_NOT_FOUND, a broker must return to Fetch and load the snapshot that it is "
+    "then sent to.",
+    apis="Metadata v10+",
     source="KafkaRaftClientSnapshotTest.testFetchSnapshotResponseMissingSnapshot",
-    mutant=gives_up("FetchSnapshot", "SNAPSHOT_NOT_FOUND"),
+    mutant=gives_up("FetchSnapshot", "SNAPSHOT_NOT_FOUND"), symptom="unfences the broker",
 )  # fmt: skip
 async def gone(broker: Broker) -> None:
     def change(_: Request, response: Any) -> None:
@@ -100,7 +118,11 @@ async def gone(broker: Broker) -> None:
 
 @GROUP.case(
     "B-SNP-04", Level.MUST, "the broker completes a snapshot after the connection closes between two chunks",
-    source="KafkaRaftClient.buildFetchSnapshotRequest", mutant=gives_up("FetchSnapshot", ""),
+    rule="When the connection closes during a snapshot, a broker must reconnect and complete the snapshot, from its "
+    "position or from the start.",
+    apis="Metadata v10+",
+    source="KafkaRaftClient.buildFetchSnapshotRequest",
+    mutant=gives_up("FetchSnapshot", ""), symptom="unfences the broker",
 )  # fmt: skip
 async def cut(broker: Broker) -> None:
     topic, snapshot = await begins_with_snapshot(broker)

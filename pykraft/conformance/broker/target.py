@@ -13,13 +13,15 @@ from typing import Any, ClassVar, Final, Literal, Self, TypeVar
 import trio
 
 from pykraft.address import HostPort
+from pykraft.client.api_versions import NodeApiVersions
 from pykraft.conformance import report
 from pykraft.conformance.broker.client import BrokerClient
 from pykraft.conformance.broker.cluster import BrokerCluster
 from pykraft.conformance.broker.process import BrokerProcess
 from pykraft.conformance.broker.requests import BrokerRequests
 from pykraft.conformance.broker.traffic import BrokerTraffic
-from pykraft.conformance.case import FailedError, SkippedError, require
+from pykraft.conformance.case import Case, FailedError, MissingApiError, SkippedError, require, setting_up
+from pykraft.conformance.needs import unmet
 from pykraft.controller.releases import RELEASES, Release
 from pykraft.image.metadata_version import FEATURE_NAME, MetadataVersion
 from pykraft.journal.request import Request
@@ -108,6 +110,8 @@ class Broker:
         self.cluster = BrokerCluster(controller, release, nursery, self._exits)
         self._directories = 0
         self._failed_starts = 0
+        self._versions: NodeApiVersions | None = None
+        """The APIs of the client listener, once a case has connected to the serving broker."""
         self._hold: tuple[str, dict[str, Any]] | None = None
         """The API and options of the fault rule that holds the broker at its stage."""
         self._holding: AsyncRule | None = None
@@ -118,7 +122,9 @@ class Broker:
         self.client = BrokerClient(self._listener, self._traffic, self.settings.timeout_s, self._exits)
 
     def _listener(self) -> str:
-        listener = self.requests.sent("BrokerRegistration")[-1].message.listeners[0]
+        listeners = self.requests.sent("BrokerRegistration")[-1].message.listeners
+        require(listeners, "BrokerRegistrationRequest.listeners", "a listener", "none")
+        listener = listeners[0]
         return str(HostPort(listener.host, listener.port))
 
     # -- lifecycle -----------------------------------------------------------------------------------------------
@@ -140,7 +146,7 @@ class Broker:
         """Return the release of the highest metadata.version that the broker supports. Raises FailedError."""
         features = (await self.registering()).message.features
         level = next((each.max_supported_version for each in features if each.name == FEATURE_NAME), 0)
-        return Release.of_metadata_version(MetadataVersion(min(level, max(MetadataVersion))))
+        return Release.of_metadata_version(MetadataVersion(max(min(MetadataVersion), min(level, max(MetadataVersion)))))
 
     @classmethod
     @asynccontextmanager
@@ -187,16 +193,17 @@ class Broker:
         """Bring the broker to SERVING: it is unfenced and accepts clients. Raises FailedError."""
         await self.running()
         self._hold_with(None)
-        with self._counting_failed_starts():
+        with self._counting_failed_starts(), setting_up("unfencing the broker"):
             await self.until(self._is_unfenced, "a heartbeat that unfences the broker", self.settings.start_timeout_s)
         if self.stage is not BrokerStage.SERVING:
-            await self.eventually(self.client.connect)
+            with setting_up("connecting to the broker"):
+                await self.eventually(self.client.connect)
             self.stage = BrokerStage.SERVING
         self._failed_starts = 0
 
     async def restart(self, **properties: object) -> Request:
         """Call `start`, and return the new incarnation's first BrokerRegistration. Raises FailedError."""
-        with self._counting_failed_starts():
+        with self._counting_failed_starts(), setting_up("starting the broker"):
             await self.start(**properties)
             registration = await self.next("BrokerRegistration", within_s=self.settings.start_timeout_s)
         self.incarnations.append(registration.message.incarnation_id)
@@ -206,7 +213,8 @@ class Broker:
     def _counting_failed_starts(self) -> Iterator[None]:
         """Count an error in the block as a failed start. Raises SkippedError after FAILED_STARTS_MAX in a row."""
         if self._failed_starts >= FAILED_STARTS_MAX:
-            raise SkippedError(f"the broker failed to start {FAILED_STARTS_MAX} times in a row")
+            reason = f"the broker failed to start {FAILED_STARTS_MAX} times in a row"
+            raise SkippedError(reason, cause="the broker does not start, or is never unfenced")
         self._failed_starts += 1
         yield
         self._failed_starts -= 1
@@ -286,6 +294,12 @@ class Broker:
             raise
         finally:
             self._traffic.end()
+            self._versions = self.client.versions or self._versions
+
+    def require_apis(self, case: Case[Any]) -> None:
+        """Raises MissingApiError when the client listener is known to lack an API of the case."""
+        if self._versions is not None and (missing := unmet(case.apis, self._versions)):
+            raise MissingApiError(*missing)
 
     async def facts(self) -> report.Target:
         """Describe the broker for the report. It counts as Kafka if its ApiVersions requests say so."""
@@ -360,12 +374,12 @@ class Broker:
             # Read first, so that a request just before the exit counts.
             ended = None if self.stage is BrokerStage.STOPPED else self.settings.process.ended
             if (result := found()) is None and ended is not None:
-                raise FailedError(expected, ended)
+                raise FailedError(expected, ended, "broker")
             return result
 
         result = await async_poll(probe, within_s, until=lambda each: each is not None, interval_s=POLL_INTERVAL_S)
         if result is None:
-            raise FailedError(expected, f"none within {within_s:g} s")
+            raise FailedError(expected, f"none within {within_s:g} s", "broker")
         return result
 
     async def eventually(self, check: Callable[[], Awaitable[T]], within_s: float | None = None) -> T:
@@ -376,7 +390,7 @@ class Broker:
                 return await check()
             except FailedError as failure:
                 if (ended := self.settings.process.ended) is not None:
-                    raise FailedError(failure.expected, ended) from failure
+                    raise FailedError(failure.expected, ended, "broker") from failure
                 return failure
 
         within_s = self.settings.timeout_s if within_s is None else within_s
@@ -391,7 +405,7 @@ class Broker:
         """Wait until the broker's process exits by itself. Raises FailedError."""
         with suppress(FailedError):
             await self.until(lambda: None, "", within_s)
-        require(self.settings.process.ended is not None, "the broker's exit", f"none within {within_s:g} s")
+        require(self.settings.process.ended is not None, "broker process", "an exit", f"none within {within_s:g} s")
 
 
 def _not_caught_up(_: Request, response: Any) -> None:

@@ -9,7 +9,7 @@ from operator import attrgetter
 from typing import Any, Final
 
 from pykraft.conformance.broker.target import Broker
-from pykraft.conformance.case import FailedError, expect, require
+from pykraft.conformance.case import expect, only, require, setting_up
 from pykraft.log.batch import encode_batch
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.alter_partition_reassignments_request import (
@@ -37,9 +37,11 @@ ALL: Final = -1
 """The value of `acks` that waits for every replica in the ISR."""
 TIMEOUT_MS: Final = 10_000
 FETCH_BYTES: Final = 1 << 20
-_NAMES_UNTIL_PRODUCE: Final = 12
-_NAMES_UNTIL_FETCH: Final = 12
-"""Later versions name topics by their ids. Sources: ProduceRequest.json, FetchRequest.json."""
+_PRODUCE: Final = 3, 12
+_FETCH: Final = 9, 12
+"""The versions with record batches, leader epochs and topic names. Sources: ProduceRequest.json, FetchRequest.json."""
+_METADATA_SINCE: Final = 10
+"""The first version of Metadata with topic ids."""
 _numbers = count(1)
 
 
@@ -65,7 +67,8 @@ class Topic:
         assignments = [CreatableReplicaAssignment(index, list(replicas)) for index in range(partitions)]
         wanted = CreatableTopic(name=name, num_partitions=-1, replication_factor=-1, assignments=assignments)
         response = await broker.cluster.send(CreateTopicsRequestData(topics=[wanted]))
-        expect(response.topics[0], error_code=ErrorCode.NONE)
+        with setting_up("creating a topic"):
+            expect(response.topics[0], error_code=ErrorCode.NONE)
         topic = cls(broker, name, response.topics[0].topic_id)
         broker.at_end(topic._end)
         return topic
@@ -74,7 +77,7 @@ class Topic:
     async def create_as_client(cls, broker: Broker, name: str) -> Topic:
         """Create a topic by sending CreateTopics to the broker. Raises FailedError."""
         response = await broker.client.send(CreateTopicsRequestData([CreatableTopic(name, 1, 1)], timeout_ms=5000))
-        expect(response.topics[0], name=name, error_code=ErrorCode.NONE)
+        expect(only(response.topics), name=name, error_code=ErrorCode.NONE)
         return cls(broker, name, response.topics[0].topic_id)
 
     @staticmethod
@@ -109,8 +112,10 @@ class Topic:
     async def metadata(self) -> MetadataResponseTopic:
         """Return the topic's entry in a Metadata response. Raises FailedError."""
         topics = [MetadataRequestTopic(name=self.name)]
-        response = await self.broker.client.send(MetadataRequestData(topics=topics, allow_auto_topic_creation=False))
-        require(len(response.topics) == 1, "one topic", f"{len(response.topics)} topics")
+        response = await self.broker.client.send(
+            MetadataRequestData(topics=topics, allow_auto_topic_creation=False), _METADATA_SINCE
+        )
+        require(len(response.topics) == 1, "MetadataResponse.topics", "one topic", f"{len(response.topics)} topics")
         found: MetadataResponseTopic = response.topics[0]
         return found
 
@@ -118,7 +123,7 @@ class Topic:
         """Return the partition's entry in a Metadata response. Raises FailedError, also when there is none."""
         topic = await self.metadata()
         expect(topic, error_code=ErrorCode.NONE, topic_id=self.id)
-        require(topic.partitions, "partitions", "none")
+        require(topic.partitions, "MetadataResponse.topics[].partitions", "partitions", "none")
         return min(topic.partitions, key=attrgetter("partition_index"))
 
     async def shown(self, **fields: Any) -> None:
@@ -134,8 +139,8 @@ class Topic:
         records = encode_batch([value], base_offset=0, leader_epoch=-1, timestamp_ms=0)
         data = TopicProduceData(name=self.name, partition_data=[PartitionProduceData(index=0, records=records)])
         request = ProduceRequestData(acks=acks, timeout_ms=timeout_ms, topic_data=[data])
-        response = await self.broker.client.send(request, _NAMES_UNTIL_PRODUCE)
-        found: PartitionProduceResponse = response.responses[0].partition_responses[0]
+        response = await self.broker.client.send(request, *_PRODUCE)
+        found: PartitionProduceResponse = only(only(response.responses).partition_responses)
         return found
 
     async def accepts(self, value: bytes = b"value", acks: int = 1) -> int:
@@ -155,7 +160,10 @@ class Topic:
             response = await self.fetch(offset)
             expect(response, error_code=ErrorCode.NONE)
             require(
-                value in (response.records or b""), f"a record with {value!r}", f"{len(response.records or b'')} bytes"
+                value in (response.records or b""),
+                "FetchResponse.responses[].partitions[].records",
+                f"a record with {value!r}",
+                f"{len(response.records or b'')} bytes",
             )
 
         await self.broker.eventually(check)
@@ -166,8 +174,7 @@ class Topic:
             partition=0, current_leader_epoch=leader_epoch, fetch_offset=offset, partition_max_bytes=FETCH_BYTES
         )
         request = FetchRequestData(max_bytes=FETCH_BYTES, topics=[FetchTopic(topic=self.name, partitions=[wanted])])
-        response = await self.broker.client.send(request, _NAMES_UNTIL_FETCH)
-        if response.error_code or not response.responses:
-            raise FailedError("a partition", f"a response with error code {response.error_code}")
-        found: PartitionData = response.responses[0].partitions[0]
+        response = await self.broker.client.send(request, *_FETCH)
+        expect(response, error_code=ErrorCode.NONE)
+        found: PartitionData = only(only(response.responses).partitions)
         return found

@@ -55,7 +55,11 @@ async def invisible(broker: Broker, records: Records) -> Topic:
 
 @GROUP.case(
     "B-BAT-07", Level.MUST, "the broker applies a transaction at its EndTransactionRecord, not before",
-    source="MetadataBatchLoader; KIP-868", since="3.6", mutant=misreads("BeginTransactionRecord"),
+    rule="A broker must not show the records after a BeginTransactionRecord to clients until it has read the "
+    "EndTransactionRecord.",
+    apis="Metadata v10+",
+    source="MetadataBatchLoader.replay; KIP-868", since="3.6",
+    mutant=misreads("BeginTransactionRecord"), symptom="expected 3 UNKNOWN_TOPIC",
 )  # fmt: skip
 async def ended(broker: Broker) -> None:
     await broker.serving()
@@ -67,7 +71,11 @@ async def ended(broker: Broker) -> None:
 
 @GROUP.case(
     "B-BAT-08", Level.MUST, "the broker discards a transaction at its AbortTransactionRecord",
-    source="MetadataBatchLoaderTest; KIP-868", since="3.6", mutant=misreads("BeginTransactionRecord"),
+    rule="At an AbortTransactionRecord, a broker must discard all records since the BeginTransactionRecord, and apply "
+    "the records that follow.",
+    apis="Metadata v10+",
+    source="MetadataBatchLoader.replay; KIP-868", since="3.6",
+    mutant=misreads("BeginTransactionRecord"), symptom="expected 3 UNKNOWN_TOPIC",
 )  # fmt: skip
 async def aborted(broker: Broker) -> None:
     # The broker's metadata diverges from the controller's here, so the broker gets a log of its own.

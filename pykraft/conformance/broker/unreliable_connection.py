@@ -13,7 +13,7 @@ from pykraft.conformance.broker.forwarding import leader_of_quorum
 from pykraft.conformance.broker.mutants import gives_up
 from pykraft.conformance.broker.target import Broker
 from pykraft.conformance.broker.topic import Topic
-from pykraft.conformance.case import Group, Level, on
+from pykraft.conformance.case import Group, Level, on, own_check
 from pykraft.journal.request import Request
 
 GROUP: Final = Group[Broker]("B-FLT", "unreliable connection")
@@ -27,7 +27,11 @@ PIECE_INTERVAL_S: Final = 0.001
 
 @GROUP.case(
     "B-FLT-01", Level.MUST, "the broker retries when the connection closes before or inside a response",
-    source="NodeToControllerRequestThread.handleResponse", mutant=gives_up("BrokerHeartbeat", ""),
+    rule="When the controller's connection closes before or inside a response, a broker must reconnect and send its "
+    "Fetch, heartbeat or Envelope again.",
+    apis="DescribeQuorum",
+    source="NodeToControllerRequestThread.handleResponse",
+    mutant=gives_up("BrokerHeartbeat", ""), symptom="expected BrokerHeartbeat",
 )  # fmt: skip
 async def cut(broker: Broker) -> None:
     await broker.serving()
@@ -41,7 +45,10 @@ async def cut(broker: Broker) -> None:
 
 @GROUP.case(
     "B-FLT-03", Level.MUST, "the broker tolerates delayed Fetch and BrokerHeartbeat responses",
-    source="BrokerLifecycleManager", mutant=on("BrokerHeartbeat", want_fence=False, nth=4, drop=True),
+    rule="A broker must keep running and sending heartbeats when the responses to Fetch and BrokerHeartbeat arrive "
+    "late.",
+    source="BrokerLifecycleManager.BrokerHeartbeatResponseEvent",
+    mutant=on("BrokerHeartbeat", want_fence=False, nth=4, drop=True), symptom="BrokerHeartbeat",
 )  # fmt: skip
 async def late(broker: Broker) -> None:
     await broker.serving()
@@ -53,7 +60,10 @@ async def late(broker: Broker) -> None:
 
 @GROUP.case(
     "B-FLT-06", Level.SHOULD, "the broker sends another heartbeat after an unknown error code",
-    source="Errors.forCode", mutant=gives_up("BrokerHeartbeat", str(UNKNOWN_ERROR)),
+    rule="A broker should treat an error code that it does not know in a heartbeat response as transient, and send "
+    "another heartbeat.",
+    source="Errors.forCode",
+    mutant=gives_up("BrokerHeartbeat", str(UNKNOWN_ERROR)), symptom="expected BrokerHeartbeat",
 )  # fmt: skip
 async def unknown_error(broker: Broker) -> None:
     def change(_: Request, response: Any) -> None:
@@ -65,7 +75,9 @@ async def unknown_error(broker: Broker) -> None:
 
 @GROUP.case(
     "B-FLT-07", Level.KAFKA, "the broker continues after a response with ThrottleTimeMs",
-    source="NetworkClient.maybeThrottle", mutant=on("BrokerHeartbeat", want_fence=False, nth=3, drop=True),
+    rule="Kafka's broker continues to send Fetch and BrokerHeartbeat after responses that have a ThrottleTimeMs.",
+    source="NetworkClient.maybeThrottle",
+    mutant=on("BrokerHeartbeat", want_fence=False, nth=3, drop=True), symptom="BrokerHeartbeat",
 )  # fmt: skip
 async def throttled(broker: Broker) -> None:
     def change(_: Request, response: Any) -> None:
@@ -106,7 +118,10 @@ async def in_pieces(address: str, *, task_status: trio.TaskStatus[str]) -> None:
 
 @GROUP.case(
     "B-FLT-02", Level.MUST, "the broker reads responses that arrive one byte at a time",
-    source="NetworkReceive.readFrom", mutant=on("BrokerHeartbeat", want_fence=False, drop=True),
+    rule="A broker must assemble the controller's responses from any number of TCP segments, even single bytes.",
+    apis="Metadata v10+",
+    source="NetworkReceive.readFrom",
+    mutant=on("BrokerHeartbeat", want_fence=False, drop=True), symptom="unfences the broker",
 )  # fmt: skip
 async def single_bytes(broker: Broker) -> None:
     def change(_: Request, response: Any) -> None:
@@ -115,6 +130,7 @@ async def single_bytes(broker: Broker) -> None:
     broker.on("Fetch", change=change, times=None)
     address = await broker.cluster.nursery.start(in_pieces, broker.controller.address)
     await broker.restart(controller_quorum_voters=f"{broker.controller.node_id}@{address}")
-    await broker.serving()
+    with own_check():
+        await broker.serving()
     await (await Topic.create(broker)).shown(leader_id=broker.id)
     await broker.kill()  # The broker would keep using the relay.

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from typing import Any, Final
 
 from pykraft.client.api_versions import NodeApiVersions
-from pykraft.conformance.case import Group, Level, SkippedError, expect, on, require
+from pykraft.conformance.case import FailedError, Group, Level, SkippedError, expect, on, require
 from pykraft.conformance.controller.target import Controller
+from pykraft.conformance.needs import Need, unmet
+from pykraft.conformance.rows import Comparison
 from pykraft.conformance.wire import NO_TAGS, WireConnection, framed, raw_request
-from pykraft.image.metadata_version import FEATURE_NAME
+from pykraft.image.metadata_version import FEATURE_NAME, MetadataVersion
 from pykraft.protocol.api import ApiKey, api_name
 from pykraft.protocol.errors import ErrorCode, UnsupportedVersionError
 from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData
@@ -49,6 +52,25 @@ def _request(**fields: object) -> ApiVersionsRequestData:
     return ApiVersionsRequestData(**(names | fields))  # type: ignore[arg-type]  # cases give each field its type
 
 
+async def _listed(controller: Controller, connection: WireConnection | None = None) -> NodeApiVersions:
+    """Send ApiVersions v3, or the highest version below it, and return the version ranges."""
+    version = controller.versions.latest_usable(ApiKey.API_VERSIONS, SUPPORTED_SINCE_VERSION) or 0
+    return NodeApiVersions.of(await (connection or await controller.connect()).send(_request(), version))
+
+
+def _require_listed(listed: NodeApiVersions, needs: Iterable[Need]) -> None:
+    """Raises FailedError, with a row for each API, unless the controller meets all needs."""
+    rows = []
+    for need in (needs := list(needs)):
+        actual = "v{} to v{}".format(*listed[need.key]) if need.key in listed else "not listed"
+        rows.append(Comparison(api_name(need.key), f"v{need.lowest} or above", actual, need.version(listed) is None))
+    if missing := unmet(needs, listed):
+        wanted, found = (
+            {row.field: getattr(row, side) for row in rows if row.differs} for side in ("expected", "actual")
+        )
+        raise FailedError(wanted, found, rows=rows, missing=missing)
+
+
 def _names(ranges: Mapping[Any, object]) -> dict[str, object]:
     """Return the version ranges keyed by API name."""
     found = {}
@@ -62,17 +84,29 @@ def _names(ranges: Mapping[Any, object]) -> dict[str, object]:
 
 @GROUP.case(
     "C-AV-01", Level.MUST, "ApiVersions v0 to v2 list each API once, sorted by API key",
-    source="ApiVersionsRequestTest.testApiVersionsRequestValidationV0ThroughControllerListener", mutant=LISTS_NOTHING,
+    rule="The response to ApiVersions v0 to v2 must list ApiVersions itself, and each API once, in ascending order of "
+    "API key, with a MinVersion no higher than its MaxVersion.",
+    source="ApiVersionsRequestTest.testApiVersionsRequestValidationV0ThroughControllerListener",
+    mutant=LISTS_NOTHING,
 )  # fmt: skip
 async def first_versions(controller: Controller) -> None:
-    for version in range(3):
-        response = await controller.send(ApiVersionsRequestData(), version)
+    connection = await controller.connect()
+    lowest, highest = controller.versions.get(ApiKey.API_VERSIONS, (0, 0))
+    for version in range(lowest, min(highest + 1, SUPPORTED_SINCE_VERSION)):
+        response = await connection.send(ApiVersionsRequestData(), version)
         expect(response, error_code=ErrorCode.NONE)
         keys = [each.api_key for each in response.api_keys]
-        require(keys == sorted(set(keys)), "unique API keys in ascending order", keys)
-        require(ApiKey.API_VERSIONS in keys, "API key 18 (ApiVersions) in the list", keys)
+        require(keys == sorted(set(keys)), "ApiVersionsResponse.apiKeys", "unique API keys in ascending order", keys)
+        require(
+            ApiKey.API_VERSIONS in keys, "ApiVersionsResponse.apiKeys", "API key 18 (ApiVersions) in the list", keys
+        )
         reversed_ranges = {key: each for key, each in NodeApiVersions.of(response).items() if each[0] > each[1]}
-        require(not reversed_ranges, "MinVersion <= MaxVersion for every API", reversed_ranges)
+        require(
+            not reversed_ranges,
+            "ApiVersionsResponse.apiKeys",
+            "MinVersion <= MaxVersion for every API",
+            reversed_ranges,
+        )
 
 
 async def _send_unknown_version(connection: WireConnection, version: int) -> None:
@@ -81,10 +115,15 @@ async def _send_unknown_version(connection: WireConnection, version: int) -> Non
 
 @GROUP.case(
     "C-AV-02", Level.MUST, "a too new ApiVersions gets UNSUPPORTED_VERSION in v0, with the supported range",
-    source="ApiVersionsRequest.getErrorResponse; KIP-511", mutant=on("ApiVersions", change={"error_code": "NONE"}),
+    rule="To an ApiVersions request of a version that it does not support, a controller must respond in version 0 with "
+    "UNSUPPORTED_VERSION and the range of ApiVersions alone, and keep the connection open for a retry.",
+    apis="ApiVersions",
+    source="ApiVersionsRequest.getErrorResponse; KIP-511",
+    mutant=on("ApiVersions", change={"error_code": "NONE"}),
 )  # fmt: skip
 async def unknown_version(controller: Controller) -> None:
     connection = await controller.connect()
+    controller.version(ApiKey.API_VERSIONS)
     lowest, highest = controller.versions[ApiKey.API_VERSIONS]
     for version in (highest + 1, 99, 32_767):
         await _send_unknown_version(connection, version)
@@ -95,7 +134,10 @@ async def unknown_version(controller: Controller) -> None:
 
 @GROUP.case(
     "C-AV-03", Level.KAFKA, "ApiVersions with version -1 gets UNSUPPORTED_VERSION",
-    source="ApiKeys.isVersionEnabled", mutant=on("ApiVersions", change={"error_code": "NONE"}),
+    rule="Kafka's controller treats ApiVersions with version -1 like a version that is too new, and responds in "
+    "version 0 with UNSUPPORTED_VERSION.",
+    source="ApiKeys.isVersionEnabled",
+    mutant=on("ApiVersions", change={"error_code": "NONE"}),
 )  # fmt: skip
 async def negative_version(controller: Controller) -> None:
     connection = await controller.connect()
@@ -105,7 +147,11 @@ async def negative_version(controller: Controller) -> None:
 
 @GROUP.case(
     "C-AV-04", Level.KAFKA, "an invalid ClientSoftwareName or ClientSoftwareVersion gets INVALID_REQUEST",
-    source="ApiVersionsRequest.isValid; KIP-511", mutant=on("ApiVersions", change={"error_code": "NONE"}),
+    rule="Kafka's controller responds with INVALID_REQUEST and no APIs when ClientSoftwareName or "
+    "ClientSoftwareVersion is empty, has a space or begins with a hyphen.",
+    apis="ApiVersions v3",
+    source="ApiVersionsRequest.isValid; KIP-511",
+    mutant=on("ApiVersions", change={"error_code": "NONE"}),
 )  # fmt: skip
 async def software_name(controller: Controller) -> None:
     wrong = {"client_software_name": ("", "a b", "-a"), "client_software_version": ("",)}
@@ -117,88 +163,134 @@ async def software_name(controller: Controller) -> None:
 
 @GROUP.case(
     "C-AV-05", Level.MUST, "repeated ApiVersions requests on a connection get the same version ranges",
-    source="ControllerApis.handleApiVersionsRequest", mutant=on("ApiVersions", nth=2, change={"api_keys": []}),
+    rule="A controller must respond to ApiVersions any number of times on one connection, each time with the same "
+    "version ranges.",
+    source="ControllerApis.handleApiVersionsRequest",
+    mutant=on("ApiVersions", nth=2, change={"api_keys": []}),
 )  # fmt: skip
 async def repeated(controller: Controller) -> None:
-    first, *others = [NodeApiVersions.of(await controller.send(_request(), SUPPORTED_SINCE_VERSION)) for _ in range(3)]
+    connection = await controller.connect()
+    first, *others = [await _listed(controller, connection) for _ in range(3)]
     for other in others:
-        require(other == first, _names(first), _names(other))
+        require(other == first, "versions of", _names(first), _names(other))
 
 
 @GROUP.case(
     "C-AV-06", Level.MUST, "ApiVersions lists the APIs that brokers require",
-    source="listeners of the messages in clients/src/main/resources/common/message", mutant=LISTS_NOTHING,
+    rule="A controller must list Fetch v13 or above, ApiVersions, AlterPartition, Envelope, FetchSnapshot, "
+    "BrokerRegistration, BrokerHeartbeat and AllocateProducerIds. From metadata.version 3.7-IV2 on it must also "
+    "list BrokerRegistration v2 or above and AssignReplicasToDirs.",
+    source="ApiKeys.controllerApis",
+    mutant=LISTS_NOTHING,
 )  # fmt: skip
 async def needed_by_brokers(controller: Controller) -> None:
-    ranges = NodeApiVersions.of(await controller.send(_request(), SUPPORTED_SINCE_VERSION))
-    has_directories = (await controller.image()).metadata_version.is_directory_assignment_supported
+    level = controller.finalized.get(FEATURE_NAME, 0)
+    if not level:
+        with suppress(FailedError, SkippedError):  # Other cases report a log that cannot be read.
+            level = (await controller.image()).metadata_version
+    has_directories = level >= MetadataVersion.IBP_3_7_IV2
     needed = NEEDED | (NEEDED_WITH_DIRECTORIES if has_directories else {})
-    missing = {key: version for key, version in needed.items() if ranges.get(key, (0, -1))[1] < version}
-    require(not missing, {name: f"v{version} or above" for name, version in _names(missing).items()}, "no such version")
+    _require_listed(await _listed(controller), (Need(key, version) for key, version in needed.items()))
 
 
 @GROUP.case(
     "C-AV-07", Level.SHOULD, "ApiVersions lists the APIs that brokers forward",
-    source="ApiVersionsResponse.intersectForwardableApis", mutant=LISTS_NOTHING,
+    rule="A controller should list the admin APIs that brokers forward, such as CreateTopics and "
+    "IncrementalAlterConfigs, because a broker hides from its clients those that the controller lacks.",
+    source="ApiVersionsResponse.intersectForwardableApis",
+    mutant=LISTS_NOTHING,
 )  # fmt: skip
 async def forwarded_by_brokers(controller: Controller) -> None:
-    listed = NodeApiVersions.of(await controller.send(_request(), SUPPORTED_SINCE_VERSION))
-    missing = [api_name(key) for key in FORWARDED if key not in listed]
-    require(not missing, missing, "a response without these APIs")
+    _require_listed(await _listed(controller), map(Need, FORWARDED))
 
 
 @GROUP.case(
     "C-AV-08", Level.KAFKA, "ApiVersions lists exactly the APIs and versions of the Kafka release",
-    source="clients/src/main/resources/common/message", mutant=LISTS_NOTHING,
+    rule="A replacement for a Kafka release lists exactly the APIs and version ranges of that release's controller "
+    "listener.",
+    source="ApiKeys.controllerApis; ApiKeys.toApiVersion",
+    mutant=LISTS_NOTHING,
 )  # fmt: skip
 async def like_the_release(controller: Controller) -> None:
-    found = NodeApiVersions.of(await controller.send(_request(), SUPPORTED_SINCE_VERSION))
+    found = await _listed(controller)
     wanted = {int(key): versions for key, versions in controller.release.apis.items()}
     different = sorted(key for key in found.keys() | wanted if found.get(key) != wanted.get(key))
-    require(not different, *(_names({key: ranges.get(key) for key in different}) for ranges in (wanted, found)))
+    if different:
+        missing = [api_name(key) for key in different if key not in found]
+        values = (_names({key: ranges.get(key) for key in different}) for ranges in (wanted, found))
+        raise FailedError(next(values), next(values), "versions of", missing=missing * (len(missing) == len(different)))
 
 
 @GROUP.case(
     "C-AV-09", Level.MUST, "ApiVersions v3 has no supported feature with MinVersion 0, which breaks older clients",
-    source="KAFKA-17011; BaseVersionRange", mutant=on("ApiVersions", change={"supported_features": {"min_version": 0}}),
+    rule="An ApiVersions v3 response must have SupportedFeatures, and none with MinVersion 0, because clients before "
+    "3.9 cannot parse such a range.",
+    apis="ApiVersions v3",
+    source="ApiVersionsResponse.maybeFilterSupportedFeatureKeys; KAFKA-17011",
+    mutant=on("ApiVersions", change={"supported_features": {"min_version": 0}}),
 )  # fmt: skip
 async def features_from_level_0(controller: Controller) -> None:
     response = await controller.send(_request(), SUPPORTED_SINCE_VERSION)
-    require(response.supported_features, "SupportedFeatures", "none")
+    require(response.supported_features, "ApiVersionsResponse.supportedFeatures", "at least one feature", "none")
     from_0 = [each.name for each in response.supported_features if each.min_version < 1]
-    require(not from_0, "no feature with MinVersion 0", from_0)
+    require(not from_0, "ApiVersionsResponse.supportedFeatures", "no feature with MinVersion 0", from_0)
 
 
 @GROUP.case(
     "C-AV-10", Level.SHOULD, "FinalizedFeatures matches the metadata log",
+    rule="FinalizedFeatures should have the metadata.version of the metadata log as both its minimum and maximum "
+    "level, and no feature at level 0. FinalizedFeaturesEpoch should be an offset of the log.",
+    apis="ApiVersions v3+, Fetch v13+",
     source="ApiVersionsResponse.createFinalizedFeatureKeys", since="3.6",
     mutant=on("ApiVersions", change={"finalized_features": {"max_version_level": 1}}),
 )  # fmt: skip
 async def finalized_features(controller: Controller) -> None:
-    response = await controller.send(_request())
+    response = await controller.features_response()
     await controller.log.read()
     found = {each.name: (each.min_version_level, each.max_version_level) for each in response.finalized_features}
     level = controller.log.image.metadata_version.value
-    require(found.get(FEATURE_NAME) == (level, level), {FEATURE_NAME: (level, level)}, found)
-    require(all(lowest > 0 for lowest, _ in found.values()), "no finalized feature at level 0", found)
+    require(
+        found.get(FEATURE_NAME) == (level, level),
+        "finalized level of",
+        {FEATURE_NAME: (level, level)},
+        {FEATURE_NAME: found.get(FEATURE_NAME)},
+    )
+    require(
+        all(lowest > 0 for lowest, _ in found.values()),
+        "ApiVersionsResponse.finalizedFeatures",
+        "no finalized feature at level 0",
+        found,
+    )
     epoch = response.finalized_features_epoch
-    require(0 <= epoch < controller.log.end_offset, f"FinalizedFeaturesEpoch < {controller.log.end_offset}", epoch)
+    require(
+        0 <= epoch < controller.log.end_offset,
+        "ApiVersionsResponse.finalizedFeaturesEpoch",
+        f"0 to {controller.log.end_offset - 1}",
+        epoch,
+    )
 
 
 @GROUP.case(
     "C-AV-11", Level.KAFKA, "ZkMigrationReady matches the controller's registration",
-    source="ApiVersionManager", since="3.7", until="3.9", mutant=on("ApiVersions", change={"zk_migration_ready": True}),
+    rule="Kafka's controller reports the same ZkMigrationReady in ApiVersions as in its own RegisterControllerRecord.",
+    apis="ApiVersions v3+, Fetch v13+",
+    source="SimpleApiVersionManager.apiVersionResponse", since="3.7", until="3.9",
+    mutant=on("ApiVersions", change={"zk_migration_ready": True}),
 )  # fmt: skip
 async def migration_flag(controller: Controller) -> None:
     registered = (await controller.image()).controllers.get(controller.quorum.leader_id)
     if registered is None:
         raise SkippedError("the controller has not registered: metadata.version is below 3.7")
-    expect(await controller.send(_request()), zk_migration_ready=registered.zk_migration_ready)
+    expect(await controller.features_response(), zk_migration_ready=registered.zk_migration_ready)
 
 
 @GROUP.case(
     "C-AV-12", Level.KAFKA, "ClusterId and NodeId must be set together, but their values are not checked",
-    source="KIP-1242; KAFKA-20246", since="4.4", mutant=on("ApiVersions", change={"error_code": "NONE"}),
+    rule="Kafka's controller rejects an ApiVersions v5 request that has only one of ClusterId and NodeId with "
+    "INVALID_REQUEST, and accepts any values when it has both.",
+    apis="ApiVersions v5",
+    source="ApiVersionsRequest.isValid; KIP-1242", since="4.4",
+    mutant=on("ApiVersions", change={"error_code": "NONE"}),
 )  # fmt: skip
 async def identity(controller: Controller) -> None:
     other = uuid_to_text(random_uuid(controller.random))
@@ -211,23 +303,35 @@ async def identity(controller: Controller) -> None:
 
 @GROUP.case(
     "C-AV-13", Level.MUST, "every controller of the quorum lists the same API versions, followers included",
-    source="ControllerApis.handleApiVersionsRequest", mutant=LISTS_NOTHING,
+    rule="Every controller of a quorum must respond to ApiVersions, whether it leads or not, and list the same version "
+    "ranges as the leader.",
+    source="ControllerApis.handleApiVersionsRequest",
+    mutant=LISTS_NOTHING,
 )  # fmt: skip
 async def every_controller(controller: Controller) -> None:
     for address in controller.settings.addresses:
-        connection = await controller.connect(address)
-        found = NodeApiVersions.of(await connection.send(_request(), SUPPORTED_SINCE_VERSION))
-        require(found == controller.versions, _names(controller.versions), _names(found))
+        found = await _listed(controller, await controller.connect(address))
+        require(found == controller.versions, "versions of", _names(controller.versions), _names(found))
 
 
 @GROUP.case(
     "C-AV-14", Level.MUST, "the level of every finalized feature is within SupportedFeatures",
+    rule="The level of each feature in FinalizedFeatures must lie within that feature's range in SupportedFeatures.",
+    apis="ApiVersions v3+",
     source="QuorumFeatures.reasonNotSupported", since="3.6",
     mutant=on("ApiVersions", change={"supported_features": {"max_version": 1}}),
 )  # fmt: skip
 async def supports_finalized_levels(controller: Controller) -> None:
-    response = await controller.send(_request())
+    response = await controller.features_response()
     supported = {each.name: range(each.min_version, each.max_version + 1) for each in response.supported_features}
+    omits_level_0 = controller.version(ApiKey.API_VERSIONS) == SUPPORTED_SINCE_VERSION  # See C-AV-09.
     for feature in response.finalized_features:
+        if omits_level_0 and feature.name not in (*supported, FEATURE_NAME):
+            continue
         levels = supported.get(feature.name, range(0))
-        require(feature.max_version_level in levels, f"{feature.name} at a level in {levels}", feature)
+        require(
+            feature.max_version_level in levels,
+            f"finalized level of {feature.name}",
+            f"{levels.start} to {levels.stop - 1}" if levels else "a supported feature",
+            feature.max_version_level,
+        )

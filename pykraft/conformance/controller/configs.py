@@ -95,6 +95,9 @@ async def configs(controller: Controller, topic: str) -> Mapping[str, str]:
 
 @GROUP.case(
     "C-CFG-01", Level.MUST, "IncrementalAlterConfigs applies SET, APPEND, SUBTRACT and DELETE",
+    rule="IncrementalAlterConfigs must SET and DELETE a topic config, APPEND to and SUBTRACT from a list config, and "
+    "write each result to the log.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, IncrementalAlterConfigs, Fetch v13+",
     source="ConfigurationControlManager.incrementalAlterConfigs",
     mutant=on("IncrementalAlterConfigs", change_request={"validate_only": True}),
 )  # fmt: skip
@@ -112,12 +115,16 @@ async def altered(controller: Controller) -> None:
             {operation.name: await alter(controller, change(topic, "cleanup.policy", value, operation))},
         )
         found = dict(await configs(controller, topic))
-        require(found == wanted, wanted, found)
+        require(found == wanted, "topic config", wanted, found)
 
 
 @GROUP.case(
     "C-CFG-02", Level.SHOULD, "an unknown config or an invalid value gets INVALID_CONFIG",
-    source="ConfigurationControlManagerTest", mutant=ACCEPTED,
+    rule="A controller should reject a change of a topic config with INVALID_CONFIG when the config is unknown, the "
+    "value does not parse, or APPEND is used on a config that is no list.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, IncrementalAlterConfigs",
+    source="ConfigurationControlManager.validateAlterConfig",
+    mutant=ACCEPTED,
 )  # fmt: skip
 async def wrong_values(controller: Controller) -> None:
     topic = await new_topic(controller)
@@ -131,7 +138,12 @@ async def wrong_values(controller: Controller) -> None:
 
 @GROUP.case(
     "C-CFG-03", Level.SHOULD, "a config change for an unknown topic, broker or resource type is rejected",
-    source="QuorumControllerTest.testConfigResourceExistenceChecker", mutant=ACCEPTED,
+    rule="A controller should reject a config change with UNKNOWN_TOPIC_OR_PARTITION for an unknown topic, "
+    "BROKER_ID_NOT_REGISTERED for an unknown broker, INVALID_REQUEST for a broker name that is no number, and "
+    "UNSUPPORTED_VERSION for an unknown resource type. The empty broker name is the cluster-wide default.",
+    apis="IncrementalAlterConfigs",
+    source="QuorumControllerTest.testConfigResourceExistenceChecker",
+    mutant=ACCEPTED,
 )  # fmt: skip
 async def resources(controller: Controller) -> None:
     unknown = await controller.broker()
@@ -148,20 +160,28 @@ async def resources(controller: Controller) -> None:
 
 @GROUP.case(
     "C-CFG-04", Level.SHOULD, "a duplicate resource in IncrementalAlterConfigs gets INVALID_REQUEST",
-    source="ControllerApisTest.testInvalidIncrementalAlterConfigsResources", mutant=ACCEPTED,
+    rule="A controller should reject a resource that occurs twice in one IncrementalAlterConfigs request with "
+    "INVALID_REQUEST.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, IncrementalAlterConfigs",
+    source="ControllerApisTest.testInvalidIncrementalAlterConfigsResources",
+    mutant=ACCEPTED,
 )  # fmt: skip
 async def resource_twice(controller: Controller) -> None:
     request = change(await new_topic(controller), "retention.ms", "1")
     request.resources *= 2
     response = await controller.send(request)
-    require(response.responses, "an error for the resource", "no entry")
+    require(response.responses, "IncrementalAlterConfigsResponse.responses", "an error for the resource", "no entry")
     for each in response.responses:
         expect(each, error_code=ErrorCode.INVALID_REQUEST)
 
 
 @GROUP.case(
     "C-CFG-05", Level.MUST, "an unknown ConfigOperation is rejected, and the quorum leader does not resign",
-    source="ControllerApis.handleIncrementalAlterConfigs", mutant=ACCEPTED, needs=Option.DISRUPTIVE,
+    rule="A controller must reject an unknown ConfigOperation with INVALID_REQUEST or INVALID_CONFIG, and stay the "
+    "leader of the same epoch.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, DescribeQuorum, IncrementalAlterConfigs",
+    source="ControllerApis.handleIncrementalAlterConfigs", needs=Option.DISRUPTIVE,
+    mutant=ACCEPTED,
 )  # fmt: skip
 async def unknown_operation(controller: Controller) -> None:
     topic, before = await new_topic(controller), await describe(controller)
@@ -174,6 +194,8 @@ async def unknown_operation(controller: Controller) -> None:
 
 @GROUP.case(
     "C-CFG-06", Level.MUST, "AlterConfigs removes the configs that the request omits",
+    rule="AlterConfigs must replace all configs of a resource, so that a config that the request omits is removed.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, AlterConfigs, Fetch v13+",
     source="ConfigurationControlManager.legacyAlterConfigs",
     mutant=on("AlterConfigs", change_request={"validate_only": True}),
 )  # fmt: skip
@@ -188,7 +210,7 @@ async def replaced(controller: Controller) -> None:
             error_code=ErrorCode.NONE,
         )
         found = await configs(controller, topic)
-        require(set(found) == set(keys), keys, tuple(found))
+        require(set(found) == set(keys), "configs of the topic in the log", keys, tuple(found))
 
 
 def quota(entity: Mapping[str, str | None], key: str, value: float, **fields: Any) -> AlterClientQuotasRequestData:
@@ -199,7 +221,11 @@ def quota(entity: Mapping[str, str | None], key: str, value: float, **fields: An
 
 @GROUP.case(
     "C-CFG-07", Level.SHOULD, "AlterClientQuotas with an invalid entity, key or value gets INVALID_REQUEST",
-    source="ClientQuotaControlManager", mutant=on("AlterClientQuotas", change={"entries": {"error_code": "NONE"}}),
+    rule="A controller should reject a quota with INVALID_REQUEST when its entity is empty, of an unknown type or "
+    "combines a user with an IP address, when its key is unknown, or when a byte rate is negative or fractional.",
+    apis="AlterClientQuotas",
+    source="ClientQuotaControlManager.validateEntity; ClientQuotaControlManager.validateQuotaKeyValue",
+    mutant=on("AlterClientQuotas", change={"entries": {"error_code": "NONE"}}),
 )  # fmt: skip
 async def wrong_quotas(controller: Controller) -> None:
     user = {"user": controller.prefix}
@@ -220,7 +246,10 @@ async def wrong_quotas(controller: Controller) -> None:
 
 @GROUP.case(
     "C-CFG-08", Level.SHOULD, "a SCRAM credential with 4096 iterations can be created and deleted, one with 1 cannot",
-    source="ScramControlManager", since="3.5",
+    rule="A controller should create and delete a SCRAM credential with 4096 iterations, reject one with 1 iteration "
+    "with UNACCEPTABLE_CREDENTIAL, and reject the deletion of a missing one with RESOURCE_NOT_FOUND.",
+    apis="AlterUserScramCredentials",
+    source="ScramControlManager.alterCredentials", since="3.5",
     mutant=on("AlterUserScramCredentials", change={"results": {"error_code": "NONE"}}),
 )  # fmt: skip
 async def scram(controller: Controller) -> None:
@@ -246,7 +275,11 @@ async def scram(controller: Controller) -> None:
 
 @GROUP.case(
     "C-CFG-09", Level.SHOULD, "CreateAcls is idempotent, and DeleteAcls removes the ACL",
-    source="AclControlManager", mutant=on("DescribeAcls", change={"resources": []}),
+    rule="A controller with an authorizer should store an ACL once however often it is created, return it in "
+    "DescribeAcls, and remove it with DeleteAcls.",
+    apis="CreateAcls, DescribeAcls v1+, DeleteAcls v1+",
+    source="AclControlManager.createAcls; AclControlManager.deleteAcls",
+    mutant=on("DescribeAcls", change={"resources": []}),
 )  # fmt: skip
 async def acls(controller: Controller) -> None:
     topic, user = controller.topic_name(), f"User:{controller.prefix}"
@@ -266,11 +299,14 @@ async def acls(controller: Controller) -> None:
     expect(only(found.acls), principal=user, host="*", operation=AclOperation.READ, permission_type=AclPermission.ALLOW)
     expect(only((await controller.send(deletion)).filter_results), error_code=ErrorCode.NONE)
     left = (await controller.send(DescribeAclsRequestData(*acl_filter))).resources
-    require(not left, "no ACL", left)
+    require(not left, "DescribeAclsResponse.resources", "no ACL", left)
 
 
 @GROUP.case(
     "C-CFG-10", Level.MUST, "concurrent APPEND operations on one config are all applied",
+    rule="When several APPEND operations on one config arrive at the same time, a controller must apply each to the "
+    "result of the others, so that no value is lost.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, IncrementalAlterConfigs, Fetch v13+",
     source="ConfigurationControlManager.incrementalAlterConfigs",
     mutant=on("IncrementalAlterConfigs", nth=2, change_request={"validate_only": True}),
 )  # fmt: skip
@@ -282,12 +318,15 @@ async def concurrent(controller: Controller) -> None:
     for response in responses:
         expect(only(response.responses), error_code=ErrorCode.NONE)
     found = (await configs(controller, topic)).get(key, "")
-    require(sorted(found.split(",")) == values, ",".join(values), found)
+    require(sorted(found.split(",")) == values, f"{key} in the log", ",".join(values), found)
 
 
 @GROUP.case(
     "C-CFG-11", Level.MUST, "AlterClientQuotas sets and removes a quota",
-    source="ClientQuotaControlManager", mutant=on("AlterClientQuotas", change_request={"validate_only": True}),
+    rule="AlterClientQuotas must write a new quota to the log, and remove it from there when the request has Remove.",
+    apis="AlterClientQuotas, Fetch v13+",
+    source="ClientQuotaControlManager.alterClientQuotas",
+    mutant=on("AlterClientQuotas", change_request={"validate_only": True}),
 )  # fmt: skip
 async def quotas(controller: Controller) -> None:
     entity = {"user": controller.prefix}
@@ -299,11 +338,14 @@ async def quotas(controller: Controller) -> None:
     ):
         expect(only((await controller.send(request)).entries), error_code=ErrorCode.NONE)
         found = (await controller.image()).client_quotas.get((("user", controller.prefix),))
-        require((found or None) == wanted, wanted or "no quota", found)
+        require((found or None) == wanted, "quota in the log", wanted or "no quota", found)
 
 
 @GROUP.case(
     "C-CFG-12", Level.MUST, "IncrementalAlterConfigs with ValidateOnly changes no config",
+    rule="With ValidateOnly, IncrementalAlterConfigs must respond as if it had changed the config, and write nothing "
+    "to the log.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, IncrementalAlterConfigs, Fetch v13+",
     source="ControllerApis.handleIncrementalAlterConfigs",
     mutant=on("IncrementalAlterConfigs", change_request={"validate_only": False}),
 )  # fmt: skip
@@ -312,11 +354,15 @@ async def only_validated(controller: Controller) -> None:
     code = await alter(controller, change(topic, "retention.ms", "1", validate_only=True))
     expect_errors({"retention.ms": ErrorCode.NONE}, {"retention.ms": code})
     found = dict(await configs(controller, topic))
-    require(not found, "no configs", found)
+    require(not found, "configs of the topic in the log", "no configs", found)
 
 
 @GROUP.case(
     "C-CFG-13", Level.SHOULD, "AlterUserScramCredentials rejects an invalid user, mechanism or iteration count",
+    rule="A controller should reject a SCRAM credential with UNACCEPTABLE_CREDENTIAL for an empty user name or more "
+    "than 16384 iterations, UNSUPPORTED_SASL_MECHANISM for an unknown mechanism, and DUPLICATE_RESOURCE for a "
+    "user that occurs twice.",
+    apis="AlterUserScramCredentials",
     source="ScramControlManager.alterCredentials", since="3.5",
     mutant=on("AlterUserScramCredentials", change={"results": {"error_code": "NONE"}}),
 )  # fmt: skip

@@ -56,6 +56,9 @@ async def assign(broker: Broker, partition: Partition, directory: Uuid, index: i
 
 @GROUP.case(
     "C-DIR-01", Level.MUST, "AssignReplicasToDirs assigns a replica to a directory, and is idempotent",
+    rule="AssignReplicasToDirs must write the directory of the sender's replica to the log, and succeed again when the "
+    "broker repeats the request.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, AssignReplicasToDirs, Fetch v13+",
     source="ReplicationControlManagerTest.testHandleAssignReplicasToDirs", since="3.7",
     mutant=on("AssignReplicasToDirs", change_request={"directories": []}),
 )  # fmt: skip
@@ -70,7 +73,12 @@ async def assigned(controller: Controller) -> None:
 
 @GROUP.case(
     "C-DIR-02", Level.SHOULD, "AssignReplicasToDirs rejects an unknown partition and another broker's replica",
-    source="ReplicationControlManagerTest.testHandleAssignReplicasToDirs", since="3.7", mutant=ASSIGNED,
+    rule="A controller should reject a directory assignment with UNKNOWN_TOPIC_ID for an unknown topic, "
+    "UNKNOWN_TOPIC_OR_PARTITION for an unknown partition, and NOT_LEADER_OR_FOLLOWER when the sender is no "
+    "replica.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, AssignReplicasToDirs, Fetch v13+",
+    source="ReplicationControlManagerTest.testHandleAssignReplicasToDirs", since="3.7",
+    mutant=ASSIGNED,
 )  # fmt: skip
 async def foreign_replica(controller: Controller) -> None:
     (broker, directory, _), (other, *_) = await broker_with_two_dirs(controller), await broker_with_two_dirs(controller)
@@ -86,6 +94,9 @@ async def foreign_replica(controller: Controller) -> None:
 
 @GROUP.case(
     "C-DIR-03", Level.MUST, "a replica in one of the OfflineLogDirs leaves the ISR, and another replica leads",
+    rule="When a heartbeat lists a directory in OfflineLogDirs, the controller must remove the directory from the "
+    "registration, remove its replicas from their ISRs and elect other leaders, and leave the broker unfenced.",
+    apis="BrokerRegistration, BrokerHeartbeat v1+, CreateTopics, AssignReplicasToDirs, Fetch v13+",
     source="ReplicationControlManagerTest.testHandleDirectoriesOffline", since="3.7",
     mutant=on("BrokerHeartbeat", change_request={"offline_log_dirs": []}),
 )  # fmt: skip
@@ -96,11 +107,19 @@ async def offline_directory(controller: Controller) -> None:
     expect(await broker.heartbeat(offline_log_dirs=[failed]), error_code=ErrorCode.NONE, is_fenced=False)
     await partition.expect_state(leader=other.id, isr=(other.id,))
     found = controller.log.image.brokers[broker.id].directories
-    require(found == (left,), "one directory in the registration", f"{len(found)} directories")
+    require(
+        found == (left,),
+        "logDirs of the broker in the log",
+        "one directory in the registration",
+        f"{len(found)} directories",
+    )
 
 
 @GROUP.case(
     "C-DIR-04", Level.MUST, "a replica assigned to an unregistered directory leaves the ISR",
+    rule="When a broker assigns a replica to a directory that is not in its registration, the controller must treat "
+    "the replica as offline: remove it from the ISR and elect another leader.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, AssignReplicasToDirs, Fetch v13+",
     source="ReplicationControlManager.handleAssignReplicasToDirs", since="3.7",
     mutant=on("AssignReplicasToDirs", change_request={"directories": []}),
 )  # fmt: skip
@@ -113,6 +132,9 @@ async def unknown_directory(controller: Controller) -> None:
 
 @GROUP.case(
     "C-DIR-05", Level.MUST, "AssignReplicasToDirs with a wrong BrokerEpoch gets STALE_BROKER_EPOCH",
+    rule="A controller must reject AssignReplicasToDirs with a top-level STALE_BROKER_EPOCH when the BrokerEpoch is "
+    "not the registered one.",
+    apis="BrokerRegistration, BrokerHeartbeat, AssignReplicasToDirs, Fetch v13+",
     source="ClusterControlManager.checkBrokerEpoch", since="3.7",
     mutant=on("AssignReplicasToDirs", change={"error_code": "NONE"}),
 )  # fmt: skip
@@ -124,8 +146,11 @@ async def other_broker_epoch(controller: Controller) -> None:
 
 @GROUP.case(
     "C-DIR-06", Level.KAFKA, "a new replica gets the broker's only directory, or UNASSIGNED if there are several",
+    rule="Kafka's controller gives a new replica the directory of its broker if the broker has only one, and the "
+    "reserved id UNASSIGNED if it has several.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, Fetch v13+",
     source="ClusterControlManager.defaultDir", since="3.7",
-    mutant=on("BrokerRegistration", change_request={"log_dirs": ["AAAAAAAAAAAAAAAAAAAAzA"]}),
+    mutant=on("BrokerRegistration", nth=2, change_request={"log_dirs": ["AAAAAAAAAAAAAAAAAAAAzA"]}),
 )  # fmt: skip
 async def default_directory(controller: Controller) -> None:
     (with_several, *_), (with_one,) = await broker_with_two_dirs(controller), await controller.live_brokers(1)

@@ -24,7 +24,11 @@ REASSIGNED: Final = on("AlterPartitionReassignments", change={"responses": {"par
 
 @GROUP.case(
     "C-ELE-01", Level.MUST, "a preferred election gets ELECTION_NOT_NEEDED when the preferred replica leads",
-    source="ReplicationControlManagerTest.testElectPreferredLeaders", mutant=ELECTED,
+    rule="A controller must respond to a preferred election with ELECTION_NOT_NEEDED when the first replica already "
+    "leads, and with UNKNOWN_TOPIC_OR_PARTITION for a partition that does not exist.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, ElectLeaders",
+    source="ReplicationControlManagerTest.testElectPreferredLeaders",
+    mutant=ELECTED,
 )  # fmt: skip
 async def not_needed(controller: Controller) -> None:
     partition = await new_partition(controller, *await controller.live_brokers(2))
@@ -43,6 +47,9 @@ async def not_needed(controller: Controller) -> None:
 
 @GROUP.case(
     "C-ELE-02", Level.MUST, "a preferred election elects the preferred replica once it is in the ISR",
+    rule="A preferred election must make the first replica the leader if it is in the ISR, increase the leader epoch "
+    "by one, and leave the ISR as it is.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, AlterPartition, ElectLeaders, Fetch v13+",
     source="ReplicationControlManagerTest.testElectPreferredLeaders",
     mutant=on("ElectLeaders", version=2, change_request={"election_type": Election.UNCLEAN.value}),
 )  # fmt: skip
@@ -58,7 +65,11 @@ async def preferred(controller: Controller) -> None:
 
 @GROUP.case(
     "C-ELE-03", Level.SHOULD, "a fenced preferred replica gets PREFERRED_LEADER_NOT_AVAILABLE",
-    source="ReplicationControlManagerTest.testElectPreferredLeaders", mutant=ELECTED,
+    rule="A controller should respond to a preferred election with PREFERRED_LEADER_NOT_AVAILABLE when the first "
+    "replica is fenced.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, ElectLeaders",
+    source="ReplicationControlManagerTest.testElectPreferredLeaders",
+    mutant=ELECTED,
 )  # fmt: skip
 async def preferred_is_fenced(controller: Controller) -> None:
     (leader,), broker = await controller.live_brokers(1), await controller.fenced_broker()
@@ -68,7 +79,11 @@ async def preferred_is_fenced(controller: Controller) -> None:
 
 @GROUP.case(
     "C-ELE-04", Level.SHOULD, "an unclean election requires a leaderless partition and an unfenced replica",
-    source="ReplicationControlManagerTest.testElectUncleanLeaders_WithoutElr", mutant=ELECTED,
+    rule="A controller should respond to an unclean election with ELECTION_NOT_NEEDED when the partition has a leader, "
+    "and with ELIGIBLE_LEADERS_NOT_AVAILABLE when all its replicas are fenced.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, ElectLeaders v1+",
+    source="ReplicationControlManagerTest.testElectUncleanLeaders_WithoutElr",
+    mutant=ELECTED,
 )  # fmt: skip
 async def unclean_election_errors(controller: Controller) -> None:
     (broker,) = await controller.live_brokers(1)
@@ -85,7 +100,12 @@ async def unclean_election_errors(controller: Controller) -> None:
 
 @GROUP.case(
     "C-ELE-05", Level.MUST, "AlterPartitionReassignments rejects an unknown partition and invalid replicas",
-    source="ReplicationControlManagerTest.testReassignPartitions", mutant=REASSIGNED,
+    rule="A controller must reject the reassignment of an unknown partition with UNKNOWN_TOPIC_OR_PARTITION, and "
+    "target replicas that are empty, have a duplicate or have an unregistered broker with "
+    "INVALID_REPLICA_ASSIGNMENT.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, AlterPartitionReassignments",
+    source="ReplicationControlManagerTest.testReassignPartitions",
+    mutant=REASSIGNED,
 )  # fmt: skip
 async def invalid_reassignment(controller: Controller) -> None:
     (broker,), unknown = await controller.live_brokers(1), await controller.broker()
@@ -111,6 +131,10 @@ async def reassignments(partition: Partition) -> list[OngoingPartitionReassignme
 
 @GROUP.case(
     "C-ELE-06", Level.MUST, "ListPartitionReassignments shows a reassignment until it is cancelled",
+    rule="ListPartitionReassignments must show an ongoing reassignment with its adding and removing replicas. "
+    "Cancelling it, with null as Replicas, must restore the original replicas.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, AlterPartitionReassignments, ListPartitionReassignments, "
+    "Fetch v13+",
     source="ReplicationControlManagerTest.testCancelReassignPartitions",
     mutant=on("ListPartitionReassignments", change={"topics": []}),
 )  # fmt: skip
@@ -124,13 +148,17 @@ async def cancelled(controller: Controller) -> None:
     )  # fmt: skip
     expect(await partition.reassign(replicas=None), error_code=ErrorCode.NONE)
     left = await reassignments(partition)
-    require(not left, "no reassignment", left)
+    require(not left, "ListPartitionReassignmentsResponse.topics", "no reassignment", left)
     await partition.expect_state(replicas=(a.id, b.id), adding_replicas=(), removing_replicas=())
 
 
 @GROUP.case(
     "C-ELE-07", Level.SHOULD, "cancelling without a reassignment gets NO_REASSIGNMENT_IN_PROGRESS",
-    source="ReplicationControlManagerTest.testCancelReassignPartitions", mutant=REASSIGNED,
+    rule="A controller should respond with NO_REASSIGNMENT_IN_PROGRESS when asked to cancel the reassignment of a "
+    "partition that has none.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, AlterPartitionReassignments",
+    source="ReplicationControlManagerTest.testCancelReassignPartitions",
+    mutant=REASSIGNED,
 )  # fmt: skip
 async def nothing_to_cancel(controller: Controller) -> None:
     partition = await new_partition(controller, *await controller.live_brokers(1))
@@ -139,6 +167,9 @@ async def nothing_to_cancel(controller: Controller) -> None:
 
 @GROUP.case(
     "C-ELE-08", Level.MUST, "an unclean election elects an unfenced replica, with LeaderRecoveryState RECOVERING",
+    rule="An unclean election of a leaderless partition must make an unfenced replica the leader and the only ISR "
+    "member, and set LeaderRecoveryState to RECOVERING.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, ElectLeaders v1+, Fetch v13+",
     source="ReplicationControlManagerTest.testElectUncleanLeaders_WithoutElr; KIP-704",
     mutant=on("ElectLeaders", change_request={"election_type": Election.PREFERRED.value}),
 )  # fmt: skip
@@ -156,6 +187,10 @@ async def unclean(controller: Controller) -> None:
 
 @GROUP.case(
     "C-ELE-09", Level.MUST, "a reassignment completes when the new replica joins the ISR",
+    rule="During a reassignment a partition must have both its old and its new replicas. When the new replica joins "
+    "the ISR, the controller must remove the old one from the replicas and the ISR in the same change.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, AlterPartitionReassignments, AlterPartition, "
+    "ListPartitionReassignments, Fetch v13+",
     source="ReplicationControlManagerTest.testReassignPartitions",
     mutant=on("AlterPartition", respond={"topics": []}),
 )  # fmt: skip
@@ -167,11 +202,15 @@ async def reassigned(controller: Controller) -> None:
     expect(await partition.alter(a, b, c), error_code=ErrorCode.NONE, isr=[a.id, c.id])
     await partition.expect_state(replicas=(a.id, c.id), adding_replicas=(), removing_replicas=())
     left = await reassignments(partition)
-    require(not left, "no reassignment", left)
+    require(not left, "ListPartitionReassignmentsResponse.topics", "no reassignment", left)
 
 
 @GROUP.case(
     "C-ELE-10", Level.MUST, "a new reassignment replaces the one in progress",
+    rule="A reassignment of a partition that is already being reassigned must replace the earlier target, so that the "
+    "partition ends up with the replicas of the later one.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, AlterPartitionReassignments, AlterPartition v2+, Fetch "
+    "v13+",
     source="ReplicationControlManager.changePartitionReassignment",
     mutant=on("AlterPartitionReassignments", nth=2, change_request={"topics": {"partitions": {"replicas": None}}}),
 )  # fmt: skip
@@ -187,9 +226,11 @@ async def replaced(controller: Controller) -> None:
 
 @GROUP.case(
     "C-ELE-11", Level.MUST, "a reassignment that only reorders the replicas completes at once",
-    source="ReplicationControlManager.changePartitionReassignment", mutant=on(
-        "AlterPartitionReassignments", change_request={"topics": []}
-    ),
+    rule="A reassignment that only changes the order of the replicas must complete at once and keep the leader, until "
+    "a preferred election moves the leadership.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, AlterPartitionReassignments, ElectLeaders, Fetch v13+",
+    source="ReplicationControlManager.changePartitionReassignment",
+    mutant=on("AlterPartitionReassignments", change_request={"topics": []}),
 )  # fmt: skip
 async def reordered(controller: Controller) -> None:
     a, b = await controller.live_brokers(2)
@@ -202,7 +243,11 @@ async def reordered(controller: Controller) -> None:
 
 @GROUP.case(
     "C-ELE-12", Level.SHOULD, "without AllowReplicationFactorChange, more replicas get INVALID_REPLICATION_FACTOR",
-    source="ReplicationControlManager.alterPartitionReassignments; KIP-860", since="4.1", mutant=REASSIGNED,
+    rule="When AllowReplicationFactorChange is false, a controller should reject a reassignment to another number of "
+    "replicas with INVALID_REPLICATION_FACTOR.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, AlterPartitionReassignments v1+, Fetch v13+",
+    source="ReplicationControlManager.alterPartitionReassignments; KIP-860", since="4.1",
+    mutant=REASSIGNED,
 )  # fmt: skip
 async def same_number(controller: Controller) -> None:
     a, b = await controller.live_brokers(2)
@@ -226,6 +271,9 @@ async def allows_unclean_elections(controller: Controller) -> tuple[Partition, B
 
 @GROUP.case(
     "C-ELE-13", Level.MUST, "unclean.leader.election.enable elects a replica outside the ISR when it is unfenced",
+    rule="When a leaderless partition's topic has unclean.leader.election.enable, a controller must elect a replica "
+    "outside the ISR as soon as that broker is unfenced.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, IncrementalAlterConfigs, Fetch v13+",
     source="ReplicationControlManager.handleBrokerUnfenced; KAFKA-12670", since="3.9",
     mutant=on("IncrementalAlterConfigs", change_request={"validate_only": True}),
 )  # fmt: skip
@@ -236,7 +284,10 @@ async def automatic_unclean_election(controller: Controller) -> None:
 
 @GROUP.case(
     "C-ELE-14", Level.MUST, "only the last ISR member becomes the leader of a leaderless partition when unfenced",
-    source="ReplicationControlManagerTest.testHandleBrokerUnfenced",
+    rule="Without unclean elections, a controller must leave a partition leaderless when a replica outside the ISR is "
+    "unfenced, and elect the last ISR member when that broker is unfenced.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, Fetch v13+",
+    source="ReplicationControlManager.handleBrokerUnfenced",
     mutant=on("BrokerHeartbeat", nth=4, change_request={"want_fence": True}),
 )  # fmt: skip
 async def last_member(controller: Controller) -> None:
@@ -252,6 +303,9 @@ async def last_member(controller: Controller) -> None:
 
 @GROUP.case(
     "C-ELE-15", Level.KAFKA, "unclean.leader.election.enable triggers no election before 3.9",
+    rule="Before 3.9, Kafka's controller elects no replica outside the ISR by itself, even if the topic has "
+    "unclean.leader.election.enable.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, IncrementalAlterConfigs, Fetch v13+",
     source="ConfigurationControlManager.uncleanLeaderElectionEnabledForTopic; KAFKA-12670", until="3.8",
     mutant=on("BrokerHeartbeat", nth=2, change_request={"want_fence": False}),
 )  # fmt: skip

@@ -13,16 +13,18 @@ from pykraft.conformance.case import KEEPS_OPEN, FailedError, Group, Level, Skip
 from pykraft.conformance.controller import frames
 from pykraft.conformance.controller.quorum_requests import begin_epoch, describe_request, end_epoch, vote
 from pykraft.conformance.controller.target import BROKER_IDS, Controller
-from pykraft.conformance.wire import CLIENT_ID, NO_TAGS, WireConnection, framed, raw_request
+from pykraft.conformance.rows import Comparison
+from pykraft.conformance.wire import CLIENT_ID, NO_TAGS, WireConnection, framed, raw_request, unanswered
 from pykraft.protocol.api import ApiKey, api_name, request_class
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages.broker_heartbeat_request import BrokerHeartbeatRequestData
+from pykraft.protocol.messages.create_topics_request import CreateTopicsRequestData
 from pykraft.protocol.messages.delete_topics_request import DeleteTopicsRequestData
 from pykraft.protocol.messages.describe_user_scram_credentials_request import UserName
 from pykraft.protocol.messages.fetch_response import SnapshotId
 from pykraft.protocol.uuids import random_uuid, uuid_to_text
 
-GROUP: Final = Group[Controller]("C-COD", "header and body encoding")
+GROUP: Final = Group[Controller]("C-COD", "header and body encoding", tests_listener=True)
 
 NOT_LISTED: Final = 999, -1
 """API keys that no release has."""
@@ -81,7 +83,11 @@ async def heartbeat_closes(
 
 @GROUP.case(
     "C-COD-01", Level.MUST, "a flexible request whose header lacks the tagged fields closes the connection",
-    source="RequestHeader.json", mutant=KEEPS_OPEN,
+    rule="When a request of a flexible version lacks the tagged fields of its header, so that the body cannot be "
+    "parsed, the controller must close the connection.",
+    apis="BrokerHeartbeat",
+    source="RequestHeader.parse; RequestContext.parseRequest",
+    mutant=KEEPS_OPEN,
 )  # fmt: skip
 async def old_header(controller: Controller) -> None:
     await heartbeat_closes(controller, tags=b"")
@@ -89,7 +95,10 @@ async def old_header(controller: Controller) -> None:
 
 @GROUP.case(
     "C-COD-02", Level.MUST, "a null ClientId is accepted",
-    source="EdgeCaseRequestTest.testProduceRequestWithNullClientId", mutant=NO_RESPONSE,
+    rule="A controller must handle a request whose ClientId is null like any other.",
+    apis="BrokerHeartbeat",
+    source="EdgeCaseRequestTest.testProduceRequestWithNullClientId",
+    mutant=NO_RESPONSE,
 )  # fmt: skip
 async def no_client_id(controller: Controller) -> None:
     await expect_response(controller, client_id=None)
@@ -97,7 +106,10 @@ async def no_client_id(controller: Controller) -> None:
 
 @GROUP.case(
     "C-COD-03", Level.KAFKA, "a ClientId that is not valid UTF-8 is accepted",
-    source="ByteBufferAccessor.readString", mutant=NO_RESPONSE,
+    rule="Kafka's controller handles a request whose ClientId is not valid UTF-8 like any other.",
+    apis="BrokerHeartbeat",
+    source="Readable.readString",
+    mutant=NO_RESPONSE,
 )  # fmt: skip
 async def no_utf8(controller: Controller) -> None:
     await expect_response(controller, client_id=b"\xff\xfe")
@@ -105,7 +117,11 @@ async def no_utf8(controller: Controller) -> None:
 
 @GROUP.case(
     "C-COD-04", Level.MUST, "an unknown tagged field in the header is ignored",
-    source="KIP-482", mutant=NO_RESPONSE,
+    rule="A controller must skip tagged fields that it does not know in a request header, because newer brokers may "
+    "send them.",
+    apis="BrokerHeartbeat",
+    source="Readable.readUnknownTaggedField; KIP-482",
+    mutant=NO_RESPONSE,
 )  # fmt: skip
 async def tag_in_the_header(controller: Controller) -> None:
     await expect_response(controller, tags=UNKNOWN_TAG)
@@ -113,7 +129,11 @@ async def tag_in_the_header(controller: Controller) -> None:
 
 @GROUP.case(
     "C-COD-05", Level.MUST, "an unknown tagged field in the body is ignored",
-    source="KIP-482", mutant=NO_RESPONSE,
+    rule="A controller must skip tagged fields that it does not know in a request body, because newer brokers may send "
+    "them.",
+    apis="BrokerHeartbeat",
+    source="Readable.readUnknownTaggedField; KIP-482",
+    mutant=NO_RESPONSE,
 )  # fmt: skip
 async def tag_in_the_body(controller: Controller) -> None:
     await expect_response(controller, lambda body: body.removesuffix(NO_TAGS) + UNKNOWN_TAG)
@@ -121,7 +141,10 @@ async def tag_in_the_body(controller: Controller) -> None:
 
 @GROUP.case(
     "C-COD-06", Level.MUST, "a tagged field longer than its frame closes the connection",
-    source="RequestContext.parseRequest", mutant=KEEPS_OPEN,
+    rule="When a tagged field claims more bytes than its frame has left, the controller must close the connection.",
+    apis="BrokerHeartbeat",
+    source="RequestContext.parseRequest",
+    mutant=KEEPS_OPEN,
 )  # fmt: skip
 async def long_tag(controller: Controller) -> None:
     await heartbeat_closes(controller, lambda body: body.removesuffix(NO_TAGS) + TAG_BEYOND_THE_FRAME)
@@ -129,7 +152,10 @@ async def long_tag(controller: Controller) -> None:
 
 @GROUP.case(
     "C-COD-07", Level.MUST, "a truncated request body closes the connection",
-    source="RequestContext.parseRequest", mutant=KEEPS_OPEN,
+    rule="When a frame ends before the last field of the request body, the controller must close the connection.",
+    apis="BrokerHeartbeat",
+    source="RequestContext.parseRequest",
+    mutant=KEEPS_OPEN,
 )  # fmt: skip
 async def short_body(controller: Controller) -> None:
     await heartbeat_closes(controller, lambda body: body[:-3])
@@ -137,7 +163,10 @@ async def short_body(controller: Controller) -> None:
 
 @GROUP.case(
     "C-COD-08", Level.KAFKA, "trailing bytes after the request body are ignored",
-    source="AbstractRequest.parseRequest", mutant=NO_RESPONSE,
+    rule="Kafka's controller ignores bytes that follow the request body in a frame, and handles the request.",
+    apis="BrokerHeartbeat",
+    source="AbstractRequest.parseRequest",
+    mutant=NO_RESPONSE,
 )  # fmt: skip
 async def long_body(controller: Controller) -> None:
     await expect_response(controller, lambda body: body + b"abc")
@@ -145,15 +174,23 @@ async def long_body(controller: Controller) -> None:
 
 @GROUP.case(
     "C-COD-09", Level.MUST, "an array longer than its frame closes the connection at once",
-    source="MessageDataGenerator.generateArrayLengthCheck", mutant=KEEPS_OPEN,
+    rule="When an array claims more elements than its frame could hold, the controller must close the connection at "
+    "once.",
+    apis="CreateTopics v5+",
+    source="MessageDataGenerator.generateVariableLengthReader",
+    mutant=KEEPS_OPEN,
 )  # fmt: skip
 async def long_array(controller: Controller) -> None:
-    await closes(controller, ApiKey.CREATE_TOPICS, controller.version(ApiKey.CREATE_TOPICS), HUGE + PADDING)
+    version = controller.version(ApiKey.CREATE_TOPICS, at_least=CreateTopicsRequestData.FLEXIBLE_FROM or 0)
+    await closes(controller, ApiKey.CREATE_TOPICS, version, HUGE + PADDING)
 
 
 @GROUP.case(
     "C-COD-10", Level.MUST, "a string longer than its frame closes the connection at once",
-    source="Readable.readString", mutant=KEEPS_OPEN,
+    rule="When a string claims more bytes than its frame has left, the controller must close the connection at once.",
+    apis="BrokerRegistration",
+    source="Readable.readString",
+    mutant=KEEPS_OPEN,
 )  # fmt: skip
 async def long_string(controller: Controller) -> None:
     version = controller.version(ApiKey.BROKER_REGISTRATION)
@@ -162,7 +199,11 @@ async def long_string(controller: Controller) -> None:
 
 @GROUP.case(
     "C-COD-11", Level.MUST, "null in a non-nullable string closes the connection",
-    source="BrokerRegistrationRequest.json", mutant=KEEPS_OPEN,
+    rule="When a request has null in a string that its schema does not declare nullable, the controller must close the "
+    "connection.",
+    apis="BrokerRegistration",
+    source="MessageDataGenerator.generateVariableLengthReader",
+    mutant=KEEPS_OPEN,
 )  # fmt: skip
 async def null_string(controller: Controller) -> None:
     version = controller.version(ApiKey.BROKER_REGISTRATION)
@@ -173,7 +214,10 @@ async def null_string(controller: Controller) -> None:
 
 @GROUP.case(
     "C-COD-12", Level.MUST, "an array with a negative length closes the connection",
-    source="DeleteTopicsRequest.json", mutant=KEEPS_OPEN,
+    rule="When an array of a non-flexible version has a length below -1, the controller must close the connection.",
+    apis="DeleteTopics v0-3",
+    source="MessageDataGenerator.generateVariableLengthReader",
+    mutant=KEEPS_OPEN,
 )  # fmt: skip
 async def negative_array(controller: Controller) -> None:
     version = _version_without_tags(controller)
@@ -182,7 +226,10 @@ async def negative_array(controller: Controller) -> None:
 
 @GROUP.case(
     "C-COD-13", Level.MUST, "an unknown API key closes the connection",
-    source="EdgeCaseRequestTest.testInvalidApiKeyRequest", mutant=KEEPS_OPEN,
+    rule="When a request has an API key that the controller does not know, the controller must close the connection "
+    "without a response.",
+    source="EdgeCaseRequestTest.testInvalidApiKeyRequest",
+    mutant=KEEPS_OPEN,
 )  # fmt: skip
 async def unknown_api(controller: Controller) -> None:
     for key in NOT_LISTED:
@@ -191,7 +238,10 @@ async def unknown_api(controller: Controller) -> None:
 
 @GROUP.case(
     "C-COD-14", Level.KAFKA, "a broker-only API, such as Metadata, closes the connection",
-    source="ApiVersionManager.isApiEnabled", mutant=KEEPS_OPEN,
+    rule="Kafka's controller closes a connection that sends an API of brokers only, such as Metadata, ListOffsets or "
+    "LeaderAndIsr.",
+    source="ApiVersionManager.isApiEnabled",
+    mutant=KEEPS_OPEN,
 )  # fmt: skip
 async def broker_api(controller: Controller) -> None:
     for key, version in ((ApiKey.METADATA, 9), (ApiKey.LIST_OFFSETS, 6), (ApiKey.LEADER_AND_ISR, 5)):
@@ -200,9 +250,14 @@ async def broker_api(controller: Controller) -> None:
 
 @GROUP.case(
     "C-COD-15", Level.MUST, "a version that ApiVersions does not list closes the connection",
-    source="EdgeCaseRequestTest.testInvalidApiVersionRequest", mutant=KEEPS_OPEN,
+    rule="When a request other than ApiVersions has a version outside the range that the controller lists, the "
+    "controller must close the connection.",
+    apis="BrokerHeartbeat",
+    source="EdgeCaseRequestTest.testInvalidApiVersionRequest",
+    mutant=KEEPS_OPEN,
 )  # fmt: skip
 async def unknown_version(controller: Controller) -> None:
+    controller.version(ApiKey.BROKER_HEARTBEAT)
     _, highest = controller.versions[ApiKey.BROKER_HEARTBEAT]
     for version in (highest + 1, 99, -1):
         await closes(controller, ApiKey.BROKER_HEARTBEAT, version, PADDING)
@@ -210,7 +265,11 @@ async def unknown_version(controller: Controller) -> None:
 
 @GROUP.case(
     "C-COD-16", Level.MUST, "flexible response versions have tagged fields in the header, except for ApiVersions",
-    source="ApiKeys.responseHeaderVersion; KIP-511", mutant=on("ApiVersions", truncate=9),
+    rule="A response header must have tagged fields exactly if the response's version is flexible, except that the "
+    "header of an ApiVersions response never has them.",
+    apis="ApiVersions, DeleteTopics v0-3",
+    source="ApiKeys.responseHeaderVersion; KIP-511",
+    mutant=on("ApiVersions", truncate=9),
 )  # fmt: skip
 async def response_headers(controller: Controller) -> None:
     connection = await controller.connect()
@@ -222,25 +281,42 @@ async def response_headers(controller: Controller) -> None:
 
 @GROUP.case(
     "C-COD-17", Level.MUST, "every version that ApiVersions lists gets a response in that version",
-    source="ApiVersionsResponse.json", mutant=on("DescribeQuorum", truncate=9),
+    rule="For every API and version that it lists in ApiVersions, a controller must send a response that decodes in "
+    "that version with no byte left over. The response may be an error.",
+    source="ControllerApis.handle; ApiKeys.toApiVersion",
+    mutant=on("DescribeQuorum", truncate=9),
 )  # fmt: skip
 async def every_version(controller: Controller) -> None:
-    failures = {}
-    for key, (lowest, highest) in controller.versions.items():
-        if key not in tuple(ApiKey) or key in LEFT_OUT:
+    failures: dict[str, FailedError] = {}
+    for key in controller.versions:
+        if key not in tuple(ApiKey) or key in LEFT_OUT or controller.versions.latest_usable(key) is None:
             continue
-        for version in range(lowest, min(highest, request_class(key).MAX_VERSION) + 1):
+        lowest, highest = controller.versions[key]
+        for version in range(
+            max(lowest, request_class(key).MIN_VERSION), min(highest, request_class(key).MAX_VERSION) + 1
+        ):
             try:
                 await controller.send(_smallest(controller, key), version)
             except FailedError as failure:
-                failures[f"{api_name(key)} v{version}"] = failure.got
+                failures[f"{api_name(key)} v{version}"] = failure
+                if failure.cause == unanswered(key) and not controller.offers(key):
+                    break
     if failures:
-        raise FailedError(dict.fromkeys(failures, "a response"), failures)
+        rows = [Comparison(name, "a response", each.rows[0].actual) for name, each in failures.items()]
+        causes = {each.cause for each in failures.values()}
+        got = {row.field: row.actual for row in rows}
+        raise FailedError(
+            dict.fromkeys(got, "a response"), got, rows=rows, cause=causes.pop() if len(causes) == 1 else None
+        )
 
 
 @GROUP.case(
     "C-COD-18", Level.MUST, "a ClientId longer than its frame closes the connection",
-    source="RequestHeader.parse", mutant=KEEPS_OPEN,
+    rule="When the ClientId of a request header claims more bytes than the frame has, the controller must close the "
+    "connection.",
+    apis="BrokerHeartbeat",
+    source="RequestHeader.parse",
+    mutant=KEEPS_OPEN,
 )  # fmt: skip
 async def long_client_id(controller: Controller) -> None:
     connection, version, body = await heartbeat(controller)
@@ -280,7 +356,7 @@ def _smallest(controller: Controller, key: int) -> Message:
 
 def _version_without_tags(controller: Controller) -> int:
     """Return the lowest version of DeleteTopics. Raises SkippedError when that version is flexible."""
-    lowest, _ = controller.versions[ApiKey.DELETE_TOPICS]
+    lowest = controller.each_version(ApiKey.DELETE_TOPICS)[0]
     if lowest >= DeleteTopicsRequestData.FLEXIBLE_FROM:
         raise SkippedError("every version of DeleteTopics is flexible")
     return lowest

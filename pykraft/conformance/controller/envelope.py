@@ -19,7 +19,7 @@ from pykraft.protocol.messages.envelope_response import EnvelopeResponseData
 from pykraft.protocol.messages.fetch_request import FetchRequestData
 from pykraft.protocol.messages.request_header import RequestHeaderData
 
-GROUP: Final = Group[Controller]("C-ENV", "Envelope (forwarding)")
+GROUP: Final = Group[Controller]("C-ENV", "Envelope (forwarding)", tests_listener=True)
 ACCEPTED: Final = on("Envelope", change={"error_code": "NONE"})
 PRINCIPAL: Final = bytes(2) + DefaultPrincipalData(type="User", name="a").encode(0)
 """A version, followed by DefaultPrincipalData (DefaultKafkaPrincipalBuilder)."""
@@ -62,7 +62,9 @@ def inner_response(envelope: EnvelopeResponseData, key: ApiKey, version: int) ->
     try:
         header, _, body = decode_response(envelope.response_data or b"", key, version)
     except ProtocolError as error:
-        raise FailedError(f"ResponseData in v{version}, without a size prefix", str(error)) from error
+        raise FailedError(
+            f"a response in v{version}, without a size prefix", str(error), "EnvelopeResponse.responseData"
+        ) from error
     expect(header, correlation_id=CORRELATION_ID)
     return body
 
@@ -76,7 +78,10 @@ async def _deleted(controller: Controller, version: int) -> None:
 
 @GROUP.case(
     "C-ENV-01", Level.MUST, "the ResponseData of an Envelope is the client's response, with its CorrelationId",
-    source="EnvelopeUtils; RequestContext.buildResponseEnvelopePayload",
+    rule="A controller must handle the request inside an Envelope, and return the response in ResponseData, with a "
+    "header that has the inner CorrelationId and without a size prefix.",
+    apis="Envelope, DeleteTopics",
+    source="EnvelopeUtils.handleEnvelopeRequest; RequestContext.buildResponseEnvelopePayload",
     mutant=on("DeleteTopics", change={"responses": {"error_code": "NONE"}}),
 )  # fmt: skip
 async def forwarded(controller: Controller) -> None:
@@ -85,7 +90,11 @@ async def forwarded(controller: Controller) -> None:
 
 @GROUP.case(
     "C-ENV-02", Level.SHOULD, "an unreadable RequestPrincipal gets PRINCIPAL_DESERIALIZATION_FAILURE",
-    source="EnvelopeUtils.parseForwardedPrincipal", mutant=ACCEPTED,
+    rule="A controller should reject an Envelope whose RequestPrincipal is null, truncated or of an unknown version "
+    "with PRINCIPAL_DESERIALIZATION_FAILURE.",
+    apis="Envelope, DeleteTopics",
+    source="EnvelopeUtils.parseForwardedPrincipal",
+    mutant=ACCEPTED,
 )  # fmt: skip
 async def principals(controller: Controller) -> None:
     request = deletion(controller, controller.version(ApiKey.DELETE_TOPICS))
@@ -96,7 +105,11 @@ async def principals(controller: Controller) -> None:
 
 @GROUP.case(
     "C-ENV-03", Level.SHOULD, "a ClientHostAddress that has neither 4 nor 16 bytes gets INVALID_REQUEST",
-    source="EnvelopeUtils.parseForwardedClientAddress", mutant=ACCEPTED,
+    rule="A controller should accept an IPv6 address as ClientHostAddress, and reject an address that has neither 4 "
+    "nor 16 bytes with INVALID_REQUEST.",
+    apis="Envelope, DeleteTopics",
+    source="EnvelopeUtils.parseForwardedClientAddress",
+    mutant=ACCEPTED,
 )  # fmt: skip
 async def addresses(controller: Controller) -> None:
     request = deletion(controller, controller.version(ApiKey.DELETE_TOPICS))
@@ -109,7 +122,11 @@ async def addresses(controller: Controller) -> None:
 
 @GROUP.case(
     "C-ENV-04", Level.MUST, "unparsable RequestData gets UNSUPPORTED_VERSION, and the connection stays open",
-    source="EnvelopeUtils.parseForwardedRequestHeader, parseForwardedRequest", mutant=ACCEPTED,
+    rule="A controller must respond with UNSUPPORTED_VERSION to an Envelope whose RequestData is empty, truncated, or "
+    "of an unknown API or version, and must not close the broker's connection.",
+    apis="Envelope, DeleteTopics",
+    source="EnvelopeUtils.parseForwardedRequestHeader; EnvelopeUtils.parseForwardedRequest",
+    mutant=ACCEPTED,
 )  # fmt: skip
 async def unreadable(controller: Controller) -> None:
     version = controller.version(ApiKey.DELETE_TOPICS)
@@ -127,7 +144,11 @@ async def unreadable(controller: Controller) -> None:
 
 @GROUP.case(
     "C-ENV-05", Level.MUST, "an Envelope with an API that is not forwardable gets INVALID_REQUEST",
-    source="ApiKeys.forwardable", mutant=ACCEPTED,
+    rule="A controller must reject an Envelope with INVALID_REQUEST when the request inside is of an API that brokers "
+    "do not forward, such as Fetch, ApiVersions or Envelope.",
+    apis="Envelope, Fetch v13+",
+    source="EnvelopeUtils.handleEnvelopeRequest",
+    mutant=ACCEPTED,
 )  # fmt: skip
 async def not_forwardable(controller: Controller) -> None:
     requests = {
@@ -141,7 +162,11 @@ async def not_forwardable(controller: Controller) -> None:
 
 @GROUP.case(
     "C-ENV-06", Level.MUST, "a forwarded request of an old version gets a response in that version",
-    source="RequestHeader.toResponseHeader", mutant=on("DeleteTopics", change={"responses": {"error_code": "NONE"}}),
+    rule="The response inside an Envelope must have the version of the forwarded request and the header that belongs "
+    "to it, also for a version that is not flexible.",
+    apis="Envelope, DeleteTopics v1",
+    source="RequestHeader.toResponseHeader",
+    mutant=on("DeleteTopics", change={"responses": {"error_code": "NONE"}}),
 )  # fmt: skip
 async def old_client(controller: Controller) -> None:
     await _deleted(controller, 1)

@@ -35,7 +35,11 @@ def error(response: Any) -> int:
 
 @GROUP.case(
     "C-FEA-01", Level.SHOULD, "an unsupported level, feature or UpgradeType gets INVALID_UPDATE_VERSION",
-    source="FeatureControlManager.updateFeatures", mutant=UPDATED,
+    rule="A controller should accept an update of metadata.version to its current level, and reject an unsupported "
+    "level, an unknown feature or an unknown UpgradeType with INVALID_UPDATE_VERSION.",
+    apis="UpdateFeatures v1+, Fetch v13+",
+    source="FeatureControlManager.updateFeatures",
+    mutant=UPDATED,
 )  # fmt: skip
 async def updates(controller: Controller) -> None:
     now = await level(controller)
@@ -51,7 +55,11 @@ async def updates(controller: Controller) -> None:
 
 @GROUP.case(
     "C-FEA-02", Level.MUST, "an UPGRADE to a lower metadata.version gets INVALID_UPDATE_VERSION",
-    source="FeatureControlManagerTest", mutant=UPDATED,
+    rule="A controller must reject an update that lowers metadata.version with INVALID_UPDATE_VERSION when its "
+    "UpgradeType is UPGRADE.",
+    apis="UpdateFeatures v1+, Fetch v13+",
+    source="FeatureControlManager.updateFeature",
+    mutant=UPDATED,
 )  # fmt: skip
 async def lower(controller: Controller) -> None:
     code = error(await update(controller, FEATURE_NAME, await level(controller) - 1))
@@ -60,6 +68,9 @@ async def lower(controller: Controller) -> None:
 
 @GROUP.case(
     "C-FEA-03", Level.KAFKA, "an UpdateFeatures error is top-level or per feature, as in the Kafka release",
+    rule="Up to 3.9, Kafka's controller reports a rejected feature update in that feature's result. From 4.0 on it "
+    "sets the top-level error code and returns no results.",
+    apis="UpdateFeatures v1+, Fetch v13+",
     source="FeatureControlManager.updateFeatures",
     mutant=on("UpdateFeatures", change={"error_code": "UNKNOWN_SERVER_ERROR"}),
 )  # fmt: skip
@@ -67,12 +78,16 @@ async def error_position(controller: Controller) -> None:
     to = await level(controller) + FAR_ABOVE
     feature = FeatureUpdateKey(feature=FEATURE_NAME, max_version_level=to)
     request = UpdateFeaturesRequestData(feature_updates=[feature], validate_only=True)
-    lowest, highest = controller.versions[request.API_KEY]
-    for version in range(max(lowest, VALIDATE_ONLY_SINCE_VERSION), highest + 1):
+    for version in controller.each_version(request.API_KEY, VALIDATE_ONLY_SINCE_VERSION):
         response = await controller.send(request, version)
         if controller.release.updates_all_features_or_none or version > RESULTS_UNTIL_VERSION:
             expect(response, error_code=ErrorCode.INVALID_UPDATE_VERSION, results=[])
         else:
             expect(response, error_code=ErrorCode.NONE)
             codes = [each.error_code for each in response.results]
-            require(codes == [ErrorCode.INVALID_UPDATE_VERSION], "INVALID_UPDATE_VERSION (95) in Results", codes)
+            require(
+                codes == [ErrorCode.INVALID_UPDATE_VERSION],
+                "UpdateFeaturesResponse.results[].errorCode",
+                ErrorCode.INVALID_UPDATE_VERSION,
+                codes,
+            )

@@ -19,16 +19,19 @@ from pykraft.conformance.case import (
     on,
     require,
 )
-from pykraft.conformance.controller.metadata_log import metadata_partition
+from pykraft.conformance.controller.batches import read_batches
+from pykraft.conformance.controller.metadata_log import UNREADABLE, metadata_partition
 from pykraft.conformance.controller.quorum_requests import (
     describe,
     expect_leader_endpoint,
     fetch,
     fetch_at_end,
     first_batch,
+    leadership,
 )
 from pykraft.conformance.controller.target import BROKER_IDS, Controller
-from pykraft.log.batch import iter_headers
+from pykraft.log.batch import BatchHeader
+from pykraft.log.errors import CorruptBatchError
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.fetch_request import FetchPartition, FetchRequestData, FetchTopic
@@ -44,8 +47,13 @@ WAIT_MS: Final = 200
 BEYOND: Final = 2**40
 """An offset that no log has."""
 REPEATED: Final = 100
+PARTITION: Final = "FetchResponse.responses[].partitions[]"
 ACCEPTED: Final = on("Fetch", change={"error_code": "NONE", "responses": {"partitions": {"error_code": "NONE"}}})
 WITHOUT_RECORDS: Final = on("Fetch", change={"responses": {"partitions": {"records": ""}}})
+
+
+def _batch(header: BatchHeader) -> str:
+    return f"offset {header.base_offset}, epoch {header.leader_epoch}, {header.size} bytes"
 
 
 async def fetch_of_new_records(controller: Controller) -> FetchRequestData:
@@ -57,38 +65,68 @@ async def fetch_of_new_records(controller: Controller) -> FetchRequestData:
 
 @GROUP.case(
     "C-FET-01", Level.MUST, "a Fetch at offset 0 gets the first records or a SnapshotId",
-    source="KafkaRaftClient.handleFetchRequest", mutant=WITHOUT_RECORDS,
+    rule="To a Fetch at offset 0, the leader must respond with its CurrentLeader, its HighWatermark, and either the "
+    "batches from offset 0 or the SnapshotId of a snapshot that reaches its log.",
+    apis="Fetch v13+",
+    source="KafkaRaftClient.handleFetchRequest",
+    mutant=WITHOUT_RECORDS,
 )  # fmt: skip
 async def from_the_beginning(controller: Controller) -> None:
-    quorum = await describe(controller)
+    quorum = await leadership(controller)
     partition = await fetch(controller, fetch_request(quorum.leader_epoch, 0, 0))
     expect(partition, error_code=ErrorCode.NONE)
     expect(partition.current_leader, leader_id=quorum.leader_id, leader_epoch=quorum.leader_epoch)
-    require(partition.high_watermark >= quorum.high_watermark, f"HighWatermark >= {quorum.high_watermark}", partition)
+    require(
+        partition.high_watermark >= quorum.high_watermark,
+        f"{PARTITION}.highWatermark",
+        f">= {quorum.high_watermark}",
+        partition.high_watermark,
+    )
     if partition.snapshot_id.epoch < 0:
         expect(partition, log_start_offset=0)
-        require(first_batch(partition).base_offset == 0, "a batch at offset 0", first_batch(partition))
+        require(
+            first_batch(partition).base_offset == 0,
+            "baseOffset of the first batch",
+            0,
+            first_batch(partition).base_offset,
+        )
     else:
         end = partition.snapshot_id.end_offset
-        require(0 <= partition.log_start_offset <= end, f"LogStartOffset <= {end}", partition)
+        require(
+            0 <= partition.log_start_offset <= end,
+            f"{PARTITION}.logStartOffset",
+            f"0 to {end}",
+            partition.log_start_offset,
+        )
 
 
 @GROUP.case(
     "C-FET-02", Level.MUST, "every version of Fetch from v13 on gets the same records",
+    rule="The leader must return the same records in every version of Fetch that it lists from v13 on.",
+    apis="BrokerRegistration, Fetch v13+",
     source="KafkaRaftClientTest.testLeaderStateUpdateWithDifferentFetchRequestVersions",
     mutant=on("Fetch", version=13, change={"responses": {"partitions": {"records": ""}}}),
 )  # fmt: skip
 async def each_version(controller: Controller) -> None:
     request, found = await fetch_of_new_records(controller), {}
-    for version in range(FIRST_VERSION, controller.version(ApiKey.FETCH) + 1):
+    for version in controller.each_version(ApiKey.FETCH, FIRST_VERSION):
         set_replica(request, version, -1)
         found[f"v{version}"] = first_batch(await fetch(controller, request, version))
-    require(len(set(found.values())) == 1, "the same first batch in every version", found)
+    require(
+        len(set(found.values())) == 1,
+        "first batch",
+        "the same in every version",
+        {version: _batch(each) for version, each in found.items()},
+    )
 
 
 @GROUP.case(
     "C-FET-03", Level.KAFKA, "Fetch v12, which has no topic ids, gets INVALID_REQUEST",
-    source="RaftUtil.hasValidTopicPartition", mutant=ACCEPTED,
+    rule="Kafka's controller rejects Fetch v12, which names the topic instead of giving its id, with a top-level "
+    "INVALID_REQUEST.",
+    apis="Fetch v12, Fetch v13+",
+    source="RaftUtil.hasValidTopicPartition",
+    mutant=ACCEPTED,
 )  # fmt: skip
 async def topic_by_name(controller: Controller) -> None:
     response = await controller.send(await fetch_at_end(controller), FIRST_VERSION - 1)
@@ -97,7 +135,11 @@ async def topic_by_name(controller: Controller) -> None:
 
 @GROUP.case(
     "C-FET-04", Level.MUST, "a wrong ClusterId gets INCONSISTENT_CLUSTER_ID, and a null ClusterId is accepted",
-    source="KafkaRaftClientTest.testFetchRequestClusterIdValidation", mutant=ACCEPTED,
+    rule="The leader must reject a Fetch with the ClusterId of another cluster with a top-level "
+    "INCONSISTENT_CLUSTER_ID, and accept a Fetch whose ClusterId is null.",
+    apis="Fetch v13+",
+    source="KafkaRaftClientTest.testFetchRequestClusterIdValidation",
+    mutant=ACCEPTED,
 )  # fmt: skip
 async def another_cluster(controller: Controller) -> None:
     request = await fetch_at_end(controller)
@@ -108,7 +150,11 @@ async def another_cluster(controller: Controller) -> None:
 
 @GROUP.case(
     "C-FET-05", Level.SHOULD, "a Fetch of anything but the metadata partition gets INVALID_REQUEST",
-    source="RaftUtil.hasValidTopicPartition", mutant=ACCEPTED,
+    rule="The leader should reject a Fetch with a top-level INVALID_REQUEST unless it names exactly partition 0 of the "
+    "metadata topic.",
+    apis="Fetch v13+",
+    source="RaftUtil.hasValidTopicPartition",
+    mutant=ACCEPTED,
 )  # fmt: skip
 async def another_partition(controller: Controller) -> None:
     request = await fetch_at_end(controller)
@@ -141,11 +187,14 @@ async def with_epoch(controller: Controller, higher_by: int) -> tuple[FetchReque
 
 @GROUP.case(
     "C-FET-06", Level.MUST, "a stale CurrentLeaderEpoch gets FENCED_LEADER_EPOCH with CurrentLeader",
+    rule="The leader must reject a Fetch whose CurrentLeaderEpoch is below its own with FENCED_LEADER_EPOCH and fill "
+    "in CurrentLeader, because that is how a new broker finds the leader.",
+    apis="Fetch v13+",
     source="KafkaRaftClient.validateLeaderOnlyRequest",
     mutant=on("Fetch", change={"responses": {"partitions": {"current_leader": {"leader_id": -1}}}}),
 )  # fmt: skip
 async def earlier_epoch(controller: Controller) -> None:
-    quorum = await describe(controller)
+    quorum = await leadership(controller)
     _, partition = await with_epoch(controller, -1)
     expect(partition, error_code=ErrorCode.FENCED_LEADER_EPOCH)
     expect(partition.current_leader, leader_id=quorum.leader_id, leader_epoch=quorum.leader_epoch)
@@ -153,7 +202,10 @@ async def earlier_epoch(controller: Controller) -> None:
 
 @GROUP.case(
     "C-FET-07", Level.MUST, "a CurrentLeaderEpoch above the leader's gets UNKNOWN_LEADER_EPOCH",
-    source="KafkaRaftClientTest.testInvalidFetchRequest", mutant=ACCEPTED,
+    rule="The leader must reject a Fetch whose CurrentLeaderEpoch is above its own with UNKNOWN_LEADER_EPOCH.",
+    apis="Fetch v13+",
+    source="KafkaRaftClientTest.testInvalidFetchRequest",
+    mutant=ACCEPTED,
 )  # fmt: skip
 async def later_epoch(controller: Controller) -> None:
     _, partition = await with_epoch(controller, 1)
@@ -162,10 +214,14 @@ async def later_epoch(controller: Controller) -> None:
 
 @GROUP.case(
     "C-FET-08", Level.SHOULD, "an invalid FetchOffset, LastFetchedEpoch or MaxWaitMs gets INVALID_REQUEST",
-    source="KafkaRaftClientTest.testInvalidFetchRequest", mutant=ACCEPTED,
+    rule="The leader should reject a Fetch with INVALID_REQUEST for the partition when FetchOffset, MaxWaitMs or "
+    "LastFetchedEpoch is negative, or LastFetchedEpoch is above CurrentLeaderEpoch.",
+    apis="Fetch v13+",
+    source="KafkaRaftClientTest.testInvalidFetchRequest",
+    mutant=ACCEPTED,
 )  # fmt: skip
 async def invalid_fields(controller: Controller) -> None:
-    epoch = (await describe(controller)).leader_epoch
+    epoch = (await leadership(controller)).leader_epoch
     wrong = {
         "FetchOffset -1": fetch_request(epoch, -1, 0),
         "MaxWaitMs -1": fetch_request(epoch, 0, 0, max_wait_ms=-1),
@@ -178,6 +234,9 @@ async def invalid_fields(controller: Controller) -> None:
 
 @GROUP.case(
     "C-FET-09", Level.MUST, "a FetchOffset beyond the log end offset gets a DivergingEpoch",
+    rule="To a Fetch beyond its log end offset, the leader must respond with no error, no records, and a "
+    "DivergingEpoch that tells the replica where to truncate.",
+    apis="Fetch v13+",
     source="KafkaRaftClientTest.testLeaderImmediatelySendsDivergingEpoch",
     mutant=on("Fetch", change={"responses": {"partitions": {"diverging_epoch": {"end_offset": 2**40}}}}),
 )  # fmt: skip
@@ -187,15 +246,24 @@ async def beyond_the_end(controller: Controller) -> None:
     partition.fetch_offset = BEYOND
     response = await fetch(controller, request)
     expect(response, error_code=ErrorCode.NONE)
-    require(not response.records, "no records", response)
+    require(not response.records, f"{PARTITION}.records", "none", response.records)
     diverging = response.diverging_epoch
     expect(diverging, epoch=partition.last_fetched_epoch)
-    require(0 < diverging.end_offset < partition.fetch_offset, "EndOffset below FetchOffset", diverging)
+    require(
+        0 < diverging.end_offset < partition.fetch_offset,
+        f"{PARTITION}.divergingEpoch.endOffset",
+        "the log end offset",
+        diverging.end_offset,
+    )
 
 
 @GROUP.case(
     "C-FET-10", Level.MUST, "the first batch is returned whole, even if it exceeds MaxBytes",
-    source="KafkaRaftClient.tryCompleteFetchRequest", mutant=WITHOUT_RECORDS,
+    rule="The leader must return at least one whole batch when it has records at the FetchOffset, however small "
+    "MaxBytes and PartitionMaxBytes are.",
+    apis="BrokerRegistration, Fetch v13+",
+    source="KafkaRaftClient.tryCompleteFetchRequest",
+    mutant=WITHOUT_RECORDS,
 )  # fmt: skip
 async def few_bytes(controller: Controller) -> None:
     request = await fetch_of_new_records(controller)
@@ -205,23 +273,30 @@ async def few_bytes(controller: Controller) -> None:
 
 @GROUP.case(
     "C-FET-11", Level.KAFKA, "a FetchOffset inside a batch gets that whole batch",
-    source="KafkaMetadataLog.read", mutant=WITHOUT_RECORDS,
+    rule="When the FetchOffset lies inside a batch, Kafka's controller returns that batch from its beginning.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, Fetch v13+",
+    source="KafkaMetadataLog.read",
+    mutant=WITHOUT_RECORDS,
 )  # fmt: skip
 async def inside_a_batch(controller: Controller) -> None:
     brokers = await controller.live_brokers(1)
     await controller.topic(brokers, brokers, brokers)
     await controller.log.read()
     batches = [each for each in controller.log.batches if each.record_count > 1]
-    require(batches, "a batch with several records", "none")
+    require(batches, "batches of a topic with three partitions", "a batch with several records", "none")
     batch = batches[-1]
     request = fetch_request(controller.log.leader_epoch, batch.base_offset + 1, batch.leader_epoch)
     found = first_batch(await fetch(controller, request))
-    require(found == batch, batch, found)
+    require(found == batch, "first batch's", batch, found)
 
 
 @GROUP.case(
     "C-FET-12", Level.MUST, "a Fetch at the log end offset waits for new records for MaxWaitMs",
-    source="KafkaRaftClientTest.testPurgatoryFetchTimeout", mutant=on("Fetch", drop=True),
+    rule="The leader must hold a Fetch at its log end offset until there are new records or MaxWaitMs has passed, and "
+    "then respond without an error.",
+    apis="Fetch v13+",
+    source="KafkaRaftClientTest.testPurgatoryFetchTimeout",
+    mutant=on("Fetch", drop=True),
 )  # fmt: skip
 async def waits(controller: Controller) -> None:
     request = await fetch_at_end(controller, WAIT_MS)
@@ -229,9 +304,11 @@ async def waits(controller: Controller) -> None:
     response = await fetch(controller, request)
     expect(response, error_code=ErrorCode.NONE)
     waited_ms = (trio.current_time() - begun_s) * 1000
-    quorum = await describe(controller)
+    quorum = await leadership(controller)
     has_new_records = response.records or quorum.high_watermark > request.topics[0].partitions[0].fetch_offset
-    require(has_new_records or waited_ms > 0.9 * WAIT_MS, f"a response after {WAIT_MS} ms", f"{waited_ms:.0f} ms")
+    require(
+        has_new_records or waited_ms > 0.9 * WAIT_MS, "time until the response", f"{WAIT_MS} ms", f"{waited_ms:.0f} ms"
+    )
 
 
 async def fetch_until(controller: Controller, request: FetchRequestData, text: bytes) -> None:
@@ -242,17 +319,25 @@ async def fetch_until(controller: Controller, request: FetchRequestData, text: b
         while True:
             response = metadata_partition((await connection.send(request, version)).responses)
             expect(response, error_code=ErrorCode.NONE)
-            records = response.records or b""
-            if text in records:
-                return
-            for _, header in iter_headers(records):
-                partition.fetch_offset = header.next_offset
-    raise FailedError("the new records", f"none within {controller.settings.timeout_s:g} s")
+            try:
+                batches = list(read_batches(response.records or b""))
+            except CorruptBatchError as error:
+                raise FailedError(
+                    "records that can be decoded", str(error), "metadata log", cause=UNREADABLE
+                ) from error
+            for batch in batches:
+                if any(text in value for value in batch.values):
+                    return
+                partition.fetch_offset = batch.header.next_offset
+    raise FailedError("the new records", f"none within {controller.settings.timeout_s:g} s", "waiting Fetch")
 
 
 @GROUP.case(
     "C-FET-13", Level.MUST, "an append completes every waiting Fetch",
-    source="KafkaRaftClientTest.testPurgatoryFetchSatisfiedByWrite", mutant=WITHOUT_RECORDS,
+    rule="When the leader appends records, it must complete every waiting Fetch without waiting for its MaxWaitMs.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, Fetch v13+",
+    source="KafkaRaftClientTest.testPurgatoryFetchSatisfiedByWrite",
+    mutant=WITHOUT_RECORDS,
 )  # fmt: skip
 async def wakes_parked_fetches(controller: Controller) -> None:
     brokers = await controller.live_brokers(1)
@@ -265,6 +350,8 @@ async def wakes_parked_fetches(controller: Controller) -> None:
 
 @GROUP.case(
     "C-FET-14", Level.MUST, "HighWatermark never decreases and never exceeds the log end offset",
+    rule="The HighWatermark in the leader's Fetch responses must never decrease and never exceed its log end offset.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, Fetch v13+",
     source="FollowerState.updateHighWatermark",
     mutant=on("Fetch", nth=9, change={"responses": {"partitions": {"high_watermark": 1}}}),
 )  # fmt: skip
@@ -276,15 +363,19 @@ async def high_watermark(controller: Controller) -> None:
             await broker.heartbeat()
             await controller.topic([broker])
         found = (await fetch(controller, request)).high_watermark
-        require(found >= highest, f"HighWatermark >= {highest}", found)
+        require(found >= highest, f"{PARTITION}.highWatermark", f">= {highest}", found)
         highest = found
     end = (await fetch_at_end(controller)).topics[0].partitions[0].fetch_offset
-    require(highest <= end, f"HighWatermark <= {end}", highest)
+    require(highest <= end, f"{PARTITION}.highWatermark", f"<= {end}", highest)
 
 
 @GROUP.case(
     "C-FET-15", Level.MUST, "HighWatermark advances past the record of an acknowledged registration",
-    source="KIP-835", mutant=on("Fetch", change={"responses": {"partitions": {"high_watermark": 1}}}),
+    rule="Once a controller has acknowledged a registration, the HighWatermark of its Fetch responses must pass the "
+    "offset of that record, which is the BrokerEpoch.",
+    apis="BrokerRegistration, Fetch v13+",
+    source="LeaderState.maybeUpdateHighWatermark",
+    mutant=on("Fetch", change={"responses": {"partitions": {"high_watermark": 1}}}),
 )  # fmt: skip
 async def committed(controller: Controller) -> None:
     broker = await controller.fenced_broker()
@@ -293,12 +384,16 @@ async def committed(controller: Controller) -> None:
         return (await fetch(controller, await fetch_at_end(controller, WAIT_MS))).high_watermark
 
     found = await controller.repeat(high_watermark, lambda each: each > broker.epoch)
-    require(found > broker.epoch, f"HighWatermark > {broker.epoch}", found)
+    require(found > broker.epoch, f"{PARTITION}.highWatermark", f"> {broker.epoch}", found)
 
 
 @GROUP.case(
     "C-FET-16", Level.KAFKA, "a Fetch with the leader's own ReplicaId gets UNKNOWN_SERVER_ERROR",
-    source="LeaderState.updateReplicaState", mutant=ACCEPTED,
+    rule="Kafka's controller responds to a Fetch that has its own node id as ReplicaId with UNKNOWN_SERVER_ERROR for "
+    "the partition.",
+    apis="Fetch v13+",
+    source="LeaderState.updateReplicaState",
+    mutant=ACCEPTED,
 )  # fmt: skip
 async def as_the_leader(controller: Controller) -> None:
     request = await fetch_at_end(controller)
@@ -308,6 +403,9 @@ async def as_the_leader(controller: Controller) -> None:
 
 @GROUP.case(
     "C-FET-17", Level.MUST, "NodeEndpoints of a Fetch response has a reachable address of the leader",
+    rule="From Fetch v17 on, NodeEndpoints must name the leader with an address that accepts connections, also beside "
+    "FENCED_LEADER_EPOCH.",
+    apis="Fetch v17+",
     source="RaftUtil.singletonFetchResponse; KIP-853", since="3.9",
     mutant=on("Fetch", change={"node_endpoints": []}),
 )  # fmt: skip
@@ -322,6 +420,9 @@ async def leader_endpoint(controller: Controller) -> None:
 
 @GROUP.case(
     "C-FET-18", Level.SHOULD, "a non-voter that fetches appears in the Observers of DescribeQuorum",
+    rule="The leader should list a replica that fetches and is no voter among the Observers of DescribeQuorum, with "
+    "its FetchOffset as LogEndOffset.",
+    apis="DescribeQuorum, Fetch v13+",
     source="KafkaRaftClientTest.testDescribeQuorumWithObserver",
     mutant=on("DescribeQuorum", change={"topics": {"partitions": {"observers": []}}}),
 )  # fmt: skip
@@ -331,11 +432,14 @@ async def observer(controller: Controller) -> None:
     expect(await fetch(controller, request), error_code=ErrorCode.NONE)
     found = {each.replica_id: each.log_end_offset for each in (await describe(controller)).observers}
     wanted = {replica_id: request.topics[0].partitions[0].fetch_offset}
-    require(wanted.items() <= found.items(), wanted, found)
+    require(wanted.items() <= found.items(), "logEndOffset of observer", wanted, {replica_id: found.get(replica_id)})
 
 
 @GROUP.case(
     "C-FET-19", Level.MUST, "a LastFetchedEpoch that the leader's log lacks gets a DivergingEpoch or SnapshotId",
+    rule="When the leader's log has no records of a Fetch's LastFetchedEpoch, the leader must return no records, but a "
+    "DivergingEpoch or a SnapshotId.",
+    apis="Fetch v13+",
     source="ReplicatedLog.validateOffsetAndEpoch",
     mutant=on("Fetch", change={"responses": {"partitions": {"diverging_epoch": {"epoch": -1}}}}),
 )  # fmt: skip
@@ -345,24 +449,27 @@ async def epoch_without_records(controller: Controller) -> None:
     partition.last_fetched_epoch = 0
     response = await fetch(controller, request)
     expect(response, error_code=ErrorCode.NONE)
-    require(not response.records, "no records", response)
+    require(not response.records, f"{PARTITION}.records", "none", response.records)
     is_redirected = response.diverging_epoch.epoch >= 0 or response.snapshot_id.epoch >= 0
-    require(is_redirected, "a DivergingEpoch or a SnapshotId", response)
+    require(is_redirected, PARTITION, "a DivergingEpoch or a SnapshotId", "neither")
 
 
 @GROUP.case(
     "C-FET-20", Level.MUST, "DivergingEpoch has the end offset of an earlier epoch that the replica has overrun",
-    source="KafkaRaftClientTest.testFetchResponseWithDivergingEpoch",
+    rule="When a replica's log goes beyond the end of an earlier epoch, DivergingEpoch must have that epoch and the "
+    "offset at which the leader's next epoch begins.",
+    apis="Fetch v13+",
+    source="ReplicatedLog.validateOffsetAndEpoch",
     mutant=on("Fetch", change={"responses": {"partitions": {"diverging_epoch": {"end_offset": 1}}}}),
 )  # fmt: skip
 async def diverging_epoch(controller: Controller) -> None:
-    epoch = (await describe(controller)).leader_epoch
+    epoch = (await leadership(controller)).leader_epoch
     response = await fetch(controller, fetch_request(epoch, BEYOND, epoch - 1))
     expect(response, error_code=ErrorCode.NONE)
     end = response.diverging_epoch
     if response.snapshot_id.epoch >= 0 or end.epoch == 0:
         raise SkippedError("the log has no records of an earlier epoch")
-    require(0 < end.epoch < epoch, f"a DivergingEpoch below {epoch}", end)
+    require(0 < end.epoch < epoch, f"{PARTITION}.divergingEpoch.epoch", f"1 to {epoch - 1}", end.epoch)
     following = first_batch(await fetch(controller, fetch_request(epoch, end.end_offset, end.epoch)))
     is_next = following.base_offset == end.end_offset and following.leader_epoch > end.epoch
-    require(is_next, f"a batch of a later epoch at offset {end.end_offset}", following)
+    require(is_next, "first batch", f"a batch of a later epoch at offset {end.end_offset}", _batch(following))

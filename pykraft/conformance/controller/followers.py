@@ -23,7 +23,7 @@ from pykraft.protocol.messages.delete_topics_request import DeleteTopicsRequestD
 from pykraft.protocol.messages.fetch_response import SnapshotId
 from pykraft.protocol.messages.unregister_broker_request import UnregisterBrokerRequestData
 
-GROUP: Final = Group[Controller]("C-FOL", "follower controllers")
+GROUP: Final = Group[Controller]("C-FOL", "follower controllers", tests_listener=True)
 REPEATED: Final = 10
 
 
@@ -48,6 +48,10 @@ async def followers(controller: Controller) -> list[Send]:
 
 @GROUP.case(
     "C-FOL-01", Level.MUST, "a follower responds to the requests of brokers with NOT_CONTROLLER",
+    rule="A controller that does not lead must reject BrokerRegistration, BrokerHeartbeat, AlterPartition, "
+    "AllocateProducerIds and UnregisterBroker with a top-level NOT_CONTROLLER.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, DescribeQuorum, AlterPartition, AllocateProducerIds, "
+    "UnregisterBroker",
     source="ControllerApisTest.testAllocateProducerIdsReturnsNotController",
     mutant=on("BrokerHeartbeat", change={"error_code": "STALE_BROKER_EPOCH"}),
 )  # fmt: skip
@@ -68,6 +72,9 @@ async def brokers(controller: Controller) -> None:
 
 @GROUP.case(
     "C-FOL-02", Level.MUST, "a follower responds to topic and config changes with NOT_CONTROLLER in each entry",
+    rule="A controller that does not lead must reject CreateTopics, DeleteTopics and IncrementalAlterConfigs with "
+    "NOT_CONTROLLER in the result of each topic or resource.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, DescribeQuorum, IncrementalAlterConfigs, DeleteTopics v6+",
     source="ControllerApisTest.testDeleteTopicsReturnsNotController",
     mutant=on("CreateTopics", change={"topics": {"error_code": "INVALID_REPLICATION_FACTOR"}}),
 )  # fmt: skip
@@ -92,6 +99,9 @@ async def topics(controller: Controller) -> None:
 
 @GROUP.case(
     "C-FOL-03", Level.MUST, "a follower responds to Fetch with NOT_LEADER_OR_FOLLOWER and CurrentLeader",
+    rule="A follower must reject a Fetch with NOT_LEADER_OR_FOLLOWER for the partition, and name the leader and its "
+    "epoch in CurrentLeader.",
+    apis="DescribeQuorum, Fetch v13+",
     source="KafkaRaftClientTest.testDescribeQuorumNonLeader; KafkaRaftClient.validateLeaderOnlyRequest",
     mutant=on("Fetch", change={"responses": {"partitions": {"error_code": "NONE"}}}),
 )  # fmt: skip
@@ -107,7 +117,10 @@ async def fetch(controller: Controller) -> None:
 
 @GROUP.case(
     "C-FOL-04", Level.MUST, "DescribeQuorum finds exactly one leader among the controllers",
-    source="RaftEventSimulationTest (SingleLeader)",
+    rule="In a stable quorum, the controllers that respond to DescribeQuorum without an error must all name the same "
+    "leader and epoch, and there must be one that does.",
+    apis="DescribeQuorum",
+    source="KafkaRaftClient.handleDescribeQuorumRequest",
     mutant=on("DescribeQuorum", change={"topics": {"partitions": {"error_code": "NONE", "leader_epoch": 1000}}}),
 )  # fmt: skip
 async def one_leader(controller: Controller) -> None:
@@ -118,12 +131,15 @@ async def one_leader(controller: Controller) -> None:
             partition = only(only((await send(describe_request())).topics).partitions)
             if not partition.error_code:
                 leaders.add((partition.leader_epoch, partition.leader_id))
-        require(len(leaders) == 1, "one leader", f"epochs and leaders {sorted(leaders)}")
+        require(len(leaders) == 1, "leaders in DescribeQuorum", "one leader", f"epochs and leaders {sorted(leaders)}")
         await trio.sleep(controller.settings.quiet_s / REPEATED)
 
 
 @GROUP.case(
     "C-FOL-05", Level.SHOULD, "a follower responds to FetchSnapshot with NOT_LEADER_OR_FOLLOWER and CurrentLeader",
+    rule="A follower should reject a FetchSnapshot with NOT_LEADER_OR_FOLLOWER for the partition, and name the leader "
+    "and its epoch in CurrentLeader.",
+    apis="DescribeQuorum, FetchSnapshot",
     source="KafkaRaftClientSnapshotTest.testFetchSnapshotRequestAsFollower",
     mutant=on("FetchSnapshot", change={"error_code": "UNKNOWN_SERVER_ERROR"}),
 )  # fmt: skip
@@ -139,7 +155,11 @@ async def fetch_snapshot(controller: Controller) -> None:
 
 @GROUP.case(
     "C-FOL-06", Level.MUST, "a follower responds to an Envelope with NOT_CONTROLLER in the outer response",
-    source="RequestChannel.shouldReturnNotController", mutant=on("Envelope", change={"error_code": "NONE"}),
+    rule="A controller that does not lead must put NOT_CONTROLLER into the Envelope response itself, not the response "
+    "inside, so that the broker retries at the active controller.",
+    apis="CreateTopics, DescribeQuorum, Envelope",
+    source="RequestChannel.shouldReturnNotController",
+    mutant=on("Envelope", change={"error_code": "NONE"}),
 )  # fmt: skip
 async def forwarded(controller: Controller) -> None:
     creation = CreateTopicsRequestData([topic(controller.topic_name())])

@@ -16,7 +16,7 @@ from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData
 
-GROUP: Final = Group[Controller]("C-FRM", "frames and connections")
+GROUP: Final = Group[Controller]("C-FRM", "frames and connections", tests_listener=True)
 
 REQUESTS_AT_ONCE: Final = 20
 FRAME_BYTES_MAX: Final = 104_857_600
@@ -39,7 +39,9 @@ async def closes(controller: Controller, data: bytes) -> None:
 
 @GROUP.case(
     "C-FRM-01", Level.MUST, "a request that arrives one byte at a time gets a response",
-    source="NetworkReceive.readFrom", mutant=on("ApiVersions", close=True),
+    rule="A controller must assemble a request from any number of TCP segments, even single bytes, and respond to it.",
+    source="NetworkReceive.readFrom",
+    mutant=on("ApiVersions", close=True),
 )  # fmt: skip
 async def byte_by_byte(controller: Controller) -> None:
     connection = await controller.connect()
@@ -50,7 +52,10 @@ async def byte_by_byte(controller: Controller) -> None:
 
 @GROUP.case(
     "C-FRM-02", Level.MUST, "pipelined requests get their responses in order",
-    source="SocketServer.processCompletedReceives", mutant=on("ApiVersions", nth=5, close=True),
+    rule="When a client writes several requests without waiting, the controller must respond to all of them in the "
+    "order in which they arrived.",
+    source="SocketServer.processCompletedReceives",
+    mutant=on("ApiVersions", nth=5, close=True),
 )  # fmt: skip
 async def pipelined(controller: Controller) -> None:
     connection = await controller.connect()
@@ -62,7 +67,10 @@ async def pipelined(controller: Controller) -> None:
 
 @GROUP.case(
     "C-FRM-03", Level.MUST, "the response echoes any CorrelationId, also a negative one",
-    source="RequestHeader.toResponseHeader", mutant=on("ApiVersions", nth=2, close=True),
+    rule="A response must have the CorrelationId of its request, for every 32-bit value, including 0 and negative "
+    "ones.",
+    source="RequestHeader.toResponseHeader",
+    mutant=on("ApiVersions", nth=2, close=True),
 )  # fmt: skip
 async def correlation_ids(controller: Controller) -> None:
     connection = await controller.connect()
@@ -73,7 +81,10 @@ async def correlation_ids(controller: Controller) -> None:
 
 @GROUP.case(
     "C-FRM-04", Level.MUST, "a negative frame size closes that connection and no other",
-    source="NetworkReceive.readFrom", mutant=KEEPS_OPEN,
+    rule="When a frame's size prefix is negative, the controller must close that connection and keep serving its other "
+    "connections.",
+    source="NetworkReceive.readFrom",
+    mutant=KEEPS_OPEN,
 )  # fmt: skip
 async def negative_length(controller: Controller) -> None:
     for length in (-1, -(2**31)):
@@ -85,7 +96,10 @@ async def negative_length(controller: Controller) -> None:
 
 @GROUP.case(
     "C-FRM-05", Level.SHOULD, "a frame size above socket.request.max.bytes closes the connection at once",
-    source="NetworkReceive.readFrom", mutant=KEEPS_OPEN,
+    rule="When a frame's size prefix exceeds socket.request.max.bytes, 100 MiB by default, the controller should close "
+    "the connection without waiting for the bytes.",
+    source="NetworkReceive.readFrom",
+    mutant=KEEPS_OPEN,
 )  # fmt: skip
 async def too_long(controller: Controller) -> None:
     await closes(controller, struct.pack(">i", FRAME_BYTES_MAX + 1))
@@ -93,7 +107,9 @@ async def too_long(controller: Controller) -> None:
 
 @GROUP.case(
     "C-FRM-06", Level.KAFKA, "an empty frame closes the connection",
-    source="RequestHeader.parse", mutant=KEEPS_OPEN,
+    rule="Kafka's controller closes a connection that sends a frame of size 0.",
+    source="RequestHeader.parse",
+    mutant=KEEPS_OPEN,
 )  # fmt: skip
 async def empty(controller: Controller) -> None:
     await closes(controller, framed(b""))
@@ -101,7 +117,9 @@ async def empty(controller: Controller) -> None:
 
 @GROUP.case(
     "C-FRM-07", Level.MUST, "a truncated request header closes the connection",
-    source="EdgeCaseRequestTest.testMalformedHeaderRequest", mutant=KEEPS_OPEN,
+    rule="When a frame ends inside the request header, the controller must close the connection without a response.",
+    source="EdgeCaseRequestTest.testMalformedHeaderRequest",
+    mutant=KEEPS_OPEN,
 )  # fmt: skip
 async def half_a_header(controller: Controller) -> None:
     connection = await controller.connect()
@@ -111,7 +129,10 @@ async def half_a_header(controller: Controller) -> None:
 
 @GROUP.case(
     "C-FRM-08", Level.MUST, "EOF inside a frame closes the connection without a response",
-    source="NetworkReceive.readFrom", mutant=KEEPS_OPEN,
+    rule="When a client closes its side of the connection before a frame is complete, the controller must close the "
+    "connection without handling the partial request.",
+    source="NetworkReceive.readFrom",
+    mutant=KEEPS_OPEN,
 )  # fmt: skip
 async def unfinished(controller: Controller) -> None:
     connection = await controller.connect()
@@ -123,7 +144,10 @@ async def unfinished(controller: Controller) -> None:
 
 @GROUP.case(
     "C-FRM-09", Level.SHOULD, "HTTP or a TLS handshake on a PLAINTEXT listener closes the connection",
-    source="NetworkReceive.readFrom", mutant=KEEPS_OPEN,
+    rule="When an HTTP request or a TLS ClientHello arrives on a plaintext listener, the controller should close the "
+    "connection: both read as an oversized frame.",
+    source="NetworkReceive.readFrom",
+    mutant=KEEPS_OPEN,
 )  # fmt: skip
 async def other_protocols(controller: Controller) -> None:
     for data in (HTTP, TLS_CLIENT_HELLO):
@@ -132,7 +156,10 @@ async def other_protocols(controller: Controller) -> None:
 
 @GROUP.case(
     "C-FRM-10", Level.MUST, "a request pipelined behind a waiting Fetch gets its response after the Fetch",
-    source="SocketServer.processCompletedReceives", mutant=on("ApiVersions", close=True),
+    rule="A request that follows a waiting Fetch on the same connection must get its response after that of the Fetch.",
+    apis="Fetch v13+",
+    source="SocketServer.processCompletedReceives",
+    mutant=on("ApiVersions", close=True),
 )  # fmt: skip
 async def behind_a_fetch(controller: Controller) -> None:
     fetch, connection = await fetch_at_end(controller, PARKED_MS), await controller.connect()
@@ -145,7 +172,11 @@ async def behind_a_fetch(controller: Controller) -> None:
 
 @GROUP.case(
     "C-FRM-11", Level.MUST, "connections that are reset during a waiting Fetch do not affect other clients",
-    source="SocketServer.processDisconnected", mutant=on("BrokerHeartbeat", nth=2, close=True),
+    rule="When clients reset their connections while their Fetch requests wait for records, the controller must keep "
+    "accepting connections and handling heartbeats.",
+    apis="BrokerRegistration, BrokerHeartbeat, Fetch v13+",
+    source="SocketServer.processDisconnected",
+    mutant=on("BrokerHeartbeat", nth=2, close=True),
 )  # fmt: skip
 async def lost_connections(controller: Controller) -> None:
     (broker,) = await controller.live_brokers(1)
@@ -161,7 +192,11 @@ async def lost_connections(controller: Controller) -> None:
 
 @GROUP.case(
     "C-FRM-12", Level.MUST, "a client that never reads its responses does not block other clients",
-    source="SocketServer.processCompletedReceives", mutant=on("BrokerHeartbeat", nth=2, close=True),
+    rule="A client that sends requests and never reads the responses must not keep the controller from handling "
+    "heartbeats on other connections.",
+    apis="BrokerRegistration, BrokerHeartbeat, Fetch v13+",
+    source="SocketServer.processCompletedReceives",
+    mutant=on("BrokerHeartbeat", nth=2, close=True),
 )  # fmt: skip
 async def reads_nothing(controller: Controller) -> None:
     (broker,) = await controller.live_brokers(1)
@@ -175,7 +210,10 @@ async def reads_nothing(controller: Controller) -> None:
 
 @GROUP.case(
     "C-FRM-13", Level.SHOULD, "a client that half-closes its connection still gets its response",
-    source="Selector.attemptRead", mutant=on("ApiVersions", close=True),
+    rule="When a client sends a whole request and then closes its side of the connection, the controller should still "
+    "send the response.",
+    source="Selector.attemptRead",
+    mutant=on("ApiVersions", close=True),
 )  # fmt: skip
 async def half_closed(controller: Controller) -> None:
     connection = await controller.connect()
@@ -186,7 +224,10 @@ async def half_closed(controller: Controller) -> None:
 
 @GROUP.case(
     "C-FRM-14", Level.MUST, "a request of 1 MiB gets a response",
-    source="NetworkReceive.readFrom", mutant=on("BrokerHeartbeat", close=True),
+    rule="A controller must accept a request of 1 MiB, and respond as it does to the same request without the padding.",
+    apis="BrokerHeartbeat",
+    source="NetworkReceive.readFrom",
+    mutant=on("BrokerHeartbeat", close=True),
 )  # fmt: skip
 async def large(controller: Controller) -> None:
     connection, version = await controller.connect(), controller.version(ApiKey.BROKER_HEARTBEAT)

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Final
 
-from pykraft.conformance.case import Group, Level, SkippedError, expect, expect_errors, on, require
-from pykraft.conformance.controller.partitions import Partition, new_partition
+from pykraft.conformance.case import Group, Level, SkippedError, expect, expect_errors, on, only, require
+from pykraft.conformance.controller.partitions import created_partition, new_partition
 from pykraft.conformance.controller.target import Controller
-from pykraft.image.model import NO_LEADER
+from pykraft.image.model import NO_LEADER, PartitionRegistration
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.create_topics_request import (
@@ -25,9 +25,17 @@ NOT_FENCED: Final = on("BrokerHeartbeat", wantFence=True, change_request={"want_
 """The mutant that ignores WantFence."""
 
 
+def _leaders(state: PartitionRegistration) -> str:
+    return f"leader {state.leader}, ISR {list(state.isr)}, ELR {list(state.elr)}"
+
+
 @GROUP.case(
     "C-HB-01", Level.MUST, "a heartbeat of an unregistered broker gets STALE_BROKER_EPOCH",
-    source="ClusterControlManager.checkBrokerEpoch", mutant=on("BrokerHeartbeat", change={"error_code": "NONE"}),
+    rule="A controller must respond to the heartbeat of a broker that is not registered with STALE_BROKER_EPOCH and "
+    "IsFenced.",
+    apis="BrokerHeartbeat",
+    source="ClusterControlManager.checkBrokerEpoch",
+    mutant=on("BrokerHeartbeat", change={"error_code": "NONE"}),
 )  # fmt: skip
 async def not_registered(controller: Controller) -> None:
     broker = await controller.broker()
@@ -36,7 +44,11 @@ async def not_registered(controller: Controller) -> None:
 
 @GROUP.case(
     "C-HB-02", Level.MUST, "a heartbeat with a wrong BrokerEpoch gets STALE_BROKER_EPOCH",
-    source="ClusterControlManager.checkBrokerEpoch", mutant=on("BrokerHeartbeat", change={"error_code": "NONE"}),
+    rule="A controller must reject a heartbeat whose BrokerEpoch is lower or higher than that of the registration with "
+    "STALE_BROKER_EPOCH.",
+    apis="BrokerRegistration, BrokerHeartbeat",
+    source="ClusterControlManager.checkBrokerEpoch",
+    mutant=on("BrokerHeartbeat", change={"error_code": "NONE"}),
 )  # fmt: skip
 async def another_epoch(controller: Controller) -> None:
     (broker,) = await controller.live_brokers(1)
@@ -47,6 +59,9 @@ async def another_epoch(controller: Controller) -> None:
 
 @GROUP.case(
     "C-HB-03", Level.MUST, "a broker stays fenced until CurrentMetadataOffset reaches its registration",
+    rule="While a fenced broker's CurrentMetadataOffset is below the offset of its registration record, the controller "
+    "must keep it fenced and respond without IsCaughtUp.",
+    apis="BrokerRegistration, BrokerHeartbeat",
     source="BrokerHeartbeatManagerTest.testCalculateNextBrokerState",
     mutant=on("BrokerHeartbeat", change={"is_fenced": False}),
 )  # fmt: skip
@@ -58,6 +73,9 @@ async def behind(controller: Controller) -> None:
 
 @GROUP.case(
     "C-HB-04", Level.MUST, "a broker that has caught up stays fenced while it sends WantFence",
+    rule="When a fenced broker has caught up but sends WantFence, the controller must respond with IsCaughtUp and keep "
+    "it fenced.",
+    apis="BrokerRegistration, BrokerHeartbeat",
     source="BrokerHeartbeatManagerTest.testCalculateNextBrokerState",
     mutant=on("BrokerHeartbeat", change={"is_caught_up": False}),
 )  # fmt: skip
@@ -68,6 +86,9 @@ async def wants_to_wait(controller: Controller) -> None:
 
 @GROUP.case(
     "C-HB-05", Level.MUST, "a broker is unfenced once CurrentMetadataOffset reaches its registration",
+    rule="A controller must unfence a broker whose heartbeat has no WantFence and a CurrentMetadataOffset at or above "
+    "the offset of its registration record.",
+    apis="BrokerRegistration, BrokerHeartbeat",
     source="ReplicationControlManager.processBrokerHeartbeat",
     mutant=on("BrokerHeartbeat", change_request={"current_metadata_offset": 0}),
 )  # fmt: skip
@@ -79,7 +100,11 @@ async def caught_up(controller: Controller) -> None:
 
 @GROUP.case(
     "C-HB-06", Level.KAFKA, "an unfenced broker is not fenced for a low CurrentMetadataOffset",
-    source="BrokerHeartbeatManager.calculateNextBrokerState", mutant=on("BrokerHeartbeat", change={"is_fenced": True}),
+    rule="When an unfenced broker reports a CurrentMetadataOffset below its registration, Kafka's controller responds "
+    "without IsCaughtUp but does not fence it.",
+    apis="BrokerRegistration, BrokerHeartbeat",
+    source="BrokerHeartbeatManager.calculateNextBrokerState",
+    mutant=on("BrokerHeartbeat", nth=2, change={"is_fenced": True}),
 )  # fmt: skip
 async def falls_behind(controller: Controller) -> None:
     (broker,) = await controller.live_brokers(1)
@@ -89,7 +114,11 @@ async def falls_behind(controller: Controller) -> None:
 
 @GROUP.case(
     "C-HB-07", Level.MUST, "WantFence fences an active broker, and a heartbeat without it unfences the broker",
-    source="BrokerHeartbeatManager.calculateNextBrokerState", mutant=NOT_FENCED,
+    rule="A controller must fence an unfenced broker that sends WantFence, and unfence it at its next heartbeat "
+    "without WantFence.",
+    apis="BrokerRegistration, BrokerHeartbeat",
+    source="BrokerHeartbeatManager.calculateNextBrokerState",
+    mutant=NOT_FENCED,
 )  # fmt: skip
 async def fenced_and_back(controller: Controller) -> None:
     (broker,) = await controller.live_brokers(1)
@@ -99,18 +128,25 @@ async def fenced_and_back(controller: Controller) -> None:
 
 @GROUP.case(
     "C-HB-08", Level.MUST, "every version of BrokerHeartbeat gets the same response",
-    source="BrokerHeartbeatRequest.json", mutant=on("BrokerHeartbeat", version=0, change={"is_caught_up": False}),
+    rule="A controller must treat a heartbeat alike in every version of BrokerHeartbeat that it lists.",
+    apis="BrokerRegistration, BrokerHeartbeat",
+    source="ControllerApis.handleBrokerHeartBeatRequest",
+    mutant=on("BrokerHeartbeat", version=0, change={"is_caught_up": False}),
 )  # fmt: skip
 async def each_version(controller: Controller) -> None:
     (broker,) = await controller.live_brokers(1)
-    for version in range(controller.version(ApiKey.BROKER_HEARTBEAT) + 1):
+    for version in controller.each_version(ApiKey.BROKER_HEARTBEAT):
         response = await broker.heartbeat(version)
         expect(response, error_code=ErrorCode.NONE, is_caught_up=True, is_fenced=False, should_shut_down=False)
 
 
 @GROUP.case(
     "C-HB-09", Level.MUST, "fencing a partition leader elects another ISR member",
-    source="ReplicationControlManager.handleBrokerFenced", mutant=NOT_FENCED,
+    rule="When it fences the leader of a partition, a controller must remove that broker from the ISR, elect another "
+    "ISR member, and increase the leader epoch by one.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, Fetch v13+",
+    source="ReplicationControlManager.handleBrokerFenced",
+    mutant=NOT_FENCED,
 )  # fmt: skip
 async def leader_is_fenced(controller: Controller) -> None:
     first, second = await controller.live_brokers(2)
@@ -122,7 +158,11 @@ async def leader_is_fenced(controller: Controller) -> None:
 
 @GROUP.case(
     "C-HB-10", Level.MUST, "fencing the last replica leaves no leader, and keeps that replica in the ISR or ELR",
-    source="PartitionChangeBuilder.build", mutant=NOT_FENCED,
+    rule="When it fences the last ISR member of a partition, a controller must set the leader to -1 and keep that "
+    "replica in the ISR or among the eligible leader replicas.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, Fetch v13+",
+    source="PartitionChangeBuilder.build",
+    mutant=NOT_FENCED,
 )  # fmt: skip
 async def last_replica_is_fenced(controller: Controller) -> None:
     (broker,) = await controller.live_brokers(1)
@@ -130,11 +170,19 @@ async def last_replica_is_fenced(controller: Controller) -> None:
     expect(await broker.heartbeat(want_fence=True), error_code=ErrorCode.NONE)
     state = await partition.state()
     can_lead = broker.id in state.isr + state.elr
-    require(state.leader == NO_LEADER and can_lead, f"no leader, and {broker.id} in the ISR or ELR", state)
+    require(
+        state.leader == NO_LEADER and can_lead,
+        "partition in the log",
+        f"no leader, and {broker.id} in the ISR or ELR",
+        _leaders(state),
+    )
 
 
 @GROUP.case(
     "C-HB-11", Level.MUST, "the last replica of a leaderless partition becomes leader when it is unfenced",
+    rule="When it unfences the last ISR member of a leaderless partition, a controller must make that broker the "
+    "leader and increase the leader epoch by one.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, Fetch v13+",
     source="ReplicationControlManager.handleBrokerUnfenced",
     mutant=on("BrokerHeartbeat", nth=3, change_request={"want_fence": True}),
 )  # fmt: skip
@@ -149,7 +197,11 @@ async def back_to_lead(controller: Controller) -> None:
 
 @GROUP.case(
     "C-HB-12", Level.SHOULD, "heartbeats get responses while CreateTopics creates 1000 partitions",
-    source="KAFKA-15019", mutant=on("BrokerHeartbeat", nth=4, change={"is_fenced": True}),
+    rule="A controller should keep brokers unfenced and handle their heartbeats while it creates a topic with 1000 "
+    "partitions.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics",
+    source="QuorumController.processBrokerHeartbeat; KAFKA-15019",
+    mutant=on("BrokerHeartbeat", nth=4, change={"is_fenced": True}),
 )  # fmt: skip
 async def during_topic_creation(controller: Controller) -> None:
     brokers = await controller.live_brokers(3)
@@ -164,7 +216,10 @@ async def during_topic_creation(controller: Controller) -> None:
 
 @GROUP.case(
     "C-HB-13", Level.KAFKA, "a broker whose log directories are all cordoned gets no new replicas",
-    source="ReplicationControlManager.handleDirectoriesCordoned; KIP-1066", since="4.3",
+    rule="Kafka's controller places no new replica on a broker whose heartbeat lists all of its log directories in "
+    "CordonedLogDirs.",
+    apis="BrokerRegistration, BrokerHeartbeat v2+, CreateTopics, Fetch v13+",
+    source="ReplicationControlManager.processBrokerHeartbeat; KIP-1066", since="4.3",
     mutant=on("BrokerHeartbeat", change_request={"cordoned_log_dirs": None}),
 )  # fmt: skip
 async def cordoned(controller: Controller) -> None:
@@ -174,13 +229,21 @@ async def cordoned(controller: Controller) -> None:
     expect(await broker.heartbeat(cordoned_log_dirs=[broker.directory]), error_code=ErrorCode.NONE)
     topic = CreatableTopic(controller.topic_name(), 20, 1)
     await controller.send(CreateTopicsRequestData([topic], timeout_ms=5000))
-    partitions = (await controller.image()).topics_by_name[topic.name].partitions.values()
+    created = (await controller.image()).topics_by_name.get(topic.name)
+    partitions = created.partitions.values() if created else ()
     replicas = {replica for partition in partitions for replica in partition.replicas}
-    require(replicas and broker.id not in replicas, f"replicas, none of them on {broker.id}", replicas)
+    require(
+        replicas and broker.id not in replicas,
+        "replicas of the new topic",
+        f"replicas, none of them on {broker.id}",
+        replicas,
+    )
 
 
 @GROUP.case(
     "C-HB-14", Level.SHOULD, "heartbeats that change no state write no metadata records",
+    rule="A controller should write no metadata record for a heartbeat that changes nothing about the broker.",
+    apis="BrokerRegistration, BrokerHeartbeat, Fetch v13+",
     source="ReplicationControlManager.processBrokerHeartbeat",
     mutant=on("BrokerHeartbeat", nth=5, change_request={"want_fence": True}),
 )  # fmt: skip
@@ -190,9 +253,9 @@ async def nothing_new(controller: Controller) -> None:
     for _ in range(REPEATED):
         expect(await broker.heartbeat(), error_code=ErrorCode.NONE, is_fenced=False)
     new_records = [each.message for each in await controller.log.read() if _is_about(each.message, broker.id)]
-    require(not new_records, "no records", new_records)
+    require(not new_records, "records about the broker", "no records", [type(each).__name__ for each in new_records])
     after = await controller.registration(broker)
-    require(after == before, before, after)
+    require(after == before, "registered broker's", before, after)
 
 
 def _is_about(record: object, broker_id: int) -> bool:
@@ -201,7 +264,11 @@ def _is_about(record: object, broker_id: int) -> bool:
 
 @GROUP.case(
     "C-HB-15", Level.MUST, "a partition whose replicas are fenced concurrently gets a leader when they are unfenced",
-    source="ReplicationControlManager.handleBrokerFenced", mutant=NOT_FENCED,
+    rule="When all replicas of a partition are fenced at the same time, a controller must keep one of them eligible, "
+    "and elect that one when the brokers are unfenced.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, Fetch v13+",
+    source="ReplicationControlManager.handleBrokerFenced",
+    mutant=NOT_FENCED,
 )  # fmt: skip
 async def fenced_together(controller: Controller) -> None:
     brokers = await controller.live_brokers(2)
@@ -211,15 +278,23 @@ async def fenced_together(controller: Controller) -> None:
         expect(response, error_code=ErrorCode.NONE, is_fenced=True)
     state = await partition.state()
     last = {each.id for each in brokers}.intersection(state.isr + state.elr)
-    require(state.leader == NO_LEADER and last, "no leader, and a replica in the ISR or ELR", state)
+    require(
+        state.leader == NO_LEADER and last,
+        "partition in the log",
+        "no leader, and a replica in the ISR or ELR",
+        _leaders(state),
+    )
     for broker in brokers:
         expect(await broker.heartbeat(), error_code=ErrorCode.NONE, is_fenced=False)
     state = await partition.state()
-    require(state.leader in last, f"a leader among {last}", state)
+    require(state.leader in last, "leader in the log", f"one of {sorted(last)}", state.leader)
 
 
 @GROUP.case(
     "C-HB-16", Level.MUST, "CreateTopics concurrent with fencing the first replica makes the second one leader",
+    rule="When a topic is created while its first replica is being fenced, the second replica must end up as the "
+    "leader, whichever request the controller handles first.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, Fetch v13+",
     source="ReplicationControlManager.createTopic",
     mutant=NOT_FENCED,
 )  # fmt: skip
@@ -230,6 +305,7 @@ async def created_meanwhile(controller: Controller) -> None:
         topic = CreatableTopic(name, -1, -1, [CreatableReplicaAssignment(0, [first.id, second.id])])
         fence = first.heartbeat_request(want_fence=True)
         created, _ = await controller.send_concurrently(CreateTopicsRequestData([topic]), fence)
-        expect(created.topics[0], error_code=ErrorCode.NONE)
-        await Partition(controller, name, created.topics[0].topic_id, (first, second)).expect_state(leader=second.id)
+        expect(only(created.topics), error_code=ErrorCode.NONE)
+        partition = await created_partition(controller, name, created.topics[0].topic_id, first, second)
+        await partition.expect_state(leader=second.id)
         expect(await first.heartbeat(), error_code=ErrorCode.NONE, is_fenced=False)

@@ -8,16 +8,20 @@ from functools import cache
 from typing import Final
 
 from pykraft.client.metadata_log import fetch_request
-from pykraft.conformance.case import Group, Level, Mutant, SkippedError, expect, on, require
+from pykraft.conformance.case import FailedError, Group, Level, Mutant, SkippedError, expect, on, require
+from pykraft.conformance.controller.batches import Irregularity
 from pykraft.conformance.controller.metadata_log import Record
 from pykraft.conformance.controller.quorum_requests import fetch, first_batch
 from pykraft.conformance.controller.target import Controller
+from pykraft.conformance.needs import joined
+from pykraft.conformance.rows import Comparison
+from pykraft.image.errors import ReplayError
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.metadata_version import FEATURE_NAME, MetadataVersion
 from pykraft.image.model import NO_LEADER
-from pykraft.log.batch import ControlRecordType, encode_batch
+from pykraft.log.batch import CRC_START, HEADER_SIZE, ControlRecordType, batch_crc, encode_batch
 from pykraft.protocol.api import record_versions, releases
-from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.errors import ErrorCode, ProtocolError
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages.create_topics_request import CreatableTopic, CreateTopicsRequestData
 from pykraft.protocol.messages.leader_change_message import LeaderChangeMessage
@@ -35,15 +39,36 @@ from pykraft.protocol.records.topic_record import TopicRecord
 GROUP: Final = Group[Controller]("C-LOG", "metadata log contents")
 
 TOPICS: Final = 3
+TIMESTAMP_DELTA_AT: Final = 2
+OFFSET_DELTA_AT: Final = 3
+"""Where a short record has its deltas: after its length and its attributes."""
 EMPTY: Final = on("Fetch", change={"responses": {"partitions": {"records": ""}}})
 
 
-def log_with(*records: Message) -> Mutant:
-    """Return a mutant whose log is one batch with these records, in version 0."""
+def log_with(*records: Message, byte: int = 0, value: int | None = None) -> Mutant:
+    """Return a mutant whose log is one batch with these records, in version 0, and `value` in a byte of the first."""
     values = [encode_record(record, 0) for record in records]
-    batch = encode_batch(values, base_offset=0, leader_epoch=1, timestamp_ms=0)
+    batch = bytearray(encode_batch(values, base_offset=0, leader_epoch=1, timestamp_ms=0))
+    if value is not None:
+        batch[HEADER_SIZE + byte] = value
+        batch[CRC_START - 4 : CRC_START] = batch_crc(bytes(batch), 0, len(batch)).to_bytes(4)
     partition = {"records": base64.b64encode(batch).decode(), "high_watermark": len(records)}
     return on("Fetch", change={"responses": {"partitions": partition}})
+
+
+async def expect_regular(controller: Controller, *kinds: Irregularity) -> None:
+    """Read the log. Raises FailedError, with a row for each kind, when the log has one of these irregularities."""
+    require(await records_of(controller), "metadata log", "records", "none")
+    log, rows = controller.log, []
+    for kind in kinds:
+        more = f", and {log.counts[kind] - 1} more" * (log.counts[kind] > 1)
+        actual = log.irregularities.get(kind, kind.regular) + more
+        rows.append(Comparison(kind.field, kind.regular, actual, kind in log.irregularities))
+    if found := {row.field: row for row in rows if row.differs}:
+        raise FailedError(
+            {field: row.expected for field, row in found.items()}, {field: row.actual for field, row in found.items()},
+            rows=rows, cause=f"the metadata log is irregular: {joined(list(found))}",
+        )  # fmt: skip
 
 
 async def records_of(controller: Controller) -> list[Record]:
@@ -60,52 +85,93 @@ async def wait_for_record(controller: Controller, kind: type[Message]) -> None:
 
     await controller.log.read()
     records = await controller.repeat(controller.log.read, has_one)
-    require(has_one(records), f"a {kind.__name__}", f"none within {controller.settings.timeout_s:g} s")
+    require(
+        has_one(records),
+        "new records in the log",
+        f"a {kind.__name__}",
+        f"none within {controller.settings.timeout_s:g} s",
+    )
 
 
 @GROUP.case(
     "C-LOG-01", Level.MUST, "every batch and record can be decoded, and their offsets are contiguous",
-    source="DefaultRecordBatch; RecordsIterator.readRecord", mutant=on("Fetch", corrupt="crc"),
+    rule="Every batch of the metadata log must have magic 2, a correct CRC and records that decode. It must begin at "
+    "the offset after the previous batch, and its leader epoch must not be lower.",
+    apis="Fetch v13+",
+    source="DefaultRecordBatch.ensureValid; RecordsIterator.readBatch",
+    mutant=on("Fetch", corrupt="crc"),
 )  # fmt: skip
 async def can_be_read(controller: Controller) -> None:
-    require(await records_of(controller), "records", "none")
+    require(await records_of(controller), "metadata log", "records", "none")
+
+
+def _leader_in(value: bytes) -> int:
+    """Return the leader of a LeaderChangeMessage, which begins with its version. Raises FailedError."""
+    try:
+        return LeaderChangeMessage.decode(value, int.from_bytes(value[:2])).leader_id
+    except ProtocolError as error:
+        raise FailedError("a message that can be decoded", str(error), "LeaderChangeMessage") from error
 
 
 @GROUP.case(
     "C-LOG-03", Level.MUST, "every leader epoch begins with a LeaderChangeMessage",
-    source="LeaderState.appendLeaderChangeMessageAndBootstrapRecords", mutant=log_with(NoOpRecord()),
+    rule="The first batch of each leader epoch must be a control batch that begins with a LeaderChangeMessage naming "
+    "that epoch's leader.",
+    apis="Fetch v13+",
+    source="LeaderState.appendStartOfEpochControlRecords",
+    mutant=log_with(NoOpRecord()),
 )  # fmt: skip
 async def leader_changes(controller: Controller) -> None:
     await controller.log.read()
     log, leaders = controller.log, dict[int, int]()
     for batch in log.control_batches:
         if batch.control_types[0] == ControlRecordType.LEADER_CHANGE:
-            leaders[batch.header.base_offset] = LeaderChangeMessage.decode(batch.values[0], 0).leader_id
+            leaders[batch.header.base_offset] = _leader_in(batch.values[0])
     epoch = 0 if log.snapshot is None else log.snapshot.epoch
     for header in log.batches:
         if header.leader_epoch > epoch:
             epoch, offset = header.leader_epoch, header.base_offset
-            require(offset in leaders, f"a LeaderChangeMessage at offset {offset}, where epoch {epoch} begins", "none")
+            require(
+                offset in leaders,
+                "first batch of an epoch",
+                f"a LeaderChangeMessage at offset {offset}, where epoch {epoch} begins",
+                "none",
+            )
     if leaders and epoch == controller.quorum.leader_epoch:
         leader_id = leaders[max(leaders)]
-        require(leader_id == controller.quorum.leader_id, f"leader {controller.quorum.leader_id}", leader_id)
+        require(
+            leader_id == controller.quorum.leader_id,
+            "LeaderChangeMessage.leaderId",
+            controller.quorum.leader_id,
+            leader_id,
+        )
 
 
 @GROUP.case(
     "C-LOG-04", Level.MUST, "the first metadata record is the FeatureLevelRecord of metadata.version",
-    source="ActivationRecordsGenerator.recordsForEmptyLog", mutant=log_with(NoOpRecord()),
+    rule="The first metadata record of a log or snapshot must be the FeatureLevelRecord of metadata.version. Only a "
+    "BeginTransactionRecord may precede it.",
+    apis="Fetch v13+",
+    source="ActivationRecordsGenerator.recordsForEmptyLog",
+    mutant=log_with(NoOpRecord()),
 )  # fmt: skip
 async def begins_with_version(controller: Controller) -> None:
     messages = [each.message for each in (await records_of(controller))[:2]]
-    require(messages, "records", "none")
-    first = messages[1] if isinstance(messages[0], BeginTransactionRecord) else messages[0]
-    require(isinstance(first, FeatureLevelRecord), "a FeatureLevelRecord", first)
+    require(messages, "metadata log", "records", "none")
+    first = messages[-1] if isinstance(messages[0], BeginTransactionRecord) else messages[0]
+    require(
+        isinstance(first, FeatureLevelRecord), "first metadata record", "a FeatureLevelRecord", type(first).__name__
+    )
     expect(first, name=FEATURE_NAME)
 
 
 @GROUP.case(
     "C-LOG-05", Level.MUST, "the current epoch gets a metadata record, which brokers wait for to catch up",
-    source="MetadataLoader.stillNeedToCatchUp", mutant=EMPTY,
+    rule="A leader must commit a metadata record in its epoch even when nothing happens, because a starting broker "
+    "waits for one before it publishes its metadata.",
+    apis="Fetch v13+",
+    source="MetadataLoader.stillNeedToCatchUp",
+    mutant=EMPTY,
 )  # fmt: skip
 async def follows_on_the_leader(controller: Controller) -> None:
     await controller.log.read()
@@ -115,7 +181,10 @@ async def follows_on_the_leader(controller: Controller) -> None:
 
 @GROUP.case(
     "C-LOG-06", Level.MUST, "no record type or version is newer than the finalized metadata.version",
-    source="MetadataVersion",
+    rule="The log must have no record type or record version that the Kafka release of the finalized metadata.version "
+    "cannot read.",
+    apis="Fetch v13+",
+    source="MetadataVersion.registerBrokerRecordVersion; MetadataVersion.partitionRecordVersion",
     mutant=log_with(FeatureLevelRecord(FEATURE_NAME, MetadataVersion.IBP_3_4_IV0), RegisterControllerRecord()),
 )  # fmt: skip
 async def versions(controller: Controller) -> None:
@@ -128,7 +197,7 @@ async def versions(controller: Controller) -> None:
             lowest, highest = _record_versions(level).get(name, (0, -1))
             is_known = lowest <= record.version <= highest
             wanted = f"{name} v{lowest} to v{highest}, for {level.text}"
-            require(is_known, wanted, f"v{record.version} at offset {record.offset}")
+            require(is_known, "record version", wanted, f"v{record.version} at offset {record.offset}")
 
 
 @cache
@@ -140,7 +209,11 @@ def _record_versions(level: MetadataVersion) -> Mapping[str, tuple[int, int]]:
 
 @GROUP.case(
     "C-LOG-07", Level.MUST, "the topics of one CreateTopics are in one batch, each with its partitions in order",
-    source="ReplicationControlManager.createTopics", mutant=EMPTY,
+    rule="The topics of one CreateTopics request must be written in one batch, each with its PartitionRecords in the "
+    "order of their indexes, with all replicas in the ISR and both epochs 0.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, Fetch v13+",
+    source="ReplicationControlManager.createTopics",
+    mutant=EMPTY,
 )  # fmt: skip
 async def created_together(controller: Controller) -> None:
     await controller.live_brokers(1)
@@ -159,57 +232,95 @@ async def created_together(controller: Controller) -> None:
                 found[topic.name].append(partition.partition_id)
                 offsets.append(record.offset)
     wanted = {name: [0, 1] for name in names}
-    require(found == wanted, wanted, found)
+    require(found == wanted, "partition indexes of topic", wanted, found)
     ends = [each.next_offset for each in controller.log.batches if min(offsets) < each.next_offset <= max(offsets)]
-    require(not ends, f"one batch from offset {min(offsets)} to {max(offsets)}", f"batches that end at {ends}")
+    require(
+        not ends,
+        "batches of the request",
+        f"one batch from offset {min(offsets)} to {max(offsets)}",
+        f"batches that end at {ends}",
+    )
 
 
 def _expect_initial_state(partition: PartitionRecord) -> None:
     """Raises FailedError unless the record has the state of a new partition."""
     initial = {"leader_epoch": 0, "partition_epoch": 0, "leader_recovery_state": 0}
     expect(partition, isr=partition.replicas, removing_replicas=[], adding_replicas=[], **initial)
-    require(partition.leader in partition.replicas, f"a leader among {partition.replicas}", partition.leader)
+    require(
+        partition.leader in partition.replicas,
+        "PartitionRecord.leader",
+        f"a leader among {partition.replicas}",
+        partition.leader,
+    )
 
 
 @GROUP.case(
     "C-LOG-08", Level.MUST, "every BeginTransactionRecord is followed by the end or abort of the transaction",
-    source="KIP-868", since="3.6", mutant=log_with(BeginTransactionRecord("never ends")),
+    rule="Every BeginTransactionRecord must soon be followed by an EndTransactionRecord or AbortTransactionRecord, "
+    "because brokers apply nothing in between.",
+    apis="Fetch v13+",
+    source="MetadataBatchLoader.replay; KIP-868", since="3.6",
+    mutant=log_with(BeginTransactionRecord("never ends")),
 )  # fmt: skip
 async def transactions(controller: Controller) -> None:
     await controller.repeat(controller.log.read, lambda _: not controller.log.image.in_transaction)
     image = controller.log.image
-    require(not image.in_transaction, "an ended transaction", f"one open since offset {image.transaction_start_offset}")
+    require(
+        not image.in_transaction,
+        "metadata transaction",
+        "an ended transaction",
+        f"one open since offset {image.transaction_start_offset}",
+    )
 
 
 @GROUP.case(
     "C-LOG-09", Level.MUST, "every partition leader is in the ISR, and every ISR member is a replica",
+    rule="After every PartitionRecord and PartitionChangeRecord, the partition's leader must be -1 or in the ISR, and "
+    "every ISR member must be a replica.",
+    apis="Fetch v13+",
     source="PartitionRegistration.merge",
     mutant=log_with(TopicRecord("t", bytes(16)), PartitionRecord(replicas=[1, 2], isr=[1], leader=2)),
 )  # fmt: skip
 async def leaders_in_sync(controller: Controller) -> None:
     image = MetadataImage()
     for record in await records_of(controller):
-        image.apply(record.message, record.offset, record.epoch)
+        try:
+            image.apply(record.message, record.offset, record.epoch)
+        except ReplayError:  # C-LOG-10 reports it.
+            continue
         if isinstance(record.message, PartitionRecord | PartitionChangeRecord):
             partition = image.partition(record.message.topic_id, record.message.partition_id)
             assert partition is not None
             is_led = partition.leader == NO_LEADER or partition.leader in partition.isr
             is_sound = is_led and set(partition.isr) <= set(partition.replicas)
-            require(is_sound, "leader in ISR, and ISR within replicas", f"{partition} at {record.offset}")
+            require(
+                is_sound,
+                "partition in the log",
+                "leader in ISR, and ISR within replicas",
+                f"leader {partition.leader}, ISR {partition.isr}, replicas {partition.replicas}"
+                f" at offset {record.offset}",
+            )
 
 
 @GROUP.case(
     "C-LOG-10", Level.MUST, "records refer only to existing topics, partitions, brokers and broker epochs",
+    rule="A record must refer only to topics, partitions and brokers that earlier records have created, and to a "
+    "broker only with its registered epoch.",
+    apis="Fetch v13+",
     source="ClusterControlManager.replayRegistrationChange",
     mutant=log_with(RegisterBrokerRecord(broker_id=1, broker_epoch=5), FenceBrokerRecord(1, 4)),
 )  # fmt: skip
 async def known_to_the_log(controller: Controller) -> None:
-    require(await records_of(controller), "records", "none")
+    await expect_regular(controller, Irregularity.REPLAY)
 
 
 @GROUP.case(
     "C-LOG-11", Level.KAFKA, "an idle controller writes a NoOpRecord periodically",
-    source="QuorumControllerTest.testNoOpRecordWriteAfterTimeout", mutant=EMPTY,
+    rule="An idle Kafka controller appends a NoOpRecord every metadata.max.idle.interval.ms, which is 500 ms by "
+    "default.",
+    apis="Fetch v13+",
+    source="QuorumControllerTest.testNoOpRecordWriteAfterTimeout",
+    mutant=EMPTY,
 )  # fmt: skip
 async def idle(controller: Controller) -> None:
     if await records_of(controller) and not controller.log.image.metadata_version.is_no_op_record_supported:
@@ -219,7 +330,11 @@ async def idle(controller: Controller) -> None:
 
 @GROUP.case(
     "C-LOG-12", Level.MUST, "committed batches are unchanged when they are fetched again",
-    source="KafkaMetadataLog.appendAsLeader", mutant=on("Fetch", nth=2, corrupt="epoch"),
+    rule="A batch below the high watermark must have the same offset, leader epoch, timestamps and CRC whenever it is "
+    "fetched.",
+    apis="Fetch v13+",
+    source="KafkaMetadataLog.appendAsLeader",
+    mutant=on("Fetch", nth=2, corrupt="epoch"),
 )  # fmt: skip
 async def read_again(controller: Controller) -> None:
     await controller.log.read()
@@ -232,4 +347,30 @@ async def read_again(controller: Controller) -> None:
         partition = await fetch(controller, request)
         if partition.snapshot_id.epoch < 0:  # A snapshot may have replaced the batch meanwhile.
             found = first_batch(partition)
-            require(found == batch, batch, found)
+            require(found == batch, "refetched batch's", batch, found)
+
+
+@GROUP.case(
+    "C-LOG-13", Level.MUST, "no record has a timestamp delta or headers, and no metadata record has a key",
+    rule="Every record of the metadata log must have a timestamp delta of 0 and no headers, and only control records "
+    "may have a key. Kafka's brokers cannot read any other log.",
+    apis="Fetch v13+",
+    source="RecordsIterator.readRecord; RecordsIterator.decodeDataRecord",
+    mutant=log_with(NoOpRecord(), byte=TIMESTAMP_DELTA_AT, value=2),
+)  # fmt: skip
+async def accepted_by_kafka(controller: Controller) -> None:
+    await expect_regular(controller, *(kind for kind in Irregularity if kind.is_rejected))
+
+
+@GROUP.case(
+    "C-LOG-14", Level.SHOULD, "batches and records have the offset deltas, attributes and sizes that Kafka writes",
+    rule="A record's offset delta should be its index in the batch, its attributes should be 0, and batches should be "
+    "uncompressed and have no unused bytes. Kafka's brokers read a log that differs in this, but other tools may "
+    "not.",
+    apis="Fetch v13+",
+    source="BatchBuilder.appendRecord; BatchBuilder.writeRecord",
+    mutant=log_with(NoOpRecord(), byte=OFFSET_DELTA_AT, value=2),
+)  # fmt: skip
+async def as_kafka_writes(controller: Controller) -> None:
+    tolerated = (kind for kind in Irregularity if not kind.is_rejected and kind is not Irregularity.REPLAY)
+    await expect_regular(controller, *tolerated)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
@@ -13,19 +14,27 @@ from pykraft.client.metadata_log import (
     fetch_request,
     fetch_snapshot_request,
 )
-from pykraft.conformance.case import FailedError, expect, only, require
+from pykraft.conformance.case import FailedError, SkippedError, expect, only, require
+from pykraft.conformance.controller.batches import Irregularity, read_batches
+from pykraft.conformance.needs import Need
 from pykraft.image.errors import ReplayError
 from pykraft.image.metadata_image import MetadataImage
-from pykraft.log.batch import Batch, BatchHeader, iter_batches
+from pykraft.image.metadata_version import FEATURE_NAME, MetadataVersion
+from pykraft.log.batch import Batch, BatchHeader
 from pykraft.log.errors import CorruptBatchError
+from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode, ProtocolError
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages.fetch_response import PartitionData, SnapshotId
 from pykraft.protocol.messages.fetch_snapshot_response import PartitionSnapshot
 from pykraft.protocol.metadata_topic import METADATA_TOPIC
 from pykraft.protocol.record_frame import decode_record
+from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
 from pykraft.protocol.uuids import METADATA_TOPIC_ID
 
+LOG: Final = Need(ApiKey.FETCH, 13)
+"""The versions of Fetch with topic ids, in which the metadata log can be read."""
+UNREADABLE: Final = "the metadata log cannot be read"
 AFTER_FIRST_RECORD: Final = (1, 1)
 """The fetch position that gets records, not a SnapshotId, as long as the log starts at offset 0."""
 
@@ -53,11 +62,25 @@ class Record:
     version: int
 
 
+def _decoded(value: bytes) -> tuple[Message, int]:
+    """Return a record and its version. Raises ProtocolError, and SkippedError for an unknown metadata.version."""
+    message, version = decode_record(value)
+    if (
+        isinstance(message, FeatureLevelRecord)
+        and message.name == FEATURE_NAME
+        and (level := message.feature_level) not in list(MetadataVersion)
+    ):
+        cause = f"the metadata log has metadata.version {level}, which this release of pykraft does not know"
+        raise SkippedError(cause, cause=cause)
+    return message, version
+
+
 class MetadataLog:
     """The committed records that were read so far, and their image.
 
     `snapshot` is set if reading began with a snapshot, whose records all have its last offset. `batches` are the
-    batches after it, and `control_batches` the control batches among them.
+    batches after it, and `control_batches` the control batches among them. `irregularities` has the first
+    occurrence of each kind, and `counts` how often it occurred.
     """
 
     def __init__(
@@ -70,11 +93,20 @@ class MetadataLog:
         self.control_batches: list[Batch] = []
         self.records: list[Record] = []
         self.image = MetadataImage()
+        self.irregularities: dict[Irregularity, str] = {}
+        self.counts = Counter[Irregularity]()
         self._send = send
         self.end_offset, self._last_epoch = start
 
     async def read(self) -> Sequence[Record]:
-        """Read up to the high watermark, and return the new records. Raises FailedError."""
+        """Read up to the high watermark, and return the new records. Raises FailedError, SkippedError."""
+        try:
+            return await self._read()
+        except FailedError as failure:
+            failure.cause = failure.cause or UNREADABLE
+            raise
+
+    async def _read(self) -> Sequence[Record]:
         known = len(self.records)
         while True:
             partition = await self.fetch()
@@ -84,8 +116,8 @@ class MetadataLog:
                     await self.load(partition.snapshot_id)
                 else:
                     self._append(partition)
-            except (CorruptBatchError, ProtocolError, ReplayError) as error:
-                raise FailedError("records that can be decoded and replayed", str(error)) from error
+            except (CorruptBatchError, ProtocolError) as error:
+                raise FailedError("records that can be decoded", str(error), "metadata log") from error
             if self.end_offset >= partition.high_watermark or self.end_offset == before:
                 return self.records[known:]
 
@@ -102,36 +134,53 @@ class MetadataLog:
         return partition
 
     def _append(self, partition: PartitionData) -> None:
-        for batch in iter_batches(partition.records or b""):
+        for batch in read_batches(partition.records or b"", self._note):
             header = batch.header
             if header.next_offset > partition.high_watermark:
                 return
             is_inside = not self.batches and header.base_offset < self.end_offset < header.next_offset
             follows = header.base_offset == self.end_offset and header.leader_epoch >= self._last_epoch
             wanted = f"a batch at offset {self.end_offset} of epoch {self._last_epoch} or later"
-            require(follows or is_inside, wanted, f"offset {header.base_offset}, epoch {header.leader_epoch}")
+            require(
+                follows or is_inside, "next batch", wanted, f"offset {header.base_offset}, epoch {header.leader_epoch}"
+            )
             # Otherwise every later Fetch would name this epoch and be rejected, failing all cases that read the log.
-            require(header.leader_epoch <= self.leader_epoch, f"a batch of epoch {self.leader_epoch} at most", header)
+            require(
+                header.leader_epoch <= self.leader_epoch,
+                "partitionLeaderEpoch of a batch",
+                f"{self.leader_epoch} at most",
+                header.leader_epoch,
+            )
             if header.is_control:
                 self.control_batches.append(batch)
             else:
-                for offset, value in enumerate(batch.values, header.base_offset):
-                    self._apply(value, offset, header.leader_epoch)
+                for offset, decoded in enumerate([*map(_decoded, batch.values)], header.base_offset):
+                    self._apply(Record(offset, header.leader_epoch, *decoded))
             self.batches.append(header)
             self.end_offset, self._last_epoch = header.next_offset, header.leader_epoch
 
-    def _apply(self, value: bytes, offset: int, epoch: int) -> None:
-        message, version = decode_record(value)
-        self.image.apply(message, offset, epoch)
-        self.records.append(Record(offset, epoch, message, version))
+    def _apply(self, record: Record) -> None:
+        try:
+            self.image.apply(record.message, record.offset, record.epoch)
+        except ReplayError as error:  # A broker logs the fault and goes on (MetadataBatchLoader.handleBatch).
+            self._note(Irregularity.REPLAY, str(error))
+        self.records.append(record)
+
+    def _note(self, kind: Irregularity, actual: str) -> None:
+        self.irregularities.setdefault(kind, actual)
+        self.counts[kind] += 1
 
     async def load(self, snapshot: SnapshotId) -> None:
         """Replace the records and the image with those of a snapshot. Raises FailedError."""
         data = await self.read_snapshot(snapshot)
+        try:
+            batches = [each for each in read_batches(data, self._note) if not each.header.is_control]
+            decoded = [_decoded(value) for batch in batches for value in batch.values]
+        except (CorruptBatchError, ProtocolError) as error:
+            raise FailedError("records that can be decoded", str(error), "snapshot") from error
         self.image, self.records, self.snapshot = MetadataImage(), [], snapshot
-        for batch in iter_batches(data):
-            for value in [] if batch.header.is_control else batch.values:
-                self._apply(value, snapshot.end_offset - 1, snapshot.epoch)
+        for each in decoded:
+            self._apply(Record(snapshot.end_offset - 1, snapshot.epoch, *each))
         self.end_offset, self._last_epoch = snapshot.end_offset, snapshot.epoch
 
     async def read_snapshot(self, snapshot: SnapshotId, chunk_bytes: int = FETCH_BYTES) -> bytes:
@@ -149,5 +198,5 @@ class MetadataLog:
         try:
             await download_snapshot(fetch_chunk, data.extend)
         except FetchError as error:
-            raise FailedError("the whole snapshot", str(error)) from error
+            raise FailedError("the whole snapshot", str(error), "FetchSnapshot") from error
         return bytes(data)

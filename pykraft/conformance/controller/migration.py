@@ -104,7 +104,7 @@ class MigrationRun:
         timeout_s = self.controller.settings.timeout_s
         found = await async_poll(probe, timeout_s * STEP_TIMEOUT_FACTOR, until=accepts, interval_s=timeout_s / 100)
         if not accepts(found):
-            raise StuckError(wanted, found)
+            raise StuckError(wanted, found, "migration", cause=f"the migration does not get to {wanted}")
 
     async def znode(self, path: str) -> Any:
         """Return the JSON of a znode, or None when the znode does not exist."""
@@ -126,7 +126,7 @@ async def migrate(controller: Controller) -> Failures:
     assert controller.settings.zookeeper is not None, "the case needs --zookeeper"
     if controller.release.advertises_migration_readiness and not controller.is_migrating:
         raise SkippedError("this controller runs without zookeeper.metadata.migration.enable")
-    failures: dict[str, FailedError | None] = {}
+    failures: dict[str, FailedError | SkippedError | None] = {}
     end: FailedError | None = None
     async with controller.settings.zookeeper() as zookeeper, trio.open_nursery() as nursery:
         migration = MigrationRun(controller, zookeeper, nursery)
@@ -134,8 +134,9 @@ async def migrate(controller: Controller) -> Failures:
             failures[case.id] = end
             try:
                 if end is None and case.applies_to(controller.release):
+                    controller.require_apis(case)
                     await run_step(migration)
-            except FailedError as failure:
+            except (FailedError, SkippedError) as failure:
                 failures[case.id] = failure
                 end = failure if isinstance(failure, StuckError) else None
         nursery.cancel_scope.cancel()
@@ -161,8 +162,11 @@ def step(case_id: str, level: Level, title: str, **options: Any) -> Callable[[St
 
 @step(
     "C-MIG-03", Level.MUST, "a KRaft broker gets BROKER_ID_NOT_REGISTERED until the metadata is copied",
-    source="ClusterControlManager.registerBroker; KAFKA-14805",
-    since="3.5", mutant=on("BrokerRegistration", is_migrating_zk_broker=False, change={"error_code": "NONE"}),
+    rule="Until it has copied the metadata from ZooKeeper, a migrating controller must reject the registration of a "
+    "KRaft broker with BROKER_ID_NOT_REGISTERED.",
+    apis="BrokerRegistration",
+    source="ClusterControlManager.registerBroker; KAFKA-14805", since="3.5",
+    mutant=on("BrokerRegistration", is_migrating_zk_broker=False, change={"error_code": "NONE"}),
 )  # fmt: skip
 async def before_a_broker(migration: MigrationRun) -> None:
     """Register a KRaft broker."""
@@ -172,8 +176,11 @@ async def before_a_broker(migration: MigrationRun) -> None:
 
 @step(
     "C-MIG-04", Level.MUST, "CreateTopics gets NOT_CONTROLLER until the metadata is copied",
-    source="BrokerRegistrationRequestTest.testNoMetadataChangesInPreMigrationMode",
-    since="3.5", mutant=on("CreateTopics", change={"topics": {"error_code": "NONE"}}),
+    rule="Until it has copied the metadata from ZooKeeper, a migrating controller must reject CreateTopics with "
+    "NOT_CONTROLLER.",
+    apis="CreateTopics",
+    source="BrokerRegistrationRequestTest.testNoMetadataChangesInPreMigrationMode", since="3.5",
+    mutant=on("CreateTopics", change={"topics": {"error_code": "NONE"}}),
 )  # fmt: skip
 async def before_a_topic(migration: MigrationRun) -> None:
     """Create a topic."""
@@ -183,8 +190,11 @@ async def before_a_topic(migration: MigrationRun) -> None:
 
 @step(
     "C-MIG-02", Level.KAFKA, "a ZooKeeper-mode broker without the inter-broker listener gets INVALID_REGISTRATION",
-    source="ClusterControlManager.registerBroker; KAFKA-16468",
-    since="3.9", mutant=on("BrokerRegistration", is_migrating_zk_broker=True, change={"error_code": "NONE"}),
+    rule="Kafka's controller rejects a ZooKeeper-mode broker with INVALID_REGISTRATION when the registration lacks the "
+    "inter-broker listener, to which the controller has to connect.",
+    apis="BrokerRegistration v1+, Fetch v13+",
+    source="ClusterControlManager.registerBroker; KAFKA-16468", since="3.9",
+    mutant=on("BrokerRegistration", is_migrating_zk_broker=True, change={"error_code": "NONE"}),
 )  # fmt: skip
 async def without_listener(migration: MigrationRun) -> None:
     """Register a ZooKeeper-mode broker without the listener that the controller connects to."""
@@ -200,6 +210,9 @@ async def without_listener(migration: MigrationRun) -> None:
 
 @step(
     "C-MIG-01", Level.MUST, "ZooKeeper-mode brokers can register with IsMigratingZkBroker",
+    rule="A controller that is configured to migrate must accept the registration of a ZooKeeper-mode broker, which "
+    "has IsMigratingZkBroker.",
+    apis="BrokerRegistration v1+, BrokerHeartbeat",
     source="BrokerRegistrationRequestTest.testRegisterZkWithKRaftMigrationEnabled",
     mutant=on("BrokerRegistration", is_migrating_zk_broker=True, error="BROKER_ID_NOT_REGISTERED"),
 )  # fmt: skip
@@ -211,14 +224,18 @@ async def registers(migration: MigrationRun) -> None:
 
 @step(
     "C-MIG-06", Level.MUST, "the controller claims /controller only after all ZooKeeper-mode brokers have registered",
-    source="KRaftMigrationDriver; KafkaZkClient.tryRegisterKRaftControllerAsActiveController",
+    rule="A migrating controller must leave /controller alone until all ZooKeeper-mode brokers have registered. Then "
+    "it must claim /controller, increase /controller_epoch by one, and record its log offset in /migration.",
+    apis="BrokerRegistration v1+, BrokerHeartbeat, Fetch v13+",
+    source="KRaftMigrationDriver.areZkBrokersReadyForMigration; "
+    "KafkaZkClient.tryRegisterKRaftControllerAsActiveController",
     mutant=on("BrokerRegistration", is_migrating_zk_broker=True, nth=4, error="BROKER_ID_NOT_REGISTERED"),
 )  # fmt: skip
 async def takes_over(migration: MigrationRun) -> None:
     """Register the last broker."""
     await trio.sleep(migration.controller.settings.quiet_s * QUIET_PERIODS)
     found = await migration.znode(paths.CONTROLLER)
-    require(found["kraftControllerEpoch"] == -1, "no claim while a broker is unregistered", found)
+    require(found["kraftControllerEpoch"] == -1, paths.CONTROLLER, "no claim while a broker is unregistered", found)
     await migration.start(migration.brokers[0])
     leader_id = migration.controller.quorum.leader_id
     await migration.until(
@@ -227,7 +244,7 @@ async def takes_over(migration: MigrationRun) -> None:
         f"{paths.CONTROLLER} of node {leader_id} with a kraftControllerEpoch",
     )
     epoch = await migration.znode(paths.CONTROLLER_EPOCH)
-    require(epoch == CONTROLLER_EPOCH + 1, f"{paths.CONTROLLER_EPOCH} {CONTROLLER_EPOCH + 1}", epoch)
+    require(epoch == CONTROLLER_EPOCH + 1, paths.CONTROLLER_EPOCH, CONTROLLER_EPOCH + 1, epoch)
     await migration.until(
         partial(migration.znode, paths.MIGRATION),
         lambda found: found and found["kraft_metadata_offset"] > 0,
@@ -237,7 +254,10 @@ async def takes_over(migration: MigrationRun) -> None:
 
 @step(
     "C-MIG-07", Level.MUST, "each broker gets an UpdateMetadata with the migrated topics before any LeaderAndIsr",
-    source="KAFKA-14656",
+    rule="The first request of a migrating controller to each ZooKeeper-mode broker must be an UpdateMetadata with "
+    "IsKRaftController and the migrated topics, and a LeaderAndIsr must follow.",
+    apis="BrokerRegistration v1+, BrokerHeartbeat, Fetch v13+",
+    source="MigrationPropagator.sendRPCsToBrokersFromMetadataImage; KAFKA-14656",
     mutant=on("UpdateMetadata", change_request={"is_kraft_controller": False}),
 )  # fmt: skip
 async def sends_metadata(migration: MigrationRun) -> None:
@@ -249,31 +269,45 @@ async def sends_metadata(migration: MigrationRun) -> None:
     await migration.until(partitions, all, "a LeaderAndIsr of the topic to every broker")
     for received in migration.received.values():
         first = received[0]
-        require(isinstance(first, UpdateMetadataRequestData), "UpdateMetadata first", type(first).__name__)
+        require(
+            isinstance(first, UpdateMetadataRequestData),
+            "first request to a broker",
+            "UpdateMetadata",
+            type(first).__name__,
+        )
         expect(first, is_kraft_controller=True, controller_id=migration.controller.quorum.leader_id)
         names = [each.topic_name for each in first.topic_states]
-        require(migration.topic in names, f"topic {migration.topic} in UpdateMetadata", names)
+        require(migration.topic in names, "UpdateMetadataRequest.topicStates", f"topic {migration.topic}", names)
 
 
 @step(
     "C-MIG-08", Level.MUST, "requests to brokers have the incremented ControllerEpoch and a valid BrokerEpoch",
-    source="MigrationPropagator",
+    rule="Each request to a ZooKeeper-mode broker must have the new value of /controller_epoch as ControllerEpoch, and "
+    "either that broker's KRaft epoch or -1 as BrokerEpoch.",
+    apis="BrokerRegistration v1+, BrokerHeartbeat, Fetch v13+",
+    source="MigrationPropagator.sendRPCsToBrokersFromMetadataImage",
     mutant=on("UpdateMetadata", change_request={"controller_epoch": CONTROLLER_EPOCH}),
 )  # fmt: skip
 async def names_epochs(migration: MigrationRun) -> None:
     """Check the epochs by which brokers reject the requests of earlier controllers."""
-    require(all(migration.received.values()), "requests to every broker", "none")
+    require(all(migration.received.values()), "requests of the controller", "requests to every broker", "none")
     for broker in migration.brokers:
         for request in migration.received[broker.broker_id]:
             expect(request, controller_epoch=CONTROLLER_EPOCH + 1)
             require(
-                request.broker_epoch in (-1, broker.epoch), f"broker epoch {broker.epoch} or -1", request.broker_epoch
+                request.broker_epoch in (-1, broker.epoch),
+                "brokerEpoch of a request",
+                f"{broker.epoch} or -1",
+                request.broker_epoch,
             )
 
 
 @step(
     "C-MIG-10", Level.MUST, "a broker that rejects UpdateMetadata or disconnects does not block the other brokers",
-    source="ControllerChannelManager (RequestSendThread)",
+    rule="When one ZooKeeper-mode broker rejects a request or closes the connection, a migrating controller must keep "
+    "updating the other brokers, and reconnect to that one.",
+    apis="BrokerRegistration v1+, BrokerHeartbeat, CreateTopics, Fetch v13+",
+    source="RequestSendThread.doWork",
     mutant=on("UpdateMetadata", change_request={"topic_states": []}),
 )  # fmt: skip
 async def faulty_broker(migration: MigrationRun) -> None:
@@ -303,7 +337,10 @@ async def faulty_broker(migration: MigrationRun) -> None:
 
 @step(
     "C-MIG-09", Level.MUST, "deleting a topic sends StopReplica with DeletePartition to its replicas",
-    source="MigrationPropagator",
+    rule="When a topic is deleted during a migration, the controller must send each replica a StopReplica with "
+    "DeletePartition and LeaderEpoch -2.",
+    apis="BrokerRegistration v1+, BrokerHeartbeat, DeleteTopics v6+, Fetch v13+",
+    source="MigrationPropagator.sendRPCsToBrokersFromMetadataDelta",
     mutant=on("StopReplica", change_request={"topic_states": {"partition_states": {"delete_partition": False}}}),
 )  # fmt: skip
 async def deletes(migration: MigrationRun) -> None:

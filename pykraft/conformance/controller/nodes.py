@@ -30,7 +30,11 @@ UNREGISTERED: Final = on("UnregisterBroker", change={"error_code": "NONE"})
 
 @GROUP.case(
     "C-CLU-01", Level.SHOULD, "DescribeCluster lists the controllers with reachable addresses",
-    source="KIP-919", since="3.7", mutant=on("DescribeCluster", change={"controller_id": -1}),
+    rule="DescribeCluster for the EndpointType of controllers should return the cluster id, the id of the active "
+    "controller, and every voter with an address that accepts connections.",
+    apis="DescribeCluster v1+, DescribeQuorum",
+    source="ControllerApis.handleDescribeCluster; KIP-919", since="3.7",
+    mutant=on("DescribeCluster", change={"controller_id": -1}),
 )  # fmt: skip
 async def controllers(controller: Controller) -> None:
     voters = set(controller.quorum.voters)
@@ -40,7 +44,7 @@ async def controllers(controller: Controller) -> None:
     expect(response, error_code=ErrorCode.NONE, controller_id=controller.quorum.leader_id)
     expect(response, endpoint_type=EndpointType.CONTROLLER, cluster_id=await controller.cluster_id())
     ids = {each.broker_id for each in response.brokers}
-    require(ids >= voters, f"controllers {sorted(voters)}", sorted(ids))
+    require(ids >= voters, "DescribeClusterResponse.brokers", f"controllers {sorted(voters)}", sorted(ids))
     for each in response.brokers:
         if each.broker_id in voters:
             await expect_reachable(controller, each.host, each.port)
@@ -48,7 +52,10 @@ async def controllers(controller: Controller) -> None:
 
 @GROUP.case(
     "C-CLU-02", Level.KAFKA, "DescribeCluster rejects every EndpointType but that of controllers",
-    source="DescribeClusterRequestTest; AuthHelper.computeDescribeClusterResponse", since="3.7",
+    rule="Kafka's controller rejects DescribeCluster with MISMATCHED_ENDPOINT_TYPE for the EndpointType of brokers, "
+    "UNSUPPORTED_ENDPOINT_TYPE for an unknown one, and INVALID_REQUEST in version 0.",
+    apis="DescribeCluster v0, DescribeCluster v1+",
+    source="AuthHelper.computeDescribeClusterResponse", since="3.7",
     mutant=on("DescribeCluster", change={"error_code": "NONE"}),
 )  # fmt: skip
 async def endpoint_types(controller: Controller) -> None:
@@ -65,7 +72,11 @@ async def endpoint_types(controller: Controller) -> None:
 
 @GROUP.case(
     "C-CLU-03", Level.MUST, "UnregisterBroker removes the broker from the ISR and from the registered brokers",
-    source="QuorumControllerTest.testUnregisterBroker", mutant=UNREGISTERED,
+    rule="UnregisterBroker must remove the broker from every ISR and elect other leaders, and must respond with "
+    "BROKER_ID_NOT_REGISTERED once the broker is gone.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, UnregisterBroker, Fetch v13+",
+    source="QuorumControllerTest.testUnregisterBroker",
+    mutant=UNREGISTERED,
 )  # fmt: skip
 async def unregistered(controller: Controller) -> None:
     broker, other = await controller.live_brokers(2)
@@ -78,6 +89,8 @@ async def unregistered(controller: Controller) -> None:
 
 @GROUP.case(
     "C-CLU-04", Level.KAFKA, "ControllerRegistration of a non-voter is accepted (before 4.4 it cannot be undone)",
+    rule="Kafka's controller accepts a ControllerRegistration from a node that is no voter.",
+    apis="ControllerRegistration",
     source="ClusterControlManager.registerController", since="3.7", needs=Option.HOSTILE,
     mutant=on("ControllerRegistration", change={"error_code": "INVALID_REGISTRATION"}),
 )  # fmt: skip
@@ -98,6 +111,9 @@ async def another_controller(controller: Controller) -> None:
 
 @GROUP.case(
     "C-CLU-05", Level.KAFKA, "UnregisterController for an unknown id gets CONTROLLER_ID_NOT_REGISTERED",
+    rule="Kafka's controller rejects UnregisterController for an id that has no registration with "
+    "CONTROLLER_ID_NOT_REGISTERED.",
+    apis="UnregisterController",
     source="ClusterControlManager.unregisterController", since="4.4",
     mutant=on("UnregisterController", change={"error_code": "NONE"}),
 )  # fmt: skip
@@ -109,7 +125,11 @@ async def unknown_controller(controller: Controller) -> None:
 
 @GROUP.case(
     "C-CLU-06", Level.MUST, "after UnregisterBroker, heartbeats get STALE_BROKER_EPOCH until a new registration",
-    source="ClusterControlManager.checkBrokerEpoch", mutant=on("BrokerHeartbeat", nth=2, change={"error_code": "NONE"}),
+    rule="A controller must reject the heartbeats of an unregistered broker with STALE_BROKER_EPOCH, and let that "
+    "broker register and be unfenced again.",
+    apis="BrokerRegistration, BrokerHeartbeat, UnregisterBroker",
+    source="ClusterControlManager.checkBrokerEpoch",
+    mutant=on("BrokerHeartbeat", nth=2, change={"error_code": "NONE"}),
 )  # fmt: skip
 async def unregistered_alive(controller: Controller) -> None:
     (broker,) = await controller.live_brokers(1)
@@ -120,7 +140,11 @@ async def unregistered_alive(controller: Controller) -> None:
 
 @GROUP.case(
     "C-CLU-07", Level.MUST, "a partition whose only replica is unregistered has no leader",
-    source="ReplicationControlManager.handleBrokerUnregistered", mutant=on("UnregisterBroker", respond={}),
+    rule="When the only replica of a partition is unregistered, a controller must set the leader to -1 and keep the "
+    "broker among the replicas.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, UnregisterBroker, Fetch v13+",
+    source="ReplicationControlManager.handleBrokerUnregistered",
+    mutant=on("UnregisterBroker", respond={}),
 )  # fmt: skip
 async def only_replica(controller: Controller) -> None:
     (broker,) = await controller.live_brokers(1)

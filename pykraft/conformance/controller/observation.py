@@ -6,11 +6,11 @@ from collections.abc import Awaitable, Callable, Mapping
 from typing import TypeAlias
 from weakref import WeakKeyDictionary
 
-from pykraft.conformance.case import FailedError
+from pykraft.conformance.case import FailedError, SkippedError
 from pykraft.conformance.controller.target import Controller
 from pykraft.conformance.wire import Sent
 
-Failures: TypeAlias = Mapping[str, FailedError | None]
+Failures: TypeAlias = Mapping[str, FailedError | SkippedError | None]
 """The failure of each check of the scenario, or None where the check passed."""
 
 
@@ -26,7 +26,7 @@ class Observation:
         self._seen: WeakKeyDictionary[Controller, tuple[Failures, list[Sent]]] = WeakKeyDictionary()
 
     async def check(self, controller: Controller, name: str) -> None:
-        """Raises FailedError when the check `name` has failed."""
+        """Raises FailedError when the check `name` has failed, and SkippedError when it could not run."""
         if controller in self._seen:
             controller.traffic.include(self._seen[controller][1])
         else:
@@ -34,6 +34,6 @@ class Observation:
             self._seen[controller] = failures, list(controller.traffic)
         failure = self._seen[controller][0][name]
         if failure is not None:
-            if not self._only_once:
+            if isinstance(failure, FailedError) and not self._only_once:
                 del self._seen[controller]
             raise failure

@@ -6,13 +6,13 @@ from dataclasses import dataclass
 from enum import IntEnum
 from typing import Any, Final
 
-from pykraft.conformance.case import FailedError, expect, only, require
+from pykraft.conformance.case import FailedError, expect, fields_differ, only, require
 from pykraft.conformance.controller.brokers import Broker
+from pykraft.conformance.controller.metadata_log import LOG
 from pykraft.conformance.controller.target import Controller
 from pykraft.image.model import PartitionRegistration
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
-from pykraft.protocol.layout import layout
 from pykraft.protocol.messages.alter_partition_reassignments_request import (
     AlterPartitionReassignmentsRequestData,
     ReassignablePartition,
@@ -77,7 +77,12 @@ class Partition:
         partition: PartitionResponse = only(topic.partitions)
         expect(partition, partition_index=fields.get("partition_index", 0))
         if topic.topic_id != ZERO_UUID:  # The earliest versions have the topic name instead.
-            require(topic.topic_id == self.topic_id, "the id of the topic in the request", uuid_to_text(topic.topic_id))
+            require(
+                topic.topic_id == self.topic_id,
+                "AlterPartitionResponse.topics[].topicId",
+                uuid_to_text(self.topic_id),
+                uuid_to_text(topic.topic_id),
+            )
         if not partition.error_code:
             self.leader_epoch, self.partition_epoch = partition.leader_epoch, partition.partition_epoch
         return partition
@@ -110,9 +115,8 @@ class Partition:
         """Compare fields of the partition in the metadata log. Raises FailedError with all of these fields."""
         state = await self.state()
         found = {name: getattr(state, name) for name in wanted}
-        names = {each.attr: each.name for each in layout(PartitionRecord)}
         if found != wanted:
-            raise FailedError(*({names[name]: value for name, value in each.items()} for each in (wanted, found)))
+            raise fields_differ(PartitionRecord, wanted, found)
 
     async def expect_unchanged(self) -> None:
         """Raises FailedError unless the partition is in its initial state, with all replicas in sync."""
@@ -124,7 +128,7 @@ class Partition:
         await self.controller.log.read()
         state = self.controller.log.image.partition(self.topic_id, 0)
         if state is None:
-            raise FailedError(f"{self.topic} in the metadata log", "no such topic")
+            raise FailedError(f"topic {self.topic} with the id of CreateTopics", "no such topic", "metadata log")
         self.leader_epoch, self.partition_epoch = state.leader_epoch, state.partition_epoch
         return state
 
@@ -132,4 +136,12 @@ class Partition:
 async def new_partition(controller: Controller, *replicas: Broker) -> Partition:
     """Create a topic with one partition. Its unfenced replicas are in sync, and the first of them leads."""
     topic = await controller.topic(replicas)
-    return Partition(controller, topic, controller.topic_ids[topic], replicas)
+    return await created_partition(controller, topic, controller.topic_ids[topic], *replicas)
+
+
+async def created_partition(controller: Controller, topic: str, topic_id: Uuid, *replicas: Broker) -> Partition:
+    """Return partition 0 of a new topic. CreateTopics has no topic id before v7, so the log may have to supply it."""
+    if topic_id == ZERO_UUID and LOG.version(controller.versions) is not None:
+        found = (await controller.image()).topics_by_name.get(topic)
+        topic_id = found.id if found else topic_id
+    return Partition(controller, topic, topic_id, replicas)

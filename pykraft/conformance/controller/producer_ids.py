@@ -21,11 +21,19 @@ def _require_disjoint(blocks: list[AllocateProducerIdsResponseData]) -> None:
         expect(block, error_code=ErrorCode.NONE)
     ranges = sorted((each.producer_id_start, each.producer_id_len) for each in blocks)
     apart = all(start + length <= following for (start, length), (following, _) in pairwise(ranges))
-    require(apart and all(start >= 0 < length for start, length in ranges), "blocks that do not overlap", ranges)
+    require(
+        apart and all(start >= 0 < length for start, length in ranges),
+        "producerIdStart and producerIdLen",
+        "blocks that do not overlap",
+        ranges,
+    )
 
 
 @GROUP.case(
     "C-PID-01", Level.MUST, "each block of producer ids starts after the previous block",
+    rule="Each AllocateProducerIds response must have a block of at least one id that begins after the end of the "
+    "previous block.",
+    apis="BrokerRegistration, BrokerHeartbeat, AllocateProducerIds",
     source="ProducerIdControlManager.generateNextProducerId",
     mutant=on("AllocateProducerIds", change={"producer_id_start": 0}),
 )  # fmt: skip
@@ -34,12 +42,21 @@ async def blocks(controller: Controller) -> None:
     request = AllocateProducerIdsRequestData(broker.id, broker.epoch)
     first, second = await controller.send(request), await controller.send(request)
     _require_disjoint([first, second])
-    require(first.producer_id_start < second.producer_id_start, "a higher ProducerIdStart", second.producer_id_start)
+    require(
+        first.producer_id_start < second.producer_id_start,
+        "AllocateProducerIdsResponse.producerIdStart",
+        f"above {first.producer_id_start}",
+        second.producer_id_start,
+    )
 
 
 @GROUP.case(
     "C-PID-02", Level.MUST, "AllocateProducerIds with a wrong BrokerEpoch gets STALE_BROKER_EPOCH",
-    source="ClusterControlManager.checkBrokerEpoch", mutant=on("AllocateProducerIds", change={"error_code": "NONE"}),
+    rule="A controller must reject AllocateProducerIds with STALE_BROKER_EPOCH when the sender is not registered or "
+    "its BrokerEpoch is stale.",
+    apis="BrokerRegistration, BrokerHeartbeat, AllocateProducerIds",
+    source="ClusterControlManager.checkBrokerEpoch",
+    mutant=on("AllocateProducerIds", change={"error_code": "NONE"}),
 )  # fmt: skip
 async def other_broker_epoch(controller: Controller) -> None:
     (broker,), unknown = await controller.live_brokers(1), await controller.broker()
@@ -55,6 +72,8 @@ async def other_broker_epoch(controller: Controller) -> None:
 
 @GROUP.case(
     "C-PID-03", Level.MUST, "concurrent AllocateProducerIds requests get disjoint blocks",
+    rule="The blocks of producer ids must not overlap, even when several brokers ask for them at the same time.",
+    apis="BrokerRegistration, BrokerHeartbeat, AllocateProducerIds",
     source="ProducerIdControlManager.generateNextProducerId",
     mutant=on("AllocateProducerIds", change={"producer_id_start": 0}),
 )  # fmt: skip

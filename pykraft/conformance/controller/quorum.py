@@ -14,7 +14,6 @@ from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages import add_raft_voter_request, update_raft_voter_request
-from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData
 from pykraft.protocol.messages.describe_quorum_request import DescribeQuorumRequestData
 from pykraft.protocol.messages.remove_raft_voter_request import RemoveRaftVoterRequestData
 from pykraft.protocol.uuids import random_uuid, uuid_to_text
@@ -48,8 +47,7 @@ async def changes(controller: Controller, cluster_id: str | None = None) -> dict
 
 async def kraft_version(controller: Controller) -> int:
     """Return the finalized kraft.version."""
-    request = ApiVersionsRequestData(client_software_name="pykraft", client_software_version="1")
-    features = (await controller.send(request)).finalized_features
+    features = (await controller.features_response()).finalized_features
     return next((each.max_version_level for each in features if each.name == KRAFT_VERSION), 0)
 
 
@@ -60,20 +58,36 @@ async def errors(controller: Controller, requests: dict[str, Message]) -> dict[s
 
 @GROUP.case(
     "C-QRM-01", Level.MUST, "every version of DescribeQuorum returns the leader, its epoch and the high watermark",
+    rule="In every version of DescribeQuorum, the leader must report its id, its epoch and the high watermark, and "
+    "list itself among the voters with a LogEndOffset at or above the high watermark.",
+    apis="DescribeQuorum",
     source="DescribeQuorumRequestTest.testDescribeQuorum",
     mutant=on("DescribeQuorum", version=0, change={"topics": {"partitions": {"current_voters": []}}}),
 )  # fmt: skip
 async def each_version(controller: Controller) -> None:
-    for version in range(controller.version(ApiKey.DESCRIBE_QUORUM) + 1):
+    for version in controller.each_version(ApiKey.DESCRIBE_QUORUM):
         quorum = await describe(controller, version)
-        require(quorum.leader_id >= 0 and quorum.leader_epoch > 0, "a leader and its epoch", quorum)
+        require(
+            quorum.leader_id >= 0 and quorum.leader_epoch > 0,
+            "leaderId and leaderEpoch",
+            "a leader and its epoch",
+            (quorum.leader_id, quorum.leader_epoch),
+        )
         ends = {each.replica_id: each.log_end_offset for each in quorum.current_voters}
         is_ahead = 0 <= quorum.high_watermark <= ends.get(quorum.leader_id, -1)
-        require(is_ahead, "the leader among the voters, with LogEndOffset >= HighWatermark", quorum)
+        require(
+            is_ahead,
+            "leader's logEndOffset in currentVoters",
+            f">= {quorum.high_watermark}, the high watermark",
+            ends.get(quorum.leader_id),
+        )
 
 
 @GROUP.case(
     "C-QRM-02", Level.KAFKA, "another partition gets UNKNOWN_TOPIC_OR_PARTITION, and no topics an empty response",
+    rule="Kafka's controller responds to DescribeQuorum for another topic or partition with "
+    "UNKNOWN_TOPIC_OR_PARTITION, and to one without topics with an empty response.",
+    apis="DescribeQuorum",
     source="KafkaRaftClient.handleDescribeQuorumRequest",
     mutant=on("DescribeQuorum", change={"topics": {"partitions": {"error_code": "NONE"}}}),
 )  # fmt: skip
@@ -87,6 +101,9 @@ async def another_partition(controller: Controller) -> None:
 
 @GROUP.case(
     "C-QRM-03", Level.MUST, "a voter change with a wrong ClusterId gets INCONSISTENT_CLUSTER_ID",
+    rule="A controller must reject AddRaftVoter, RemoveRaftVoter and UpdateRaftVoter with the ClusterId of another "
+    "cluster with INCONSISTENT_CLUSTER_ID.",
+    apis="DescribeQuorum, AddRaftVoter, RemoveRaftVoter, UpdateRaftVoter",
     source="KafkaRaftClientReconfigTest.testAddVoterInvalidClusterId", since="3.9",
     mutant=on("AddRaftVoter", change={"error_code": "NONE"}),
 )  # fmt: skip
@@ -97,6 +114,10 @@ async def another_cluster(controller: Controller) -> None:
 
 @GROUP.case(
     "C-QRM-04", Level.MUST, "AddRaftVoter, RemoveRaftVoter and UpdateRaftVoter are rejected in a static quorum",
+    rule="At kraft.version 0, the leader must reject AddRaftVoter and RemoveRaftVoter with UNSUPPORTED_VERSION. It "
+    "must reject UpdateRaftVoter of an unknown voter with that error or VOTER_NOT_FOUND, and fill in "
+    "CurrentLeader.",
+    apis="ApiVersions v3+, DescribeQuorum, AddRaftVoter, RemoveRaftVoter, UpdateRaftVoter",
     source="KafkaRaftClientReconfigTest.testAddVoterWithKraftVersion0", since="3.9",
     mutant=on("AddRaftVoter", change={"error_code": "NONE"}),
 )  # fmt: skip
@@ -113,6 +134,9 @@ async def static_voters(controller: Controller) -> None:
 
 @GROUP.case(
     "C-QRM-05", Level.SHOULD, "RemoveRaftVoter for an unknown voter is rejected",
+    rule="The leader should reject RemoveRaftVoter of a node that is no voter: with VOTER_NOT_FOUND in a dynamic "
+    "quorum, and with UNSUPPORTED_VERSION in a static one.",
+    apis="ApiVersions v3+, DescribeQuorum, RemoveRaftVoter",
     source="KafkaRaftClientReconfigTest.testRemoveVoterWithNoneVoterId", since="3.9",
     mutant=on("RemoveRaftVoter", change={"error_code": "NONE"}),
 )  # fmt: skip
@@ -125,6 +149,9 @@ async def unknown_voter(controller: Controller) -> None:
 
 @GROUP.case(
     "C-QRM-06", Level.SHOULD, "the leader has the latest LastCaughtUpTimestamp of all voters",
+    rule="From DescribeQuorum v1 on, the leader should report a LastCaughtUpTimestamp for itself that is no earlier "
+    "than that of any other voter.",
+    apis="DescribeQuorum v1+",
     source="LeaderState.getReplicaState; KIP-836",
     mutant=on("DescribeQuorum", change={"topics": {"partitions": {"current_voters": {"last_caught_up_timestamp": 0}}}}),
 )  # fmt: skip
@@ -134,19 +161,28 @@ async def leader_is_current(controller: Controller) -> None:
     times = {each.replica_id: each.last_caught_up_timestamp for each in quorum.current_voters}
     latest = max(times.values(), default=0)
     require(
-        0 < latest == times.get(quorum.leader_id), f"the latest LastCaughtUpTimestamp for {quorum.leader_id}", times
+        0 < latest == times.get(quorum.leader_id),
+        "lastCaughtUpTimestamp by voter",
+        f"the latest for {quorum.leader_id}",
+        times,
     )
 
 
 @GROUP.case(
     "C-QRM-07", Level.SHOULD, "Nodes has listeners for every voter, and the leader's are reachable",
-    source="QuorumInfo.nodes; KIP-853", since="3.9", mutant=on("DescribeQuorum", change={"nodes": []}),
+    rule="From DescribeQuorum v2 on, Nodes should have listeners for exactly the voters, and the leader's listeners "
+    "should accept connections.",
+    apis="DescribeQuorum v2+",
+    source="QuorumInfo.nodes; KIP-853", since="3.9",
+    mutant=on("DescribeQuorum", change={"nodes": []}),
 )  # fmt: skip
 async def addresses(controller: Controller) -> None:
     controller.version(ApiKey.DESCRIBE_QUORUM, at_least=NODES_SINCE_VERSION)
     response = await controller.send(describe_request())
     voters = {each.replica_id for each in metadata_partition(response.topics).current_voters}
     found = {each.node_id: each.listeners for each in response.nodes}
-    require(found.keys() == voters and all(found.values()), f"listeners of {voters}", found)
+    require(
+        found.keys() == voters and all(found.values()), "DescribeQuorumResponse.nodes", f"listeners of {voters}", found
+    )
     for listener in found.get(controller.quorum.leader_id, []):
         await expect_reachable(controller, listener.host, listener.port)

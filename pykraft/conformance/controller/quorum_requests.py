@@ -5,12 +5,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from pykraft.address import HostPort
+from pykraft.address import AddressError, HostPort
 from pykraft.client.metadata_log import fetch_request
 from pykraft.conformance.case import FailedError, expect, only, require
 from pykraft.conformance.controller.metadata_log import metadata_partition
 from pykraft.conformance.controller.target import Controller
 from pykraft.log.batch import HEADER_SIZE, BatchHeader, read_header
+from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages import (
@@ -41,9 +42,21 @@ async def describe(controller: Controller, version: int | None = None) -> descri
     return partition
 
 
+async def leadership(controller: Controller) -> describe_quorum_response.PartitionData:
+    """Return `describe`, or without DescribeQuorum what Fetch tells: then the log ends at the high watermark."""
+    if controller.offers(ApiKey.DESCRIBE_QUORUM):
+        return await describe(controller)
+    partition, m = await controller.log.fetch(), describe_quorum_response
+    leader = m.ReplicaState(replica_id=controller.quorum.leader_id, log_end_offset=partition.high_watermark)
+    return m.PartitionData(
+        leader_id=leader.replica_id, leader_epoch=controller.log.leader_epoch,
+        high_watermark=partition.high_watermark, current_voters=[leader],
+    )  # fmt: skip
+
+
 async def fetch_at_end(controller: Controller, max_wait_ms: int = 0) -> FetchRequestData:
     """Build a Fetch request at the leader's log end offset."""
-    quorum = await describe(controller)
+    quorum = await leadership(controller)
     leader = only([each for each in quorum.current_voters if each.replica_id == quorum.leader_id])
     return fetch_request(quorum.leader_epoch, leader.log_end_offset, quorum.leader_epoch, max_wait_ms=max_wait_ms)
 
@@ -60,9 +73,19 @@ def first_batch(partition: PartitionData) -> BatchHeader:
     """Return the header of the first batch. Raises FailedError when that batch is missing or incomplete."""
     expect(partition, error_code=ErrorCode.NONE)
     records = partition.records or b""
-    require(len(records) >= HEADER_SIZE, "records", f"{len(records)} bytes")
+    require(
+        len(records) >= HEADER_SIZE,
+        "FetchResponse.responses[].partitions[].records",
+        "records",
+        f"{len(records)} bytes",
+    )
     header = read_header(records)
-    require(len(records) >= header.size, f"a whole batch of {header.size} bytes", f"{len(records)} bytes")
+    require(
+        len(records) >= header.size,
+        "FetchResponse.responses[].partitions[].records",
+        f"a whole batch of {header.size} bytes",
+        f"{len(records)} bytes",
+    )
     return header
 
 
@@ -77,8 +100,8 @@ async def expect_reachable(controller: Controller, host: str, port: int) -> None
     """Raises FailedError unless the address responds to ApiVersions."""
     try:
         connection = await controller.connect(str(HostPort(host, port)))
-    except OSError as error:
-        raise FailedError("an address that accepts connections", f"{host}:{port}: {error}") from error
+    except (OSError, AddressError) as error:
+        raise FailedError("an address that accepts connections", f"{host}:{port}: {error}", "endpoint") from error
     await connection.send(ApiVersionsRequestData(), 0)
 
 

@@ -22,6 +22,8 @@ GROUP: Final = Group[Controller]("C-REG", "BrokerRegistration")
 ACCEPTED: Final = on("BrokerRegistration", change={"error_code": "NONE"})
 REJECTED: Final = on("BrokerRegistration", nth=2, error="DUPLICATE_BROKER_REGISTRATION")
 ANOTHER_EPOCH: Final = on("BrokerRegistration", nth=2, change={"broker_epoch": 7})
+EPOCH: Final = "BrokerRegistrationResponse.brokerEpoch"
+LOG_DIRS_SINCE_VERSION: Final = 2
 UNKNOWN_FEATURE: Final = "unknown.version"
 FEATURES_FROM_0_SINCE_VERSION: Final = 4
 RESERVED_DIRECTORY: Final = bytes(15) + b"\x05"
@@ -36,15 +38,22 @@ async def image_with_directories(controller: Controller) -> MetadataImage:
 
 @GROUP.case(
     "C-REG-01", Level.MUST, "a new broker gets a BrokerEpoch above all earlier ones",
-    source="ClusterControlManager.registerBroker", mutant=on("BrokerRegistration", change={"broker_epoch": 7}),
+    rule="A controller must accept the registration of a new broker, and give it a BrokerEpoch that is higher than "
+    "every epoch that it has given before.",
+    apis="BrokerRegistration",
+    source="ClusterControlManager.registerBroker",
+    mutant=on("BrokerRegistration", change={"broker_epoch": 7}),
 )  # fmt: skip
 async def new_broker(controller: Controller) -> None:
     first, second = await controller.fenced_broker(), await controller.fenced_broker()
-    require(0 <= first.epoch < second.epoch, f"an epoch above {first.epoch}", second.epoch)
+    require(0 <= first.epoch < second.epoch, EPOCH, f"above {first.epoch}", second.epoch)
 
 
 @GROUP.case(
     "C-REG-02", Level.MUST, "a registration with a wrong ClusterId gets INCONSISTENT_CLUSTER_ID",
+    rule="A controller must reject a registration whose ClusterId is empty or of another cluster with "
+    "INCONSISTENT_CLUSTER_ID and BrokerEpoch -1.",
+    apis="BrokerRegistration",
     source="ClusterControlManagerTest.testRegistrationWithIncorrectClusterId",
     mutant=ACCEPTED,
 )  # fmt: skip
@@ -57,7 +66,11 @@ async def another_cluster(controller: Controller) -> None:
 
 @GROUP.case(
     "C-REG-03", Level.MUST, "a broker that does not support the finalized metadata.version gets UNSUPPORTED_VERSION",
-    source="ClusterControlManagerTest.testRegistrationWithUnsupportedMetadataVersion", mutant=ACCEPTED,
+    rule="A controller must reject a registration with UNSUPPORTED_VERSION when the broker's range of metadata.version "
+    "does not include the finalized level.",
+    apis="BrokerRegistration, Fetch v13+",
+    source="ClusterControlManagerTest.testRegistrationWithUnsupportedMetadataVersion",
+    mutant=ACCEPTED,
 )  # fmt: skip
 async def other_metadata_version(controller: Controller) -> None:
     level = (await controller.image()).metadata_version.value
@@ -71,7 +84,11 @@ async def other_metadata_version(controller: Controller) -> None:
 
 @GROUP.case(
     "C-REG-04", Level.KAFKA, "a registration without Features is rejected",
-    source="ClusterControlManager.registerBroker", mutant=ACCEPTED,
+    rule="Kafka's controller rejects a registration without Features: with UNSUPPORTED_VERSION up to 3.9, and with "
+    "INVALID_REGISTRATION from 4.0 on.",
+    apis="BrokerRegistration",
+    source="ClusterControlManager.registerBroker",
+    mutant=ACCEPTED,
 )  # fmt: skip
 async def no_features(controller: Controller) -> None:
     is_named = controller.release.requires_metadata_version
@@ -87,7 +104,11 @@ async def with_feature(controller: Controller, lowest: int) -> int:
 
 @GROUP.case(
     "C-REG-05", Level.KAFKA, "since 3.8 a broker must support level 0 of a feature that is not finalized",
-    source="ClusterControlManager.processRegistrationFeature", mutant=on("BrokerRegistration", error="INVALID_REQUEST"),
+    rule="From 3.8 on, Kafka's controller rejects a registration with UNSUPPORTED_VERSION when it has a feature that "
+    "is not finalized and whose range excludes level 0. Earlier releases accept it.",
+    apis="BrokerRegistration",
+    source="ClusterControlManager.processRegistrationFeature",
+    mutant=on("BrokerRegistration", error="INVALID_REQUEST"),
 )  # fmt: skip
 async def feature_from_level_1(controller: Controller) -> None:
     is_checked = controller.release.checks_features_without_level
@@ -97,6 +118,9 @@ async def feature_from_level_1(controller: Controller) -> None:
 
 @GROUP.case(
     "C-REG-06", Level.MUST, "a registration with an unknown feature whose range includes level 0 is accepted",
+    rule="A controller must accept a registration with a feature that it does not know if the feature's range includes "
+    "level 0, because newer brokers list such features.",
+    apis="BrokerRegistration v4+",
     source="ClusterControlManager.processRegistrationFeature", since="3.9",
     mutant=on("BrokerRegistration", error="UNSUPPORTED_VERSION"),
 )  # fmt: skip
@@ -107,6 +131,9 @@ async def feature_of_newer_brokers(controller: Controller) -> None:
 
 @GROUP.case(
     "C-REG-07", Level.MUST, "a second incarnation of an active broker gets DUPLICATE_BROKER_REGISTRATION",
+    rule="While a broker has a valid session, a controller must reject a registration of the same BrokerId with "
+    "another IncarnationId with DUPLICATE_BROKER_REGISTRATION, and keep the first incarnation unfenced.",
+    apis="BrokerRegistration, BrokerHeartbeat",
     source="BrokerHeartbeatManagerTest.testHasValidSession; KIP-631",
     mutant=on("BrokerRegistration", nth=2, change={"error_code": "NONE"}),
 )  # fmt: skip
@@ -119,23 +146,36 @@ async def another_incarnation(controller: Controller) -> None:
 
 @GROUP.case(
     "C-REG-08", Level.KAFKA, "re-registering an active incarnation affects its epoch and fencing as in the release",
-    source="ClusterControlManagerTest.testReRegistrationAndBrokerEpoch", mutant=ANOTHER_EPOCH,
+    rule="When an unfenced broker registers again with the same IncarnationId, Kafka 3.9 and later keep its epoch and "
+    "leave it unfenced, 3.7 and 3.8 give it a new epoch, and earlier releases also fence it.",
+    apis="BrokerRegistration, BrokerHeartbeat, Fetch v13+",
+    source="ClusterControlManagerTest.testReRegistrationAndBrokerEpoch",
+    mutant=ANOTHER_EPOCH,
 )  # fmt: skip
 async def live_broker_again(controller: Controller) -> None:
     (broker,) = await controller.live_brokers(1)
     epoch, release = broker.epoch, controller.release
     expect(await broker.register(), error_code=ErrorCode.NONE)
     if release.keeps_epoch_of_same_incarnation:
-        require(broker.epoch == epoch, f"epoch {epoch}", broker.epoch)
+        require(broker.epoch == epoch, EPOCH, epoch, broker.epoch)
     else:
-        require(broker.epoch > epoch, f"an epoch above {epoch}", broker.epoch)
+        require(broker.epoch > epoch, EPOCH, f"above {epoch}", broker.epoch)
     is_fenced = (await controller.registration(broker)).fenced
-    require(is_fenced != release.keeps_state_of_same_incarnation, {"fenced": not is_fenced}, {"fenced": is_fenced})
+    require(
+        is_fenced != release.keeps_state_of_same_incarnation,
+        "registered broker's",
+        {"fenced": not is_fenced},
+        {"fenced": is_fenced},
+    )
 
 
 @GROUP.case(
     "C-REG-09", Level.KAFKA, "a fenced broker that re-registers with the same IncarnationId keeps its epoch",
-    source="ClusterControlManagerTest.testReRegistrationAndBrokerEpoch", since="3.9", mutant=ANOTHER_EPOCH,
+    rule="When a fenced broker registers again with the same IncarnationId, Kafka's controller responds with the "
+    "BrokerEpoch that the broker already has.",
+    apis="BrokerRegistration",
+    source="ClusterControlManagerTest.testReRegistrationAndBrokerEpoch", since="3.9",
+    mutant=ANOTHER_EPOCH,
 )  # fmt: skip
 async def fenced_broker_again(controller: Controller) -> None:
     broker = await controller.broker()
@@ -146,19 +186,27 @@ async def fenced_broker_again(controller: Controller) -> None:
 
 @GROUP.case(
     "C-REG-10", Level.MUST, "a new incarnation replaces one that never sent a heartbeat, with a higher epoch",
-    source="ClusterControlManager.registerBroker", mutant=ANOTHER_EPOCH,
+    rule="A controller must let a new incarnation replace a registration that never sent a heartbeat, and give it a "
+    "higher BrokerEpoch.",
+    apis="BrokerRegistration",
+    source="ClusterControlManager.registerBroker",
+    mutant=ANOTHER_EPOCH,
 )  # fmt: skip
 async def replaces_inactive_incarnation(controller: Controller) -> None:
     broker = await controller.fenced_broker()
     epoch = broker.epoch
     broker.restart()
     expect(await broker.register(), error_code=ErrorCode.NONE)
-    require(broker.epoch > epoch, f"an epoch above {epoch}", broker.epoch)
+    require(broker.epoch > epoch, EPOCH, f"above {epoch}", broker.epoch)
 
 
 @GROUP.case(
     "C-REG-11", Level.KAFKA, "a new incarnation can register right after a controlled shutdown",
-    source="BrokerHeartbeatManager.hasValidSession; KAFKA-19047", until="3.9", mutant=REJECTED,
+    rule="Up to 3.9, Kafka's controller accepts a new incarnation of a broker as soon as it has told the previous one "
+    "ShouldShutDown.",
+    apis="BrokerRegistration, BrokerHeartbeat",
+    source="BrokerHeartbeatManager.hasValidSession; KAFKA-19047", until="3.9",
+    mutant=REJECTED,
 )  # fmt: skip
 async def back_after_shutdown(controller: Controller) -> None:
     (broker,) = await controller.live_brokers(1)
@@ -169,7 +217,11 @@ async def back_after_shutdown(controller: Controller) -> None:
 
 @GROUP.case(
     "C-REG-12", Level.MUST, "a heartbeat of a replaced incarnation gets STALE_BROKER_EPOCH",
-    source="ClusterControlManager.checkBrokerEpoch", mutant=on("BrokerHeartbeat", change={"error_code": "NONE"}),
+    rule="Once a new incarnation of a broker has registered, a controller must reject heartbeats with the previous "
+    "BrokerEpoch with STALE_BROKER_EPOCH.",
+    apis="BrokerRegistration, BrokerHeartbeat",
+    source="ClusterControlManager.checkBrokerEpoch",
+    mutant=on("BrokerHeartbeat", change={"error_code": "NONE"}),
 )  # fmt: skip
 async def replaced(controller: Controller) -> None:
     broker = await controller.fenced_broker()
@@ -181,7 +233,11 @@ async def replaced(controller: Controller) -> None:
 
 @GROUP.case(
     "C-REG-13", Level.MUST, "without a migration, IsMigratingZkBroker gets BROKER_ID_NOT_REGISTERED",
-    source="BrokerRegistrationRequestTest.testRegisterZkWithKRaftMigrationDisabled", mutant=ACCEPTED,
+    rule="A controller that does not migrate from ZooKeeper must reject a registration that has IsMigratingZkBroker "
+    "with BROKER_ID_NOT_REGISTERED.",
+    apis="BrokerRegistration v1+",
+    source="BrokerRegistrationRequestTest.testRegisterZkWithKRaftMigrationDisabled",
+    mutant=ACCEPTED,
 )  # fmt: skip
 async def zookeeper_mode(controller: Controller) -> None:
     if controller.is_migrating:
@@ -192,7 +248,11 @@ async def zookeeper_mode(controller: Controller) -> None:
 
 @GROUP.case(
     "C-REG-14", Level.MUST, "missing, reserved or duplicate ids in LogDirs get INVALID_REGISTRATION",
-    source="ClusterControlManagerTest.testRegisterWithDuplicateDirectoryId", since="3.7", mutant=ACCEPTED,
+    rule="From metadata.version 3.7-IV2 on, a controller must reject a registration with INVALID_REGISTRATION when "
+    "LogDirs is empty, or has a reserved id, an id twice, or an id of another broker.",
+    apis="BrokerRegistration, Fetch v13+",
+    source="ClusterControlManagerTest.testRegisterWithDuplicateDirectoryId", since="3.7",
+    mutant=ACCEPTED,
 )  # fmt: skip
 async def wrong_directories(controller: Controller) -> None:
     await image_with_directories(controller)
@@ -209,19 +269,27 @@ async def wrong_directories(controller: Controller) -> None:
 
 @GROUP.case(
     "C-REG-15", Level.KAFKA, "from metadata.version 3.7-IV2 on, versions without LogDirs get INVALID_REGISTRATION",
-    source="ClusterControlManager.registerBroker", since="3.7", mutant=ACCEPTED,
+    rule="From metadata.version 3.7-IV2 on, Kafka's controller rejects BrokerRegistration v0 and v1, which have no "
+    "LogDirs, with INVALID_REGISTRATION.",
+    apis="BrokerRegistration v0-1, Fetch v13+",
+    source="ClusterControlManager.registerBroker", since="3.7",
+    mutant=ACCEPTED,
 )  # fmt: skip
 async def without_directories(controller: Controller) -> None:
     await image_with_directories(controller)
-    lowest, _ = controller.versions[ApiKey.BROKER_REGISTRATION]
+    versions = [each for each in controller.each_version(ApiKey.BROKER_REGISTRATION) if each < LOG_DIRS_SINCE_VERSION]
     broker = await controller.broker()
-    codes = {f"v{version}": (await broker.register(version)).error_code for version in range(lowest, 2)}
+    codes = {f"v{version}": (await broker.register(version)).error_code for version in versions or [0]}
     expect_errors(dict.fromkeys(codes, ErrorCode.INVALID_REGISTRATION), codes)
 
 
 @GROUP.case(
     "C-REG-16", Level.MUST, "the metadata log has the fields of a registration as the broker sent them",
-    source="RegisterBrokerRecord.json", mutant=on("BrokerRegistration", change_request={"rack": "r"}),
+    rule="A controller must write a broker's IncarnationId, listeners, features, rack and log directories to the "
+    "metadata log unchanged, including ports above 32767 and text outside ASCII.",
+    apis="BrokerRegistration, Fetch v13+",
+    source="ClusterControlManager.registerBroker",
+    mutant=on("BrokerRegistration", change_request={"rack": "r"}),
 )  # fmt: skip
 async def recorded(controller: Controller) -> None:
     listeners = [Listener("A", "host-a", 65_535, 0), Listener("B", "::1", UNUSED_PORT, 3)]
@@ -241,11 +309,14 @@ async def recorded(controller: Controller) -> None:
     found = {name: getattr(registration, name) for name in wanted}
     for name in ("listeners", "features"):
         found[name] = set(map(astuple, found[name]))
-    require(found == wanted, wanted, found)
+    require(found == wanted, "registered broker's", wanted, found)
 
 
 @GROUP.case(
     "C-REG-17", Level.MUST, "RegisterBrokerRecord has the new epoch, Fenced, and a version that fits metadata.version",
+    rule="The RegisterBrokerRecord of a new broker must have the BrokerEpoch of the response, Fenced set, and the "
+    "record version that belongs to the finalized metadata.version.",
+    apis="BrokerRegistration, Fetch v13+",
     source="ClusterControlManagerTest.testRegisterBrokerRecordVersion",
     mutant=on("BrokerRegistration", change={"broker_epoch": 7}),
 )  # fmt: skip
@@ -256,14 +327,18 @@ async def register_broker_record(controller: Controller) -> None:
         if isinstance(record.message, RegisterBrokerRecord) and record.message.broker_id == broker.id:
             expect(record.message, broker_epoch=broker.epoch, fenced=True)
             version = controller.log.image.metadata_version.register_broker_record_version
-            require(record.version == version, f"version {version}", record.version)
+            require(record.version == version, "version of RegisterBrokerRecord", version, record.version)
             return
-    require(False, "a RegisterBrokerRecord", "none in the metadata log")
+    require(False, "metadata log", "a RegisterBrokerRecord", "none")
 
 
 @GROUP.case(
     "C-REG-18", Level.KAFKA, "no listeners, a duplicate listener, and the controller's own node id are all accepted",
-    source="ClusterControlManager.registerBroker", mutant=on("BrokerRegistration", error="INVALID_REGISTRATION"),
+    rule="Kafka's controller accepts a registration that has no listeners, the same listener twice, or the node id of "
+    "the controller itself, as in combined mode.",
+    apis="BrokerRegistration, Fetch v13+",
+    source="ClusterControlManager.registerBroker",
+    mutant=on("BrokerRegistration", error="INVALID_REGISTRATION"),
 )  # fmt: skip
 async def odd_but_accepted(controller: Controller) -> None:
     listener = Listener("A", "127.0.0.1", UNUSED_PORT, 0)
@@ -277,7 +352,11 @@ async def odd_but_accepted(controller: Controller) -> None:
 
 @GROUP.case(
     "C-REG-19", Level.MUST, "of two concurrent registrations with one BrokerId, only one gets a valid epoch",
-    source="ClusterControlManager.checkBrokerEpoch", mutant=on("BrokerHeartbeat", change={"error_code": "NONE"}),
+    rule="When two incarnations of one BrokerId register at the same time, the controller must accept heartbeats only "
+    "with the higher of the two epochs, and reject the other with STALE_BROKER_EPOCH.",
+    apis="BrokerRegistration, BrokerHeartbeat",
+    source="ClusterControlManager.checkBrokerEpoch",
+    mutant=on("BrokerHeartbeat", change={"error_code": "NONE"}),
 )  # fmt: skip
 async def at_the_same_time(controller: Controller) -> None:
     broker = await controller.broker()
@@ -293,7 +372,11 @@ async def at_the_same_time(controller: Controller) -> None:
 
 @GROUP.case(
     "C-REG-20", Level.MUST, "a registration can be retried after its response was lost",
-    source="BrokerLifecycleManager.BrokerRegistrationResponseHandler", mutant=REJECTED,
+    rule="A controller must accept the same registration a second time and then unfence the broker, because a broker "
+    "retries when the response is lost.",
+    apis="BrokerRegistration, BrokerHeartbeat",
+    source="BrokerLifecycleManager.BrokerRegistrationResponseHandler",
+    mutant=REJECTED,
 )  # fmt: skip
 async def response_was_lost(controller: Controller) -> None:
     broker = await controller.broker()

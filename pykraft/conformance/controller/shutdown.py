@@ -37,12 +37,16 @@ async def wait_for_shutdown(controller: Controller, *brokers: Broker, others: Se
                 expect(await other.heartbeat(), error_code=ErrorCode.NONE, is_fenced=False)
             await trio.sleep(PAUSE_S)
         return
-    raise FailedError("ShouldShutDown", f"none within {controller.settings.timeout_s:g} s")
+    raise FailedError(True, f"false for {controller.settings.timeout_s:g} s", "BrokerHeartbeatResponse.shouldShutDown")
 
 
 @GROUP.case(
     "C-SHD-01", Level.MUST, "a broker that leads no partition gets ShouldShutDown at once",
-    source="BrokerHeartbeatManager.calculateNextBrokerState", mutant=STAYS_UP,
+    rule="When a broker that leads no partition sends WantShutDown, the controller must fence it and set "
+    "ShouldShutDown in the first response.",
+    apis="BrokerRegistration, BrokerHeartbeat",
+    source="BrokerHeartbeatManager.calculateNextBrokerState",
+    mutant=STAYS_UP,
 )  # fmt: skip
 async def leads_nothing(controller: Controller) -> None:
     (broker,) = await controller.live_brokers(1)
@@ -52,7 +56,11 @@ async def leads_nothing(controller: Controller) -> None:
 
 @GROUP.case(
     "C-SHD-02", Level.MUST, "a partition leader gets ShouldShutDown only after its leadership has moved",
-    source="ReplicationControlManagerTest.testProcessBrokerHeartbeatInControlledShutdown", mutant=STOPS_AT_ONCE,
+    rule="When a partition leader sends WantShutDown, the controller must first move the leadership to another ISR "
+    "member, and set ShouldShutDown only in a later response.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, Fetch v13+",
+    source="ReplicationControlManagerTest.testProcessBrokerHeartbeatInControlledShutdown",
+    mutant=STOPS_AT_ONCE,
 )  # fmt: skip
 async def hands_over(controller: Controller) -> None:
     first, second = await controller.live_brokers(2)
@@ -65,7 +73,11 @@ async def hands_over(controller: Controller) -> None:
 
 @GROUP.case(
     "C-SHD-03", Level.KAFKA, "ShouldShutDown waits until the other brokers have caught up with the leader change",
-    source="BrokerHeartbeatManager.lowestActiveOffset", mutant=on("BrokerHeartbeat", change={"should_shut_down": True}),
+    rule="Kafka's controller withholds ShouldShutDown until every other unfenced broker reports a "
+    "CurrentMetadataOffset that includes the leader changes.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics",
+    source="BrokerHeartbeatManager.lowestActiveOffset",
+    mutant=on("BrokerHeartbeat", change={"should_shut_down": True}),
 )  # fmt: skip
 async def others_are_behind(controller: Controller) -> None:
     first, second = await controller.live_brokers(2)
@@ -78,7 +90,11 @@ async def others_are_behind(controller: Controller) -> None:
 
 @GROUP.case(
     "C-SHD-04", Level.KAFKA, "the only in-sync replica can shut down, which leaves its partition leaderless",
-    source="ReplicationControlManager.handleBrokerInControlledShutdown", mutant=STAYS_UP,
+    rule="Kafka's controller lets the only in-sync replica of a partition shut down, and sets the partition's leader "
+    "to -1.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, Fetch v13+",
+    source="ReplicationControlManager.handleBrokerInControlledShutdown",
+    mutant=STAYS_UP,
 )  # fmt: skip
 async def only_replica(controller: Controller) -> None:
     (broker,) = await controller.live_brokers(1)
@@ -89,7 +105,11 @@ async def only_replica(controller: Controller) -> None:
 
 @GROUP.case(
     "C-SHD-05", Level.KAFKA, "WantFence together with WantShutDown gets ShouldShutDown at once",
-    source="BrokerHeartbeatManager.calculateNextBrokerState", mutant=STAYS_UP,
+    rule="When an unfenced broker sends WantFence and WantShutDown together, Kafka's controller fences it and sets "
+    "ShouldShutDown at once, even if it leads partitions.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics",
+    source="BrokerHeartbeatManager.calculateNextBrokerState",
+    mutant=STAYS_UP,
 )  # fmt: skip
 async def without_waiting(controller: Controller) -> None:
     first, second = await controller.live_brokers(2)
@@ -100,6 +120,9 @@ async def without_waiting(controller: Controller) -> None:
 
 @GROUP.case(
     "C-SHD-06", Level.KAFKA, "after ShouldShutDown, a heartbeat without WantShutDown unfences the broker again",
+    rule="When a broker that was told ShouldShutDown sends a heartbeat without WantShutDown, Kafka's controller "
+    "unfences it again.",
+    apis="BrokerRegistration, BrokerHeartbeat",
     source="BrokerHeartbeatManager.calculateNextBrokerState",
     mutant=on("BrokerHeartbeat", nth=3, change={"is_fenced": True}),
 )  # fmt: skip
@@ -111,20 +134,27 @@ async def resumes(controller: Controller) -> None:
 
 @GROUP.case(
     "C-SHD-07", Level.KAFKA, "the ZooKeeper-mode ControlledShutdown request gets UNKNOWN_SERVER_ERROR",
-    source="ControllerApis.handle", until="3.9", mutant=on("ControlledShutdown", change={"error_code": "NONE"}),
+    rule="Up to 3.9, Kafka's controller lists the ControlledShutdown request of ZooKeeper mode, but responds to it "
+    "with UNKNOWN_SERVER_ERROR.",
+    apis="ControlledShutdown",
+    source="ControllerApis.handle", until="3.9",
+    mutant=on("ControlledShutdown", change={"error_code": "NONE"}),
 )  # fmt: skip
 async def old_request(controller: Controller) -> None:
     broker = await controller.broker()
     request = ControlledShutdownRequestData(broker_id=broker.id)
-    highest = controller.version(ApiKey.CONTROLLED_SHUTDOWN)
-    for version in range(controller.versions[ApiKey.CONTROLLED_SHUTDOWN][0], highest + 1):
+    for version in controller.each_version(ApiKey.CONTROLLED_SHUTDOWN):
         response = await controller.send(request, version)
         expect_errors({f"v{version}": ErrorCode.UNKNOWN_SERVER_ERROR}, {f"v{version}": response.error_code})
 
 
 @GROUP.case(
     "C-SHD-08", Level.MUST, "all replicas of a partition can shut down concurrently without a deadlock",
-    source="BrokerHeartbeatManager.lowestActiveOffset", mutant=STAYS_UP,
+    rule="When all replicas of a partition ask to shut down at the same time, a controller must give each of them "
+    "ShouldShutDown and leave the partition without a leader.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, Fetch v13+",
+    source="BrokerHeartbeatManager.lowestActiveOffset",
+    mutant=STAYS_UP,
 )  # fmt: skip
 async def together(controller: Controller) -> None:
     brokers = await controller.live_brokers(3)
@@ -136,7 +166,11 @@ async def together(controller: Controller) -> None:
 
 @GROUP.case(
     "C-SHD-09", Level.MUST, "a broker that was never unfenced gets ShouldShutDown at once",
-    source="BrokerHeartbeatManager.calculateNextBrokerState", mutant=STAYS_UP,
+    rule="When a broker that is still fenced sends WantShutDown, the controller must set ShouldShutDown in the first "
+    "response.",
+    apis="BrokerRegistration, BrokerHeartbeat",
+    source="BrokerHeartbeatManager.calculateNextBrokerState",
+    mutant=STAYS_UP,
 )  # fmt: skip
 async def never_served(controller: Controller) -> None:
     broker = await controller.fenced_broker()
@@ -146,6 +180,9 @@ async def never_served(controller: Controller) -> None:
 
 @GROUP.case(
     "C-SHD-10", Level.MUST, "a broker in controlled shutdown does not become the leader of a new partition",
+    rule="A controller must leave a broker that is in controlled shutdown out of the ISR of a new partition, and must "
+    "not make it the leader.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, Fetch v13+",
     source="ReplicationControlManagerTest.testCreateTopicsISRInvariants",
     mutant=on("BrokerHeartbeat", wantShutDown=True, change_request={"want_shut_down": False}),
 )  # fmt: skip

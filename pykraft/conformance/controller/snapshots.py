@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from operator import attrgetter
 from typing import Final
 
@@ -12,6 +13,7 @@ from pykraft.conformance.case import Group, Level, SkippedError, expect, expect_
 from pykraft.conformance.controller.metadata_log import AFTER_FIRST_RECORD, MetadataLog, metadata_partition
 from pykraft.conformance.controller.quorum_requests import describe, expect_leader_endpoint, fetch
 from pykraft.conformance.controller.target import Controller
+from pykraft.image.errors import ReplayError
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import BrokerRegistration, ControllerRegistration
 from pykraft.protocol.api import ApiKey
@@ -46,7 +48,11 @@ async def error_of(controller: Controller, request: FetchSnapshotRequestData) ->
 
 @GROUP.case(
     "C-SNP-01", Level.MUST, "FetchSnapshot with a wrong ClusterId gets INCONSISTENT_CLUSTER_ID",
-    source="KafkaRaftClientSnapshotTest.testFetchSnapshotRequestClusterIdValidation", mutant=ACCEPTED,
+    rule="The leader must reject a FetchSnapshot with the ClusterId of another cluster with a top-level "
+    "INCONSISTENT_CLUSTER_ID.",
+    apis="FetchSnapshot",
+    source="KafkaRaftClientSnapshotTest.testFetchSnapshotRequestClusterIdValidation",
+    mutant=ACCEPTED,
 )  # fmt: skip
 async def another_cluster(controller: Controller) -> None:
     request = fetch_snapshot_request(controller.log.leader_epoch, MISSING_SNAPSHOT, 0)
@@ -56,7 +62,10 @@ async def another_cluster(controller: Controller) -> None:
 
 @GROUP.case(
     "C-SNP-02", Level.SHOULD, "FetchSnapshot of a snapshot that does not exist gets SNAPSHOT_NOT_FOUND",
-    source="KafkaRaftClientSnapshotTest.testFetchSnapshotRequestMissingSnapshot", mutant=ACCEPTED,
+    rule="The leader should respond to a FetchSnapshot for a snapshot that it does not have with SNAPSHOT_NOT_FOUND.",
+    apis="FetchSnapshot, Fetch v13+",
+    source="KafkaRaftClientSnapshotTest.testFetchSnapshotRequestMissingSnapshot",
+    mutant=ACCEPTED,
 )  # fmt: skip
 async def missing(controller: Controller) -> None:
     request = fetch_snapshot_request(controller.log.leader_epoch, MISSING_SNAPSHOT, 0)
@@ -66,7 +75,12 @@ async def missing(controller: Controller) -> None:
 
 @GROUP.case(
     "C-SNP-03", Level.SHOULD, "FetchSnapshot with a wrong leader epoch, topic or partition gets the matching error",
-    source="KafkaRaftClientSnapshotTest.testFetchSnapshotRequestWithOlderEpoch", mutant=ACCEPTED,
+    rule="The leader should reject a FetchSnapshot with FENCED_LEADER_EPOCH for a lower leader epoch, "
+    "UNKNOWN_LEADER_EPOCH for a higher one, and UNKNOWN_TOPIC_OR_PARTITION for anything but the metadata "
+    "partition.",
+    apis="DescribeQuorum, FetchSnapshot",
+    source="KafkaRaftClientSnapshotTest.testFetchSnapshotRequestWithOlderEpoch",
+    mutant=ACCEPTED,
 )  # fmt: skip
 async def wrong_requests(controller: Controller) -> None:
     epoch = (await describe(controller)).leader_epoch
@@ -86,19 +100,26 @@ async def wrong_requests(controller: Controller) -> None:
 
 @GROUP.case(
     "C-SNP-05", Level.MUST, "a snapshot fetched in chunks equals the snapshot fetched in one response",
+    rule="The leader must serve a snapshot in chunks from any Position, each with its Position and SnapshotId, and the "
+    "chunks must add up to the bytes of the whole snapshot.",
+    apis="FetchSnapshot, Fetch v13+",
     source="KafkaRaftClientSnapshotTest.testPartialFetchSnapshotRequestAsLeader",
     mutant=on("FetchSnapshot", nth=2, change={"topics": {"partitions": {"position": 0}}}),
 )  # fmt: skip
 async def in_chunks(controller: Controller) -> None:
     snapshot = await latest(controller)
     whole = await controller.log.read_snapshot(snapshot)
-    chunks = await controller.log.read_snapshot(snapshot, len(whole) // CHUNKS)
-    require(chunks == whole, f"the same {len(whole)} bytes", f"{len(chunks)} different bytes")
+    chunks = await controller.log.read_snapshot(snapshot, max(1, len(whole) // CHUNKS))
+    require(chunks == whole, "snapshot in chunks", f"the same {len(whole)} bytes", f"{len(chunks)} different bytes")
 
 
 @GROUP.case(
     "C-SNP-06", Level.SHOULD, "a Position outside the snapshot gets POSITION_OUT_OF_RANGE",
-    source="KafkaRaftClientSnapshotTest.testFetchSnapshotRequestWithInvalidPosition", mutant=ACCEPTED,
+    rule="The leader should reject a FetchSnapshot whose Position is negative, or at or beyond the snapshot's size, "
+    "with POSITION_OUT_OF_RANGE.",
+    apis="FetchSnapshot, Fetch v13+",
+    source="KafkaRaftClientSnapshotTest.testFetchSnapshotRequestWithInvalidPosition",
+    mutant=ACCEPTED,
 )  # fmt: skip
 async def outside(controller: Controller) -> None:
     snapshot = await latest(controller)
@@ -113,6 +134,9 @@ async def outside(controller: Controller) -> None:
 
 @GROUP.case(
     "C-SNP-07", Level.MUST, "a Fetch at the end offset of the snapshot gets neither SnapshotId nor DivergingEpoch",
+    rule="The leader must accept a Fetch at the end offset and epoch of its snapshot, without sending the replica to a "
+    "snapshot again or making it truncate.",
+    apis="Fetch v13+",
     source="KafkaRaftClientSnapshotTest.testFetchRequestAtLogStartOffsetWithValidEpoch",
     mutant=on("Fetch", nth=2, change={"responses": {"partitions": {"snapshot_id": {"end_offset": 1, "epoch": 1}}}}),
 )  # fmt: skip
@@ -122,12 +146,20 @@ async def continues_after_snapshot(controller: Controller) -> None:
     response = await fetch(controller, request)
     expect(response, error_code=ErrorCode.NONE)
     is_redirected = response.snapshot_id.epoch >= 0 or response.diverging_epoch.epoch >= 0
-    require(not is_redirected, "no SnapshotId or DivergingEpoch", response)
+    require(
+        not is_redirected,
+        "Fetch response",
+        "no SnapshotId or DivergingEpoch",
+        {"snapshotId": response.snapshot_id, "divergingEpoch": response.diverging_epoch},
+    )
 
 
 @GROUP.case(
     "C-SNP-08", Level.MUST, "a snapshot has the same metadata as the records that it replaces",
-    source="SnapshotEmitter; MetadataImage.write",
+    rule="Loading a snapshot must give the same features, nodes, topics, configs, quotas, ACLs, credentials and "
+    "producer ids as replaying the log up to the snapshot's end offset.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, FetchSnapshot, Fetch v13+",
+    source="SnapshotEmitter.maybeEmit; MetadataImage.write",
     mutant=on("FetchSnapshot", change={"topics": {"partitions": {"unaligned_records": "", "size": 0}}}),
 )  # fmt: skip
 async def same_metadata(controller: Controller) -> None:
@@ -143,11 +175,14 @@ async def same_metadata(controller: Controller) -> None:
     replayed = MetadataImage()
     for record in log.records:
         if record.offset < snapshot.end_offset:
-            replayed.apply(record.message, record.offset, record.epoch)
+            with suppress(ReplayError):  # C-LOG-10 reports it.
+                replayed.apply(record.message, record.offset, record.epoch)
     await loaded.load(snapshot)
     wanted, found = _contents(replayed), _contents(loaded.image)
-    different = [part for part in wanted if wanted[part] != found[part]]
-    require(not different, *({part: contents[part] for part in different} for contents in (wanted, found)))
+    different = [part for part in wanted if wanted[part] != found[part]]  # Their values may be secret.
+    require(
+        not different, "snapshot's", dict.fromkeys(different, "as in the log"), dict.fromkeys(different, "different")
+    )
 
 
 def _in_order(node: BrokerRegistration | ControllerRegistration) -> BrokerRegistration | ControllerRegistration:
@@ -176,6 +211,9 @@ def _contents(image: MetadataImage) -> dict[str, object]:
 
 @GROUP.case(
     "C-SNP-09", Level.MUST, "a FetchSnapshot response has CurrentLeader and the leader's endpoint",
+    rule="A FetchSnapshot response must have CurrentLeader, and from v1 on also NodeEndpoints with an address of the "
+    "leader that accepts connections.",
+    apis="FetchSnapshot, Fetch v13+",
     source="RaftUtil.singletonFetchSnapshotResponse; KIP-853",
     mutant=on("FetchSnapshot", change={"topics": {"partitions": {"current_leader": {"leader_id": -1}}}}),
 )  # fmt: skip

@@ -13,22 +13,35 @@ from typing import Any, Final, TypeAlias, TypeVar
 
 import trio
 
-from pykraft.client.api_versions import NodeApiVersions, request_api_versions
-from pykraft.client.quorum import NodeRequestError, QuorumFacts, connected_to_leader
+from pykraft.client.api_versions import NodeApiVersions
+from pykraft.client.quorum import NodeRequestError, QuorumFacts
 from pykraft.conformance import report
-from pykraft.conformance.case import FailedError, SkippedError, concurrently, expect
+from pykraft.conformance.case import (
+    Case,
+    FailedError,
+    MissingApiError,
+    SkippedError,
+    concurrently,
+    expect,
+    only,
+    setting_up,
+)
 from pykraft.conformance.controller.brokers import Broker
-from pykraft.conformance.controller.metadata_log import MetadataLog
+from pykraft.conformance.controller.discovery import UNKNOWN_QUORUM, AdminBroker, Discovery
+from pykraft.conformance.controller.metadata_log import LOG, MetadataLog
+from pykraft.conformance.controller.silence import Silence
+from pykraft.conformance.needs import Need
 from pykraft.conformance.wire import CONNECT_TIMEOUT_S, Traffic, WireConnection, connected
 from pykraft.controller.describe_cluster import EndpointType
 from pykraft.controller.releases import RELEASES, Release
 from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.metadata_version import FEATURE_NAME
+from pykraft.image.metadata_version import FEATURE_NAME, KRAFT_VERSION, MetadataVersion
 from pykraft.image.model import BrokerRegistration
 from pykraft.polling import async_poll
-from pykraft.protocol.api import ApiKey, api_name
+from pykraft.protocol.api import ApiKey, request_class
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.message import Message
+from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData
 from pykraft.protocol.messages.api_versions_response import ApiVersionsResponseData
 from pykraft.protocol.messages.broker_heartbeat_request import BrokerHeartbeatRequestData
 from pykraft.protocol.messages.broker_registration_request import Feature
@@ -50,11 +63,23 @@ Send: TypeAlias = Callable[..., Awaitable[Any]]
 
 RESPONSE_TIMEOUT_S: Final = 5.0
 QUIET_PERIOD_S: Final = 0.3
+DISCOVERY_TIMEOUT_S: Final = CONNECT_TIMEOUT_S
 SESSION_S: Final = 9.0
 """Kafka's default of broker.session.timeout.ms."""
 RETRY_S: Final = 0.05
 BROKER_IDS: Final = range(1_000_000, 2_000_000_000)
 """The range of the broker ids of a run, far above the ids of real brokers."""
+_UNREGISTERED: Final = (ErrorCode.NONE, ErrorCode.BROKER_ID_NOT_REGISTERED)
+CLUSTER_ID: Final = Need(ApiKey.DESCRIBE_CLUSTER, 1)
+DELETES_BY_ID_SINCE_VERSION: Final = 6
+FEATURES_SINCE_VERSION: Final = 3
+ADMIN_APIS: Final = frozenset({
+    ApiKey.CREATE_TOPICS, ApiKey.DELETE_TOPICS, ApiKey.CREATE_PARTITIONS, ApiKey.ELECT_LEADERS,
+    ApiKey.ALTER_PARTITION_REASSIGNMENTS, ApiKey.LIST_PARTITION_REASSIGNMENTS, ApiKey.ALTER_CONFIGS,
+    ApiKey.INCREMENTAL_ALTER_CONFIGS, ApiKey.ALTER_CLIENT_QUOTAS, ApiKey.ALTER_USER_SCRAM_CREDENTIALS,
+    ApiKey.UPDATE_FEATURES, ApiKey.UNREGISTER_BROKER,
+})  # fmt: skip
+"""The APIs that go to the broker of --bootstrap-server when the controller does not list them."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,14 +102,17 @@ class Settings:
     zookeeper: Callable[[], AbstractAsyncContextManager[ZooKeeperPort]] | None = None
     """Connects to the empty ZooKeeper from which the controller is to migrate."""
     security: ClientSecurity | None = None
+    brokers: Sequence[str] = ()
+    """Brokers of the cluster, through one of which topics are created."""
 
 
 class Controller:
     """The quorum leader. The brokers and topics that a case creates are removed when the case ends."""
 
     def __init__(
-        self, settings: Settings, address: str, quorum: QuorumFacts, versions: ApiVersionsResponseData
-    ) -> None:
+        self, settings: Settings, discovery: Discovery, address: str, quorum: QuorumFacts,
+        versions: ApiVersionsResponseData, admin_broker: AdminBroker | None = None,
+    ) -> None:  # fmt: skip
         self.settings = settings
         self.session_s = settings.session_s
         self.address = address
@@ -94,16 +122,20 @@ class Controller:
         self.release = settings.like_kafka or self.looks_like or RELEASES[-1]
         """The release whose cases apply."""
         self.is_migrating = versions.zk_migration_ready
-        self.features = [Feature(each.name, each.min_version, each.max_version) for each in versions.supported_features]
+        self.features = _broker_features(versions)
         self.random = random.Random(settings.seed)
         self.prefix = "pykraft-" + "".join(self.random.choices(string.ascii_lowercase, k=8)) + "-"
         """The prefix of the topic names of this run."""
         self.traffic = Traffic()
         self.log = MetadataLog(self.send, quorum.leader_epoch)
-        self._finalized = {each.name: each.max_version_level for each in versions.finalized_features}
+        self.finalized = {each.name: each.max_version_level for each in versions.finalized_features}
         self._cluster_id: str | None = None
         self._exits = AsyncExitStack()
-        self._connection: WireConnection | None = None
+        self._discovery = discovery
+        self._admin_broker = admin_broker
+        self._silence = Silence()
+        self._connections: dict[str, WireConnection] = {}
+        """The connection of `send` to each address."""
         self._brokers: list[Broker] = []
         self.topic_ids: dict[str, Uuid] = {}
         """The ids of the topics that `topic` has created, by name."""
@@ -113,20 +145,28 @@ class Controller:
 
     @classmethod
     async def find(cls, settings: Settings) -> Controller:
-        """Find the leader among the addresses. Raises NodeRequestError when there is no reachable leader."""
-        async with connected_to_leader(settings.addresses, CONNECT_TIMEOUT_S, settings.security) as (node, quorum):
-            address = node.address
-        async with connected(address, Traffic(), settings.timeout_s, settings.security) as connection:
-            try:
-                versions = await request_api_versions(
-                    connection.send,
-                    is_undecodable=lambda error: isinstance(error, FailedError) and connection.is_usable,
-                )
-            except FailedError as failure:
-                raise NodeRequestError(
-                    f"{address} cannot be tested, because ApiVersions failed: {failure}"
-                ) from failure
-        return cls(settings, address, quorum, versions)
+        """Find the leader among the addresses, and the broker if there is one. Raises NodeRequestError."""
+        discovery = Discovery(settings.addresses, max(settings.timeout_s, DISCOVERY_TIMEOUT_S), settings.security)
+        address, quorum = await discovery.leader()
+        broker = await discovery.broker(settings.brokers) if settings.brokers else None
+        controller = cls(settings, discovery, address, quorum, await discovery.api_versions(address), broker)
+        await controller._find_cluster_id()
+        return controller
+
+    async def _find_cluster_id(self) -> None:
+        """Ask the controller, else use the setting or the broker's. Raises NodeRequestError for another cluster."""
+        async with self.case():
+            with suppress(FailedError, SkippedError):
+                request = DescribeClusterRequestData(endpoint_type=EndpointType.CONTROLLER)
+                response = await self.send(request, self.version(CLUSTER_ID.key, CLUSTER_ID.lowest))
+                self._cluster_id = None if response.error_code else response.cluster_id
+        broker = self._admin_broker
+        self._cluster_id = self._cluster_id or self.settings.cluster_id or (broker.cluster_id if broker else None)
+        if broker and broker.cluster_id not in (None, self._cluster_id):
+            raise NodeRequestError(
+                f"the broker {broker.address} is of cluster {broker.cluster_id}, and the controller of cluster"
+                f" {self._cluster_id}: give --bootstrap-server a broker of the controller's cluster"
+            )
 
     @property
     def leader_epoch(self) -> int:
@@ -140,14 +180,41 @@ class Controller:
         async with AsyncExitStack() as self._exits:
             try:
                 yield self.traffic
-            except FailedError:
-                with suppress(FailedError):
-                    await self.follow_leader()  # The case may have failed because the leader changed.
+            except FailedError as failure:
+                self._silence.causes.add(failure.cause)
+                if not await self._has_same_leader():  # The case may have failed because the leader changed.
+                    with suppress(FailedError):
+                        await self.follow_leader()
                 raise
             finally:
-                with trio.CancelScope(shield=True, deadline=trio.current_time() + self.settings.timeout_s):
+                with trio.CancelScope(shield=True, deadline=trio.current_time() + 2 * self.settings.timeout_s):
                     await self._remove()
-                self._connection = None
+                self._connections.clear()
+
+    def require_apis(self, case: Case[Any]) -> None:
+        """Raises SkippedError when the controller does not list an API of the case, or never responds to it."""
+        missing = []
+        for need in case.apis:
+            offers = [self.versions]
+            if self._admin_broker and need.key in ADMIN_APIS and not case.tests_listener:
+                offers.append(self._admin_broker.versions)
+            if all(need.version(each) is None for each in offers):
+                missing.append(need.lacking(self.versions))
+        if missing:
+            raise MissingApiError(*missing)
+        for need in case.apis:
+            self._silence.require_response(need.key)
+
+    def offers(self, key: int) -> bool:
+        """Return whether an API can be sent: it is listed, and not known to get no response."""
+        return self._route(key)[1].latest_usable(key) is not None and not self._silence.is_silent(key)
+
+    def _route(self, key: int, *, prefers_broker: bool = False) -> tuple[str, NodeApiVersions]:
+        """Return the address to which requests of an API go, and the versions there."""
+        broker = self._admin_broker
+        if broker and key in ADMIN_APIS and key in broker.versions and (prefers_broker or key not in self.versions):
+            return broker.address, broker.versions
+        return self.address, self.versions
 
     async def connect(self, address: str | None = None) -> WireConnection:
         """Open a connection to the leader, or to `address`, which lasts until the case ends. Raises OSError."""
@@ -156,76 +223,113 @@ class Controller:
         return await self._exits.enter_async_context(connection)
 
     def version(self, key: int, at_least: int = 0) -> int:
-        """Return the highest common version of an API. Raises SkippedError when there is none from `at_least` on."""
-        version = self.versions.latest_usable(key)
-        if version is None or version < at_least:
-            raise SkippedError(f"ApiVersions does not list {api_name(key)}" + f" v{at_least}" * (at_least > 0))
-        return version
+        """Return the highest common version of an API. Raises MissingApiError when there is none from `at_least` on."""
+        return _version(key, self._route(key)[1], at_least=at_least)
 
-    async def send(self, request: Message, version: int | None = None) -> Any:
-        """Send a request, in the highest common version unless one is given. Raises FailedError, SkippedError."""
-        version = self.version(request.API_KEY) if version is None else version
-        if self._connection is None or not self._connection.is_usable:
-            self._connection = await self.connect()
-        return await self._connection.send(request, version)
+    def each_version(self, key: int, at_least: int = 0) -> range:
+        """Return the common versions of an API from `at_least` on. Raises MissingApiError when there is none."""
+        highest = self.version(key, at_least)
+        return range(max(at_least, self._route(key)[1][key][0], request_class(key).MIN_VERSION), highest + 1)
+
+    async def send(self, request: Message, version: int | None = None, *, prefers_broker: bool = False) -> Any:
+        """Send a request, in the highest common version unless one is given. Raises FailedError, MissingApiError."""
+        address, versions = self._route(request.API_KEY, prefers_broker=prefers_broker)
+        version = _version(request.API_KEY, versions, version)
+        if address not in self._connections or not self._connections[address].is_usable:
+            self._connections[address] = await self._connect_to_route(address)
+        return await self._silence.send(self._connections[address], request, version)
+
+    async def _connect_to_route(self, address: str) -> WireConnection:
+        """Raises OSError for the controller, which ends the run, and only FailedError for the broker."""
+        try:
+            return await self.connect(address)
+        except OSError as error:
+            if address == self.address:
+                raise
+            cause = "the broker of --bootstrap-server accepts no more connections"
+            raise FailedError("a connection", str(error), address, cause=cause) from error
 
     async def new_sender(self, address: str | None = None) -> Send:
         """Return a function like `send` with its own connection, to the leader or to `address`. Raises OSError."""
         connection = await self.connect(address)
 
         async def send(request: Message, version: int | None = None) -> Any:
-            return await connection.send(request, self.version(request.API_KEY) if version is None else version)
+            return await self._silence.send(connection, request, _version(request.API_KEY, self.versions, version))
 
         return send
 
     async def send_concurrently(self, *requests: Message) -> list[Any]:
         """Send the requests concurrently, each on its own connection, and return the responses. Raises FailedError."""
-        return await concurrently(*[partial(await self.new_sender(), request) for request in requests])
+        tasks = []
+        for request in requests:
+            address, versions = self._route(request.API_KEY)
+            version = _version(request.API_KEY, versions)
+            tasks.append(partial(self._silence.send, await self._connect_to_route(address), request, version))
+        return await concurrently(*tasks)
 
     async def repeat(self, send: Callable[[], Awaitable[T]], until: Callable[[T], bool]) -> T:
         """Call `send` until `until` accepts the result or the response timeout passes; return the last result."""
         return await async_poll(send, self.settings.timeout_s, until=until, interval_s=RETRY_S)
 
+    async def _has_same_leader(self) -> bool:
+        with trio.move_on_after(self.settings.timeout_s), suppress(NodeRequestError):
+            if self.quorum is UNKNOWN_QUORUM:
+                return True
+            address, quorum = await self._discovery.leader()
+            return (address, quorum.leader_epoch) == (self.address, self.quorum.leader_epoch)
+        return False
+
     async def follow_leader(self) -> None:
         """Wait for an active controller, and test that one from now on. Raises FailedError."""
-        heartbeat = BrokerHeartbeatRequestData(broker_id=self.random.choice(BROKER_IDS), broker_epoch=1)
-        got: object = "none"
+        got = "no leader"
         with trio.move_on_after(self.settings.timeout_s):
-            while got in ("none", ErrorCode.NOT_CONTROLLER):
+            while True:
                 with suppress(NodeRequestError, FailedError, OSError):
-                    connecting = connected_to_leader(self.settings.addresses, CONNECT_TIMEOUT_S, self.settings.security)
-                    async with connecting as (node, quorum):
-                        self.address, self.quorum, self.log.leader_epoch = node.address, quorum, quorum.leader_epoch
-                    self._connection = None
-                    got = (await self.send(heartbeat)).error_code
+                    self.address, self.quorum = await self._discovery.leader()
+                    self.log.leader_epoch = self.quorum.leader_epoch
+                    self._connections.clear()
+                    if await self._is_active():
+                        return
+                    got = "NOT_CONTROLLER"
                 await trio.sleep(RETRY_S)
-            return
-        raise FailedError(f"an active controller within {self.settings.timeout_s:g} s", got)
+        raise FailedError(f"an active controller within {self.settings.timeout_s:g} s", got, "quorum")
+
+    async def _is_active(self) -> bool:
+        """Return whether the leader handles heartbeats. One that cannot do so yet is taken to be active."""
+        key = ApiKey.BROKER_HEARTBEAT
+        if not self.offers(key):
+            return True
+        try:
+            response = await self.send(BrokerHeartbeatRequestData(self.random.choice(BROKER_IDS), broker_epoch=1))
+        except FailedError:
+            return key not in self._silence.answered
+        return bool(response.error_code != ErrorCode.NOT_CONTROLLER)
+
+    async def features_response(self) -> ApiVersionsResponseData:
+        """Send ApiVersions in a version that has the features. Raises FailedError, MissingApiError."""
+        request = ApiVersionsRequestData(client_software_name="pykraft", client_software_version="1")
+        response: ApiVersionsResponseData = await self.send(
+            request, self.version(request.API_KEY, FEATURES_SINCE_VERSION)
+        )
+        return response
 
     async def cluster_id(self) -> str:
-        """Return the cluster id from DescribeCluster, or else from the settings. Raises SkippedError without one."""
-        if self._cluster_id is None and ApiKey.DESCRIBE_CLUSTER in self.versions:
-            response = await self.send(DescribeClusterRequestData(endpoint_type=EndpointType.CONTROLLER))
-            expect(response, error_code=ErrorCode.NONE)
-            self._cluster_id = response.cluster_id
-        self._cluster_id = self._cluster_id or self.settings.cluster_id
+        """Return the cluster id. Raises SkippedError when it is not known."""
         if self._cluster_id is None:
-            raise SkippedError("needs --cluster-id: this controller does not report it")
+            cause = "the cluster id is unknown: give --cluster-id, or implement DescribeCluster v1"
+            raise SkippedError("needs --cluster-id: this controller does not report it", cause=cause)
         return self._cluster_id
 
     async def facts(self) -> report.Target:
         """Describe the controller for the report."""
-        async with self.case():
-            with suppress(FailedError, SkippedError):
-                await self.cluster_id()
         return report.Target(
             kind="controller",
-            node_id=self.quorum.leader_id,
+            node_id=self.quorum.leader_id if self.quorum.leader_id >= 0 else None,
             address=self.address,
             cluster_id=self._cluster_id,
             name="kafka" if self.looks_like else None,
             version=str(self.looks_like) if self.looks_like else None,
-            metadata_version=self._finalized.get(FEATURE_NAME),
+            metadata_version=self.finalized.get(FEATURE_NAME),
             api_versions=self.versions,
         )
 
@@ -239,14 +343,17 @@ class Controller:
     async def fenced_broker(self) -> Broker:
         """Return a new broker that is registered and still fenced. Raises FailedError."""
         broker = await self.broker()
-        expect(await broker.register(), error_code=ErrorCode.NONE)
+        with setting_up("registering a broker"):
+            expect(await broker.register(), error_code=ErrorCode.NONE)
         return broker
 
     async def live_brokers(self, number: int) -> list[Broker]:
         """Return new brokers that are registered and unfenced. Raises FailedError."""
-        brokers = [await self.broker() for _ in range(number)]
-        for broker in brokers:
-            await broker.serve()
+        brokers = []
+        for _ in range(number):
+            brokers.append(await self.fenced_broker())
+            with setting_up("unfencing a broker"):
+                expect(await brokers[-1].heartbeat(), error_code=ErrorCode.NONE, is_fenced=False)
         return brokers
 
     async def image(self) -> MetadataImage:
@@ -258,7 +365,7 @@ class Controller:
         """Return the broker's registration in the metadata log. Raises FailedError."""
         found = (await self.image()).brokers.get(broker.id)
         if found is None:
-            raise FailedError(f"broker {broker.id} in the metadata log", "no such broker")
+            raise FailedError(f"broker {broker.id}", "no such broker", "metadata log")
         return found
 
     def topic_name(self, end: str = "") -> str:
@@ -274,9 +381,10 @@ class Controller:
             for index, brokers in enumerate(replicas)
         ]
         topic = CreatableTopic(name=name, num_partitions=-1, replication_factor=-1, assignments=assignments)
-        response = await self.send(CreateTopicsRequestData(topics=[topic]))
-        expect(response.topics[0], error_code=ErrorCode.NONE)
-        self.topic_ids[name] = response.topics[0].topic_id
+        with setting_up("creating a topic"):
+            created = only((await self.send(CreateTopicsRequestData(topics=[topic]), prefers_broker=True)).topics)
+            expect(created, error_code=ErrorCode.NONE)
+        self.topic_ids[name] = created.topic_id
         return name
 
     def send_at_end(self, request: Message) -> None:
@@ -289,11 +397,39 @@ class Controller:
         topics, self._topics = self._topics, []
         brokers, self._brokers = self._brokers, []
         if topics:
-            _, highest = self.versions.get(ApiKey.DELETE_TOPICS, (0, -1))
+            highest = self._route(ApiKey.DELETE_TOPICS)[1].latest_usable(ApiKey.DELETE_TOPICS) or 0
             states = [DeleteTopicState(name=name) for name in topics]
-            by_name = {"topics": states} if highest >= 6 else {"topic_names": topics}
+            by_name = {"topics": states} if highest >= DELETES_BY_ID_SINCE_VERSION else {"topic_names": topics}
             requests.append(DeleteTopicsRequestData(timeout_ms=1000, **by_name))
-        requests += [UnregisterBrokerRequestData(broker_id=each.id) for each in brokers if each.epoch >= 0]
         for request in requests:
-            with suppress(FailedError, SkippedError, OSError):
-                await self.send(request)
+            await self._clean_up(request)
+        for broker in (each for each in brokers if each.epoch >= 0):
+            response = await self._clean_up(UnregisterBrokerRequestData(broker_id=broker.id))
+            if response is None or response.error_code not in _UNREGISTERED:
+                # An unfenced broker would get replicas, and delay shutdowns.
+                await self._clean_up(broker.heartbeat_request(want_fence=True))
+
+    async def _clean_up(self, request: Message) -> Any:
+        """Send a request if its API works, and return the response or None."""
+        if self.offers(request.API_KEY):
+            with suppress(FailedError, OSError):
+                return await self.send(request)
+        return None
+
+
+def _version(key: int, versions: NodeApiVersions, exactly: int | None = None, at_least: int = 0) -> int:
+    """Return the version in which to send an API. Raises MissingApiError when the node does not list it."""
+    need = Need(key, max(at_least, LOG.lowest * (key == LOG.key))) if exactly is None else Need(key, exactly, exactly)
+    if (version := need.version(versions)) is None:
+        raise MissingApiError(need.lacking(versions))
+    return version
+
+
+def _broker_features(response: ApiVersionsResponseData) -> list[Feature]:
+    """Return the features of the suite's brokers: the controller's, and those that an older ApiVersions leaves out."""
+    features = {each.name: (each.min_version, each.max_version) for each in response.supported_features}
+    for each in response.finalized_features:
+        features.setdefault(each.name, (each.max_version_level, each.max_version_level))
+    if FEATURE_NAME not in features:
+        features = {FEATURE_NAME: (1, int(max(MetadataVersion))), KRAFT_VERSION: (0, 1), **features}
+    return [Feature(name, *levels) for name, levels in features.items()]

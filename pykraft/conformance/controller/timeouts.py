@@ -12,7 +12,18 @@ from typing import Final, TypeAlias
 
 import trio
 
-from pykraft.conformance.case import FailedError, Group, Level, Option, expect, on, only, require
+from pykraft.conformance.case import (
+    FailedError,
+    Group,
+    Level,
+    Option,
+    SkippedError,
+    expect,
+    on,
+    only,
+    require,
+    setting_up,
+)
 from pykraft.conformance.controller.brokers import Broker
 from pykraft.conformance.controller.observation import Failures, Observation
 from pykraft.conformance.controller.quorum_requests import describe, vote
@@ -41,28 +52,32 @@ TOPICS_BEFORE_RESTART: Final = 50
 
 async def session_s(controller: Controller) -> float:
     """Return broker.session.timeout.ms in seconds, from DescribeConfigs or else from the settings."""
-    if ApiKey.DESCRIBE_CONFIGS not in controller.versions:
-        return controller.settings.session_s
     leader = DescribeConfigsResource(ResourceType.BROKER, str(controller.quorum.leader_id), [SESSION_KEY])
-    found = only((await controller.send(DescribeConfigsRequestData([leader]))).results)
-    values = [each.value for each in found.configs if each.name == SESSION_KEY and each.value]
+    values = []
+    if controller.offers(ApiKey.DESCRIBE_CONFIGS):
+        with suppress(FailedError):
+            found = only((await controller.send(DescribeConfigsRequestData([leader]))).results)
+            values = [
+                each.value for each in found.configs if each.name == SESSION_KEY and (each.value or "").isdecimal()
+            ]
     return int(values[0]) / 1000 if values else controller.settings.session_s
 
 
 async def watch(controller: Controller) -> Failures:
     """Run all of WATCHES, each with a broker of its own."""
-    session, failures = await session_s(controller), dict[str, FailedError | None]()
+    session, failures = await session_s(controller), dict[str, FailedError | SkippedError | None]()
     brokers = [await controller.broker(await controller.new_sender()) for _ in WATCHES]
 
     async def run(scenario: Watch, broker: Broker) -> None:
         failures[scenario.__name__] = None
         try:
             await scenario(controller, broker, session)
-        except FailedError as failure:
+        except (FailedError, SkippedError) as failure:
             failures[scenario.__name__] = failure
 
     for broker in brokers:
-        await broker.serve()
+        with setting_up("starting a broker"):
+            await broker.serve()
     async with trio.open_nursery() as nursery:
         for scenario, broker in zip(WATCHES, brokers, strict=True):
             nursery.start_soon(run, scenario, broker)
@@ -78,10 +93,20 @@ async def restarts(controller: Controller, broker: Broker, session: float) -> No
     while (response := await broker.register(incarnation_id=incarnation)).error_code:
         expect(response, error_code=ErrorCode.DUPLICATE_BROKER_REGISTRATION)
         late_s = trio.current_time() - responded_s
-        require(trio.current_time() < latest_s, f"accepted after {session:g} s", f"rejected after {late_s:.1f} s")
+        require(
+            trio.current_time() < latest_s,
+            "registration of a new incarnation",
+            f"accepted after {session:g} s",
+            f"rejected after {late_s:.1f} s",
+        )
         await trio.sleep(session / PROBES_IN_SESSION)
     early_s = trio.current_time() - sent_s
-    require(early_s >= session, f"rejected for {session:g} s", f"accepted after {early_s:.1f} s")
+    require(
+        early_s >= session,
+        "registration of a new incarnation",
+        f"rejected for {session:g} s",
+        f"accepted after {early_s:.1f} s",
+    )
 
 
 async def stops_heartbeats(controller: Controller, broker: Broker, session: float) -> None:
@@ -93,11 +118,18 @@ async def stops_heartbeats(controller: Controller, broker: Broker, session: floa
         if found is None or found.fenced:
             break
         is_late = after_s > session * (1 + SLACK) + SLACK_S
-        require(not is_late, f"fenced after {session:g} s", f"unfenced after {after_s:.1f} s")
+        require(
+            not is_late, "broker without heartbeats", f"fenced after {session:g} s", f"unfenced after {after_s:.1f} s"
+        )
         await trio.sleep(session / PROBES_IN_SESSION)
-    require(found, f"broker {broker.id} in the metadata log", "no such broker")
+    require(found, "metadata log", f"broker {broker.id}", "no such broker")
     # Its last heartbeat was a little earlier.
-    require(after_s >= session * (1 - SLACK), f"fenced after {session:g} s", f"fenced after {after_s:.1f} s")
+    require(
+        after_s >= session * (1 - SLACK),
+        "broker without heartbeats",
+        f"fenced after {session:g} s",
+        f"fenced after {after_s:.1f} s",
+    )
 
 
 async def serves(controller: Controller, broker: Broker, session: float, offset: int | None = None) -> None:
@@ -121,6 +153,9 @@ SESSION: Final = Observation(watch)
 
 @GROUP.case(
     "C-TIM-01", Level.MUST, "a new incarnation can register only after the session of the previous one has expired",
+    rule="A controller must reject a new incarnation of a broker with DUPLICATE_BROKER_REGISTRATION for "
+    "broker.session.timeout.ms after the last heartbeat of the previous one, and accept it soon after that.",
+    apis="BrokerRegistration, BrokerHeartbeat",
     source="BrokerHeartbeatManager.hasValidSession",
     mutant=on("BrokerRegistration", nth=5, change={"error_code": "NONE"}),
 )  # fmt: skip
@@ -130,7 +165,11 @@ async def another_incarnation(controller: Controller) -> None:
 
 @GROUP.case(
     "C-TIM-02", Level.MUST, "a broker that sends heartbeats is not fenced",
-    source="BrokerHeartbeatManager.touch", mutant=on("BrokerHeartbeat", nth=9, change={"is_fenced": True}),
+    rule="A controller must renew a broker's session with each heartbeat, and never fence a broker whose heartbeats "
+    "arrive in time.",
+    apis="BrokerRegistration, BrokerHeartbeat",
+    source="BrokerHeartbeatManager.touch",
+    mutant=on("BrokerHeartbeat", nth=9, change={"is_fenced": True}),
 )  # fmt: skip
 async def heartbeats(controller: Controller) -> None:
     await SESSION.check(controller, serves.__name__)
@@ -138,7 +177,11 @@ async def heartbeats(controller: Controller) -> None:
 
 @GROUP.case(
     "C-TIM-03", Level.KAFKA, "a broker whose CurrentMetadataOffset stops advancing is not fenced",
-    source="BrokerHeartbeatManager.touch", mutant=on("BrokerHeartbeat", nth=9, change={"is_fenced": True}),
+    rule="Kafka's controller keeps a broker unfenced as long as it sends heartbeats, even if its CurrentMetadataOffset "
+    "no longer advances.",
+    apis="BrokerRegistration, BrokerHeartbeat",
+    source="BrokerHeartbeatManager.touch",
+    mutant=on("BrokerHeartbeat", nth=9, change={"is_fenced": True}),
 )  # fmt: skip
 async def behind(controller: Controller) -> None:
     await SESSION.check(controller, stops_fetching.__name__)
@@ -146,13 +189,19 @@ async def behind(controller: Controller) -> None:
 
 @GROUP.case(
     "C-TIM-04", Level.SHOULD, "after a Vote for the next epoch the quorum has a leader again within 3 s",
-    source="CandidateState; controller.quorum.election.timeout.ms", needs=Option.DISRUPTIVE,
+    rule="After a Vote for the next epoch has deposed the leader, the quorum should have an active controller again "
+    "within 3 seconds, with Kafka's default election timeout.",
+    apis="DescribeQuorum, Vote",
+    source="KafkaRaftClient.handleVoteRequest; CandidateState.hasElectionTimeoutExpired", needs=Option.DISRUPTIVE,
     mutant=on("BrokerHeartbeat", error="NOT_CONTROLLER"),
 )  # fmt: skip
 async def without_leader(controller: Controller) -> None:
     took_s = await depose(controller)
     require(
-        took_s <= WITHOUT_LEADER_S_MAX, f"a leader within {WITHOUT_LEADER_S_MAX:g} s", f"a leader after {took_s:.1f} s"
+        took_s <= WITHOUT_LEADER_S_MAX,
+        "election",
+        f"a leader within {WITHOUT_LEADER_S_MAX:g} s",
+        f"a leader after {took_s:.1f} s",
     )
 
 
@@ -168,6 +217,9 @@ async def depose(controller: Controller) -> float:
 
 @GROUP.case(
     "C-TIM-05", Level.MUST, "brokers keep their epochs and sessions across a quorum election",
+    rule="A newly elected controller must accept the BrokerEpochs that the previous one gave out, and must begin a new "
+    "session for each unfenced broker instead of fencing it.",
+    apis="BrokerRegistration, BrokerHeartbeat, DescribeQuorum, Vote, Fetch v13+",
     source="ClusterControlManager.activate", needs=Option.DISRUPTIVE,
     mutant=on("BrokerHeartbeat", nth=4, error="STALE_BROKER_EPOCH"),
 )  # fmt: skip
@@ -177,12 +229,20 @@ async def next_leader(controller: Controller) -> None:
     await depose(controller)
     expect(await serving.heartbeat(), error_code=ErrorCode.NONE, is_fenced=False)
     await trio.sleep(session / 2)
-    require(not (await controller.registration(idle)).fenced, f"no fencing within {session:g} s", "fencing")
+    require(
+        not (await controller.registration(idle)).fenced,
+        "broker without heartbeats",
+        f"no fencing within {session:g} s",
+        "fencing",
+    )
     expect(await serving.heartbeat(), error_code=ErrorCode.NONE, is_fenced=False)
 
 
 @GROUP.case(
     "C-TIM-06", Level.MUST, "acknowledged topics and registrations survive a crash of the leader",
+    rule="Every topic and registration that a controller has acknowledged must still exist after the leader is killed "
+    "and restarted, and the quorum must continue in a higher epoch.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics v1+, DescribeQuorum",
     source="KafkaRaftClient.initialize", needs=Option.RESTART_COMMAND,
     mutant=on("CreateTopics", validate_only=True, change={"topics": {"error_code": "NONE"}}),
 )  # fmt: skip
@@ -199,15 +259,28 @@ async def crash(controller: Controller) -> None:
                 await controller.follow_leader()
                 break
     after = await describe(controller)
-    require(after.leader_epoch > before.leader_epoch, f"an epoch after {before.leader_epoch}", after.leader_epoch)
+    require(
+        after.leader_epoch > before.leader_epoch,
+        "leaderEpoch after the restart",
+        f"above {before.leader_epoch}",
+        after.leader_epoch,
+    )
     found = await create(controller, *map(topic, names), validate_only=True)
     lost = [name for name in names if found[name].error_code != ErrorCode.TOPIC_ALREADY_EXISTS]
-    require(not lost, f"{len(names)} topics", f"{len(lost)} of them are lost, such as {lost[0]}" if lost else "")
+    require(
+        not lost,
+        "topics after the restart",
+        f"{len(names)} topics",
+        f"{len(lost)} of them are lost, such as {lost[0]}" if lost else "",
+    )
     expect(await broker.heartbeat(), error_code=ErrorCode.NONE)
 
 
 @GROUP.case(
     "C-TIM-07", Level.MUST, "a broker that stops sending heartbeats is fenced after broker.session.timeout.ms",
+    rule="A controller must fence a broker that has sent no heartbeat for broker.session.timeout.ms, and write that to "
+    "the log.",
+    apis="BrokerRegistration, BrokerHeartbeat, Fetch v13+",
     source="ReplicationControlManagerTest.testFenceMultipleBrokers; BrokerHeartbeatManager.findOneStaleBroker",
     mutant=on("Fetch", change={"responses": {"partitions": {"high_watermark": 0}}}),
 )  # fmt: skip

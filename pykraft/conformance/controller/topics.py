@@ -37,9 +37,12 @@ def topic(name: str, partitions: int = 1, replicas: int = 1, **fields: Any) -> C
 
 
 async def create(controller: Controller, *topics: CreatableTopic, **fields: Any) -> dict[str, CreatableTopicResult]:
-    """Send CreateTopics and return the results by topic name."""
+    """Send CreateTopics and return the results by topic name. Raises FailedError when a topic has none."""
     response = await controller.send(CreateTopicsRequestData(topics=list(topics), **fields))
-    return {each.name: each for each in response.topics}
+    results = {each.name: each for each in response.topics}
+    names = {each.name for each in topics}
+    require(names <= results.keys(), "CreateTopicsResponse.topics[].name", names, set(results))
+    return results
 
 
 async def expect_rejected(controller: Controller, code: object, topics: Mapping[str, CreatableTopic]) -> None:
@@ -58,6 +61,9 @@ async def delete(controller: Controller, *states: DeleteTopicState) -> list[int]
 
 @GROUP.case(
     "C-TOP-01", Level.MUST, "CreateTopics creates the topic and returns its id, counts and configs",
+    rule="CreateTopics must write the topic with the requested numbers of partitions and distinct replicas to the log, "
+    "and return these numbers, the topic's configs and its new id.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics v7+, Fetch v13+",
     source="ReplicationControlManagerTest.testCreateTopics",
     mutant=on("CreateTopics", change={"topics": {"num_partitions": 1}}),
 )  # fmt: skip
@@ -66,28 +72,45 @@ async def created(controller: Controller) -> None:
     name = controller.topic_name()
     found = (await create(controller, topic(name, 2, 3)))[name]
     expect(found, error_code=ErrorCode.NONE, num_partitions=2, replication_factor=3)
-    require(found.configs, "the configs of the topic", "none")
-    require(found.topic_id not in (ZERO_UUID, METADATA_TOPIC_ID), "a new topic id", uuid_to_text(found.topic_id))
+    require(found.configs, "CreateTopicsResponse.topics[].configs", "the configs of the topic", "none")
+    require(
+        found.topic_id not in (ZERO_UUID, METADATA_TOPIC_ID),
+        "CreateTopicsResponse.topics[].topicId",
+        "a new topic id",
+        uuid_to_text(found.topic_id),
+    )
     made = (await controller.image()).topics_by_name.get(name)
     replicas = made and [len(set(each.replicas)) for each in made.partitions.values()]
-    require(replicas == [3, 3], "2 partitions with 3 replicas each in the metadata log", replicas)
-    require(made and made.id == found.topic_id, "the topic id of the metadata log", uuid_to_text(found.topic_id))
+    require(replicas == [3, 3], "replicas of each partition in the log", [3, 3], replicas)
+    require(
+        made and made.id == found.topic_id,
+        "CreateTopicsResponse.topics[].topicId",
+        "the topic id of the metadata log",
+        uuid_to_text(found.topic_id),
+    )
 
 
 @GROUP.case(
     "C-TOP-02", Level.SHOULD, "NumPartitions and ReplicationFactor of -1 use the controller's defaults",
-    source="KIP-464", mutant=on("CreateTopics", change={"topics": {"num_partitions": -1}}),
+    rule="A controller should accept -1 for NumPartitions and ReplicationFactor, use its own defaults, and return the "
+    "resulting number of partitions.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics v5+",
+    source="ReplicationControlManager.createTopic; KIP-464",
+    mutant=on("CreateTopics", change={"topics": {"num_partitions": -1}}),
 )  # fmt: skip
 async def default_numbers(controller: Controller) -> None:
     await controller.live_brokers(3)
     name = controller.topic_name()
     found = (await create(controller, topic(name, -1, -1), validate_only=True))[name]
     expect(found, error_code=ErrorCode.NONE)
-    require(found.num_partitions > 0, "NumPartitions above 0", found.num_partitions)
+    require(found.num_partitions > 0, "CreateTopicsResponse.topics[].numPartitions", "above 0", found.num_partitions)
 
 
 @GROUP.case(
     "C-TOP-03", Level.MUST, "an existing name gets TOPIC_ALREADY_EXISTS, and a duplicate entry INVALID_REQUEST",
+    rule="A controller must reject the creation of a topic that exists with TOPIC_ALREADY_EXISTS, and a name that "
+    "occurs twice in one request with INVALID_REQUEST.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics",
     source="ControllerApisTest.testCreateTopics",
     mutant=on("CreateTopics", nth=2, change={"topics": {"error_code": "NONE"}}),
 )  # fmt: skip
@@ -103,7 +126,11 @@ async def taken(controller: Controller) -> None:
 
 @GROUP.case(
     "C-TOP-04", Level.MUST, "an illegal topic name gets INVALID_TOPIC_EXCEPTION",
-    source="ReplicationControlManagerTest.testValidateNewTopicNames", mutant=CREATED,
+    rule="A controller must reject a topic name with INVALID_TOPIC_EXCEPTION when it is empty, '.' or '..', longer "
+    "than 249 characters, or has a character other than ASCII letters, digits, '.', '_' and '-'.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics v1+",
+    source="ReplicationControlManagerTest.testValidateNewTopicNames",
+    mutant=CREATED,
 )  # fmt: skip
 async def names(controller: Controller) -> None:
     await controller.live_brokers(1)
@@ -115,7 +142,11 @@ async def names(controller: Controller) -> None:
 
 @GROUP.case(
     "C-TOP-05", Level.MUST, "CreateTopics for __cluster_metadata is rejected",
-    source="ControllerApis.createTopics", mutant=CREATED,
+    rule="A controller must refuse to create the topic __cluster_metadata, with INVALID_REQUEST or, as Kafka did "
+    "before 3.9, with TOPIC_AUTHORIZATION_FAILED.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics v1+",
+    source="ControllerApis.createTopics",
+    mutant=CREATED,
 )  # fmt: skip
 async def own_topic(controller: Controller) -> None:
     await controller.live_brokers(1)
@@ -128,12 +159,16 @@ async def own_topic(controller: Controller) -> None:
 
 @GROUP.case(
     "C-TOP-06", Level.MUST, "invalid counts get INVALID_PARTITIONS or INVALID_REPLICATION_FACTOR",
-    source="ReplicationControlManager.createTopic", mutant=CREATED,
+    rule="A controller must reject a ReplicationFactor of 0, below -1 or above the number of brokers with "
+    "INVALID_REPLICATION_FACTOR, and a NumPartitions of 0 or below -1 with INVALID_PARTITIONS.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics v1+",
+    source="ReplicationControlManager.createTopic",
+    mutant=CREATED,
 )  # fmt: skip
 async def numbers(controller: Controller) -> None:
     await controller.live_brokers(1)
     name = controller.topic_name()
-    factors = {f"replication factor {number}": topic(name, replicas=number) for number in (0, -2, 999)}
+    factors = {f"replication factor {number}": topic(name, replicas=number) for number in (0, -2, 32_767)}
     await expect_rejected(controller, ErrorCode.INVALID_REPLICATION_FACTOR, factors)
     partitions = {f"{number} partitions": topic(name, number) for number in (0, -2)}
     await expect_rejected(controller, ErrorCode.INVALID_PARTITIONS, partitions)
@@ -141,7 +176,11 @@ async def numbers(controller: Controller) -> None:
 
 @GROUP.case(
     "C-TOP-07", Level.SHOULD, "CreateTopics with an unknown config or an invalid value gets INVALID_CONFIG",
-    source="ReplicationControlManagerTest.testCreateTopicsWithConfigs", mutant=CREATED,
+    rule="A controller should reject a new topic with INVALID_CONFIG when one of its configs is unknown, null, or has "
+    "a value that does not parse.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics v1+",
+    source="ReplicationControlManagerTest.testCreateTopicsWithConfigs",
+    mutant=CREATED,
 )  # fmt: skip
 async def configs(controller: Controller) -> None:
     await controller.live_brokers(1)
@@ -161,7 +200,12 @@ def _assigned(name: str, *replicas: Sequence[int], indexes: Sequence[int] | None
 
 @GROUP.case(
     "C-TOP-08", Level.MUST, "an invalid manual assignment gets INVALID_REPLICA_ASSIGNMENT",
-    source="ReplicationControlManagerTest.testValidateBadManualPartitionAssignments", mutant=CREATED,
+    rule="A controller must reject a manual assignment with INVALID_REPLICA_ASSIGNMENT when it skips a partition, has "
+    "partitions with different numbers of replicas, or has a partition with no replicas, a duplicate, an "
+    "unregistered broker or only fenced brokers.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics v1+",
+    source="ReplicationControlManagerTest.testValidateBadManualPartitionAssignments",
+    mutant=CREATED,
 )  # fmt: skip
 async def assignments(controller: Controller) -> None:
     a, b = await controller.live_brokers(2)
@@ -180,6 +224,9 @@ async def assignments(controller: Controller) -> None:
 
 @GROUP.case(
     "C-TOP-09", Level.MUST, "a fenced broker can be assigned a replica, but is neither leader nor in the ISR",
+    rule="A controller must accept a manual assignment that includes a fenced broker, and leave that broker out of the "
+    "ISR and the leadership.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, Fetch v13+",
     source="ReplicationControlManagerTest.testCreateTopicsISRInvariants",
     mutant=on("CreateTopics", change={"topics": {"topic_id": "AAAAAAAAAAAAAAAAAAAAAQ"}}),
 )  # fmt: skip
@@ -191,7 +238,11 @@ async def fenced_replica(controller: Controller) -> None:
 
 @GROUP.case(
     "C-TOP-10", Level.MUST, "a rejected topic does not prevent the creation of the others in the request",
-    source="ReplicationControlManagerTest.testCreateTopics", mutant=CREATED,
+    rule="A controller must judge each topic of a CreateTopics request on its own, and create the valid topics even if "
+    "it rejects others.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics",
+    source="ReplicationControlManagerTest.testCreateTopics",
+    mutant=CREATED,
 )  # fmt: skip
 async def errors_by_topic(controller: Controller) -> None:
     await controller.live_brokers(1)
@@ -205,6 +256,8 @@ async def errors_by_topic(controller: Controller) -> None:
 
 @GROUP.case(
     "C-TOP-11", Level.MUST, "CreateTopics with ValidateOnly creates no topic",
+    rule="With ValidateOnly, CreateTopics must respond as if it had created the topic, and write nothing to the log.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics v1+, Fetch v13+",
     source="ReplicationControlManagerTest.testCreateTopicsWithValidateOnlyFlag",
     mutant=on("CreateTopics", nth=2, change={"topics": {"error_code": "TOPIC_ALREADY_EXISTS"}}),
 )  # fmt: skip
@@ -213,12 +266,16 @@ async def only_validated(controller: Controller) -> None:
     name = controller.topic_name()
     for _ in range(2):
         expect((await create(controller, topic(name), validate_only=True))[name], error_code=ErrorCode.NONE)
-    require(name not in (await controller.image()).topics_by_name, "no such topic in the metadata log", "the topic")
+    require(name not in (await controller.image()).topics_by_name, "metadata log", "no such topic", "the topic")
 
 
 @GROUP.case(
     "C-TOP-12", Level.KAFKA, "CreateTopics with TimeoutMs 0 gets REQUEST_TIMED_OUT and creates no topic",
-    source="QuorumControllerTest.testTimeouts", mutant=CREATED,
+    rule="Kafka's controller responds to CreateTopics with a TimeoutMs of 0 with REQUEST_TIMED_OUT, and does not "
+    "create the topic.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics",
+    source="QuorumControllerTest.testTimeouts",
+    mutant=CREATED,
 )  # fmt: skip
 async def zero_timeout(controller: Controller) -> None:
     await controller.live_brokers(1)
@@ -229,7 +286,11 @@ async def zero_timeout(controller: Controller) -> None:
 
 @GROUP.case(
     "C-TOP-13", Level.MUST, "DeleteTopics deletes a topic by name and by topic id",
-    source="ReplicationControlManagerTest.testDeleteTopics", mutant=DELETED,
+    rule="DeleteTopics must delete a topic by name or by id, and respond to a second deletion with "
+    "UNKNOWN_TOPIC_OR_PARTITION for a name and UNKNOWN_TOPIC_ID for an id.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics v7+, DeleteTopics v6+",
+    source="ReplicationControlManagerTest.testDeleteTopics",
+    mutant=DELETED,
 )  # fmt: skip
 async def deleted(controller: Controller) -> None:
     (broker,) = await controller.live_brokers(1)
@@ -251,7 +312,11 @@ async def deleted(controller: Controller) -> None:
 
 @GROUP.case(
     "C-TOP-14", Level.SHOULD, "DeleteTopics with ambiguous or duplicate entries gets INVALID_REQUEST",
-    source="ControllerApisTest.testInvalidDeleteTopicsRequest", mutant=DELETED,
+    rule="A controller should reject a DeleteTopics entry with INVALID_REQUEST, and delete nothing, when it has "
+    "neither or both of name and id, or when another entry names the same topic.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, DeleteTopics v6+, Fetch v13+",
+    source="ControllerApisTest.testInvalidDeleteTopicsRequest",
+    mutant=DELETED,
 )  # fmt: skip
 async def unclear_deletion(controller: Controller) -> None:
     partition = await new_partition(controller, *await controller.live_brokers(1))
@@ -270,6 +335,10 @@ async def unclear_deletion(controller: Controller) -> None:
 
 @GROUP.case(
     "C-TOP-15", Level.MUST, "CreatePartitions can only increase the partition count, with matching assignments",
+    rule="CreatePartitions must add partitions to an existing topic. It must reject a count that is not higher with "
+    "INVALID_PARTITIONS, an unknown topic with UNKNOWN_TOPIC_OR_PARTITION, and assignments of the wrong number or "
+    "size with INVALID_REPLICA_ASSIGNMENT.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, CreatePartitions",
     source="ReplicationControlManagerTest.testCreatePartitions",
     mutant=on("CreatePartitions", change={"results": {"error_code": "NONE"}}),
 )  # fmt: skip
@@ -296,21 +365,28 @@ async def more_partitions(controller: Controller) -> None:
 
 @GROUP.case(
     "C-TOP-16", Level.MUST, "of concurrent CreateTopics requests for one name, only one succeeds",
-    source="ReplicationControlManager.createTopics", mutant=CREATED,
+    rule="Of several CreateTopics requests for one name that arrive at the same time, exactly one must succeed, and "
+    "the others must get TOPIC_ALREADY_EXISTS.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics",
+    source="ReplicationControlManager.createTopics",
+    mutant=CREATED,
 )  # fmt: skip
 async def concurrent(controller: Controller) -> None:
     await controller.live_brokers(1)
     name = controller.topic_name()
     responses = await controller.send_concurrently(*(CreateTopicsRequestData([topic(name)]) for _ in range(5)))
     codes = sorted(only(each.topics).error_code for each in responses)
-    require(codes == [0, 36, 36, 36, 36], "one NONE (0), else TOPIC_ALREADY_EXISTS (36)", codes)
+    wanted = [ErrorCode.NONE, *[ErrorCode.TOPIC_ALREADY_EXISTS] * 4]
+    require(codes == wanted, "errorCode of the five requests", wanted, codes)
 
 
 @GROUP.case(
     "C-TOP-17", Level.MUST, "a name that collides with another in '.' and '_' gets INVALID_TOPIC_EXCEPTION",
-    source="ReplicationControlManager.validateNewTopicNames; metrics of brokers would collide", mutant=on(
-        "CreateTopics", nth=2, change={"topics": {"error_code": "NONE"}}
-    ),
+    rule="A controller must reject a topic name with INVALID_TOPIC_EXCEPTION when it differs from an existing one only "
+    "in '.' and '_', because their metrics would collide.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics v1+",
+    source="ReplicationControlManager.validateNewTopicNames",
+    mutant=on("CreateTopics", nth=2, change={"topics": {"error_code": "NONE"}}),
 )  # fmt: skip
 async def colliding(controller: Controller) -> None:
     await controller.live_brokers(1)
@@ -323,7 +399,11 @@ async def colliding(controller: Controller) -> None:
 
 @GROUP.case(
     "C-TOP-18", Level.MUST, "a topic that is deleted and created again gets a new topic id",
-    source="KIP-516", mutant=on("CreateTopics", change={"topics": {"topic_id": "AAAAAAAAAAAAAAAAAAAAzA"}}),
+    rule="A topic that is created with the name of a deleted topic must get a new topic id, by which brokers tell the "
+    "two apart.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics v7+, DeleteTopics v6+",
+    source="ReplicationControlManager.createTopic; KIP-516",
+    mutant=on("CreateTopics", change={"topics": {"topic_id": "AAAAAAAAAAAAAAAAAAAAzA"}}),
 )  # fmt: skip
 async def recreated(controller: Controller) -> None:
     await controller.live_brokers(1)
@@ -333,12 +413,16 @@ async def recreated(controller: Controller) -> None:
         expect(found, error_code=ErrorCode.NONE)
         ids.append(found.topic_id)
         await delete(controller, DeleteTopicState(name=name))
-    require(ids[0] != ids[1], "a new topic id", uuid_to_text(ids[0]))
+    require(ids[0] != ids[1], "CreateTopicsResponse.topics[].topicId", "a new topic id", uuid_to_text(ids[0]))
 
 
 @GROUP.case(
     "C-TOP-19", Level.SHOULD, "Assignments together with NumPartitions or ReplicationFactor gets INVALID_REQUEST",
-    source="ReplicationControlManager.createTopic", mutant=CREATED,
+    rule="A controller should reject a new topic with INVALID_REQUEST when it has Assignments, and NumPartitions or "
+    "ReplicationFactor is not -1.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics v1+",
+    source="ReplicationControlManager.createTopic",
+    mutant=CREATED,
 )  # fmt: skip
 async def number_and_assignments(controller: Controller) -> None:
     (broker,) = await controller.live_brokers(1)
@@ -352,6 +436,9 @@ async def number_and_assignments(controller: Controller) -> None:
 
 @GROUP.case(
     "C-TOP-20", Level.MUST, "a topic gets the configs of CreateTopics, and a recreated topic does not inherit them",
+    rule="A controller must write the configs of CreateTopics to the log and return them, and must remove them with "
+    "the topic, so that a new topic of the same name has the defaults.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics v5+, DeleteTopics v6+, Fetch v13+",
     source="ReplicationControlManagerTest.testCreateTopicsWithConfigs; ConfigurationControlManager.deleteTopicConfigs",
     mutant=on("CreateTopics", change={"topics": {"configs": []}}),
 )  # fmt: skip
@@ -363,14 +450,26 @@ async def own_configs(controller: Controller) -> None:
         expect(found, error_code=ErrorCode.NONE)
         returned = [each.value for each in found.configs or () if each.name == key]
         is_right = returned == [value] if wanted else returned and value not in returned
-        require(is_right, f"{key} {value if wanted else 'with its default'}", returned)
+        require(
+            is_right,
+            "CreateTopicsResponse.topics[].configs",
+            f"{key} {value if wanted else 'with its default'}",
+            returned,
+        )
         recorded = dict((await controller.image()).topic_configs(name))
-        require(recorded == {each.name: each.value for each in wanted}, wanted or "no configs", recorded)
+        require(
+            recorded == {each.name: each.value for each in wanted},
+            "configs of the topic in the log",
+            wanted or "no configs",
+            recorded,
+        )
         await delete(controller, DeleteTopicState(name=name))
 
 
 @GROUP.case(
     "C-TOP-21", Level.KAFKA, "CreateTopics for more than 10,000 partitions gets POLICY_VIOLATION",
+    rule="Kafka's controller rejects a CreateTopics request for more than 10,000 partitions with POLICY_VIOLATION.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics v1+",
     source="ReplicationControlManager.createTopics; QuorumController.MAX_RECORDS_PER_USER_OP", since="3.5",
     mutant=CREATED,
 )  # fmt: skip
@@ -382,7 +481,11 @@ async def too_many_partitions(controller: Controller) -> None:
 
 @GROUP.case(
     "C-TOP-22", Level.KAFKA, "DeleteTopics with TimeoutMs 0 gets REQUEST_TIMED_OUT and deletes no topic",
-    source="QuorumControllerTest.testTimeouts", mutant=DELETED,
+    rule="Kafka's controller responds to DeleteTopics with a TimeoutMs of 0 with REQUEST_TIMED_OUT, and does not "
+    "delete the topic.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, DeleteTopics v6+, Fetch v13+",
+    source="QuorumControllerTest.testTimeouts",
+    mutant=DELETED,
 )  # fmt: skip
 async def zero_timeout_deletion(controller: Controller) -> None:
     partition = await new_partition(controller, *await controller.live_brokers(1))
@@ -393,6 +496,9 @@ async def zero_timeout_deletion(controller: Controller) -> None:
 
 @GROUP.case(
     "C-TOP-23", Level.SHOULD, "a duplicate topic in CreatePartitions gets INVALID_REQUEST",
+    rule="When a CreatePartitions request names a topic twice, a controller should respond with one result for the "
+    "topic, with INVALID_REQUEST.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, CreatePartitions",
     source="ControllerApisTest.testCreatePartitionsRequest",
     mutant=on("CreatePartitions", change={"results": {"error_code": "NONE"}}),
 )  # fmt: skip

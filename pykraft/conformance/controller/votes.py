@@ -65,7 +65,11 @@ async def expect_same_leader(controller: Controller, before: Quorum) -> None:
 
 @GROUP.case(
     "C-VOT-01", Level.MUST, "a wrong ClusterId gets INCONSISTENT_CLUSTER_ID, and a null ClusterId is accepted",
-    source="KafkaRaftClientTest.testVoteRequestClusterIdValidation", mutant=VOTE_ACCEPTED,
+    rule="A controller must reject Vote, BeginQuorumEpoch and EndQuorumEpoch with the ClusterId of another cluster "
+    "with a top-level INCONSISTENT_CLUSTER_ID, and accept a null ClusterId.",
+    apis="DescribeQuorum, Vote, BeginQuorumEpoch, EndQuorumEpoch",
+    source="KafkaRaftClientTest.testVoteRequestClusterIdValidation",
+    mutant=VOTE_ACCEPTED,
 )  # fmt: skip
 async def another_cluster(controller: Controller) -> None:
     leader = leader_of(await describe(controller), epochs_ago=1)
@@ -79,7 +83,11 @@ async def another_cluster(controller: Controller) -> None:
 
 @GROUP.case(
     "C-VOT-02", Level.SHOULD, "a request for anything but the metadata partition gets INVALID_REQUEST",
-    source="KafkaRaftClient.handleVoteRequest", mutant=VOTE_ACCEPTED,
+    rule="A controller should reject Vote, BeginQuorumEpoch and EndQuorumEpoch for anything but partition 0 of the "
+    "metadata topic with a top-level INVALID_REQUEST.",
+    apis="DescribeQuorum, Vote, BeginQuorumEpoch, EndQuorumEpoch",
+    source="KafkaRaftClient.handleVoteRequest",
+    mutant=VOTE_ACCEPTED,
 )  # fmt: skip
 async def another_topic(controller: Controller) -> None:
     leader = leader_of(await describe(controller), epochs_ago=1)
@@ -98,6 +106,9 @@ async def another_topic(controller: Controller) -> None:
 
 @GROUP.case(
     "C-VOT-03", Level.MUST, "a stale BeginQuorumEpoch or EndQuorumEpoch gets FENCED_LEADER_EPOCH and the leader",
+    rule="The leader must reject BeginQuorumEpoch and EndQuorumEpoch of an earlier epoch with FENCED_LEADER_EPOCH, "
+    "name itself and its epoch in the response, and stay the leader.",
+    apis="DescribeQuorum, BeginQuorumEpoch, EndQuorumEpoch",
     source="KafkaRaftClientTest.testEndQuorumIgnoredAsLeaderIfOlderEpoch",
     mutant=on("EndQuorumEpoch", change={"topics": {"partitions": {"leader_epoch": 0}}}),
 )  # fmt: skip
@@ -111,7 +122,11 @@ async def earlier_leader(controller: Controller) -> None:
 
 @GROUP.case(
     "C-VOT-04", Level.MUST, "a Vote with a stale epoch gets FENCED_LEADER_EPOCH and the current leader",
-    source="KafkaRaftClientTest.testHandleInvalidVoteRequestWithOlderEpoch", mutant=VOTE_ACCEPTED,
+    rule="The leader must reject a Vote of an earlier epoch with FENCED_LEADER_EPOCH, grant no vote, and name itself "
+    "and its epoch in the response.",
+    apis="DescribeQuorum, Vote",
+    source="KafkaRaftClientTest.testHandleInvalidVoteRequestWithOlderEpoch",
+    mutant=VOTE_ACCEPTED,
 )  # fmt: skip
 async def earlier_candidate(controller: Controller) -> None:
     quorum = await describe(controller)
@@ -123,7 +138,10 @@ async def earlier_candidate(controller: Controller) -> None:
 
 @GROUP.case(
     "C-VOT-05", Level.MUST, "the leader grants no Vote in its own epoch",
-    source="KafkaRaftClientTest.testLeaderIgnoreVoteRequestOnSameEpoch", mutant=GRANTED,
+    rule="The leader must grant no vote in its own epoch, must name itself in the response, and must stay the leader.",
+    apis="DescribeQuorum, Vote",
+    source="KafkaRaftClientTest.testLeaderIgnoreVoteRequestOnSameEpoch",
+    mutant=GRANTED,
 )  # fmt: skip
 async def same_epoch(controller: Controller) -> None:
     quorum = await describe(controller)
@@ -135,7 +153,11 @@ async def same_epoch(controller: Controller) -> None:
 
 @GROUP.case(
     "C-VOT-06", Level.SHOULD, "a Vote with an invalid candidate id, LastOffset or LastOffsetEpoch gets INVALID_REQUEST",
-    source="KafkaRaftClientTest.testInvalidVoteRequest", mutant=VOTE_ACCEPTED,
+    rule="A controller should reject a Vote with INVALID_REQUEST for the partition when the candidate id or LastOffset "
+    "is negative, or LastOffsetEpoch is not below the candidate's epoch.",
+    apis="DescribeQuorum, Vote",
+    source="KafkaRaftClientTest.testInvalidVoteRequest",
+    mutant=VOTE_ACCEPTED,
 )  # fmt: skip
 async def invalid_candidate(controller: Controller) -> None:
     usual = await candidacy(controller)
@@ -151,7 +173,11 @@ async def invalid_candidate(controller: Controller) -> None:
 
 @GROUP.case(
     "C-VOT-07", Level.MUST, "an active leader grants no PreVote",
-    source="KIP-996", since="4.0", mutant=GRANTED,
+    rule="A leader must respond to a Vote that has PreVote without an error and without granting it, and must stay the "
+    "leader of the same epoch.",
+    apis="DescribeQuorum, Vote v2+",
+    source="LeaderState.canGrantVote; KIP-996", since="4.0",
+    mutant=GRANTED,
 )  # fmt: skip
 async def pre_vote(controller: Controller) -> None:
     controller.version(ApiKey.VOTE, at_least=PRE_VOTE_SINCE_VERSION)
@@ -163,7 +189,10 @@ async def pre_vote(controller: Controller) -> None:
 
 @GROUP.case(
     "C-VOT-08", Level.MUST, "a repeated BeginQuorumEpoch for the current leader and epoch is accepted",
-    source="KafkaRaftClientTest.testBeginQuorumEpochHeartbeat", mutant=on("BeginQuorumEpoch", error="NOT_CONTROLLER"),
+    rule="A controller must accept a BeginQuorumEpoch that names the current leader and epoch, and change nothing.",
+    apis="DescribeQuorum, BeginQuorumEpoch",
+    source="KafkaRaftClientTest.testBeginQuorumEpochHeartbeat",
+    mutant=on("BeginQuorumEpoch", error="NOT_CONTROLLER"),
 )  # fmt: skip
 async def announced_again(controller: Controller) -> None:
     quorum = await describe(controller)
@@ -180,12 +209,20 @@ async def expect_new_leader(controller: Controller, **log: Any) -> None:
     expect(partition, error_code=one_of(ErrorCode.NONE, ErrorCode.INCONSISTENT_VOTER_SET))
     await controller.follow_leader()
     after = await describe(controller)
-    require(after.leader_epoch >= before.leader_epoch, f"epoch {before.leader_epoch} or later", after)
+    require(
+        after.leader_epoch >= before.leader_epoch,
+        "leaderEpoch after the election",
+        f">= {before.leader_epoch}",
+        after.leader_epoch,
+    )
     expect(await broker.heartbeat(), error_code=ErrorCode.NONE, is_fenced=False)
 
 
 @GROUP.case(
     "C-VOT-09", Level.MUST, "after a non-voter's Vote for the next epoch there is a leader, and brokers stay unfenced",
+    rule="After a Vote for the next epoch from a node that is no voter, the quorum must have an active leader again, "
+    "which still accepts the heartbeats of registered brokers.",
+    apis="BrokerRegistration, BrokerHeartbeat, DescribeQuorum, Vote",
     source="KafkaRaftClientTest.testLeaderAcceptVoteFromObserver", needs=Option.DISRUPTIVE,
     mutant=on("BrokerHeartbeat", nth=2, change={"error_code": "STALE_BROKER_EPOCH"}),
 )  # fmt: skip
@@ -195,7 +232,11 @@ async def non_voter(controller: Controller) -> None:
 
 @GROUP.case(
     "C-VOT-10", Level.MUST, "a candidate that lacks committed records gets no vote, and the quorum recovers",
-    source="QuorumState.canGrantVote", needs=Option.DISRUPTIVE, mutant=GRANTED,
+    rule="A controller must not vote for a candidate whose log is behind its own, and the quorum must have an active "
+    "leader again after such a Vote.",
+    apis="BrokerRegistration, BrokerHeartbeat, DescribeQuorum, Vote",
+    source="QuorumState.canGrantVote", needs=Option.DISRUPTIVE,
+    mutant=GRANTED,
 )  # fmt: skip
 async def empty_log(controller: Controller) -> None:
     candidate = await candidacy(controller, 1)
@@ -208,7 +249,11 @@ async def empty_log(controller: Controller) -> None:
 
 @GROUP.case(
     "C-VOT-12", Level.KAFKA, "a request with a wrong VoterId gets INVALID_VOTER_KEY",
-    source="KafkaRaftClient.isValidVoterKey; KIP-853", since="3.9", mutant=VOTE_ACCEPTED,
+    rule="Kafka's controller rejects Vote and BeginQuorumEpoch with INVALID_VOTER_KEY when their VoterId is not its "
+    "own node id.",
+    apis="DescribeQuorum, Vote v1+, BeginQuorumEpoch v1+",
+    source="KafkaRaftClient.isValidVoterKey; KIP-853", since="3.9",
+    mutant=VOTE_ACCEPTED,
 )  # fmt: skip
 async def another_voter(controller: Controller) -> None:
     controller.version(ApiKey.VOTE, at_least=VOTER_SINCE_VERSION)
@@ -222,7 +267,11 @@ async def another_voter(controller: Controller) -> None:
 
 @GROUP.case(
     "C-VOT-13", Level.MUST, "Vote, BeginQuorumEpoch and EndQuorumEpoch responses have the leader's endpoint",
-    source="RaftUtil.singletonVoteResponse; KIP-853", since="3.9", mutant=on("Vote", change={"node_endpoints": []}),
+    rule="From v1 on, the responses to Vote, BeginQuorumEpoch and EndQuorumEpoch must have NodeEndpoints with an "
+    "address of the leader that accepts connections.",
+    apis="DescribeQuorum, Vote v1+, BeginQuorumEpoch v1+, EndQuorumEpoch v1+",
+    source="RaftUtil.singletonVoteResponse; KIP-853", since="3.9",
+    mutant=on("Vote", change={"node_endpoints": []}),
 )  # fmt: skip
 async def leader_endpoint(controller: Controller) -> None:
     controller.version(ApiKey.VOTE, at_least=VOTER_SINCE_VERSION)
@@ -233,7 +282,11 @@ async def leader_endpoint(controller: Controller) -> None:
 
 @GROUP.case(
     "C-VOT-14", Level.KAFKA, "a non-voter gets no vote, and before 3.9 also INCONSISTENT_VOTER_SET",
-    source="KafkaRaftClient.validateVoterOnlyRequest; KIP-853", mutant=on("Vote", error="NOT_CONTROLLER"),
+    rule="Kafka's leader refuses the Vote of a non-voter in its own epoch: with INCONSISTENT_VOTER_SET before 3.9, and "
+    "without an error from 3.9 on.",
+    apis="DescribeQuorum, Vote",
+    source="KafkaRaftClient.validateVoterOnlyRequest; KIP-853",
+    mutant=on("Vote", error="NOT_CONTROLLER"),
 )  # fmt: skip
 async def non_voter_error(controller: Controller) -> None:
     wanted = ErrorCode.INCONSISTENT_VOTER_SET if controller.release.rejects_non_voters else ErrorCode.NONE

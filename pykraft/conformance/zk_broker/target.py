@@ -9,7 +9,7 @@ from typing import Any, ClassVar, Literal, Self
 
 from pykraft.conformance.broker.target import Broker, Settings
 from pykraft.conformance.broker.topic import Topic
-from pykraft.conformance.case import expect_errors
+from pykraft.conformance.case import expect_errors, setting_up
 from pykraft.controller.releases import RELEASES, Release
 from pykraft.fakes.zookeeper.fake import FakeZooKeeper
 from pykraft.lab.cluster import new_cluster_id
@@ -69,7 +69,8 @@ class ZkBroker(Broker):
         """Migrate the broker, and wait until it has its metadata from pykraft's controller. Raises FailedError."""
         await super().serving()
         for api in ("UpdateMetadata", "LeaderAndIsr"):
-            await self.next(api, within_s=self.settings.start_timeout_s)
+            with setting_up("migrating the broker"):
+                await self.next(api, within_s=self.settings.start_timeout_s)
 
     # -- requests of a controller --------------------------------------------------------------------------------
 
@@ -84,9 +85,12 @@ class ZkBroker(Broker):
     async def expect_stale_epochs_rejected(self, request: Any) -> None:
         """Send a request with a stale broker epoch, then with a stale controller epoch. Raises FailedError."""
         epochs = {"broker_epoch": self.epoch or 0, "controller_epoch": self.controller_epoch}
-        found = {name: (await self.command(request, **{name: epoch - 1})).error_code for name, epoch in epochs.items()}
-        wanted = {"broker_epoch": ErrorCode.STALE_BROKER_EPOCH, "controller_epoch": ErrorCode.STALE_CONTROLLER_EPOCH}
-        expect_errors(wanted, found)
+        found = [(await self.command(request, **{name: epoch - 1})).error_code for name, epoch in epochs.items()]
+        wanted = {
+            "stale BrokerEpoch": ErrorCode.STALE_BROKER_EPOCH,
+            "stale ControllerEpoch": ErrorCode.STALE_CONTROLLER_EPOCH,
+        }
+        expect_errors(wanted, dict(zip(wanted, found, strict=True)))
 
     async def leader_and_isr(self, topic: Topic, **fields: object) -> LeaderAndIsrRequestData:
         """Build a request with the partition's state in the metadata, with `fields` overridden."""

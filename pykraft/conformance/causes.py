@@ -1,0 +1,73 @@
+"""Groups the cases that did not pass by their cause, so that a report names a few things to fix."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from pykraft.conformance.report import Cause, CauseKind, Result, Verdict, differences
+
+_FAILED: Final = (Verdict.FAIL, Verdict.WARN)
+_WITH_CAUSE: Final = (*_FAILED, Verdict.SKIP)
+"""In the order of urgency, which decides between causes with the same number of cases."""
+_STORED_MISSING: Final = re.compile(r"ApiVersions does not list (.+)")
+"""The reason for a skipped case in reports that have no `missing`."""
+_PATH: Final = re.compile(r"[A-Z]\w+\.[\w.\[\]]+")
+_NO_ERROR: Final = "0 NONE"
+
+
+def causes(results: Sequence[Result]) -> list[Cause]:
+    """Return the causes of failures, warnings and blocked cases. The cause of the most cases comes first.
+
+    A case that lacks several APIs is listed under each. Known failures have no cause: their user has chosen to wait.
+    """
+    found: dict[tuple[CauseKind, str], list[Result]] = {}
+    for result in results:
+        for key in _keys(result):
+            found.setdefault(key, []).append(result)
+    titled = [
+        Cause(kind, _title(cases[0]) if kind is CauseKind.DIFFERENCE and len(cases) == 1 else title,
+              [each.id for each in cases])
+        for (kind, title), cases in found.items()
+    ]  # fmt: skip
+    rank = {each.id: _WITH_CAUSE.index(each.verdict) for each in results if each.verdict in _WITH_CAUSE}
+    return sorted(titled, key=lambda cause: (-len(cause.cases), min(rank[id_] for id_ in cause.cases)))
+
+
+def _keys(result: Result) -> Iterator[tuple[CauseKind, str]]:
+    if result.verdict not in _WITH_CAUSE:
+        return
+    stored = _STORED_MISSING.fullmatch(result.reason or "")
+    for name in result.missing or (stored.groups() if stored else ()):
+        yield CauseKind.MISSING, f"{name} is missing"
+    if result.cause is not None:
+        yield CauseKind.FAULT, result.cause
+    elif result.verdict in _FAILED and not result.missing:
+        yield CauseKind.DIFFERENCE, _symptom(result) or _title(result)
+
+
+def _symptom(result: Result) -> str | None:
+    """Describe a failure in words that other cases with the same cause share. None if no other case can share it."""
+    rows = differences(result)
+    if not rows:
+        return None
+    row = rows[0]
+    is_field = _PATH.fullmatch(row.field)
+    if result.step is not None:
+        actual = row.actual if "errorCode" in row.field else re.sub(r"\d+", "N", row.actual.partition("\n")[0])
+        return f"{result.step} fails: {row.field}: {actual}"
+    # An error in place of success, or of another error, usually has one cause. Missing validations each have their own.
+    if "errorCode" in row.field and row.actual != _NO_ERROR and all(each.actual == row.actual for each in rows):
+        return f"{row.field} is {row.actual}" if is_field else f"requests of {result.group} get {row.actual}"
+    if is_field and "errorCode" not in row.field:
+        return f"{row.field} is {row.actual}, not {row.expected}"
+    return None
+
+
+def _title(result: Result) -> str:
+    """Describe the failure of a single case."""
+    rows = differences(result)
+    more = f" (and {len(rows) - 1} more)" * (len(rows) > 1)
+    first_line = str(rows[0] if rows else result.reason).partition("\n")[0]
+    return f"{result.id}: {first_line}{more}"

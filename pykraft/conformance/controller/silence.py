@@ -1,0 +1,46 @@
+"""Notices the APIs to which a controller never responds, so that not every case waits for their timeout."""
+
+from __future__ import annotations
+
+from collections import Counter
+from typing import Any, Final
+
+from pykraft.conformance.case import FailedError, SkippedError
+from pykraft.conformance.wire import WireConnection, unanswered
+from pykraft.protocol.api import api_name
+from pykraft.protocol.message import Message
+
+UNANSWERED_MAX: Final = 3
+"""After this many timeouts of an API that never got a response, the suite stops sending it."""
+
+
+class Silence:
+    """Sends requests, and counts by API those that time out."""
+
+    def __init__(self) -> None:
+        self.answered: set[int] = set()
+        """The APIs that got a response."""
+        self.causes: set[str | None] = set()
+        """The causes for which cases have failed."""
+        self._unanswered = Counter[int]()
+
+    async def send(self, connection: WireConnection, request: Message, version: int) -> Any:
+        """Send a request and return the response. Raises FailedError."""
+        key = request.API_KEY
+        self._unanswered[key] += 1  # A request that is cancelled stays counted.
+        try:
+            response = await connection.send(request, version)
+        except FailedError:
+            self._unanswered[key] -= not connection.has_timed_out
+            raise
+        self.answered.add(key)
+        return response
+
+    def is_silent(self, key: int) -> bool:
+        """Return whether all requests of an API have timed out, and there were enough to tell."""
+        return key not in self.answered and self._unanswered[key] >= UNANSWERED_MAX
+
+    def require_response(self, key: int) -> None:
+        """Raises SkippedError for a silent API, once a case has failed for it and so has failed the run."""
+        if self.is_silent(key) and unanswered(key) in self.causes:
+            raise SkippedError(f"needs {api_name(key)}, which gets no response", cause=unanswered(key))

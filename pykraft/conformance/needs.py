@@ -1,0 +1,61 @@
+"""The APIs and versions that a case needs of its target."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Sequence
+from typing import Final, NamedTuple, Self
+
+from pykraft.client.api_versions import NodeApiVersions
+from pykraft.faults.requests import api_key
+from pykraft.protocol.api import api_name
+
+_NEED: Final = re.compile(r"(\w+)(?: v(\d+)(?:(\+)|-(\d+))?)?")
+
+
+class Need(NamedTuple):
+    """An API, in any version from `lowest` to `highest`. None is no upper limit."""
+
+    key: int
+    lowest: int = 0
+    highest: int | None = None
+
+    @classmethod
+    def parse(cls, text: str) -> Self:
+        """Read `Fetch`, `Fetch v12`, `Fetch v13+` or `Fetch v4-12`. Raises ValueError, FaultError."""
+        if not (found := _NEED.fullmatch(text)):
+            raise ValueError(f"{text!r} is not an API with optional versions, such as 'Fetch v13+'")
+        name, lowest, is_open, highest = found.groups()
+        return cls(api_key(name), int(lowest or 0), None if is_open or not lowest else int(highest or lowest))
+
+    def __str__(self) -> str:
+        name = api_name(self.key)
+        if self.highest is None:
+            return f"{name} v{self.lowest}+" if self.lowest else name
+        return f"{name} v{self.lowest}" + f"-{self.highest}" * (self.highest > self.lowest)
+
+    def version(self, versions: NodeApiVersions) -> int | None:
+        """Return the highest version that meets the need, or None when the target lists no such version."""
+        version = versions.latest_usable(self.key, self.highest)
+        return version if version is not None and version >= self.lowest else None
+
+    def lacking(self, versions: NodeApiVersions) -> str:
+        """Name what a target lacks that does not meet the need: the whole API, or only these versions."""
+        if self.key not in versions:
+            return api_name(self.key)
+        return str(self) if self.lowest or self.highest is not None else f"{self} in a version of Apache Kafka's"
+
+
+def parse_needs(text: str) -> tuple[Need, ...]:
+    """Read needs that are separated by commas. Raises ValueError, FaultError."""
+    return tuple(Need.parse(each) for each in text.split(", ") if each)
+
+
+def unmet(needs: Iterable[Need], versions: NodeApiVersions) -> list[str]:
+    """Return what a target with these versions lacks."""
+    return list(dict.fromkeys(need.lacking(versions) for need in needs if need.version(versions) is None))
+
+
+def joined(names: Sequence[str]) -> str:
+    """Return `a, b and c`."""
+    return " and ".join(filter(None, (", ".join(names[:-1]), *names[-1:])))

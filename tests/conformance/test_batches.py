@@ -1,0 +1,66 @@
+"""The suite reads every batch that Kafka's reader accepts, and notes each irregularity."""
+
+import random
+
+import pytest
+
+from pykraft.conformance.case import SkippedError
+from pykraft.conformance.controller.batches import Irregularity, read_batches
+from pykraft.log.batch import CONTROL_ATTRIBUTE, CRC_START, batch_crc
+from pykraft.log.errors import CorruptBatchError
+from tests.conformance.irregular_logs import batch
+
+VALUES = [b"first", b"second"]
+
+
+def read(data):
+    noted = set()
+    return [each.values for each in read_batches(data, lambda kind, _: noted.add(kind))], noted
+
+
+@pytest.mark.parametrize(
+    ("fields", "kind"),
+    [
+        ({"offset_delta": 0}, Irregularity.OFFSET_DELTA),
+        ({"attributes": 1}, Irregularity.RECORD_ATTRIBUTES),
+        ({"timestamp_delta": 2**20}, Irregularity.TIMESTAMP_DELTA),
+        ({"key": b""}, Irregularity.KEY),
+        ({"headers": b"\x02\x02k\x02v"}, Irregularity.HEADERS),
+        ({"headers": b"\0\0"}, Irregularity.PADDING),
+        ({"rest": b"more"}, Irregularity.PADDING),
+        ({"flags": 1}, Irregularity.BATCH_ATTRIBUTES),
+        ({"flags": 8}, Irregularity.BATCH_ATTRIBUTES),
+        ({"flags": CONTROL_ATTRIBUTE, "key": b"\0\1\0\2"}, Irregularity.CONTROL_KEY),
+    ],
+)
+def test_an_irregular_batch_is_read_and_noted(fields, kind):
+    assert read(batch(VALUES) + batch(VALUES, offset=2, **fields)) == ([VALUES, VALUES], {kind})
+
+
+def test_a_last_batch_that_is_cut_off_is_left_for_the_next_fetch():
+    assert read(batch(VALUES) + batch(VALUES, offset=2)[:-3]) == ([VALUES], set())
+
+
+@pytest.mark.parametrize("data", [batch(VALUES)[:-1] + b"\1", batch([b""]), batch(VALUES)[:-3], batch(VALUES, flags=7)])
+def test_a_batch_that_kafka_cannot_read_is_corrupt(data):
+    with pytest.raises(CorruptBatchError):
+        read(data)
+
+
+def test_a_missing_library_is_a_limit_of_the_suite_and_no_failure(monkeypatch):
+    monkeypatch.setattr("pykraft.errors.find_spec", lambda _: None)
+    with pytest.raises(SkippedError, match=r"pykraft\[compression\]"):
+        read(batch(VALUES, flags=4))
+
+
+def test_no_damage_raises_anything_else():
+    rng, corrupt = random.Random(1), 0
+    for _ in range(2000):
+        data = bytearray(batch(VALUES, flags=rng.choice((0, 1, CONTROL_ATTRIBUTE))))
+        data[rng.randrange(len(data))] = rng.randrange(256)
+        data[CRC_START - 4 : CRC_START] = batch_crc(bytes(data), 0, len(data)).to_bytes(4)
+        try:
+            read(bytes(data))
+        except (CorruptBatchError, SkippedError):
+            corrupt += 1
+    assert 0 < corrupt < 2000

@@ -1,0 +1,109 @@
+"""Each controller case declares exactly the APIs and versions that it needs.
+
+Every build runs each case with only the oldest versions that it declares. PYKRAFT_PROFILE=nightly adds the newest
+versions, every release, and the proof that the case cannot do with less.
+"""
+
+from dataclasses import replace
+
+import pytest
+
+from pykraft.conformance.case import Group, Level, on
+from pykraft.conformance.needs import Need, parse_needs
+from pykraft.conformance.report import Verdict
+from pykraft.conformance.terminal import details
+from pykraft.protocol.api import ApiKey
+from pykraft.protocol.messages.allocate_producer_ids_request import AllocateProducerIdsRequestData
+from tests.conformance.controller_runs import (
+    CASES,
+    NIGHTLY,
+    RELEASE,
+    declared_versions,
+    releases,
+    run_case,
+    shared_controllers,
+)
+
+ABOUT_THE_LIST = ("C-AV-01", "C-AV-06", "C-AV-07", "C-AV-08")
+"""The cases that need nothing, and fail when APIs are missing."""
+SHORT_TIMEOUT_S = 1.0
+GROUPS = sorted({case.id.rpartition("-")[0] for case in CASES})
+
+pytestmark = pytest.mark.integration
+
+
+def problems(controllers, case, release, *, oldest):
+    """Describe how the case ends when the controller lists only what the case declares, unless that is as usual."""
+    if any(need.key not in release.apis for need in case.apis):
+        return []
+    nodes = controllers(release, case)
+    result = run_case(nodes, release, case, listed=declared_versions(case, release, oldest=oldest))
+    is_fine = result.verdict is Verdict.PASS or (result.verdict is Verdict.SKIP and not result.missing)
+    if not is_fine and case.id in ABOUT_THE_LIST:
+        is_fine = result.verdict is Verdict.FAIL
+    if not is_fine and result.missing:
+        is_fine = result.missing == run_case(nodes, release, case).missing  # The release itself lacks a version.
+    return [] if is_fine else [f"as {release}:", *details(result, "")]
+
+
+@pytest.mark.parametrize("group", GROUPS)
+def test_the_declared_apis_are_enough(group):
+    with shared_controllers() as controllers:
+        found = [
+            line
+            for case in CASES
+            if case.id.startswith(f"{group}-")
+            for release in releases(case)
+            for oldest in ((True, False) if NIGHTLY else (True,))
+            for line in problems(controllers, case, release, oldest=oldest)
+        ]
+    assert not found, "\n".join(found)
+
+
+def superfluous(controllers, case):
+    """Return the declared APIs and versions without which the case passes."""
+    release = RELEASE if case.applies_to(RELEASE) else releases(case)[0]
+    versions, found = declared_versions(case, release, oldest=False), []
+    for need in case.apis:
+        fewer = {str(need): {key: each for key, each in versions.items() if key != need.key}}
+        if need.highest is None and need.lowest > release.apis[need.key][0]:
+            fewer[f"v{need.lowest} of {need}"] = versions | {need.key: (need.lowest - 1, need.lowest - 1)}
+        for name, listed in fewer.items():
+            result = run_case(
+                controllers(release, case), release, replace(case, apis=()), None, SHORT_TIMEOUT_S, listed
+            )
+            if result.verdict is Verdict.PASS:
+                found.append(f"{case.id} does not need {name}")
+    return found
+
+
+@pytest.mark.parametrize("group", GROUPS if NIGHTLY else ["C-PID"])
+def test_no_declared_api_or_version_is_superfluous(group):
+    with shared_controllers() as controllers:
+        cases = [case for case in CASES if case.id.startswith(f"{group}-")]
+        assert [each for case in cases for each in superfluous(controllers, case)] == []
+
+
+def test_wrong_declarations_are_noticed():
+    group = Group("C-TMP", "of a test")
+
+    async def check(controller):
+        await controller.send(AllocateProducerIdsRequestData())
+
+    for number, apis in enumerate(("", "AllocateProducerIds, Vote v1+")):
+        group.case(f"C-TMP-{number}", Level.MUST, "sends", source="", mutant=on("Vote"), apis=apis)(check)
+    too_few, too_many = group
+    with shared_controllers() as controllers:
+        assert "needs AllocateProducerIds" in "".join(problems(controllers, too_few, RELEASE, oldest=True))
+        assert superfluous(controllers, too_many) == [
+            "C-TMP-1 does not need Vote v1+",
+            "C-TMP-1 does not need v1 of Vote v1+",
+        ]
+
+
+def test_needs_are_read_and_printed():
+    text = "Envelope, Fetch v13+, Fetch v12, Produce v3-12"
+    assert parse_needs(text)[1:3] == (Need(ApiKey.FETCH, 13), Need(ApiKey.FETCH, 12, 12))
+    assert ", ".join(map(str, parse_needs(text))) == text
+    with pytest.raises(ValueError, match="such as"):
+        parse_needs("Fetch 13")

@@ -1,0 +1,111 @@
+"""The rows of a verdict, its causes and abilities, and what each case tells the catalogue."""
+
+import re
+from pathlib import Path
+
+import msgspec
+import pytest
+
+from pykraft.conformance.abilities import ABILITIES, abilities
+from pykraft.conformance.case import FailedError, Level, expect, expect_errors, one_of, require
+from pykraft.conformance.catalog import all_groups
+from pykraft.conformance.causes import causes
+from pykraft.conformance.report import Verdict, differences, load, result
+from pykraft.conformance.rows import plain
+from pykraft.conformance.terminal import details
+from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.messages.alter_partition_response import PartitionData
+from pykraft.protocol.messages.alter_user_scram_credentials_request import ScramCredentialUpsertion
+
+CASES = {case.id: case for group in all_groups() for case in group}
+
+
+def failed(case_id, check, *arguments, step=None, **fields):
+    with pytest.raises(FailedError) as raised:
+        check(*arguments, **fields)
+    return result(CASES[case_id], Verdict.FAIL, rows=raised.value.rows, step=step)
+
+
+def test_a_row_names_the_message_and_only_differing_rows_are_shown():
+    wanted = {"error_code": one_of(ErrorCode.NONE, ErrorCode.INVALID_REQUEST), "leader_id": 3, "isr": [3]}
+    found = failed("C-ISR-02", expect, PartitionData(error_code=41, leader_id=3, isr=[3, 4]), **wanted)
+    assert [row.differs for row in found.rows] == [True, False, True]
+    assert [re.split(r"  +", line.strip()) for line in details(found, "")][1:-1] == [
+        ["field", "expected", "actual"],
+        ["AlterPartitionResponse.topics[].partitions[].errorCode", "0 NONE or 42 INVALID_REQUEST", "41 NOT_CONTROLLER"],
+        ["AlterPartitionResponse.topics[].partitions[].isr", "[3]", "[3, 4]"],
+    ]
+
+
+def test_each_request_of_a_case_has_a_row():
+    found = failed("C-REG-14", expect_errors, dict.fromkeys("abc", 119), {"a": 0, "b": 119})
+    assert [str(row) for row in differences(found)] == [
+        "a: errorCode: expected 119 INVALID_REGISTRATION, got 0 NONE",
+        "c: errorCode: expected 119 INVALID_REGISTRATION, got nothing",
+    ]
+
+
+def test_values_fit_into_json_and_have_no_secrets():
+    value = {("user", 1): {b"\0" * 16}, "scram": ScramCredentialUpsertion("u", 1, 4096, b"s" * 16, b"p"), "data": b"x"}
+    assert msgspec.json.decode(msgspec.json.encode(plain(value))) == {
+        "[user, 1]": ["AAAAAAAAAAAAAAAAAAAAAA"],
+        "scram": {"name": "u", "mechanism": 1, "iterations": 4096},
+        "data": "1 bytes",
+    }
+
+
+def test_a_stored_report_of_the_last_release_has_rows_and_causes():
+    report = load(Path(__file__).parents[1] / "data/released/9c3c5b1/report.json")
+    (failure,) = (each for each in report.cases if each.verdict is Verdict.FAIL)
+    assert [str(row) for row in differences(failure)] == ["errorCode: expected 0 NONE, got -1 UNKNOWN_SERVER_ERROR"]
+    assert [each.cases for each in causes(report.cases)] == [[failure.id]]
+
+
+def test_one_wrong_error_is_one_cause_and_each_missing_validation_its_own():
+    results = [
+        failed("C-ISR-06", expect, PartitionData(), error_code=42),
+        failed("C-ISR-16", expect, PartitionData(), error_code=42),
+        failed("C-ISR-04", expect, PartitionData(error_code=-1), error_code=74),
+        failed("C-ISR-05", expect, PartitionData(error_code=-1), error_code=95),
+        *(result(CASES[f"C-ENV-0{n}"], Verdict.SKIP, missing=["Envelope"]) for n in (1, 2, 3)),
+        result(CASES["C-ENV-04"], Verdict.SKIP, reason="--disruptive"),
+        result(CASES["C-ENV-05"], Verdict.KNOWN, expected="a", got="b"),
+        *(failed(f"C-HB-0{n}", require, False, "log", "topic", f"none at {n}", step="reading") for n in (1, 2)),
+    ]
+    field = "AlterPartitionResponse.topics[].partitions[].errorCode"
+    assert [(each.title, len(each.cases)) for each in causes(results)] == [
+        ("Envelope is missing", 3),
+        (f"{field} is -1 UNKNOWN_SERVER_ERROR", 2),
+        ("reading fails: log: none at N", 2),
+        (f"C-ISR-06: {field}: expected 42 INVALID_REQUEST, got 0 NONE", 1),
+        (f"C-ISR-16: {field}: expected 42 INVALID_REQUEST, got 0 NONE", 1),
+    ]
+
+
+@pytest.mark.parametrize(
+    ("second", "works", "reason"),
+    [
+        ({"verdict": Verdict.PASS}, True, ""),
+        ({"verdict": Verdict.KNOWN}, False, "fails C-REG-10"),
+        ({"verdict": Verdict.SKIP, "reason": "needs Fetch", "missing": ["Fetch"]}, False, "needs Fetch"),
+        ({"verdict": Verdict.SKIP, "reason": "--disruptive"}, None, "needs --disruptive"),
+        (None, None, "not all of its cases were selected"),
+    ],
+)
+def test_an_ability_is_confirmed_only_by_all_of_its_cases(second, works, reason):
+    results = [result(CASES["C-REG-01"], Verdict.PASS), *([result(CASES["C-REG-10"], **second)] if second else [])]
+    assert [(each.name, each.works, each.reason) for each in abilities(results)] == [
+        ("register a broker", works, reason)
+    ]
+
+
+def test_abilities_rest_on_required_cases():
+    assert {CASES[id_].level for ids in ABILITIES.values() for id_ in ids} == {Level.MUST}
+
+
+def test_each_case_has_a_rule_in_the_words_of_its_level_and_a_method_as_its_source():
+    for case in CASES.values():
+        assert re.fullmatch(r"[A-Z].{40,}\.", case.rule), case.id
+        word = {Level.MUST: r"\bmust\b", Level.SHOULD: r"\bshould\b", Level.KAFKA: "Kafka"}[case.level]
+        assert re.search(word, case.rule), case.id
+        assert re.fullmatch(r"[A-Z]\w+\.\w+(; ([A-Z]\w+\.\w+|KIP-\d+|KAFKA-\d+))*", case.source), case.id
