@@ -8,7 +8,7 @@ from functools import partial
 
 import trio
 
-from pykraft.cli.common import client_security, command_config_option, in_trio
+from pykraft.cli.common import alias, client_security, command_config_option, in_trio
 from pykraft.cli.conformance.common import EXIT_CODES, add_run_options, given, output, seconds, selection
 from pykraft.conformance.controller import groups
 from pykraft.conformance.controller.target import QUIET_PERIOD_S, RESPONSE_TIMEOUT_S, SESSION_S, Controller, Settings
@@ -30,6 +30,8 @@ def add_controller(parser: argparse.ArgumentParser) -> None:
     option("--bootstrap-server", metavar="HOST:PORT,…",
            help="a broker of the cluster: topics are created through it, and it gets the admin requests that the"
            " controller's listener does not offer")  # fmt: skip
+    # Abbreviations from before --bootstrap-server.
+    alias(parser, "--bootstrap-controller", *("--bootstrap-"[:end] for end in range(3, 13)))
     command_config_option(parser)
     option("--cluster-id", metavar="ID", help="the cluster id; needed before 3.7, where controllers do not report it")
     option("--disruptive", action="store_true", help="also run the cases that force a quorum election")
