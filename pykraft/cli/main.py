@@ -16,6 +16,7 @@ from pykraft.cli.common import Parser, run
 from pykraft.errors import MissingExtraError
 
 COMMANDS: Final = {
+    "cluster": "run a Kafka cluster for tests: controllers, and in-memory brokers for real clients",
     "conformance": "test any controller or broker implementation against the KRaft protocol",
     "controller": "run a KRaft controller",
     "faults": "inject faults into a running controller and inspect its requests",
@@ -53,8 +54,9 @@ def make_parser(commands: Collection[str]) -> argparse.ArgumentParser:
     """Build the parser of `pykraft` for these commands. Without any, it lists all commands but imports none."""
     parser = Parser(
         prog="pykraft",
-        description="A KRaft controller you can start in a test, and tools for metadata logs and migrations.",
-        epilog="example: pykraft controller --listen 127.0.0.1:9093 --data ./pykraft-data\n"
+        description="A Kafka cluster or a KRaft controller for tests, and tools for metadata logs and migrations.",
+        epilog="example: pykraft cluster --brokers 3\n"
+        "example: pykraft controller --listen 127.0.0.1:9093 --data ./pykraft-data\n"
         "`pykraft COMMAND --help` describes a command.\n"
         "Exit code: 0 success, 1 a check failed, 2 invalid arguments or an error.",
     )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
@@ -58,9 +59,9 @@ class Cluster(Quorum):
         """Assemble a cluster without starting it, for commands; `on_start` gets the first controller's node at each of
         its starts. Raises ConfigError. Not a stable API: tests use `cluster`."""
         places, kafka = layout.broker_places(brokers, port, racks), layout.release_named(release)
-        layout.check_count("controllers", controllers, layout.CONTROLLERS_MAX)
+        layout.check_number("the number of controllers", controllers, 1, layout.CONTROLLERS_MAX)
         layout.check_hosts(host, advertised_host)
-        layout.check_stored_bytes(stored_bytes_max)
+        layout.check_number("the limit of stored bytes", stored_bytes_max, 1, sys.maxsize)
         properties = layout.cluster_properties(settings, places, kafka, authorizer=authorizer)
         first_id = layout.first_controller_id(each.broker_id for each in places)
         named = {} if cluster_id is None else {"cluster_id": cluster_id}
@@ -86,7 +87,8 @@ class Cluster(Quorum):
         """The brokers by id."""
         for broker_id, broker in self.brokers.items():
             apis = [key for key, api in release_apis(broker.release).items() if "broker" in api.listeners]
-            broker.serve_clients(properties, gate=self.broker_gate(broker_id, apis), stored_bytes_max=stored_bytes_max)
+            own = properties if broker.rack is None else {**properties, "broker.rack": broker.rack}
+            broker.serve_clients(own, gate=self.broker_gate(broker_id, apis), stored_bytes_max=stored_bytes_max)
         self._state.history.external_broker_ids.update(self.brokers)
         self._broker_thread: ExitStack | None = None
 

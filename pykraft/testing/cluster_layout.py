@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from fnmatch import fnmatchcase
 from typing import Final, NamedTuple
@@ -20,6 +21,7 @@ FIRST_CONTROLLER_ID: Final = 3000
 _HIGHEST_ID: Final = 2**31 - 1 - CONTROLLERS_MAX
 _HIGHEST_PORT: Final = 65_535
 _HOST: Final = re.compile(r"[\w.-]{1,255}|[0-9a-fA-F]*:[0-9a-fA-F]*:[\w:.%]*", re.ASCII)
+_RACK: Final = re.compile(r"\S(.{0,253}\S)?")
 _WILDCARDS: Final = {"0.0.0.0": "127.0.0.1", "::": "::1"}
 """The addresses that stand for all interfaces, each with its loopback address."""
 
@@ -59,17 +61,18 @@ class BrokerPlace(NamedTuple):
 
 def broker_places(brokers: int | Iterable[int], port: int | Sequence[int], racks: Sequence[str]) -> list[BrokerPlace]:
     """Give each broker its id, port and rack. The options are as in `cluster`. Raises ConfigError."""
-    if isinstance(brokers, int):
-        ids = list(range(1, check_count("brokers", brokers, BROKERS_MAX) + 1))
-    else:
+    if isinstance(brokers, Iterable):
         ids = _distinct("broker id", brokers, _HIGHEST_ID)
-        check_count("brokers", len(ids), BROKERS_MAX)
-    if isinstance(port, int):
-        port = range(port, port + len(ids)) if port else [0] * len(ids)
+        check_number("the number of brokers", len(ids), 1, BROKERS_MAX)
+    else:
+        ids = list(range(1, check_number("the number of brokers", brokers, 1, BROKERS_MAX) + 1))
+    if not isinstance(port, Sequence):
+        first = check_number("port", port, 0, _HIGHEST_PORT)
+        port = range(first, first + len(ids)) if first else [0] * len(ids)
     _distinct("port", [each for each in port if each != 0], _HIGHEST_PORT)
     if len(port) != len(ids):
         raise ConfigError(f"{len(port)} ports for {len(ids)} brokers: give the first port, or one for each broker")
-    if isinstance(racks, str) or len(racks) > len(ids) or not all(isinstance(each, str) and each for each in racks):
+    if isinstance(racks, str) or len(racks) > len(ids) or not all(_matches(_RACK, each) for each in racks):
         raise ConfigError(f"racks {racks!r}: give a list of names, at most one for each of the {len(ids)} brokers")
     return [BrokerPlace(each, port[n], racks[n % len(racks)] if racks else None) for n, each in enumerate(ids)]
 
@@ -79,29 +82,29 @@ def first_controller_id(broker_ids: Iterable[int]) -> int:
     return max([FIRST_CONTROLLER_ID, *(each + 1 for each in broker_ids)])
 
 
-def check_count(what: str, count: int, highest: int) -> int:
-    """Return a number of nodes. Raises ConfigError."""
-    if isinstance(count, bool) or not isinstance(count, int) or not 1 <= count <= highest:
-        raise ConfigError(f"{count!r} {what}: a cluster has 1 to {highest}")
-    return count
+def check_number(what: str, value: object, lowest: int, highest: int) -> int:
+    """Return a whole number within its range. Raises ConfigError."""
+    if isinstance(value, bool) or not isinstance(value, int) or not lowest <= value <= highest:
+        raise ConfigError(f"{what} cannot be {value!r}: give a number from {lowest} to {highest}")
+    return value
 
 
 def _distinct(what: str, given: Iterable[int], highest: int) -> list[int]:
-    values = list(given) if isinstance(given, Iterable) and not isinstance(given, str) else [given]
-    seen: list[int] = []
-    for each in values:
-        if isinstance(each, bool) or not isinstance(each, int) or not 0 <= each <= highest:
-            raise ConfigError(f"{what} {each!r}: give a number from 0 to {highest}")
-        if each in seen:
-            raise ConfigError(f"{what} {each} is listed twice: give each broker its own")
-        seen.append(each)
-    return seen
+    values = [check_number(what, each, 0, highest) for each in given]
+    for value, count in Counter(values).items():
+        if count > 1:
+            raise ConfigError(f"{what} {value} is listed twice: give each broker its own")
+    return values
+
+
+def _matches(pattern: re.Pattern[str], value: object) -> bool:
+    return isinstance(value, str) and pattern.fullmatch(value) is not None
 
 
 def check_hosts(host: str, advertised_host: str | None) -> None:
     """Raise ConfigError unless the brokers advertise a host that clients can connect to."""
     for each in (host, advertised_host):
-        if each is not None and not (isinstance(each, str) and _HOST.fullmatch(each)):
+        if each is not None and not _matches(_HOST, each):
             raise ConfigError(f"{each!r} is not a host: give a name or an IP address, without a port")
     if (advertised_host or host) in _WILDCARDS:
         raise ConfigError(
@@ -113,12 +116,6 @@ def check_hosts(host: str, advertised_host: str | None) -> None:
 def local_host(host: str) -> str:
     """Return the host at which this process reaches a listener on `host`."""
     return _WILDCARDS.get(host, host)
-
-
-def check_stored_bytes(stored_bytes_max: int) -> None:
-    """Raise ConfigError unless the limit of a broker's records is a positive number."""
-    if isinstance(stored_bytes_max, bool) or not isinstance(stored_bytes_max, int) or stored_bytes_max < 1:
-        raise ConfigError(f"a limit of {stored_bytes_max!r} stored bytes: give a whole number, at least 1")
 
 
 def release_named(text: str) -> Release:

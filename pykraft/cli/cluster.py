@@ -1,0 +1,138 @@
+"""`pykraft cluster`: runs controllers and in-memory brokers in one process, until SIGTERM or SIGINT."""
+
+from __future__ import annotations
+
+import argparse
+import logging
+import os
+import sys
+from contextlib import closing
+from pathlib import Path
+from typing import NamedTuple
+
+from pykraft.cli.common import DONE, UsageError, host_port, json_option, set_up_logging
+from pykraft.cli.controller import key_value
+from pykraft.server.event_loop import favour_event_loop, importing
+
+
+class Topic(NamedTuple):
+    """A topic to create. None stands for the cluster's default."""
+
+    name: str
+    partitions: int | None = None
+    replication_factor: int | None = None
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    """Arguments of `cluster`."""
+    parser.description = (
+        "Run a Kafka cluster for tests in one process, without Java, until SIGTERM or SIGINT. Real clients produce,"
+        " consume in groups and administer it. Without arguments it has three brokers, from 127.0.0.1:9092 on.\n"
+        "Records are kept in memory and are gone at the end. There are no transactions, no TLS and no SASL."
+        " The log goes to stderr; PYKRAFT_LOG=INFO logs more."
+    )
+    parser.epilog = (
+        "example: pykraft cluster --brokers 3 --topic orders:6:3\n"
+        "example: pykraft cluster --port 0 --control 127.0.0.1:0 --override min.insync.replicas=2 --json"
+    )
+    option = parser.add_argument
+    one_of = parser.add_mutually_exclusive_group().add_argument
+    one_of("--brokers", type=int, metavar="N", help="number of brokers, with ids from 1 (default: 3)")
+    one_of("--broker-ids", type=_numbers, metavar="ID,…", help="the ids of the brokers")
+    option(
+        "--controllers", type=int, default=1, metavar="N", help="number of controllers, with ids from 3000 (default: 1)"
+    )
+    option(
+        "--release", default="3.9-IV0", metavar="RELEASE",
+        help="the Kafka release to behave like, and the metadata.version, such as 4.1 or 3.6-IV1 (default: 3.9-IV0)",
+    )  # fmt: skip
+    option("--cluster-id", metavar="ID", help="the cluster id (default: random)")
+    option(
+        "--port", "--ports", type=_numbers, default=[9092], metavar="PORT,…",
+        help="the first of the brokers' consecutive ports, or one for each broker; 0 takes free ports (default: 9092)",
+    )  # fmt: skip
+    option(
+        "--host", default="127.0.0.1", metavar="HOST",
+        help="the address that the brokers listen on; they authenticate nobody (default: 127.0.0.1)",
+    )  # fmt: skip
+    option(
+        "--advertised-host", metavar="HOST",
+        help="the host that the brokers give to clients, such as a container's name (default: --host)",
+    )  # fmt: skip
+    option(
+        "--racks", type=lambda text: text.split(","), default=[], metavar="RACK,…",
+        help="the brokers' racks, assigned round-robin",
+    )  # fmt: skip
+    option(
+        "--topic", action="append", default=[], type=_topic, metavar="NAME[:PARTITIONS[:REPLICAS]]",
+        help="create a topic; can be repeated (defaults: num.partitions and default.replication.factor, both 1)",
+    )  # fmt: skip
+    option(
+        "--authorizer", action="store_true",
+        help="enforce ACLs on the resources that have any. Clients and brokers are User:ANONYMOUS",
+    )  # fmt: skip
+    option(
+        "--override", action="append", default=[], metavar="KEY=VALUE", type=key_value,
+        help="set one of Kafka's settings on all nodes; can be repeated. A setting that pykraft would not obey is"
+        " refused, or named in a warning if it is harmless",
+    )  # fmt: skip
+    option(
+        "--max-stored-bytes", type=int, metavar="BYTES",
+        help="the limit of each broker's records, past which producers get POLICY_VIOLATION (default: 512 MiB)",
+    )  # fmt: skip
+    option(
+        "--faults", type=Path, metavar="FILE",
+        help="inject faults: a TOML file of rules that reject, delay, change or drop requests of clients and brokers."
+        " `pykraft faults add --help` lists the options of a rule",
+    )  # fmt: skip
+    option(
+        "--control", type=host_port, metavar="HOST:PORT",
+        help="serve the HTTP control interface, which kills and starts brokers, injects faults and lists requests",
+    )  # fmt: skip
+    option(
+        "--control-token", type=Path, metavar="FILE",
+        help="read the bearer token for --control from this file (default: none on loopback, else a generated token)",
+    )  # fmt: skip
+    option(
+        "--journal", type=Path, metavar="FILE",
+        help="append every request and response to this file, with the records; read it with `pykraft journal`",
+    )  # fmt: skip
+    option(
+        "--ui", type=host_port, metavar="HOST:PORT",
+        help="serve a web page with the cluster's metadata, requests and responses",
+    )  # fmt: skip
+    json_option(parser, "print events as JSON lines; the first is `ready`, with bootstrap_servers")
+    parser.set_defaults(func=run)
+
+
+def _numbers(text: str) -> list[int]:
+    try:
+        return [int(each) for each in text.split(",")]
+    except ValueError:
+        raise argparse.ArgumentTypeError(f"{text!r} is not a list of numbers with commas between") from None
+
+
+def _topic(text: str) -> Topic:
+    name, *counts = text.split(":")
+    if len(counts) > 2 or not all(each.isascii() and each.isdigit() and len(each) < 10 for each in counts):
+        raise argparse.ArgumentTypeError(f"{text!r} is not NAME[:PARTITIONS[:REPLICAS]], such as orders:6:3")
+    return Topic(name, *map(int, counts))
+
+
+def run(options: argparse.Namespace) -> int:
+    """Run the cluster. Returns 0 after SIGTERM or SIGINT, and raises the error that ends it before."""
+    if options.control_token is not None and options.control is None:
+        raise UsageError("--control-token is for --control: give that, too")
+    favour_event_loop()
+    with importing():
+        import trio
+
+        from pykraft.cli.cluster_output import Output
+        from pykraft.cli.cluster_process import serve
+
+    set_up_logging()
+    if "PYKRAFT_LOG" not in os.environ:
+        logging.getLogger("pykraft").setLevel(logging.WARNING)  # The controller's log would bury the addresses.
+    with closing(Output(sys.stdout.buffer, as_json=options.json)) as emit:
+        trio.run(serve, options, emit)
+    return DONE

@@ -1,0 +1,43 @@
+"""The stdout of `pykraft cluster`: how to connect, and then the events."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, BinaryIO, Final
+
+from pykraft.cli.common import table
+from pykraft.server.events import EVENTS_QUEUED_MAX, EventWriter, LineWriter
+from pykraft.terminal import one_line
+
+_LABELS: Final = {"control": "control interface", "control_token": "control token", "ui": "web page"}
+
+
+class Output:
+    """An `Emit` that writes JSON lines, or text for people. A reader that is slow does not block the cluster."""
+
+    def __init__(self, stream: BinaryIO, *, as_json: bool) -> None:
+        self._writer = EventWriter(stream) if as_json else LineWriter(stream, "events on stdout", EVENTS_QUEUED_MAX)
+
+    def __call__(self, event: str, **fields: object) -> None:
+        if isinstance(self._writer, EventWriter):
+            self._writer(event, **fields)
+            return
+        words = (f"{name}={value}" for name, value in fields.items())
+        text = _how_to_connect(fields) if "bootstrap_servers" in fields else one_line(" ".join((event, *words)))
+        self._writer.put(f"{text}\n".encode())
+
+    def close(self) -> None:
+        """Write the queued lines."""
+        self._writer.close()
+
+
+def _how_to_connect(ready: Mapping[str, Any]) -> str:
+    rows = [
+        ("bootstrap.servers", ready["bootstrap_servers"]),
+        ("broker ids", ", ".join(str(each["id"]) for each in ready["brokers"])),
+        ("controllers", ready["voters"]),
+        ("cluster id", ready["cluster_id"]),
+        *([("topics", ", ".join(ready["topics"]))] if ready["topics"] else []),
+        *((label, ready[name]) for name, label in _LABELS.items() if name in ready),
+    ]
+    return f"The cluster is ready. Ctrl-C ends it and discards its records.\n{table(rows)}"

@@ -1,0 +1,122 @@
+"""Connects the options of `pykraft cluster` to a cluster, its journal, its control interface and its page."""
+
+from __future__ import annotations
+
+import argparse
+import tempfile
+from collections.abc import Callable
+from contextlib import ExitStack, closing
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+import trio
+
+from pykraft.cli.controller import read_token
+from pykraft.cli.signals import until_signal
+from pykraft.faults.plan import check_plan, planned_rules
+from pykraft.journal.journal import REQUESTS_KEPT_MAX, Journal
+from pykraft.server.events import Emit
+from pykraft.server.node import Node
+from pykraft.testing.cluster_handle import Cluster
+from pykraft.testing.cluster_layout import first_controller_id
+
+CHECK_INTERVAL_S: Final = 1.0
+
+
+async def serve(options: argparse.Namespace, emit: Emit) -> None:
+    """Run the cluster until SIGTERM or SIGINT. Features that the options do not name are not imported."""
+    token = read_token(options.control_token)
+    check_plan(options.faults)
+    with ExitStack() as stack:
+        directory, sink = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="pykraft-"))), None
+        if options.journal:
+            from pykraft.journal.file import JournalFile
+
+            sink = stack.enter_context(closing(JournalFile(options.journal, "controller")))
+        journal = Journal(sink=sink, requests_kept_max=REQUESTS_KEPT_MAX if options.control or options.ui else 0)
+        run = partial(_run, options, directory, journal, token)
+        async with until_signal() as nursery:
+            if options.ui is None:
+                nursery.start_soon(run, emit)
+            else:
+                from pykraft.ui.beside import Shown, run_with_pages
+
+                shown = Shown("cluster", directory / str(first_controller_id(options.broker_ids or ())))
+                nursery.start_soon(run_with_pages, shown, options.ui, journal, run, emit)
+
+
+async def _run(
+    options: argparse.Namespace,
+    directory: Path,
+    journal: Journal,
+    token: str | None,
+    emit: Emit,
+    on_start: Callable[[Node], None] | None = None,
+) -> None:
+    is_ready = False
+
+    def emit_after_ready(event: str, **fields: object) -> None:
+        if is_ready and event != "ready":  # Programs read the addresses from the first line, and from no other.
+            emit(event, **fields)
+
+    cluster = _assemble(options, directory, journal, emit_after_ready, on_start)
+    started, reported = trio.Event(), {}
+    try:
+        with planned_rules(options.faults, cluster.rules):
+            async with trio.open_nursery() as nursery:
+                if options.control:
+                    from pykraft.control.brokers import BROKERS
+                    from pykraft.control.serve import ControlSettings, open_control
+
+                    control = await open_control(ControlSettings(options.control.host, options.control.port, token))
+                    nursery.start_soon(partial(control.serve, cluster, BROKERS, started=started))
+                    reported = control.reported
+                await trio.to_thread.run_sync(_start, cluster, options)
+                emit("ready", **_description(cluster), topics=[each.name for each in options.topic], **reported)
+                is_ready = True
+                started.set()
+                while True:
+                    await trio.sleep(CHECK_INTERVAL_S)
+                    cluster.check()
+    finally:
+        with trio.CancelScope(shield=True):
+            is_ready = False
+            await trio.to_thread.run_sync(cluster.stop)
+
+
+def _assemble(
+    options: argparse.Namespace, directory: Path, journal: Journal, emit: Emit, on_start: Callable[[Node], None] | None
+) -> Cluster:
+    given = {"brokers": options.broker_ids or options.brokers, "stored_bytes_max": options.max_stored_bytes}
+    return Cluster(
+        directory,
+        dict(options.override),
+        controllers=options.controllers,
+        release=options.release,
+        cluster_id=options.cluster_id,
+        host=options.host,
+        advertised_host=options.advertised_host,
+        port=options.port[0] if len(options.port) == 1 else options.port,
+        racks=options.racks,
+        authorizer=options.authorizer,
+        journal=journal,
+        emit=emit,
+        on_start=on_start,
+        **{name: value for name, value in given.items() if value is not None},
+    )
+
+
+def _start(cluster: Cluster, options: argparse.Namespace) -> None:
+    cluster.start()
+    for topic in options.topic:
+        cluster.create_topic(*topic)
+
+
+def _description(cluster: Cluster) -> dict[str, object]:
+    return {
+        "bootstrap_servers": cluster.bootstrap_servers,
+        "cluster_id": cluster.cluster_id,
+        "brokers": [{"id": key, "address": each.address, "rack": each.rack} for key, each in cluster.brokers.items()],
+        "voters": cluster.voters,
+    }

@@ -1,0 +1,128 @@
+"""The routes of `pykraft cluster` that stop and start its brokers, make them lag, and cut them off."""
+
+from __future__ import annotations
+
+from http import HTTPStatus
+from typing import Annotated, Final, TypedDict
+
+from pykraft.control import responses
+from pykraft.control.routes import Arguments, Int32, Routes, Seconds, about
+from pykraft.fakes.broker.broker import SimulatedBroker
+from pykraft.faults.errors import FaultError
+from pykraft.server.http import HttpError
+from pykraft.testing.cluster_handle import Cluster
+
+BROKERS: Final = Routes("Brokers of pykraft cluster")
+WAIT_S: Final = 30.0
+
+
+class BrokerProcess(TypedDict):
+    """A broker of this process, and the faults that it has."""
+
+    id: Annotated[int, about("the broker id", 1)]
+    address: Annotated[str, about("the HOST:PORT that it gives to clients", "127.0.0.1:9092")]
+    running: Annotated[bool, about("false after a kill or a shutdown", True)]
+    cut_off: Annotated[bool, about("whether it is cut off from the controller", False)]
+    replication_paused: Annotated[bool, about("whether it has stopped fetching from leaders", False)]
+
+
+class ClusterDescription(TypedDict):
+    """How clients connect, and the brokers."""
+
+    bootstrap_servers: Annotated[str, about("the value of bootstrap.servers", "127.0.0.1:9092,127.0.0.1:9093")]
+    cluster_id: responses.Id
+    brokers: Annotated[list[BrokerProcess], about("the brokers of this process")]
+
+
+class OneBroker(Arguments):
+    broker: Annotated[Int32, about("the broker id")]
+
+
+class ShutDown(OneBroker):
+    wait_s: Annotated[Seconds, about("wait this long for the end of the shutdown")] = WAIT_S
+
+
+class Start(OneBroker):
+    wait_s: Annotated[Seconds, about("wait this long until it is unfenced; with 0, do not wait")] = WAIT_S
+
+
+@BROKERS.add("GET /cluster")
+def describe_cluster(cluster: Cluster, arguments: Arguments) -> ClusterDescription:
+    """Return `bootstrap_servers`, and the faults of each broker."""
+    brokers = [_state(each) for each in cluster.brokers.values()]
+    return {"bootstrap_servers": cluster.bootstrap_servers, "cluster_id": cluster.cluster_id, "brokers": brokers}
+
+
+@BROKERS.add("POST /brokers/{broker}/kill", example={"broker": 1})
+def kill_broker(cluster: Cluster, arguments: OneBroker) -> BrokerProcess:
+    """Stop a broker as SIGKILL would. The controller fences it when its session expires."""
+    broker = _numbered(cluster, arguments)
+    broker.kill()
+    return _state(broker)
+
+
+@BROKERS.add("POST /brokers/{broker}/shut_down", example={"broker": 1})
+def shut_down_broker(cluster: Cluster, arguments: ShutDown) -> BrokerProcess:
+    """Stop a broker as SIGTERM would, after its leaders have moved to other brokers."""
+    broker = _numbered(cluster, arguments)
+    broker.shut_down(arguments.wait_s)
+    return _state(broker)
+
+
+@BROKERS.add("POST /brokers/{broker}/start", example={"broker": 1})
+def start_broker(cluster: Cluster, arguments: Start) -> BrokerProcess:
+    """Start a stopped broker again, with its port and its records."""
+    broker = _numbered(cluster, arguments)
+    broker.start()
+    if arguments.wait_s:
+        broker.wait_unfenced(arguments.wait_s)
+    return _state(broker)
+
+
+@BROKERS.add("POST /brokers/{broker}/pause_replication", example={"broker": 2})
+def pause_replication(cluster: Cluster, arguments: OneBroker) -> BrokerProcess:
+    """Make a broker a follower that lags: it stops fetching from leaders."""
+    broker = _numbered(cluster, arguments)
+    broker.pause_replication()
+    return _state(broker)
+
+
+@BROKERS.add("POST /brokers/{broker}/resume_replication", example={"broker": 2})
+def resume_replication(cluster: Cluster, arguments: OneBroker) -> BrokerProcess:
+    """Let a broker fetch from leaders again."""
+    broker = _numbered(cluster, arguments)
+    broker.resume_replication()
+    return _state(broker)
+
+
+@BROKERS.add("POST /brokers/{broker}/cut_off", example={"broker": 3})
+def cut_off_broker(cluster: Cluster, arguments: OneBroker) -> BrokerProcess:
+    """Cut a broker off from the controller. Clients and other brokers still reach it."""
+    broker = _numbered(cluster, arguments)
+    broker.cut_off()
+    return _state(broker)
+
+
+@BROKERS.add("POST /brokers/{broker}/reconnect", example={"broker": 3})
+def reconnect_broker(cluster: Cluster, arguments: OneBroker) -> BrokerProcess:
+    """Let a broker reach the controller again."""
+    broker = _numbered(cluster, arguments)
+    broker.reconnect()
+    return _state(broker)
+
+
+def _numbered(cluster: Cluster, arguments: OneBroker) -> SimulatedBroker:
+    try:
+        return cluster.broker(arguments.broker)
+    except FaultError as error:
+        raise HttpError(HTTPStatus.NOT_FOUND, str(error)) from None
+
+
+def _state(broker: SimulatedBroker) -> BrokerProcess:
+    return {
+        "id": broker.broker_id,
+        "address": broker.address,
+        "running": broker.running,
+        "cut_off": broker.is_cut_off,
+        "replication_paused": broker.is_replication_paused,
+    }

@@ -1,0 +1,209 @@
+"""`pykraft cluster` as a process: its output, its options, its control interface, its journal and its page."""
+
+import http.client
+import json
+import signal
+import socket
+import subprocess
+import sys
+import urllib.request
+from contextlib import closing, contextmanager
+from pathlib import Path
+
+import pytest
+from confluent_kafka.admin import AclBinding, AclOperation, AclPermissionType, ResourcePatternType, ResourceType
+
+from pykraft.cli.main import main
+from pykraft.control.brokers import BROKERS
+from pykraft.journal.file import read_journal
+from tests.clients.factories import Clients
+from tests.waiting import until
+
+pytestmark = pytest.mark.integration
+
+WAIT_S = 60
+COMMAND = [sys.executable, "-m", "pykraft", "cluster", "--port", "0"]
+
+
+@contextmanager
+def started(*arguments, command=COMMAND):
+    """Yield the process; SIGTERM then has to end it with code 0."""
+    pipes = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
+    with subprocess.Popen([*command, *map(str, arguments)], text=True, **pipes) as process:
+        try:
+            yield process
+            process.send_signal(signal.SIGTERM)
+            process.rest = process.communicate(timeout=WAIT_S)
+            assert process.returncode == 0, process.rest
+        finally:
+            process.kill()
+
+
+def call(ready, method, path, body=None):
+    with closing(http.client.HTTPConnection(ready["control"], timeout=2 * WAIT_S)) as connection:
+        connection.request(method, path, body and json.dumps(body), {"Content-Type": "application/json"})
+        response = connection.getresponse()
+        return response.status, json.loads(response.read() or "null")
+
+
+def deliver(producer, topic):
+    results = []
+    producer.produce(topic, b"x", on_delivery=lambda e, message: results.append(e.name() if e else message.offset()))
+    assert producer.flush(WAIT_S) == 0
+    return results[0]
+
+
+def test_it_says_how_to_connect_and_which_setting_has_no_effect():
+    with started("--topic", "orders", "--override", "log.retention.ms=1") as process:
+        lines = [" ".join(process.stdout.readline().split()) for _ in range(6)]
+        assert lines[1].startswith("bootstrap.servers 127.0.0.1:")
+        assert (lines[2], lines[5]) == ("broker ids 1, 2, 3", "topics orders")
+    (warning,) = process.rest[1].splitlines()
+    assert "log.retention.ms has no effect" in warning
+
+
+def test_the_options_reach_the_clients():
+    arguments = "--json --broker-ids 5,7 --controllers 3 --racks a,b --topic orders:4:2 --topic plain --authorizer"
+    more = "--release 4.0 --advertised-host localhost --override num.partitions=2 --max-stored-bytes 100"
+    with started(*arguments.split(), *more.split()) as process:
+        ready = json.loads(process.stdout.readline())
+        assert [(each["id"], each["rack"]) for each in ready["brokers"]] == [(5, "a"), (7, "b")]
+        assert ready["bootstrap_servers"].startswith("localhost:")
+        assert len(ready["voters"].split(",")) == 3
+        with closing(Clients(ready["bootstrap_servers"], "group")) as clients:
+            admin = clients.confluent_admin({"broker.address.family": "v4"})
+            listed = admin.list_topics(timeout=WAIT_S)
+            replicas = {
+                name: [len(p.replicas) for p in each.partitions.values()] for name, each in listed.topics.items()
+            }
+            assert (listed.cluster_id, replicas) == (ready["cluster_id"], {"orders": [2] * 4, "plain": [1] * 2})
+            producer = clients.confluent_producer({"broker.address.family": "v4"})
+            assert [deliver(producer, "orders") for _ in range(2)] == [0, "POLICY_VIOLATION"]
+            acl = AclBinding(
+                ResourceType.TOPIC, "plain", ResourcePatternType.LITERAL,
+                "User:ann", "*", AclOperation.ALL, AclPermissionType.ALLOW,
+            )  # fmt: skip
+            admin.create_acls([acl])[acl].result(WAIT_S)
+            until(lambda: "plain" not in admin.list_topics(timeout=WAIT_S).topics, "the ACL holds", deadline_s=WAIT_S)
+
+
+def test_brokers_are_hurt_over_http():
+    settings = ["--override=broker.session.timeout.ms=1000", "--override=replica.lag.time.max.ms=1000"]
+    with started("--json", "--control", "127.0.0.1:0", *settings) as process:
+        ready = json.loads(process.stdout.readline())
+
+        def post(broker, action):
+            status, state = call(ready, "POST", f"/brokers/{broker}/{action}")
+            assert status == 200, state
+            return state
+
+        def wait_partition(leader, isr):
+            def is_reached():
+                partition = admin.list_topics("orders", WAIT_S).topics["orders"].partitions.get(0)
+                return partition and (partition.leader, sorted(partition.isrs)) == (leader, isr)
+
+            until(is_reached, f"leader {leader} and ISR {isr}", deadline_s=WAIT_S, poll_s=0.02)
+
+        assert call(ready, "POST", "/topics", {"name": "orders", "assignments": [[1, 2, 3]]})[0] in (200, 201)
+        with closing(Clients(ready["bootstrap_servers"], "group")) as clients:
+            quick = {"topic.metadata.refresh.interval.ms": 100, "log_level": 0}
+            admin, producer = clients.confluent_admin(quick), clients.confluent_producer(quick)
+            assert post(3, "pause_replication")["replication_paused"]
+            assert deliver(producer, "orders") == 0
+            wait_partition(1, [1, 2])
+            assert not post(3, "resume_replication")["replication_paused"]
+            wait_partition(1, [1, 2, 3])
+            assert not post(1, "kill")["running"]
+            wait_partition(2, [2, 3])
+            assert post(1, "start")["running"]
+            assert call(ready, "POST", "/brokers/1/start")[0] == 409
+            wait_partition(2, [1, 2, 3])
+            assert not post(2, "shut_down")["running"]
+            wait_partition(1, [1, 3])
+            mark = call(ready, "GET", "/mark")[1]["mark"]
+            assert post(3, "cut_off")["cut_off"]
+            assert call(ready, "GET", f"/events?event=broker_fenced&broker=3&since={mark}&wait_s={WAIT_S}")[0] == 200
+            described = call(ready, "GET", "/cluster")[1]
+            assert [(each["running"], each["cut_off"]) for each in described["brokers"]] == [
+                (True, False), (False, False), (True, True),
+            ]  # fmt: skip
+            assert not post(3, "reconnect")["cut_off"]
+            assert call(ready, "GET", f"/events?event=broker_unfenced&broker=3&since={mark}&wait_s={WAIT_S}")[0] == 200
+            assert deliver(producer, "orders") == 1
+        assert call(ready, "POST", "/brokers/9/kill")[0] == 404
+        for path in ("/brokers/x/kill", "/brokers/-1/start", f"/brokers/{2**31}/cut_off"):
+            assert call(ready, "POST", path)[0] == 400
+        paths = call(ready, "GET", "/openapi.json")[1]["paths"]
+        page = (Path(__file__).parents[2] / "docs/cluster.md").read_text()
+        assert [
+            each.path for each in BROKERS if each.path not in paths or f"{each.method} {each.path}" not in page
+        ] == []
+    assert {"event": "broker_fenced", "broker_id": 1} in map(json.loads, process.rest[0].splitlines())
+
+
+def test_the_fault_plan_the_journal_and_the_page_cover_clients(tmp_path):
+    plan, journal = tmp_path / "plan.toml", tmp_path / "journal"
+    plan.write_text('[[on]]\napi = "Produce"\nerror = "NOT_ENOUGH_REPLICAS"\ntimes = 2\n')
+    with started(
+        "--json", "--topic", "orders", "--faults", plan, "--journal", journal, "--ui", "127.0.0.1:0"
+    ) as process:
+        ready = json.loads(process.stdout.readline())
+        with closing(Clients(ready["bootstrap_servers"], "group")) as clients:
+            assert deliver(clients.confluent_producer(), "orders") == 0
+        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), urllib.request.HTTPCookieProcessor())
+
+        def page():
+            with opener.open(f"{ready['ui']}?page=requests&only=errors", timeout=WAIT_S) as response:
+                return response.read().decode()
+
+        until(lambda: "NOT_ENOUGH_REPLICAS" in page(), "the page shows the rejection", deadline_s=WAIT_S)
+    with journal.open("rb") as stream:
+        produced = [each.errors for each in read_journal(stream, "journal") if each.api == "Produce"]
+    assert produced == [["NOT_ENOUGH_REPLICAS"]] * 2 + [[]]
+
+
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [
+        ("--override min.insync.replica=2", "did you mean min.insync.replicas?"),
+        ("--override listeners=SSL://:1", "listeners cannot be set"),
+        ("--topic orders:1:4", "topic orders: "),
+        ("--topic a/b", "topic a/b: "),
+        ("--cluster-id=", "cluster id"),
+        ("--brokers 2 --port 0,TAKEN", "TAKEN"),
+        ("--control 127.0.0.1:TAKEN", "TAKEN"),
+    ],
+)
+def test_a_cluster_that_cannot_start_says_why_in_one_line(arguments, message):
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        arguments, message = (each.replace("TAKEN", str(taken.getsockname()[1])) for each in (arguments, message))
+        done = subprocess.run(
+            [*COMMAND, *arguments.split()], capture_output=True, text=True, timeout=WAIT_S, check=False
+        )
+    assert (done.returncode, done.stdout) == (2, "")
+    assert "Traceback" not in done.stderr
+    assert message in done.stderr.splitlines()[-1]
+
+
+@pytest.mark.parametrize("arguments", ["--topic a:b", "--topic a:1:2:3", "--port x", "--brokers 1 --broker-ids 1"])
+def test_a_malformed_argument_is_refused(arguments, capsys):
+    with pytest.raises(SystemExit, match="2"):
+        main(["cluster", *arguments.split()])
+    assert arguments.split()[0] in capsys.readouterr().err.splitlines()[-1]
+
+
+def test_a_plain_cluster_imports_no_optional_feature():
+    code = """
+import sys, threading
+from pykraft.cli.main import main
+threading.Thread(target=lambda: (input(), print(*sys.modules, flush=True)), daemon=True).start()
+main(sys.argv[1:])
+"""
+    with started(command=[sys.executable, "-c", code, "cluster", "--port", "0", "--json"]) as process:
+        process.stdout.readline()
+        print(file=process.stdin, flush=True)
+        modules = set(process.stdout.readline().split())
+    assert "pykraft.testing.cluster_handle" in modules
+    libraries = ["asyncio", "cryptography", "h11", "kazoo", "multiprocessing", "cramjam"]
+    packages = ["conformance", "control", "lab", "ops", "ui", "journal.file", "server.migration"]
+    assert modules & {*libraries, *(f"pykraft.{name}" for name in packages)} == set()
