@@ -142,7 +142,9 @@ def _stop_aiokafka(stop):
 
 
 def _close_confluent_producer(producer):
-    with suppress(RuntimeError):  # The case has closed it.
+    from confluent_kafka import KafkaException
+
+    with suppress(RuntimeError, KafkaException):  # The case has closed it, or has seen its fatal error.
         producer.purge()
         producer.close()
 

@@ -19,7 +19,7 @@ from pykraft.protocol.messages.create_topics_request import (
 )
 from pykraft.protocol.messages.fetch_request import FetchPartition, FetchRequestData, FetchTopic
 from pykraft.protocol.messages.metadata_request import MetadataRequestData, MetadataRequestTopic
-from pykraft.testing.cluster_handle import cluster
+from pykraft.testing import cluster
 from pykraft.testing.real_kafka import STARTED
 from pykraft.transport import BlockingConnection
 from tests.clients.relay import relay
@@ -46,11 +46,10 @@ _topic_numbers = count(1)
 
 def fault_settings(is_kafka):
     """Return short timeouts. JVMs pause for longer than pykraft does, so they get more time."""
-    timeout_ms = 3000 if is_kafka else 1000
     return {
-        "broker.session.timeout.ms": timeout_ms,
+        "broker.session.timeout.ms": 3000 if is_kafka else 2000,
         "broker.heartbeat.interval.ms": 250 if is_kafka else 100,
-        "replica.lag.time.max.ms": timeout_ms,
+        "replica.lag.time.max.ms": 3000 if is_kafka else 1000,
         "replica.fetch.wait.max.ms": 200,
         "auto.leader.rebalance.enable": False,
     }
