@@ -140,11 +140,13 @@ class Lab:
         extra: Config | None = None,
         wait: bool = True,
         dynamic_quorum: bool = False,
+        heap_mb: int = BROKER_HEAP_MB,
+        jvm_options: tuple[str, ...] = (),
     ) -> Node:
         """Start a broker in KRaft mode, and format its data directory first unless it is already formatted.
 
         `controllers` is controller.quorum.voters (ID@HOST:PORT,…), or with `dynamic_quorum`
-        controller.quorum.bootstrap.servers (HOST:PORT,…).
+        controller.quorum.bootstrap.servers (HOST:PORT,…). `jvm_options` are as in `kraft_controller`.
         """
         name = f"broker-{node_id}"
         folder, port = self._place(name)
@@ -157,7 +159,7 @@ class Lab:
             "controller.listener.names": "CONTROLLER",
             **(extra or {}),
         }
-        node = Node(self._kafka(name, version, config, BROKER_HEAP_MB), port, folder, sasl_port)
+        node = Node(self._kafka(name, version, config, heap_mb, jvm_options), port, folder, sasl_port)
         self._format_once(node, config, cluster_id, version, release)
         return self._start(node, wait)
 
