@@ -1,0 +1,121 @@
+"""The Go and Java examples pass with pykraft installed from its wheel, and fail when their fault is taken out.
+
+Each language builds once: the example as printed, beside a copy of its tests without the faults.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shutil
+import subprocess
+import sys
+import sysconfig
+import tomllib
+import venv
+import xml.etree.ElementTree as ET
+from importlib.metadata import distribution
+from pathlib import Path
+
+import pytest
+from packaging.requirements import Requirement
+
+pytestmark = [pytest.mark.oracle, pytest.mark.timeout(900)]
+
+ROOT = Path(__file__).parents[2]
+EXAMPLES = ROOT / "docs/examples"
+FAULT = re.compile(r'^.*[pP]ost\("/(on|kill_leader)".*\n', re.MULTILINE)
+DOWNLOAD_FAILED = re.compile(r"Could not (transfer|resolve|find) |could not be resolved|Failed to read artifact")
+DOWNLOAD_ATTEMPTS = 3
+
+
+def run(*command, **options):
+    return subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False, **options)
+
+
+@pytest.fixture(scope="module")
+def environment(tmp_path_factory):
+    """Variables whose PATH begins with a new virtual environment that has the wheel and its dependencies alone.
+
+    Nothing is downloaded: the dependencies are links to those of this environment.
+    """
+    home = tmp_path_factory.mktemp("installed")
+    venv.create(home, symlinks=True)
+    built = run(sys.executable, "-m", "hatchling", "build", "--target", "wheel", "--directory", home, cwd=ROOT)
+    assert built.returncode == 0, built.stdout
+    options = ["--no-index", "--no-deps", "--no-compile", "--disable-pip-version-check"]
+    variables = {name: value for name, value in os.environ.items() if not name.startswith("PYTHON")}
+    pip = [sys.executable, "-m", "pip", "--python", home / "bin/python", "install", *options, *home.glob("*.whl")]
+    installed = run(*pip, env=variables)
+    assert installed.returncode == 0, installed.stdout
+    packages = Path(sysconfig.get_path("purelib", "venv", {"base": str(home)}))
+    needed = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["project"]["dependencies"]
+    while needed:
+        requirement = Requirement(needed.pop())
+        if requirement.marker is None or requirement.marker.evaluate({"extra": ""}):
+            found = distribution(requirement.name)
+            needed += found.requires or []
+            for name in {each.parts[0] for each in found.files} - {"..", "__pycache__"}:
+                if not (packages / name).exists():
+                    (packages / name).symlink_to(found.locate_file(name))
+    origin = run(home / "bin/python", "-c", "import pykraft; print(pykraft.__file__)", cwd=home, env=variables)
+    assert Path(origin.stdout.strip()).is_relative_to(home), origin.stdout
+    return variables | {"PATH": f"{home / 'bin'}{os.pathsep}{variables['PATH']}"}
+
+
+def without_faults(source):
+    text, count = FAULT.subn("", source.read_text("utf-8"))
+    assert count == 2
+    return text
+
+
+@pytest.mark.skipif(shutil.which("go") is None, reason="Go is not installed")
+def test_go(environment, tmp_path):
+    project = shutil.copytree(EXAMPLES / "go", tmp_path / "go")
+    copy = without_faults(project / "broker_test.go").replace("func Test", "func TestWithoutFault")
+    (project / "without_faults_test.go").write_text(copy.replace("startBroker", "startAnotherBroker"))
+    # With an empty cache, most of the time goes into compiling net/http, which is quicker without optimization.
+    quick = ["-vet=off", "-gcflags=all=-N -l -dwarf=false"]
+    variables = environment | {"CGO_ENABLED": "0", "GOTOOLCHAIN": "local", "GOFLAGS": "-buildvcs=false"}
+    output = run("go", "test", "-json", "-count=1", *quick, cwd=project, env=variables).stdout
+    events = [json.loads(line) for line in output.splitlines() if line.startswith("{")]
+    printed = "".join(each.get("Output", "") for each in events) or output
+    verdicts = {each["Test"]: each["Action"] for each in events if "Test" in each and "Elapsed" in each}
+    assert verdicts == {
+        "TestBrokerRetriesItsRegistration": "pass",
+        "TestBrokerFindsTheNextLeader": "pass",
+        "TestWithoutFaultBrokerRetriesItsRegistration": "fail",
+        "TestWithoutFaultBrokerFindsTheNextLeader": "fail",
+    }, printed
+    assert "expected 2 rejected registrations, got 0" in printed
+    assert "with 0 dead" in printed
+
+
+@pytest.mark.skipif(shutil.which("mvn") is None, reason="Maven is not installed")
+def test_java(environment, tmp_path):
+    project = shutil.copytree(EXAMPLES / "java", tmp_path / "java", ignore=shutil.ignore_patterns("target"))
+    sources = project / "src/test/java/example"
+    copy = without_faults(sources / "BrokerTest.java").replace("class BrokerTest", "class WithoutFaultTest")
+    (sources / "WithoutFaultTest.java").write_text(copy)
+    variables = environment | {"JAVA_TOOL_OPTIONS": "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC"}
+    for _ in range(DOWNLOAD_ATTEMPTS):
+        output = run("mvn", "--batch-mode", "-ntp", "--update-snapshots", "test", cwd=project, env=variables).stdout
+        if not DOWNLOAD_FAILED.search(output):
+            break
+    else:
+        pytest.skip(f"Maven could not download JUnit or its plugins in {DOWNLOAD_ATTEMPTS} attempts")
+    reports = [ET.parse(path) for path in project.glob("target/surefire-reports/TEST-*.xml")]
+    verdicts = {
+        f"{case.get('classname')}.{case.get('name').partition('(')[0]}": [
+            each.get("message", "").partition(" ==>")[0] for each in case if not each.tag.startswith("system-")
+        ]
+        for report in reports
+        for case in report.iter("testcase")
+    }
+    assert verdicts == {
+        "example.BrokerTest.retriesItsRegistration": [],
+        "example.BrokerTest.findsTheNextLeader": [],
+        "example.WithoutFaultTest.retriesItsRegistration": ["rejected registrations"],
+        "example.WithoutFaultTest.findsTheNextLeader": ["dead controllers"],
+    }, output
