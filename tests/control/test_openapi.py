@@ -14,6 +14,7 @@ from hypothesis import HealthCheck, Phase, given, settings
 from jsonschema import Draft202012Validator
 
 from pykraft.control.openapi import document
+from pykraft.control.rules import RULES
 from pykraft.control.serve import all_tables
 from pykraft.testing.quorum_handle import Quorum
 from tests.control.process import remote
@@ -34,9 +35,9 @@ EXISTING = {"topic": "a", "partition": 0, "broker": 12, "node_id": 2}
 ONLY_IN_PYTHON = {"ui", "of", "broker_gate"}
 
 
-@pytest.fixture(scope="module")
-def q(tmp_path_factory):
-    with remote(tmp_path_factory.mktemp("quorum"), "--controllers", "3") as q, q.brokers(12, 13):
+@pytest.fixture
+def q(tmp_path):
+    with remote(tmp_path, "--controllers", "3") as q:
         yield q
 
 
@@ -93,7 +94,6 @@ def test_a_fuzzer_finds_nothing(q):
 
     schema = schemathesis.openapi.from_dict(q.get("/openapi.json"))
     schema.validate()
-    q.post("/topics", name="a", assignments=[[12, 13]])
     statuses, turns = set(), cycle([True, False])
 
     def send(case):
@@ -115,7 +115,7 @@ def test_a_fuzzer_finds_nothing(q):
         if response.status_code == 200 and ENDS_CONTROLLERS.fullmatch(case.path):
             q.post("/reset")
 
-    for route in ROUTES:
+    def fuzz(route):
         operation = schema[route.path][route.method]
         examples = (150 if IS_NIGHTLY else 5) // (5 if ENDS_CONTROLLERS.fullmatch(route.path) else 1)
         can_be_invalid = route.fields and route.name != "delete_topic"  # Any text is a valid part of a path.
@@ -130,6 +130,14 @@ def test_a_fuzzer_finds_nothing(q):
             )
             seeded(given(operation.as_strategy(generation_mode=mode))(lambda case: send(case)))()
         q.succeed("DELETE", "/rules")
+
+    for route in RULES:  # Before the brokers start: a broker may end because of a random error.
+        fuzz(route)
+    with q.brokers(12, 13):
+        q.post("/topics", name="a", assignments=[[12, 13]])
+        for route in ROUTES:
+            if route not in RULES:
+                fuzz(route)
     assert statuses >= {200, 400, 404, 409}
 
 

@@ -42,12 +42,12 @@ def test_a_wait_since_a_mark_is_not_satisfied_by_the_past(c):
 
 
 def test_requests_are_counted_and_filtered_by_their_error(c):
-    c.post("/on", api="BrokerHeartbeat", broker=3, error="REQUEST_TIMED_OUT", times=2)
-    rejected = c.wait("/requests?error=REQUEST_TIMED_OUT&count=2")
+    c.post("/on", api="BrokerHeartbeat", broker=3, error="NETWORK_EXCEPTION", times=2)
+    rejected = c.wait("/requests?error=NETWORK_EXCEPTION&count=2")
     assert [(each["api"], each["broker"], each["node_id"]) for each in rejected] == [("BrokerHeartbeat", 3, 1)] * 2
-    status, failure = c.send("GET", "/requests?error=REQUEST_TIMED_OUT&count=3")
+    status, failure = c.send("GET", "/requests?error=NETWORK_EXCEPTION&count=3")
     assert (status, failure["error"]) == (404, "only 2 of 3 matches within 0 s")
-    assert c.get(f"/requests?error=REQUEST_TIMED_OUT&since={c.get('/mark')['mark']}") == []
+    assert c.get(f"/requests?error=NETWORK_EXCEPTION&since={c.get('/mark')['mark']}") == []
 
 
 def test_a_wait_for_a_rule_is_not_satisfied_by_another(c):
@@ -65,12 +65,12 @@ def test_a_wait_for_a_rule_is_not_satisfied_by_another(c):
 
 
 def test_a_reset_forgets_the_test_and_keeps_the_metadata(c):
-    c.post("/on", api="BrokerHeartbeat", error="REQUEST_TIMED_OUT")
-    c.wait("/requests?error=REQUEST_TIMED_OUT")
+    c.post("/on", api="BrokerHeartbeat", error="NETWORK_EXCEPTION")
+    c.wait("/requests?error=NETWORK_EXCEPTION")
     c.post("/controllers/1/kill")
     assert c.send("GET", "/brokers")[0] == 503
     c.post("/reset")
-    assert (c.get("/rules"), c.get("/requests?error=REQUEST_TIMED_OUT")) == ([], [])
+    assert (c.get("/rules"), c.get("/requests?error=NETWORK_EXCEPTION")) == ([], [])
     assert [each["id"] for each in c.get("/brokers")] == [2, 3]
 
 
@@ -105,11 +105,12 @@ def test_rules_and_waits_span_the_failures_of_a_quorum(tmp_path):
     with remote(tmp_path, "--controllers", "3") as q, q.brokers(7):
         assert q.post("/broker_properties", node_id=8)["properties"]["controller.quorum.voters"] == q.ready["voters"]
         assert q.ready["voters"].count("@") == 3
+        q.post("/topics", name="kept", assignments=[[7]])
         dead = q.post("/kill_leader")["node_id"]
         mark = q.get("/mark")["mark"]
-        rule = q.post("/on", api="BrokerHeartbeat", broker=7, error="REQUEST_TIMED_OUT")["rule"]
+        rule = q.post("/on", api="BrokerHeartbeat", broker=7, error="NETWORK_EXCEPTION")["rule"]
         q.wait(f"/rules/{rule}")
-        [rejected] = q.wait(f"/requests?error=REQUEST_TIMED_OUT&api=BrokerHeartbeat&since={mark}")
+        [rejected] = q.wait(f"/requests?error=NETWORK_EXCEPTION&api=BrokerHeartbeat&since={mark}")
         assert rejected["node_id"] != dead
         assert [each["node_id"] for each in q.get("/controllers?running=false")] == [dead]
         q.post(f"/controllers/{dead}/start")
@@ -118,8 +119,8 @@ def test_rules_and_waits_span_the_failures_of_a_quorum(tmp_path):
         q.post("/partition", sides=[[old["node_id"]]])
         assert q.wait(f"/leader?other_than={old['node_id']}")["epoch"] > old["epoch"]
         q.post("/heal")
-        q.wait(f"/controllers?node_id={old['node_id']}&active=false")
-        q.post("/topics", name="kept", assignments=[[7]])
+        successor = q.post("/kill_leader")["node_id"]
+        q.wait(f"/leader?other_than={successor}")  # The two others can elect one only if they reach each other.
     with remote(tmp_path, "--controllers", "3") as again:
         assert again.ready["cluster_id"] == q.ready["cluster_id"]
         again.wait("/topics?name=kept")
