@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import re
 from contextlib import suppress
 from typing import Final
 
 from pykraft.journal.request import Request
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ProtocolError
+from pykraft.transport import broker_of
 
 _ELECTIONS: Final = frozenset({ApiKey.VOTE, ApiKey.BEGIN_QUORUM_EPOCH, ApiKey.END_QUORUM_EPOCH})
 _OF_CONTROLLERS: Final = _ELECTIONS | {ApiKey.CONTROLLER_REGISTRATION, ApiKey.UPDATE_RAFT_VOTER}
+_FETCHER: Final = re.compile(r"broker-(\d+)-fetcher-\d+")
+"""The client id of a follower, from ReplicaFetcherManager.scala."""
 
 
 def is_at_broker(request: Request) -> bool:
@@ -18,56 +22,61 @@ def is_at_broker(request: Request) -> bool:
     return request.sent.is_incoming and request.node_id is not None and request.sent.broker_id == request.node_id
 
 
-def _follower(request: Request) -> int:
-    """Return the broker that replicates with this request; a negative number for a client."""
-    with suppress(ProtocolError):
-        if request.header.request_api_key == ApiKey.FETCH:
-            return int(max(request.message.replica_id, request.message.replica_state.replica_id))
-    return -1
-
-
 class Parties:
     """Names the other sides of a journal's requests, which it is given in order.
 
     A controller fetches like a broker, so a node counts as a broker until an election or its registration shows that
-    it is a controller.
+    it is a controller. `renamed` then gains the name so far, with the right one. A node in both roles is a broker.
     """
 
     def __init__(self) -> None:
-        self._controllers: set[int] = set()
-        self._by_address: dict[str, int] = {}
-        """The controllers that requests were sent to."""
+        self.renamed: dict[str, str] = {}
+        self._brokers: set[int] = set()
 
     def of(self, request: Request) -> str:
         """Return `broker 2`, `controller 3`, a client's id, or else an address. A client's port is left out."""
-        sent = request.sent
         with suppress(ProtocolError):
             self._learn(request)
-        if not sent.is_incoming:
-            if sent.broker_id is not None:
-                return f"broker {sent.broker_id}"
-            return f"controller {self._by_address[sent.peer]}" if sent.peer in self._by_address else sent.peer
-        host = sent.peer.rpartition(":")[0] or sent.peer
-        if not request.is_readable:
-            return host
-        if is_at_broker(request):
-            follower = _follower(request)
-            return request.client_id or host if follower < 0 else f"broker {follower}"
-        if request.broker is None:
-            return request.client_id or host
-        return f"{'controller' if request.broker in self._controllers else 'broker'} {request.broker}"
+        name = _name(request)
+        return self.renamed.get(name, name)
 
     def _learn(self, request: Request) -> None:
         key, sent = request.header.request_api_key, request.sent
-        node_id = -1
-        if sent.is_incoming:
-            if key in _OF_CONTROLLERS and request.broker is not None:
-                self._controllers.add(request.broker)
-        elif key in _ELECTIONS:
-            node_id = getattr(request.message, "voter_id", -1)
-        elif key == ApiKey.FETCH and request.answer is not None and not request.errors:
-            partitions = (each for topic in request.response.responses for each in topic.partitions)
-            node_id = max((each.current_leader.leader_id for each in partitions), default=-1)
-        if node_id >= 0:
-            self._by_address[sent.peer] = node_id
-            self._controllers.add(node_id)
+        if is_at_broker(request):
+            return
+        found = [request.node_id]
+        if not sent.is_incoming:
+            if (peer_id := _addressee(request)) >= 0:
+                self.renamed[sent.peer] = f"controller {peer_id}"
+                found.append(peer_id)
+        elif key in _OF_CONTROLLERS:
+            found.append(request.broker)
+        elif key == ApiKey.BROKER_HEARTBEAT and request.broker is not None:
+            self._brokers.add(request.broker)
+            self.renamed.pop(f"broker {request.broker}", None)
+        controllers = (each for each in found if each is not None and each not in self._brokers)
+        self.renamed.update((f"broker {each}", f"controller {each}") for each in controllers)
+
+
+def _name(request: Request) -> str:
+    sent = request.sent
+    if not sent.is_incoming:
+        return sent.peer if sent.broker_id is None else f"broker {sent.broker_id}"
+    host = sent.peer.rpartition(":")[0] or sent.peer
+    if not request.is_readable:
+        return host
+    if follower := _FETCHER.fullmatch(request.client_id or ""):
+        return f"broker {follower[1]}"
+    broker = broker_of(request.client_id) if is_at_broker(request) else request.broker
+    return (request.client_id or host) if broker is None else f"broker {broker}"
+
+
+def _addressee(request: Request) -> int:
+    """Return the controller that a request was sent to, or -1 if neither the request nor its response says so."""
+    key = request.header.request_api_key
+    if key in _ELECTIONS:
+        return int(getattr(request.message, "voter_id", -1))
+    if key != ApiKey.FETCH or request.answer is None or request.errors:
+        return -1
+    partitions = (each for topic in request.response.responses for each in topic.partitions)
+    return int(max((each.current_leader.leader_id for each in partitions), default=-1))

@@ -102,6 +102,7 @@ class ConversationPage:
                 continue
             first, lines = self._kept
             line = reader.read(request)
+            reader.correct(lines)
             kept_bytes += _size(line)
             if kept_bytes > KEPT_BYTES_MAX:
                 half = len(lines) // 2
@@ -311,7 +312,7 @@ def _number(count: int, only: str) -> Node:
 
 
 _CHOICES: Final = {"": "All", "errors": "Errors", "rare": "Without routine traffic", "records": "Changes"}
-_ROUTINE: Final = frozenset({"Fetch", "BrokerHeartbeat", "Produce", "Heartbeat"})
+_ROUTINE: Final = frozenset({"Fetch", "BrokerHeartbeat", "BeginQuorumEpoch", "Produce", "Heartbeat"})
 
 
 def _is_chosen(line: Line, only: str) -> bool:

@@ -30,6 +30,8 @@ BAR_FROM_S: Final = 0.0001
 BAR_DECADES: Final = 5
 """The bar of a duration is logarithmic and the same in every list: empty at 0.1 ms, full at 10 s."""
 UNPAIRED_KEPT: Final = 1_000
+RENAMED_MAX: Final = 100
+"""Each new name costs a pass over all lines."""
 _TERM: Final = re.compile(r"(-?)((?:broker|controller|group|user) \S+|\S+)")
 
 
@@ -49,6 +51,7 @@ class LineReader:
 
     def __init__(self) -> None:
         self._parties, self._subjects = Parties(), Subjects()
+        self._applied: dict[str, str] = {}
 
     def read(self, request: Request) -> Line:
         """Return the line of the next request."""
@@ -63,6 +66,15 @@ class LineReader:
                 if request.response.is_fenced and not request.message.want_fence:
                     text, result = "ok, stays fenced", FENCED
         return Line(request, who, api, ", ".join(self._subjects.of(request)), text, result)
+
+    def correct(self, lines: list[Line]) -> None:
+        """Give earlier lines the names that later requests have revealed, such as that of a controller."""
+        renamed = self._parties.renamed
+        if renamed != self._applied and len(renamed) <= RENAMED_MAX:
+            self._applied = renamed.copy()
+            for place, line in enumerate(lines):
+                if line.who in renamed:
+                    lines[place] = line._replace(who=renamed[line.who])
 
 
 class Envelopes:

@@ -128,7 +128,7 @@ def test_every_request_has_a_lane():
 def test_a_client_of_a_broker_has_its_own_lane_also_in_a_file(tmp_path):
     requests = [
         exchange("Produce", 9, {}, client_id="checkout", broker_id=2),
-        exchange("Fetch", 12, {"replica_id": 3}, broker_id=2),
+        exchange("Fetch", 12, {"replica_id": 3}, client_id="broker-3-fetcher-0", broker_id=2),
     ]
     with closing(JournalFile(tmp_path / "journal", "test")) as file:
         for number, request in enumerate(requests, 1):
@@ -140,3 +140,12 @@ def test_a_client_of_a_broker_has_its_own_lane_also_in_a_file(tmp_path):
     assert re.findall(r'class="label" title="([^"]*)"', shown(stored)) == ["broker 3", "checkout"]
     assert rows(shown(stored, find="broker 2 checkout")) == [("→", "Produce")]
     assert "checkout   → Produce v9 at broker 2: ok" in one_line(stored[0])
+
+
+def test_a_controller_has_one_lane_also_before_its_election_shows_what_it_is():
+    requests = [
+        exchange("Fetch", 12, {"replica_id": 3}, client_id="raft-client-3"),
+        exchange("ApiVersions", 3, {}, client_id="raft-client-1", is_incoming=False),
+        exchange("Vote", 1, {"voter_id": 3}, client_id="raft-client-1", is_incoming=False),
+    ]
+    assert re.findall(r'class="label" title="([^"]*)"', shown(requests)) == ["controller 3"]
