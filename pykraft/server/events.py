@@ -131,17 +131,27 @@ class LineWriter:
 
 
 class EventWriter:
-    """An `Emit` that writes to a stream. When EVENTS_QUEUED_MAX events wait, it drops later ones and logs the first."""
+    """An `Emit` that writes to a stream. When EVENTS_QUEUED_MAX events wait, it drops later ones and logs the first.
+
+    Programs read the address from the first line, so events before `ready` are written after it.
+    """
 
     def __init__(self, stream: BinaryIO) -> None:
         self._lines = LineWriter(stream, "events on stdout", EVENTS_QUEUED_MAX)
         self._dropping = False
-        self._was_ready = False
+        self._early: list[tuple[str, dict[str, object]]] | None = []
 
     def __call__(self, event: str, **fields: object) -> None:
-        self._was_ready |= event == "ready"
-        if event == "no_leader" and not self._was_ready:
-            return  # Programs read the address from the first line. The log has the same report as a warning.
+        if self._early is None:
+            self._put(event, fields)
+        elif event == "ready":
+            early, self._early = self._early, None
+            for each in [(event, fields), *early]:
+                self._put(*each)
+        elif event != "no_leader" and len(self._early) < EVENTS_QUEUED_MAX:  # The log warns of a missing leader too.
+            self._early.append((event, fields))
+
+    def _put(self, event: str, fields: dict[str, object]) -> None:
         is_dropped = not self._lines.put(msgspec.json.encode({"event": event, **fields}) + b"\n")
         if is_dropped and not self._dropping:
             log.warning(

@@ -17,7 +17,7 @@ from pykraft.server import events
 from pykraft.server.events import EventWriter, LogHandler
 from tests.waiting import until
 
-ADDED_TO_READY: Final = {"metrics", "control", "control_token", "ui"}
+ADDED_TO_READY: Final = {"metrics", "control", "control_token", "ui", "voters"}
 """Where else it listens."""
 
 
@@ -35,10 +35,11 @@ def test_the_list_has_what_is_reported() -> None:
 def test_ready_is_the_first_line_even_after_a_long_wait_for_a_leader():
     stream = io.BytesIO()
     emit = EventWriter(stream)
-    for event in ("no_leader", "ready", "no_leader"):
+    for event in ("no_leader", "migration_state", "ready", "no_leader"):
         emit(event)
     emit.close()
-    assert [json.loads(line)["event"] for line in stream.getvalue().splitlines()] == ["ready", "no_leader"]
+    written = [json.loads(line)["event"] for line in stream.getvalue().splitlines()]
+    assert written == ["ready", "migration_state", "no_leader"]
 
 
 def test_each_event_is_a_line_of_json() -> None:
@@ -63,14 +64,16 @@ def test_a_reader_that_stalls_loses_events_but_does_not_block(
     with os.fdopen(reading, "rb") as reader:
         stream = os.fdopen(writing, "wb")
         emit = EventWriter(stream)
+        emit("ready")
         for number in range(3 * events.EVENTS_QUEUED_MAX):
             emit("tick", number=number, filler="x" * 200)
         emit.close()
         dropped = [record for record in caplog.records if "dropping new ones" in record.getMessage()]
         assert dropped
         # Events that fit in the pipe and in the queue are kept, in order, until they are read.
-        numbers = [json.loads(reader.readline())["number"] for _ in range(events.EVENTS_QUEUED_MAX)]
-        assert numbers == list(range(events.EVENTS_QUEUED_MAX))
+        reader.readline()
+        numbers = [json.loads(reader.readline())["number"] for _ in range(events.EVENTS_QUEUED_MAX - 1)]
+        assert numbers == list(range(events.EVENTS_QUEUED_MAX - 1))
         drain = threading.Thread(target=reader.read, daemon=True)
         drain.start()
         emit.close()
