@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterator
+from functools import partial
 
 from pykraft.image.delta import MetadataDelta
 from pykraft.image.metadata_image import MetadataImage
@@ -23,28 +23,32 @@ class Announcer:
     def __call__(self, image: MetadataImage, delta: MetadataDelta) -> None:
         for broker_id, before in delta.brokers.items():
             after = image.brokers.get(broker_id)
-            for event, fields in broker_events(before, after):
-                _log(event, broker_id, after)
-                self._emit(event, broker_id=broker_id, **fields)
+            announce(partial(self._report, after), broker_id, before, after)
             if after is not None and after.in_controlled_shutdown and not (before and before.in_controlled_shutdown):
                 log.info("Broker %d has entered controlled shutdown.", broker_id)
 
+    def _report(self, after: BrokerRegistration | None, /, event: str, **fields: object) -> None:
+        _log(event, fields["broker_id"], after)
+        self._emit(event, **fields)
 
-def broker_events(
-    before: BrokerRegistration | None, after: BrokerRegistration | None
-) -> Iterator[tuple[str, dict[str, object]]]:
-    """Yield the events for a change of a broker's registration, each with its fields besides `broker_id`."""
+
+def announce(emit: Emit, broker_id: int, before: BrokerRegistration | None, after: BrokerRegistration | None) -> None:
+    """Emit the events for a change of a broker's registration."""
     if after is None:
         if before is not None:
-            yield "broker_unregistered", {}
+            emit("broker_unregistered", broker_id=broker_id)
         return
     if before is None or before.registration_offset != after.registration_offset:
-        yield "broker_registered", {"is_migrating_zk_broker": after.is_migrating_zk_broker, "epoch": after.epoch}
-    if after.fenced != (before is None or before.fenced):
-        yield "broker_fenced" if after.fenced else "broker_unfenced", {}
+        is_migrating = after.is_migrating_zk_broker
+        emit("broker_registered", broker_id=broker_id, is_migrating_zk_broker=is_migrating, epoch=after.epoch)
+    was_fenced = before is None or before.fenced
+    if after.fenced and not was_fenced:
+        emit("broker_fenced", broker_id=broker_id)
+    elif was_fenced and not after.fenced:
+        emit("broker_unfenced", broker_id=broker_id)
 
 
-def _log(event: str, broker_id: int, after: BrokerRegistration | None) -> None:
+def _log(event: str, broker_id: object, after: BrokerRegistration | None) -> None:
     if after is None:
         log.info("Unregistered broker %d.", broker_id)
     elif event == "broker_registered":

@@ -15,7 +15,7 @@ from pykraft.faults.errors import FaultError
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import BrokerRegistration
 from pykraft.journal.journal import Journal
-from pykraft.server.announcer import broker_events
+from pykraft.server.announcer import announce
 from pykraft.server.events import Emit
 
 EVENTS_KEPT_MAX: Final = 10_000
@@ -143,8 +143,7 @@ class QuorumFeed:
             if image.brokers != self._brokers:
                 before, self._brokers = self._brokers, dict(image.brokers)
                 for broker_id in before | image.brokers:
-                    for event, fields in broker_events(before.get(broker_id), image.brokers.get(broker_id)):
-                        self._timeline.add(event, broker_id=broker_id, **fields)
+                    announce(self._timeline.add, broker_id, before.get(broker_id), image.brokers.get(broker_id))
         self._timeline.commit(image)
 
 

@@ -15,6 +15,8 @@ from pykraft.server.events import EVENTS, EventName
 from pykraft.testing import FaultError, RejectedError, UnmetRuleError, WaitTimeoutError
 
 DEADLINE_S = 60
+STEADY = {"controller_quorum_fetch_timeout_ms": 120_000, "broker_session_timeout_ms": 120_000}
+"""No election and no fencing happens by itself, even on a loaded machine."""
 
 
 def members(handle):
@@ -86,9 +88,9 @@ def test_the_handles_agree(kind, is_async):
 
     async def main():
         if not is_async:
-            with getattr(testing, kind)(broker_session_timeout_ms=120_000) as h:
+            with getattr(testing, kind)(**STEADY) as h:
                 return await story(h, as_it_is)
-        async with getattr(testing, f"async_{kind}")(broker_session_timeout_ms=120_000) as h:
+        async with getattr(testing, f"async_{kind}")(**STEADY) as h:
             return await story(h, lambda result: result)
 
     assert asyncio.run(main()) == EXPECTED
@@ -112,13 +114,14 @@ def test_rules_and_waits_span_an_election(kraft_quorum, simulated_brokers):
     assert heartbeat.response.is_fenced
 
     killed.start()
-    killed.wait_event("broker_registered", DEADLINE_S, since=m)  # It replays its log.
+    killed.wait(lambda image: image.brokers[4], DEADLINE_S)  # It has replayed its log.
     assert q.find_events(broker=4, since=m) == []
     q.unfence(4)
     q.wait_event("broker_unfenced", DEADLINE_S, broker=4, since=m)
 
 
 @pytest.mark.integration
+@pytest.mark.kraft_quorum(**STEADY)
 def test_traffic_that_a_single_controller_would_not_see_uses_up_no_rule(kraft_quorum, simulated_brokers):
     q = kraft_quorum
     leader = q.leader
@@ -126,7 +129,7 @@ def test_traffic_that_a_single_controller_would_not_see_uses_up_no_rule(kraft_qu
     m = q.mark()
     fetches = q.on("Fetch", error="UNKNOWN_SERVER_ERROR")
     registrations = q.on("BrokerRegistration", error="DUPLICATE_BROKER_REGISTRATION")
-    simulated_brokers(standby, [9], wait=False, fetches=False)
+    simulated_brokers(standby, [9], wait=False, fetches=False, release="3.9.1")
     rejected = q.wait_request("BrokerRegistration", error="NOT_CONTROLLER", timeout_s=DEADLINE_S)
     assert (rejected.node_id, rejected.at_standby) == (standby.node_id, True)
     assert q.wait_request("Fetch", broker=standby.node_id, since=m, timeout_s=DEADLINE_S).sent.is_incoming
@@ -148,21 +151,26 @@ def test_traffic_that_a_single_controller_would_not_see_uses_up_no_rule(kraft_qu
 
 
 @pytest.mark.integration
-def test_a_partition_and_a_crash_hit_the_leader(kraft_quorum):
+def test_a_partition_isolates_the_leader_despite_other_rules(kraft_quorum):
     q = kraft_quorum
     alone = q.leader
     for each in q.controllers.values():  # An older rule for the same requests must not hide the partition.
         each.on("Fetch", delay_s=0.001, times=None, optional=True)
     q.partition({alone.node_id})
     assert q.wait_leader(other_than=alone.node_id, timeout_s=DEADLINE_S) is not alone
-    q.heal()
-    q.crash(at="commit")
+
+
+@pytest.mark.integration
+@pytest.mark.kraft_quorum(**STEADY)
+def test_a_crash_hits_the_leader(kraft_quorum):
+    q = kraft_quorum
+    leader = q.leader
+    q.crash(at="fsync")
     q.wait_end(DEADLINE_S)
-    [crashed] = (each for each in q.controllers.values() if each.has_ended_by_itself)
-    assert crashed.find_events("leader")
-    q.alter_configs({"log.retention.ms": 5}, broker="default")
+    assert [each for each in q.controllers.values() if each.has_ended_by_itself] == [leader]
     q.reset()
-    assert crashed.is_running
+    assert leader.is_running
+    q.alter_configs({"log.retention.ms": 5}, broker="default")
 
 
 @pytest.mark.integration

@@ -68,6 +68,7 @@ def test_set_up_needs_no_acls(kraft_controller):
     assert kraft_controller.read(lambda image: image.configs[4, ""]) == {"log.retention.ms": "5"}
 
 
+@pytest.mark.integration
 def test_errors(kraft_controller, simulated_brokers):
     c = kraft_controller
     simulated_brokers(1)

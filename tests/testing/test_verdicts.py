@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 import subprocess
 import sys
 from dataclasses import dataclass
@@ -90,6 +91,42 @@ def test_a_broker_knows_all_voters(kraft_quorum):
 def test_a_simulated_broker_leaves_a_real_broker_its_id(c, simulated_brokers):
     c.broker_properties(2)
     assert simulated_brokers(1)[0].broker_id == 3
+
+
+def test_a_simulated_broker_creates_a_topic_at_the_next_leader(kraft_quorum, simulated_brokers):
+    [broker] = simulated_brokers(1)
+    kraft_quorum.kill_leader()
+    broker.create_topic("t", assignments=[[4]], configs={"retention.ms": 5})
+    assert kraft_quorum.read(lambda image: image.topic_configs("t")) == {"retention.ms": "5"}
+
+
+@pytest.mark.kraft_controller(broker_session_timeout_ms=120_000)
+def test_two_brokers_with_one_id_are_two_incarnations(c, simulated_brokers):
+    simulated_brokers([2])
+    m = c.mark()
+    simulated_brokers([2], wait=False)
+    second = c.wait_request("BrokerRegistration", since=m, timeout_s=DEADLINE_S)
+    assert second.errors == ["DUPLICATE_BROKER_REGISTRATION"]
+
+
+def test_a_simulated_broker_outlives_nonsense(c, simulated_brokers):
+    [broker] = simulated_brokers(1)
+    for frame in (b"\0\0\0\3abc", b"\0\0\0\x0a\0\4\0\x63\0\0\0\1\xff\xff", b"\xff\xff\xff\xff"):
+        with socket.create_connection(("127.0.0.1", broker.port), DEADLINE_S) as connection:
+            connection.sendall(frame)
+            assert connection.recv(1) == b""
+    rules = [
+        c.on("BrokerHeartbeat", change=lambda _, response: setattr(response, "error_code", 9999)),
+        c.on("BrokerHeartbeat", truncate=6),
+        c.on("Fetch", corrupt="crc"),
+    ]
+    c.create_topic("orders")
+    c.create_topic("payments")
+    for rule in rules:
+        rule.wait(DEADLINE_S)
+    c.wait_request("BrokerHeartbeat", since=c.mark(), count=2, timeout_s=DEADLINE_S)
+    broker.wait(lambda each: each.leaders["payments", 0] == 2, DEADLINE_S)
+    assert broker.failure is None
 
 
 # -- waits -------------------------------------------------------------------------------------------------------

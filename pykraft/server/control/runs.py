@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any, Final
 
 import trio
 
@@ -15,11 +14,8 @@ from pykraft.faults.rule import Rules
 from pykraft.journal.journal import Journal
 from pykraft.server.diagnostics import diagnostic, diagnostic_interceptor
 from pykraft.server.events import Emit
-from pykraft.server.fenced import FencedBrokers
 from pykraft.server.node import Node, run_node
 from pykraft.server.settings import NodeSettings
-
-EVENTS_KEPT_MAX: Final = 10_000
 
 
 class Changes:
@@ -50,10 +46,10 @@ class Changes:
 
 
 class NodeRunner:
-    """Runs a node, and restarts it on the same ports and data. Rules, journal, events and holds outlast a restart.
+    """Runs a node, each time on the same ports and data. Rules, journal and migration holds outlast a run.
 
-    `node` and `gate` belong to the latest run. `changes` is notified of each start, event and commit in that run.
-    `shared` are the rules of the node's quorum. `journal` is the node's part of the given journal.
+    `node` and `gate` belong to the latest run. `shared` are the rules of the node's quorum. `journal` is the node's
+    part of the given journal.
     """
 
     def __init__(
@@ -65,10 +61,7 @@ class NodeRunner:
         shared: Rules | None = None,
     ) -> None:
         self.journal = journal.of_node(config.node_id, self.is_standby)
-        self.events: list[dict[str, Any]] = []
         self.hold = MigrationHold()
-        self.fenced = FencedBrokers(rules)
-        self.changes = Changes()
         self.node: Node | None = None
         self.gate: FaultGate | None = None
         self._config = config
@@ -76,41 +69,17 @@ class NodeRunner:
         self._rules = rules if shared is None else NodeRules(rules, shared, self.is_standby)
         self._journal = diagnostic_interceptor("the journal", self.journal)
         self._is_ready = False
-        self._run = trio.CancelScope()
 
     def is_standby(self) -> bool:
         """Return whether the node is starting, or is not the active controller."""
         return not (self._is_ready and self.node is not None and self.node.writer.is_active)
 
     async def run(self, emit: Emit, on_start: Callable[[Node], None]) -> None:
-        """Run until cancelled, and call `on_start` each time the node is ready. Raises the errors of `run_node`."""
-
-        def report(event: str, **fields: object) -> None:
-            self.events.append({"event": event, **fields})
-            del self.events[:-EVENTS_KEPT_MAX]
-            self.changes.notify()
-            emit(event, **fields)
-
-        while True:
-            with trio.CancelScope() as self._run:
-                async with trio.open_nursery() as nursery:
-                    self._is_ready = False
-                    self.gate = FaultGate(self._rules, self._journal, self.hold, self._config.node_id, self.is_standby)
-                    node: Node = await nursery.start(run_node, self._config, self._settings, report, self.gate)
-                    node.writer.subscribe(lambda *_: self.changes.notify())
-                    self._settings = node.bound_settings or self._settings
-                    self.node, self._is_ready = node, not self._run.cancel_called
-                    diagnostic("the start callback", on_start)(node)
-                    self.changes.notify()
-
-    async def restart(self) -> Node:
-        """Shut the node down cleanly, start it again, and return the new node."""
+        """Run until cancelled, and call `on_start` when the node is ready. Raises the errors of `run_node`."""
         self._is_ready = False
-        self._run.cancel()
-        return await self.running()
-
-    async def running(self) -> Node:
-        """Return the node once it is ready."""
-        while self.node is None or not self._is_ready:
-            await self.changes.next().wait()
-        return self.node
+        self.gate = FaultGate(self._rules, self._journal, self.hold, self._config.node_id, self.is_standby)
+        async with trio.open_nursery() as nursery:
+            node: Node = await nursery.start(run_node, self._config, self._settings, emit, self.gate)
+            self._settings = node.bound_settings or self._settings
+            self.node, self._is_ready = node, True
+            diagnostic("the start callback", on_start)(node)
