@@ -97,7 +97,7 @@ def allow_all(operation: AclOperation, resource_type: AclResourceType, name: str
 _OPERATION_NAMES: Final = {
     AclResourceType.CLUSTER: "CREATE ALTER DESCRIBE CLUSTER_ACTION DESCRIBE_CONFIGS ALTER_CONFIGS IDEMPOTENT_WRITE",
     AclResourceType.TOPIC: "READ WRITE CREATE DELETE ALTER DESCRIBE DESCRIBE_CONFIGS ALTER_CONFIGS",
-    AclResourceType.GROUP: "READ DELETE DESCRIBE",
+    AclResourceType.GROUP: "READ DELETE DESCRIBE DESCRIBE_CONFIGS ALTER_CONFIGS",
 }
 OPERATIONS: Final = {kind: [AclOperation[name] for name in names.split()] for kind, names in _OPERATION_NAMES.items()}
 """The operations that ACLs can allow on each type of resource."""

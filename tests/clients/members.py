@@ -30,7 +30,7 @@ class Consumer:
 
     def __init__(self, clients, kind, group, topic, *, instance_id=None, **confluent):
         self.values, self.partitions = [], set()
-        self._kind, self._calls, self._is_closed = kind, queue.SimpleQueue(), False
+        self._kind, self._topic, self._calls, self._is_closed = kind, topic, queue.SimpleQueue(), False
         if kind == "confluent":
             conf = {"group.id": group, "enable.auto.commit": False, "heartbeat.interval.ms": HEARTBEAT_MS}
             conf |= {"session.timeout.ms": SESSION_MS} | {key.replace("_", "."): confluent[key] for key in confluent}
@@ -60,6 +60,11 @@ class Consumer:
             self._polling.result()
 
     def _poll_until_closed(self):
+        if self._kind == "kafka_python":
+            # It assigns nothing if the topic's metadata arrives during its join, and discards a join that ends between
+            # two polls.
+            self._client.partitions_for_topic(self._topic)
+            self._client._coordinator.ensure_active_group(DEADLINE_S * 1000)
         while not self._is_closed:
             self.values += self._poll()
             self.partitions = {each.partition for each in self._client.assignment()}

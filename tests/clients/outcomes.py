@@ -40,6 +40,6 @@ def eventually(read, expected):
 
 
 def settle(target):
-    """Wait until all brokers have applied the changes so far; one that shows the second topic is past the first."""
+    """Wait until all brokers have applied the changes so far: a broker that shows two later topics has."""
     for _ in range(2):
         target.create_topic(replicas=1)

@@ -6,6 +6,7 @@ from pykraft.protocol.errors import ErrorCode as E
 from tests.clients.outcomes import CLIENTS, error_of, eventually, only, settle
 from tests.clients.targets import CONTROLLER_ID, DEADLINE_S, RACKS
 
+MISSING = "a-topic-that-no-case-creates"
 every_client = pytest.mark.parametrize("kind", CLIENTS)
 
 
@@ -168,7 +169,7 @@ def test_confluent_describes_topics_with_their_ids_and_operations(target, client
     assert (found.is_internal, len(found.authorized_operations)) == (False, 8)
     assert found.topic_id.get_most_significant_bits()
     assert len(admin.describe_cluster(include_authorized_operations=True).result().authorized_operations) == 7
-    assert error_of(lambda: only(admin.describe_topics(TopicCollection(["missing"])))) == E.UNKNOWN_TOPIC_OR_PARTITION
+    assert error_of(lambda: only(admin.describe_topics(TopicCollection([MISSING])))) == E.UNKNOWN_TOPIC_OR_PARTITION
 
 
 def test_confluent_changes_configs_incrementally_and_sees_their_synonyms(target, clients):
@@ -204,7 +205,7 @@ def test_confluent_changes_configs_incrementally_and_sees_their_synonyms(target,
     assert shown["node.id"] == ("2", 4, True, False)
     assert shown["message.max.bytes"] == ("1048588", 5, False, False)
     assert error_of(lambda: alter("broker", "2", "num.partitions", Op.SET, "2")) == E.INVALID_REQUEST
-    assert error_of(lambda: describe("topic", "missing")) == E.UNKNOWN_TOPIC_OR_PARTITION
+    assert error_of(lambda: describe("topic", MISSING)) == E.UNKNOWN_TOPIC_OR_PARTITION
 
 
 def test_confluent_manages_acls(target, clients, name):

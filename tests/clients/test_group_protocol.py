@@ -22,6 +22,7 @@ from tests.clients.members import RawGroup, in_background
 from tests.clients.outcomes import eventually
 from tests.clients.targets import DEADLINE_S
 
+MISSING = "a-topic-that-no-case-creates"
 OFFSETS_TOPIC = "__consumer_offsets"
 
 
@@ -153,7 +154,7 @@ def test_offsets_in_every_version(target, group):
 def test_rejected_commits(target, group):
     topic = target.create_topic()
     assert group.commit(topic, 1, member_id="m", generation=1) == E.ILLEGAL_GENERATION
-    assert group.commit("missing", 1) == group.commit(topic, 1, partition=1) == E.UNKNOWN_TOPIC_OR_PARTITION
+    assert group.commit(MISSING, 1) == group.commit(topic, 1, partition=1) == E.UNKNOWN_TOPIC_OR_PARTITION
     assert group.commit(topic, 1, metadata="x" * 4097) == E.OFFSET_METADATA_TOO_LARGE
     assert group.offsets() == {}
     assert group.commit(topic, 1, metadata="x" * 4096) == E.NONE

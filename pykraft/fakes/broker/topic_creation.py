@@ -3,20 +3,19 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import Collection
 from functools import partial
-from typing import Any, Final
+from typing import Final
 
 import trio
 
 from pykraft.controller.errors import ApiError
-from pykraft.fakes.broker.context import BrokerServices
+from pykraft.fakes.broker.context import BrokerServices, ClientContext
 from pykraft.fakes.broker.groups.offsets_topic import OFFSETS_TOPIC
 from pykraft.fakes.broker.metadata_barrier import MetadataBarrier
 from pykraft.fakes.broker.registry import part
 from pykraft.fakes.broker.settings import number
 from pykraft.protocol.errors import ErrorCode
-from pykraft.protocol.message import Message
 from pykraft.protocol.messages.create_topics_request import (
     CreatableTopic,
     CreatableTopicConfig,
@@ -43,20 +42,20 @@ class TopicCreator:
         self._in_flight: dict[str, trio.Event] = {}
         self._last_failure = ""
 
-    async def create(self, names: Collection[str], send: Callable[[Message], Awaitable[Any]]) -> None:
-        """Create topics through `send`, and wait up to CREATION_WAIT_S. A failure is only logged, as in Kafka."""
+    async def create(self, context: ClientContext, names: Collection[str]) -> None:
+        """Create topics for a client, and wait up to CREATION_WAIT_S. A failure is only logged, as in Kafka."""
         if new := [name for name in names if name not in self._in_flight]:
             done = trio.Event()
             self._in_flight |= dict.fromkeys(new, done)
-            self._services.nursery.start_soon(self._create, new, send, done)
+            self._services.nursery.start_soon(self._create, context, new, done)
         with trio.move_on_after(CREATION_WAIT_S):
             for each in {self._in_flight[name] for name in names}:
                 await each.wait()
 
-    async def _create(self, names: list[str], send: Callable[[Message], Awaitable[Any]], done: trio.Event) -> None:
+    async def _create(self, context: ClientContext, names: list[str], done: trio.Event) -> None:
         timeout_ms = number(self._services.config, "request.timeout.ms")
         try:
-            response = await send(CreateTopicsRequestData([self._topic(name) for name in names], timeout_ms))
+            response = await context.forward(CreateTopicsRequestData([self._topic(name) for name in names], timeout_ms))
             for result in response.topics:
                 if result.error_code not in (ErrorCode.NONE, ErrorCode.TOPIC_ALREADY_EXISTS):
                     self._report(f"{result.name!r}: {result.error_message}")

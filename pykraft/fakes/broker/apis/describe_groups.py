@@ -24,6 +24,7 @@ from pykraft.protocol.messages.describe_groups_response import (
 from pykraft.server.services import RequestError
 
 NOT_FOUND_SINCE: Final = 6
+_CONFIG_OPERATIONS: Final = 1 << AclOperation.DESCRIBE_CONFIGS | 1 << AclOperation.ALTER_CONFIGS
 
 
 def _place_error(
@@ -37,7 +38,9 @@ async def handle(context: ClientContext, request: DescribeGroupsRequestData) -> 
     groups = [_find(context, group_id) for group_id in request.groups]
     for each in groups if request.include_authorized_operations else ():
         if not each.error_code:
-            each.authorized_operations = authorized_operations(context.authorize, AclResourceType.GROUP, each.group_id)
+            operations = authorized_operations(context.authorize, AclResourceType.GROUP, each.group_id)
+            has_configs = context.services.config.release.has_group_configs
+            each.authorized_operations = operations if has_configs else operations & ~_CONFIG_OPERATIONS
     return DescribeGroupsResponseData(groups=groups)
 
 

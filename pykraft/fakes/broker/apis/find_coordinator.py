@@ -6,6 +6,7 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Sequence
 from enum import IntEnum
 from typing import Final
@@ -24,6 +25,11 @@ from pykraft.protocol.messages.find_coordinator_response import Coordinator, Fin
 from pykraft.server.services import RequestError
 
 BATCHES_SINCE: Final = 4
+NO_TRANSACTIONS: Final = "pykraft's brokers do not support transactions: remove transactional.id"
+LIBRDKAFKA_VERSION_LATEST: Final = 2
+"""librdkafka retries all errors but those of authorization, for which the other clients hide the message."""
+
+log = logging.getLogger(__name__)
 
 
 class KeyType(IntEnum):
@@ -55,16 +61,16 @@ def _place_error(
 @handles(ApiKey.FIND_COORDINATOR, place_error=_place_error)
 async def handle(context: ClientContext, request: FindCoordinatorRequestData) -> FindCoordinatorResponseData:
     if request.key_type == KeyType.TRANSACTION:
-        raise ApiError(
-            ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
-            "pykraft's brokers do not support transactions: remove transactional.id",
-        )
+        log.warning("Rejected the transactional producer %r: %s", context.requester.client_id, NO_TRANSACTIONS)
+        if context.api_version <= LIBRDKAFKA_VERSION_LATEST:
+            raise ApiError(ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED, NO_TRANSACTIONS)
+        raise ApiError(ErrorCode.UNSUPPORTED_VERSION, NO_TRANSACTIONS)
     if request.key_type != KeyType.GROUP:
         raise ApiError(ErrorCode.INVALID_REQUEST, f"pykraft's brokers have no coordinator of type {request.key_type}")
     keys = _keys(context, request)
     allowed = {key for key in keys if context.authorize(AclOperation.DESCRIBE, AclResourceType.GROUP, key)}
     if allowed and OFFSETS_TOPIC not in context.image.topics_by_name:
-        await context.part(TopicCreator).create([OFFSETS_TOPIC], context.services.forwarder.send)
+        await context.part(TopicCreator).create(context, [OFFSETS_TOPIC])
     topic, alive = context.image.topics_by_name.get(OFFSETS_TOPIC), nodes(context.image, context.requester.listener)
 
     def find(key: str) -> Coordinator:

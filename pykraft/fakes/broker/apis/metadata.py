@@ -71,7 +71,7 @@ async def handle(context: ClientContext, request: MetadataRequestData) -> m.Meta
             missing.append(name)
         response.topics.append(topic)
     if missing:
-        await context.part(TopicCreator).create(missing, context.forward)
+        await context.part(TopicCreator).create(context, missing)
     return response
 
 

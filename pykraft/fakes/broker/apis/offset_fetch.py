@@ -28,6 +28,7 @@ from pykraft.server.services import RequestError
 
 GROUP_ERROR_SINCE: Final = 2
 BATCHES_SINCE: Final = 8
+TOPIC_IDS_SINCE: Final = 10
 _NO_OFFSET: Final = OffsetCommitValue(offset=-1)
 
 
@@ -79,7 +80,7 @@ def _fetch(context: ClientContext, group: OffsetFetchRequestGroup) -> r.OffsetFe
         return _failed(context, group, failure.code)
     offsets, response = shard.offsets(group.group_id), r.OffsetFetchResponseGroup(group.group_id)
     for topic in _all_topics(context, offsets) if group.topics is None else group.topics:
-        name = topic.name or topic_name(context, topic.name, topic.topic_id)
+        name = topic_name(context, topic.name, topic.topic_id)
         error = topic_error(context, AclOperation.DESCRIBE, name)
         if not error or group.topics is not None:
             response.topics.append(_topic(topic, name or "", {} if error else offsets, error))
@@ -90,7 +91,8 @@ def _all_topics(context: ClientContext, names: Iterable[PartitionName]) -> Itera
     topics: dict[str, OffsetFetchRequestTopics] = {}
     for name, index in sorted(names):
         if (topic := context.image.topics_by_name.get(name)) is not None:
-            wanted = topics.setdefault(name, OffsetFetchRequestTopics(name=name, topic_id=topic.id))
+            shown = name if context.api_version < TOPIC_IDS_SINCE else ""
+            wanted = topics.setdefault(name, OffsetFetchRequestTopics(name=shown, topic_id=topic.id))
             wanted.partition_indexes.append(index)
     return topics.values()
 
