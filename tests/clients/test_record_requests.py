@@ -14,6 +14,7 @@ from pykraft.protocol.messages import offset_for_leader_epoch_request as epochs
 from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData
 from pykraft.protocol.messages.api_versions_response import ApiVersionsResponseData
 from pykraft.protocol.messages.describe_producers_request import DescribeProducersRequestData, TopicRequest
+from pykraft.protocol.messages.find_coordinator_request import FindCoordinatorRequestData
 from pykraft.protocol.messages.init_producer_id_request import InitProducerIdRequestData
 from pykraft.protocol.messages.metadata_request import MetadataRequestData, MetadataRequestTopic
 from pykraft.transport import BlockingConnection
@@ -123,6 +124,18 @@ def test_producer_ids_are_unique_in_the_cluster(target):
     assert (len(set(found)), {epoch for _, epoch in found}) == (6, {0})
 
 
+def test_clients_cannot_change_an_internal_topic(target):
+    def exists():
+        found = target.send(1, FindCoordinatorRequestData("any"), 0)
+        return not found.error_code and target.partition(topic)
+
+    topic = "__consumer_offsets"
+    until(exists, "the topic of the group coordinator", deadline_s=DEADLINE_S)
+    via = target.wait_partition(topic, lambda each: each.leader_id >= 0).leader_id
+    results = produce(target, topic, batch(b"a", key=b"k"), via=via), delete(target, topic, -1, via)
+    assert [each.error_code for each in results] == [ErrorCode.INVALID_TOPIC_EXCEPTION] * 2
+
+
 def test_acks_0_gets_no_response_and_an_error_closes_the_connection(target, topic):
     with connect(target) as connection:
         connection.send(produce_request(topic, batch(b"a"), acks=0), 9)
@@ -201,9 +214,9 @@ def test_the_largest_timestamp_and_the_end_of_an_epoch(target, topic):
     assert [end_of(0), end_of(1)] == [(0, 0, 4), (0, -1, -1)]
 
 
-def delete(target, topic, offset):
+def delete(target, topic, offset, via=1):
     wanted = deletion.DeleteRecordsTopic(topic, [deletion.DeleteRecordsPartition(0, offset)])
-    return target.send(1, deletion.DeleteRecordsRequestData([wanted], LONG_MS), 2).topics[0].partitions[0]
+    return target.send(via, deletion.DeleteRecordsRequestData([wanted], LONG_MS), 2).topics[0].partitions[0]
 
 
 def test_a_deletion_is_complete_when_the_follower_has_it(target, topic):
