@@ -82,8 +82,9 @@ class SimulatedBroker(BrokerState):
     _listener: BrokerListener = field(init=False, repr=False)
     _clients: ClientService | None = field(init=False, default=None, repr=False)
     _error: BaseException | None = field(init=False, default=None, repr=False)
-    _unreported: str | None = field(init=False, default=None, repr=False)
-    """A failure that no `wait` has raised; a restart does not erase it."""
+    _last_failure: str | None = field(init=False, default=None, repr=False)
+    """Outlasts a restart, and is raised at the end unless it is the `_raised_failure` of a `wait`."""
+    _raised_failure: str | None = field(init=False, default=None, repr=False)
     _port_holder: ExitStack = field(init=False, default_factory=ExitStack, repr=False)
     _scope: trio.CancelScope = field(init=False, default_factory=trio.CancelScope, repr=False)
     _loop: BackgroundLoop | None = field(init=False, default=None, repr=False)
@@ -171,7 +172,7 @@ class SimulatedBroker(BrokerState):
         except* Exception as errors:
             self._error = errors
             causes = ", ".join(map(repr, root_causes(errors)))
-            self.failure = self._unreported = self.failure or f"broker {self.broker_id} failed: {causes}"
+            self.failure = self._last_failure = self.failure or f"broker {self.broker_id} failed: {causes}"
             log.error("%s", self.failure)
             self.notify()
         with suppress(OSError):
@@ -250,7 +251,7 @@ class SimulatedBroker(BrokerState):
         with self.changed:
             self.changed.wait_for(is_over, timeout_s)
         if not is_met:
-            self._unreported = None if self.failure else self._unreported
+            self._raised_failure = self.failure or self._raised_failure
             raise SimulatedBrokerError(self.failure or f"timed out after {timeout_s} s waiting for {self}{missing}")
 
     def wait_unfenced(self, timeout_s: float = WAIT_TIMEOUT_S) -> None:
@@ -279,13 +280,13 @@ class SimulatedBroker(BrokerState):
     def catch_up(self, timeout_s: float = WAIT_TIMEOUT_S) -> None:
         """Have the partition leaders add this broker to their ISRs, as they do when it has caught up after a restart.
 
-        Only simulated leaders of the same group do so, and only in KRaft mode. Raises SimulatedBrokerError when the
-        broker is still missing from an ISR after `timeout_s`.
+        Only simulated leaders of the same group do so, and only in KRaft mode; those that have records wait until this
+        broker has them too. Raises SimulatedBrokerError when the broker is still missing from an ISR after `timeout_s`.
         """
         self.wait_unfenced(timeout_s)
         end_offset = self.fetched_offset
         for leader in self._peers:
-            if leader is not self and leader.running:
+            if leader is not self and leader.running and leader._clients is None:
                 leader.wait(lambda each: each.fetched_offset >= end_offset, timeout_s)
                 version = leader._channel.version(ApiKey.ALTER_PARTITION)
                 request = leader.read(
@@ -351,8 +352,8 @@ def running(brokers: Iterable[SimulatedBroker]) -> Iterator[None]:
         for broker in brokers:
             broker._port_holder.close()
     for broker in brokers:
-        if failure := broker.failure or broker._unreported:
-            raise SimulatedBrokerError(failure) from broker._error
+        if broker.failure is not None or broker._last_failure is not broker._raised_failure:
+            raise SimulatedBrokerError(broker.failure or broker._last_failure) from broker._error
 
 
 def _start(loop: BackgroundLoop, brokers: Sequence[SimulatedBroker]) -> None:
