@@ -52,11 +52,12 @@ class FaultGate(Gate):
     ) -> None:
         self._rules = rules
         self._crashes = Crashes(rules)
-        hold = hold or MigrationHold()
-        hold.begin_run()
+        if hold is not None:
+            hold.begin_run()
+        holds = () if hold is None else (hold,)
         journals = () if journal is None else (journal,)
         others = (RequestFaults(rules, node_id, is_standby), ZooKeeperFaults(rules), DiskFaults(rules))
-        super().__init__(self._crashes, *journals, *others, hold)
+        super().__init__(self._crashes, *journals, *others, *holds)
 
     def kill(self) -> None:
         """Let nothing pass from now on, as if the process were killed."""

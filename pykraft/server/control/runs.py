@@ -77,7 +77,8 @@ class NodeRunner:
     async def run(self, emit: Emit, on_start: Callable[[Node], None]) -> None:
         """Run until cancelled, and call `on_start` when the node is ready. Raises the errors of `run_node`."""
         self._is_ready = False
-        self.gate = FaultGate(self._rules, self._journal, self.hold, self._config.node_id, self.is_standby)
+        hold = self.hold if self._config.zookeeper_metadata_migration_enable else None
+        self.gate = FaultGate(self._rules, self._journal, hold, self._config.node_id, self.is_standby)
         async with trio.open_nursery() as nursery:
             node: Node = await nursery.start(run_node, self._config, self._settings, emit, self.gate)
             self._settings = node.bound_settings or self._settings
