@@ -46,6 +46,8 @@ NEWER: Final = frozenset({
     "StreamsGroupTopologyDescriptionUpdateResponseData", "UnregisterControllerRecord",
     "UnregisterControllerRequestData", "UnregisterControllerResponseData",
 })  # fmt: skip
+# The records of __consumer_offsets are those of 3.9. The schemas of 4.0 and later number the versions anew.
+ONLY_BEFORE_4: Final = frozenset({"GroupMetadataKey", "GroupMetadataValue", "OffsetCommitKey", "OffsetCommitValue"})
 # Classes with another layout in a release, and the difference: they are not compared with it.
 OTHER_LAYOUT: Final[dict[str, dict[str, str]]] = {
     "3.4.1": {
@@ -223,6 +225,8 @@ def test_every_message_and_version_is_kafkas(release: str, capsys: pytest.Captur
     class_path = jars.ensure(release)
     spans = ranges(class_path)
     versions = {(cls.__name__, version) for cls, span in spans.items() for version in span}
+    if not release.startswith("3."):
+        versions = {key for key in versions if key[0] not in ONLY_BEFORE_4}
     assert versions <= cases().keys()
     other_layout, other_names = OTHER_LAYOUT.get(release, {}), OTHER_NAMES.get(release, {})
     compared = sorted(key for key in versions if key[0] not in other_layout)
