@@ -46,15 +46,15 @@ def problems(controllers, case, release, *, oldest):
     return [] if is_fine else [f"as {release}:", *details(result, "")]
 
 
+@pytest.mark.parametrize("oldest", [True, False] if NIGHTLY else [True])
 @pytest.mark.parametrize("group", GROUPS)
-def test_the_declared_apis_are_enough(group):
+def test_the_declared_apis_are_enough(group, oldest):
     with shared_controllers() as controllers:
         found = [
             line
             for case in CASES
             if case.id.startswith(f"{group}-")
             for release in releases(case)
-            for oldest in ((True, False) if NIGHTLY else (True,))
             for line in problems(controllers, case, release, oldest=oldest)
         ]
     assert not found, "\n".join(found)

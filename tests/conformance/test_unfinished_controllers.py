@@ -20,12 +20,11 @@ from pykraft.conformance.controller.target import Controller, Settings
 from pykraft.conformance.report import Verdict, load
 from pykraft.conformance.runner import Selection, run
 from pykraft.conformance.terminal import details
-from pykraft.faults.kinds import ON
 from pykraft.faults.requests import RequestFaults, api_key, request_rule
 from pykraft.faults.rule import Rules
 from pykraft.gate import Gate
 from pykraft.image.model import ResourceType
-from pykraft.protocol.api import ApiKey, api_name
+from pykraft.protocol.api import ApiKey, api_name, response_class
 from pykraft.server.proxy.relay import Route, run_proxy
 from tests.conformance.controller_runs import (
     CASES,
@@ -106,8 +105,6 @@ OLDER = [(api_name(key), version) for key, (low, high) in RELEASE.apis.items() f
 @pytest.mark.parametrize(("api", "version"), OLDER if NIGHTLY else [("ApiVersions", 0), ("Fetch", 12)])
 def test_an_older_version_only_skips_the_cases_that_need_a_newer_one(api, version):
     key = api_key(api)
-    if key == ApiKey.FETCH and version < 12:
-        pytest.skip("like v12: the metadata log needs v13")
     # Only an older metadata.version accepts a registration without LogDirs.
     options = {"inter_broker_protocol_version": "3.6"} if key == ApiKey.BROKER_REGISTRATION and version < 2 else {}
     with controller({**RELEASE.apis, key: (RELEASE.apis[key][0], version)}, **options) as c:
@@ -148,14 +145,21 @@ def test_the_first_screen_has_a_fault_of_the_log_and_two_missing_apis(capsys):
     assert cases["C-ISR-04"]["reason"] == "needs AlterPartition"
 
 
-STUBS = {"closes": {"close": True}, "is empty": {"respond": {}}, "fails": {"error": "UNKNOWN_SERVER_ERROR"}}
+STUBS = {
+    "closes": {"close": True},
+    "is empty": {"respond": lambda request: response_class(request.header.request_api_key)()},
+    "fails": {"error": "UNKNOWN_SERVER_ERROR"},
+}
 STUBBED = [(api, stub) for api in APIS if api != "ApiVersions" for stub in STUBS]
 
 
 @pytest.mark.parametrize(("api", "stub"), STUBBED if NIGHTLY else [("CreateTopics", "is empty"), ("Vote", "closes")])
 def test_a_stub_of_an_api_causes_no_error_of_the_suite(api, stub):
+    def is_supported(request):  # C-ENV-04 forwards v99, in which no rule can respond.
+        return request.version <= RELEASE.apis[api_key(api)][1]
+
     with controller() as c:
-        rule = ON.make(c.rules, {"api": api, "times": None, "optional": True, **STUBS[stub]})
+        rule = c.on(api, when=is_supported, times=None, optional=True, **STUBS[stub])
         results = results_of(c, users_of(api), timeout_s=QUICK_TIMEOUT_S)
         assert rule.applied or api == "ControllerRegistration"
     assert not (errors := described(results, Verdict.ERROR)), errors

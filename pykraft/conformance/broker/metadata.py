@@ -9,7 +9,7 @@ from pykraft.client.metadata_log import REPLICA_STATE_SINCE
 from pykraft.conformance.broker.cluster import PEER_ID
 from pykraft.conformance.broker.mutants import misreads
 from pykraft.conformance.broker.target import Broker
-from pykraft.conformance.broker.topic import TIMEOUT_MS, Topic
+from pykraft.conformance.broker.topic import ALL, TIMEOUT_MS, Topic
 from pykraft.conformance.case import Group, Level, expect, require
 from pykraft.journal.request import Request
 from pykraft.protocol.errors import ErrorCode
@@ -93,12 +93,13 @@ async def leader_again(broker: Broker) -> None:
     await broker.serving()
     await broker.cluster.peer()
     topic = await Topic.create(broker, PEER_ID)
-    first = await topic.accepts()
+    first = await topic.accepts(acks=ALL)  # A record that the next leader lacks would be truncated.
     await topic.lead(PEER_ID, broker.id)
     await topic.shown(leader_id=PEER_ID)
     await topic.lead(broker.id, PEER_ID)
     await topic.shown(leader_id=broker.id, leader_epoch=2)
-    require(await topic.accepts() == first + 1, "offset of the next record", f"offset {first + 1}", "another offset")
+    offset = await topic.accepts()
+    require(offset == first + 1, "offset of the next record", first + 1, offset)
     expect(await topic.fetch(leader_epoch=1), error_code=ErrorCode.FENCED_LEADER_EPOCH)
     expect(await topic.fetch(leader_epoch=3), error_code=ErrorCode.UNKNOWN_LEADER_EPOCH)
 
@@ -124,7 +125,8 @@ async def deleted(broker: Broker) -> None:
     await broker.eventually(gone)
     again = await Topic.create(broker, name=topic.name)
     await again.shown(leader_id=broker.id)
-    require(await again.accepts() == 0, "offset of the first record", 0, "another offset")
+    offset = await again.accepts()
+    require(offset == 0, "offset of the first record", 0, offset)
 
 
 @GROUP.case(

@@ -169,4 +169,4 @@ async def not_forwardable(controller: Controller) -> None:
     mutant=on("DeleteTopics", change={"responses": {"error_code": "NONE"}}),
 )  # fmt: skip
 async def old_client(controller: Controller) -> None:
-    await _deleted(controller, 1)
+    await _deleted(controller, controller.version(ApiKey.DELETE_TOPICS, exactly=1))

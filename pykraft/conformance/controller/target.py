@@ -63,7 +63,6 @@ Send: TypeAlias = Callable[..., Awaitable[Any]]
 
 RESPONSE_TIMEOUT_S: Final = 5.0
 QUIET_PERIOD_S: Final = 0.3
-DISCOVERY_TIMEOUT_S: Final = CONNECT_TIMEOUT_S
 SESSION_S: Final = 9.0
 """Kafka's default of broker.session.timeout.ms."""
 RETRY_S: Final = 0.05
@@ -146,7 +145,7 @@ class Controller:
     @classmethod
     async def find(cls, settings: Settings) -> Controller:
         """Find the leader among the addresses, and the broker if there is one. Raises NodeRequestError."""
-        discovery = Discovery(settings.addresses, max(settings.timeout_s, DISCOVERY_TIMEOUT_S), settings.security)
+        discovery = Discovery(settings.addresses, max(settings.timeout_s, CONNECT_TIMEOUT_S), settings.security)
         address, quorum = await discovery.leader()
         broker = await discovery.broker(settings.brokers) if settings.brokers else None
         controller = cls(settings, discovery, address, quorum, await discovery.api_versions(address), broker)
@@ -222,9 +221,9 @@ class Controller:
         connection = connected(address or self.address, self.traffic, settings.timeout_s, settings.security)
         return await self._exits.enter_async_context(connection)
 
-    def version(self, key: int, at_least: int = 0) -> int:
-        """Return the highest common version of an API. Raises MissingApiError when there is none from `at_least` on."""
-        return _version(key, self._route(key)[1], at_least=at_least)
+    def version(self, key: int, at_least: int = 0, *, exactly: int | None = None) -> int:
+        """Return the highest common version of an API within the limits. Raises MissingApiError when there is none."""
+        return _version(key, self._route(key)[1], exactly, at_least)
 
     def each_version(self, key: int, at_least: int = 0) -> range:
         """Return the common versions of an API from `at_least` on. Raises MissingApiError when there is none."""
