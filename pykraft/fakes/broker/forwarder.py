@@ -25,9 +25,17 @@ from pykraft.protocol.errors import ErrorCode, error_name
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages.default_principal_data import DefaultPrincipalData
 from pykraft.protocol.messages.envelope_request import EnvelopeRequestData
-from pykraft.server.registry import handler
 
 FORWARDING_TIMEOUT_S: Final = 60.0
+FORWARDABLE: Final = frozenset({
+    ApiKey.CREATE_TOPICS, ApiKey.DELETE_TOPICS, ApiKey.CREATE_ACLS, ApiKey.DELETE_ACLS, ApiKey.ALTER_CONFIGS,
+    ApiKey.CREATE_PARTITIONS, ApiKey.CREATE_DELEGATION_TOKEN, ApiKey.RENEW_DELEGATION_TOKEN,
+    ApiKey.EXPIRE_DELEGATION_TOKEN, ApiKey.ELECT_LEADERS, ApiKey.INCREMENTAL_ALTER_CONFIGS,
+    ApiKey.ALTER_PARTITION_REASSIGNMENTS, ApiKey.LIST_PARTITION_REASSIGNMENTS, ApiKey.ALTER_CLIENT_QUOTAS,
+    ApiKey.ALTER_USER_SCRAM_CREDENTIALS, ApiKey.DESCRIBE_QUORUM, ApiKey.UPDATE_FEATURES, ApiKey.UNREGISTER_BROKER,
+    ApiKey.ALLOCATE_PRODUCER_IDS, ApiKey.ADD_RAFT_VOTER, ApiKey.REMOVE_RAFT_VOTER, ApiKey.UNREGISTER_CONTROLLER,
+})  # fmt: skip
+"""Listed here, because reading the flag from the controller's handlers would import all of them at each start."""
 
 
 class Forwarder:
@@ -36,7 +44,7 @@ class Forwarder:
     def __init__(self, channel: ControllerChannel, release: str) -> None:
         self.timeout_s = FORWARDING_TIMEOUT_S
         self._channel = channel
-        self.forwardable = frozenset(key for key in Release.from_text(release).apis if handler(key).forwardable)
+        self.forwardable = FORWARDABLE.intersection(Release.from_text(release).apis)
 
     def version(self, key: ApiKey) -> int | None:
         """Return the highest version in which an API can be forwarded, or None if it cannot."""
