@@ -24,8 +24,10 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from pykraft.conformance.abilities import abilities
 from pykraft.conformance.case import Option
 from pykraft.conformance.catalog import all_groups
+from pykraft.conformance.causes import causes
 from pykraft.conformance.matrix import Matrix
 from pykraft.conformance.report import Report, load, summary
 from pykraft.lab import jars
@@ -298,7 +300,7 @@ def _latest(directory: str, table: Table, column: Column) -> Report | None:
     for each in others:
         whole.cases += each.cases
         whole.seconds += each.seconds
-    whole.summary = summary(whole.cases)
+    whole.summary, whole.abilities, whole.causes = summary(whole.cases), abilities(whole.cases), causes(whole.cases)
     whole.command = re.sub(r" --case \S+", "", whole.command)
     return whole
 

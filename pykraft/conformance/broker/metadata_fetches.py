@@ -37,7 +37,7 @@ OTHER_LEADER: Final = 2
 @GROUP.case(
     "B-FET-01", Level.MUST, "Fetch has the ClusterId and requests only the metadata partition, by topic id",
     rule="A broker must fetch the metadata log with Fetch v13 or above, with its ClusterId, only partition 0 of the "
-    "topic with id 1, and a MaxWaitMs of at most 5 seconds.",
+    "metadata topic, whose id is AAAAAAAAAAAAAAAAAAAAAQ, and a MaxWaitMs of at most 5 seconds.",
     source="KafkaRaftClient.buildFetchRequest",
     mutant=on("Fetch", change_request={"cluster_id": "another"}), symptom="clusterId",
 )  # fmt: skip

@@ -82,8 +82,8 @@ async def catching_up(broker: Broker) -> tuple[Topic, Request]:
 
 @GROUP.case(
     "B-ISR-01", Level.MUST, "the leader sends AlterPartition to add a caught-up follower to the ISR",
-    rule="When a follower has caught up, the leader must ask to add it to the ISR with an AlterPartition that has its "
-    "BrokerEpoch, the partition's current epochs, and from v3 on the broker epoch of each member.",
+    rule="When a follower has caught up, the partition leader must ask to add it to the ISR with an AlterPartition "
+    "that has its BrokerEpoch, the partition's current epochs, and from v3 on the broker epoch of each member.",
     apis="Metadata v10+, Produce v3-12",
     source="AlterPartitionManagerTest.testBasicWithBrokerEpoch; Partition.maybeExpandIsr",
     mutant=on("AlterPartition", change_request={"broker_epoch": 0}), symptom="brokerEpoch",
@@ -112,8 +112,8 @@ async def expect_isr_expansion(broker: Broker) -> Request:
 
 @GROUP.case(
     "B-ISR-02", Level.MUST, "the leader sends AlterPartition to remove a lagging follower from the ISR",
-    rule="When a follower lags for replica.lag.time.max.ms, the leader must ask to remove it from the ISR, and "
-    "afterwards acknowledge acks=all without it.",
+    rule="When a follower lags for replica.lag.time.max.ms, the partition leader must ask to remove it from the ISR, "
+    "and afterwards acknowledge acks=all without it.",
     apis="Metadata v10+, Produce v3-12",
     source="Partition.maybeShrinkIsr",
     mutant=on("AlterPartition", drop=True), symptom="expected AlterPartition",
@@ -130,8 +130,8 @@ async def leaves(broker: Broker) -> None:
 
 @GROUP.case(
     "B-ISR-03", Level.MUST, "acks=all waits for a lagging follower until the controller confirms the ISR shrink",
-    rule="Until the controller has accepted the removal of a follower from the ISR, the leader must not acknowledge an "
-    "acks=all record that this follower lacks.",
+    rule="Until the controller has accepted the removal of a follower from the ISR, the partition leader must not "
+    "acknowledge an acks=all record that this follower lacks.",
     apis="Metadata v10+, Produce v3-12",
     source="Partition.maybeIncrementLeaderHW; KIP-497",
     mutant=assumes("AlterPartition", lambda request: response_to(request, ErrorCode.NONE)),
@@ -150,8 +150,8 @@ async def shrink_in_flight(broker: Broker) -> None:
 
 @GROUP.case(
     "B-ISR-04", Level.MUST, "acks=all waits for a joining follower as soon as the ISR expansion is requested",
-    rule="As soon as the leader has asked to add a follower to the ISR, it must not acknowledge an acks=all record "
-    "that this follower lacks, because the controller may already have made it electable.",
+    rule="As soon as the partition leader has asked to add a follower to the ISR, it must not acknowledge an acks=all "
+    "record that this follower lacks, because the controller may already have made it electable.",
     apis="Metadata v10+, Produce v3-12",
     source="Partition.maybeIncrementLeaderHW; KIP-497",
     mutant=assumes("AlterPartition", lambda request: response_to(request, ErrorCode.INELIGIBLE_REPLICA)),
@@ -185,7 +185,7 @@ async def retries_expansion(broker: Broker, **fault: Any) -> None:
 
 @GROUP.case(
     "B-ISR-06", Level.MUST, "the leader retries AlterPartition after NOT_CONTROLLER",
-    rule="A leader must send an AlterPartition again after NOT_CONTROLLER.",
+    rule="A partition leader must send an AlterPartition again after NOT_CONTROLLER.",
     apis="Metadata v10+, Produce v3-12",
     source="NodeToControllerRequestThread.handleResponse",
     mutant=gives_up("AlterPartition", "NOT_CONTROLLER"), symptom="expected AlterPartition",
@@ -196,7 +196,7 @@ async def not_controller(broker: Broker) -> None:
 
 @GROUP.case(
     "B-ISR-07", Level.SHOULD, "the leader retries AlterPartition after STALE_BROKER_EPOCH",
-    rule="A leader should send an AlterPartition again after a top-level STALE_BROKER_EPOCH.",
+    rule="A partition leader should send an AlterPartition again after a top-level STALE_BROKER_EPOCH.",
     apis="Metadata v10+, Produce v3-12",
     source="AlterPartitionManagerTest.testStaleBrokerEpoch",
     mutant=gives_up("AlterPartition", "STALE_BROKER_EPOCH"), symptom="expected AlterPartition",
@@ -207,8 +207,8 @@ async def stale_epoch(broker: Broker) -> None:
 
 @GROUP.case(
     "B-ISR-08", Level.MUST, "the leader retries an ISR expansion after INELIGIBLE_REPLICA",
-    rule="After INELIGIBLE_REPLICA, a leader must ask again to add the follower to the ISR while that follower stays "
-    "caught up.",
+    rule="After INELIGIBLE_REPLICA, a partition leader must ask again to add the follower to the ISR while that "
+    "follower stays caught up.",
     apis="Metadata v10+, Produce v3-12",
     source="Partition.handleAlterPartitionError; KIP-841",
     mutant=gives_up("AlterPartition", "INELIGIBLE_REPLICA"), symptom="expected AlterPartition",
@@ -219,8 +219,8 @@ async def ineligible(broker: Broker) -> None:
 
 @GROUP.case(
     "B-ISR-09", Level.SHOULD, "the leader does not retry AlterPartition after NEW_LEADER_ELECTED",
-    rule="After NEW_LEADER_ELECTED, a leader should send no further AlterPartition for the partition, and wait for the "
-    "change in the metadata log.",
+    rule="After NEW_LEADER_ELECTED, a partition leader should send no further AlterPartition for the partition, and "
+    "wait for the change in the metadata log.",
     apis="Metadata v10+, Produce v3-12",
     source="Partition.handleAlterPartitionError",
     mutant=on("AlterPartition", change={"topics": {"partitions": {"error_code": "INELIGIBLE_REPLICA"}}}),
@@ -269,8 +269,8 @@ async def together(broker: Broker) -> None:
 
 @GROUP.case(
     "B-ISR-11", Level.SHOULD, "the leader does not try to add a fenced broker to the ISR",
-    rule="A leader should not ask to add a follower to the ISR while the metadata log says that this broker is fenced, "
-    "even if it has caught up.",
+    rule="A partition leader should not ask to add a follower to the ISR while the metadata log says that this broker "
+    "is fenced, even if it has caught up.",
     apis="Metadata v10+, Produce v3-12",
     source="Partition.isReplicaIsrEligible; KIP-841",
     mutant=misreads("BrokerRegistrationChangeRecord", fenced=-1), symptom="expected no AlterPartition",

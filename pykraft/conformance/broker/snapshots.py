@@ -100,8 +100,8 @@ async def chunks(broker: Broker) -> None:
 
 @GROUP.case(
     "B-SNP-03", Level.MUST, "the broker starts over after SNAPSHOT_NOT_FOUND",
-    rule="When FetchSnapshot gets SNAPSHOT_NOT_FOUND, a broker must return to Fetch and load the snapshot that it is "
-    "then sent to.",
+    rule="When FetchSnapshot gets SNAPSHOT_NOT_FOUND, a broker must return to Fetch and load the snapshot that the "
+    "next Fetch response names.",
     apis="Metadata v10+",
     source="KafkaRaftClientSnapshotTest.testFetchSnapshotResponseMissingSnapshot",
     mutant=gives_up("FetchSnapshot", "SNAPSHOT_NOT_FOUND"), symptom="unfences the broker",

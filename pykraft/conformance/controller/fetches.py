@@ -65,8 +65,8 @@ async def fetch_of_new_records(controller: Controller) -> FetchRequestData:
 
 @GROUP.case(
     "C-FET-01", Level.MUST, "a Fetch at offset 0 gets the first records or a SnapshotId",
-    rule="To a Fetch at offset 0, the leader must respond with its CurrentLeader, its HighWatermark, and either the "
-    "batches from offset 0 or the SnapshotId of a snapshot that reaches its log.",
+    rule="To a Fetch at offset 0, the quorum leader must respond with its CurrentLeader, its HighWatermark, and either "
+    "the batches from offset 0 or the SnapshotId of a snapshot that ends at or after its log start offset.",
     apis="Fetch v13+",
     source="KafkaRaftClient.handleFetchRequest",
     mutant=WITHOUT_RECORDS,
@@ -102,7 +102,7 @@ async def from_the_beginning(controller: Controller) -> None:
 
 @GROUP.case(
     "C-FET-02", Level.MUST, "every version of Fetch from v13 on gets the same records",
-    rule="The leader must return the same records in every version of Fetch that it lists from v13 on.",
+    rule="The quorum leader must return the same records in every version of Fetch that it lists from v13 on.",
     apis="BrokerRegistration, Fetch v13+",
     source="KafkaRaftClientTest.testLeaderStateUpdateWithDifferentFetchRequestVersions",
     mutant=on("Fetch", version=13, change={"responses": {"partitions": {"records": ""}}}),
@@ -135,7 +135,7 @@ async def topic_by_name(controller: Controller) -> None:
 
 @GROUP.case(
     "C-FET-04", Level.MUST, "a wrong ClusterId gets INCONSISTENT_CLUSTER_ID, and a null ClusterId is accepted",
-    rule="The leader must reject a Fetch with the ClusterId of another cluster with a top-level "
+    rule="The quorum leader must reject a Fetch with the ClusterId of another cluster with a top-level "
     "INCONSISTENT_CLUSTER_ID, and accept a Fetch whose ClusterId is null.",
     apis="Fetch v13+",
     source="KafkaRaftClientTest.testFetchRequestClusterIdValidation",
@@ -150,8 +150,8 @@ async def another_cluster(controller: Controller) -> None:
 
 @GROUP.case(
     "C-FET-05", Level.SHOULD, "a Fetch of anything but the metadata partition gets INVALID_REQUEST",
-    rule="The leader should reject a Fetch with a top-level INVALID_REQUEST unless it names exactly partition 0 of the "
-    "metadata topic.",
+    rule="The quorum leader should reject a Fetch with a top-level INVALID_REQUEST unless it names exactly partition 0 "
+    "of the metadata topic.",
     apis="Fetch v13+",
     source="RaftUtil.hasValidTopicPartition",
     mutant=ACCEPTED,
@@ -187,8 +187,8 @@ async def with_epoch(controller: Controller, higher_by: int) -> tuple[FetchReque
 
 @GROUP.case(
     "C-FET-06", Level.MUST, "a stale CurrentLeaderEpoch gets FENCED_LEADER_EPOCH with CurrentLeader",
-    rule="The leader must reject a Fetch whose CurrentLeaderEpoch is below its own with FENCED_LEADER_EPOCH and fill "
-    "in CurrentLeader, because that is how a new broker finds the leader.",
+    rule="The quorum leader must reject a Fetch whose CurrentLeaderEpoch is below its own with FENCED_LEADER_EPOCH and "
+    "fill in CurrentLeader, because that is how a new broker finds the leader.",
     apis="Fetch v13+",
     source="KafkaRaftClient.validateLeaderOnlyRequest",
     mutant=on("Fetch", change={"responses": {"partitions": {"current_leader": {"leader_id": -1}}}}),
@@ -202,7 +202,7 @@ async def earlier_epoch(controller: Controller) -> None:
 
 @GROUP.case(
     "C-FET-07", Level.MUST, "a CurrentLeaderEpoch above the leader's gets UNKNOWN_LEADER_EPOCH",
-    rule="The leader must reject a Fetch whose CurrentLeaderEpoch is above its own with UNKNOWN_LEADER_EPOCH.",
+    rule="The quorum leader must reject a Fetch whose CurrentLeaderEpoch is above its own with UNKNOWN_LEADER_EPOCH.",
     apis="Fetch v13+",
     source="KafkaRaftClientTest.testInvalidFetchRequest",
     mutant=ACCEPTED,
@@ -214,8 +214,8 @@ async def later_epoch(controller: Controller) -> None:
 
 @GROUP.case(
     "C-FET-08", Level.SHOULD, "an invalid FetchOffset, LastFetchedEpoch or MaxWaitMs gets INVALID_REQUEST",
-    rule="The leader should reject a Fetch with INVALID_REQUEST for the partition when FetchOffset, MaxWaitMs or "
-    "LastFetchedEpoch is negative, or LastFetchedEpoch is above CurrentLeaderEpoch.",
+    rule="The quorum leader should reject a Fetch with INVALID_REQUEST for the partition when FetchOffset, MaxWaitMs "
+    "or LastFetchedEpoch is negative, or LastFetchedEpoch is above CurrentLeaderEpoch.",
     apis="Fetch v13+",
     source="KafkaRaftClientTest.testInvalidFetchRequest",
     mutant=ACCEPTED,
@@ -234,7 +234,7 @@ async def invalid_fields(controller: Controller) -> None:
 
 @GROUP.case(
     "C-FET-09", Level.MUST, "a FetchOffset beyond the log end offset gets a DivergingEpoch",
-    rule="To a Fetch beyond its log end offset, the leader must respond with no error, no records, and a "
+    rule="To a Fetch beyond its log end offset, the quorum leader must respond with no error, no records, and a "
     "DivergingEpoch that tells the replica where to truncate.",
     apis="Fetch v13+",
     source="KafkaRaftClientTest.testLeaderImmediatelySendsDivergingEpoch",
@@ -259,7 +259,7 @@ async def beyond_the_end(controller: Controller) -> None:
 
 @GROUP.case(
     "C-FET-10", Level.MUST, "the first batch is returned whole, even if it exceeds MaxBytes",
-    rule="The leader must return at least one whole batch when it has records at the FetchOffset, however small "
+    rule="The quorum leader must return at least one whole batch when it has records at the FetchOffset, however small "
     "MaxBytes and PartitionMaxBytes are.",
     apis="BrokerRegistration, Fetch v13+",
     source="KafkaRaftClient.tryCompleteFetchRequest",
@@ -292,8 +292,8 @@ async def inside_a_batch(controller: Controller) -> None:
 
 @GROUP.case(
     "C-FET-12", Level.MUST, "a Fetch at the log end offset waits for new records for MaxWaitMs",
-    rule="The leader must hold a Fetch at its log end offset until there are new records or MaxWaitMs has passed, and "
-    "then respond without an error.",
+    rule="The quorum leader must hold a Fetch at its log end offset until there are new records or MaxWaitMs has "
+    "passed, and then respond without an error.",
     apis="Fetch v13+",
     source="KafkaRaftClientTest.testPurgatoryFetchTimeout",
     mutant=on("Fetch", drop=True),
@@ -334,7 +334,8 @@ async def fetch_until(controller: Controller, request: FetchRequestData, text: b
 
 @GROUP.case(
     "C-FET-13", Level.MUST, "an append completes every waiting Fetch",
-    rule="When the leader appends records, it must complete every waiting Fetch without waiting for its MaxWaitMs.",
+    rule="When the quorum leader appends records, it must complete every waiting Fetch without waiting for its "
+    "MaxWaitMs.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, Fetch v13+",
     source="KafkaRaftClientTest.testPurgatoryFetchSatisfiedByWrite",
     mutant=WITHOUT_RECORDS,
@@ -350,7 +351,8 @@ async def wakes_parked_fetches(controller: Controller) -> None:
 
 @GROUP.case(
     "C-FET-14", Level.MUST, "HighWatermark never decreases and never exceeds the log end offset",
-    rule="The HighWatermark in the leader's Fetch responses must never decrease and never exceed its log end offset.",
+    rule="The HighWatermark in the quorum leader's Fetch responses must never decrease and never exceed its log end "
+    "offset.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, Fetch v13+",
     source="FollowerState.updateHighWatermark",
     mutant=on("Fetch", nth=9, change={"responses": {"partitions": {"high_watermark": 1}}}),
@@ -403,8 +405,8 @@ async def as_the_leader(controller: Controller) -> None:
 
 @GROUP.case(
     "C-FET-17", Level.MUST, "NodeEndpoints of a Fetch response has a reachable address of the leader",
-    rule="From Fetch v17 on, NodeEndpoints must name the leader with an address that accepts connections, also beside "
-    "FENCED_LEADER_EPOCH.",
+    rule="From Fetch v17 on, NodeEndpoints must name the quorum leader with an address that accepts connections, also "
+    "beside FENCED_LEADER_EPOCH.",
     apis="Fetch v17+",
     source="RaftUtil.singletonFetchResponse; KIP-853", since="3.9",
     mutant=on("Fetch", change={"node_endpoints": []}),
@@ -420,8 +422,8 @@ async def leader_endpoint(controller: Controller) -> None:
 
 @GROUP.case(
     "C-FET-18", Level.SHOULD, "a non-voter that fetches appears in the Observers of DescribeQuorum",
-    rule="The leader should list a replica that fetches and is no voter among the Observers of DescribeQuorum, with "
-    "its FetchOffset as LogEndOffset.",
+    rule="The quorum leader should list a replica that fetches and is no voter among the Observers of DescribeQuorum, "
+    "with its FetchOffset as LogEndOffset.",
     apis="DescribeQuorum, Fetch v13+",
     source="KafkaRaftClientTest.testDescribeQuorumWithObserver",
     mutant=on("DescribeQuorum", change={"topics": {"partitions": {"observers": []}}}),
@@ -437,8 +439,8 @@ async def observer(controller: Controller) -> None:
 
 @GROUP.case(
     "C-FET-19", Level.MUST, "a LastFetchedEpoch that the leader's log lacks gets a DivergingEpoch or SnapshotId",
-    rule="When the leader's log has no records of a Fetch's LastFetchedEpoch, the leader must return no records, but a "
-    "DivergingEpoch or a SnapshotId.",
+    rule="When the quorum leader's log has no records of a Fetch's LastFetchedEpoch, the leader must return no "
+    "records, but a DivergingEpoch or a SnapshotId.",
     apis="Fetch v13+",
     source="ReplicatedLog.validateOffsetAndEpoch",
     mutant=on("Fetch", change={"responses": {"partitions": {"diverging_epoch": {"epoch": -1}}}}),
@@ -457,7 +459,7 @@ async def epoch_without_records(controller: Controller) -> None:
 @GROUP.case(
     "C-FET-20", Level.MUST, "DivergingEpoch has the end offset of an earlier epoch that the replica has overrun",
     rule="When a replica's log goes beyond the end of an earlier epoch, DivergingEpoch must have that epoch and the "
-    "offset at which the leader's next epoch begins.",
+    "offset at which the quorum leader's next epoch begins.",
     apis="Fetch v13+",
     source="ReplicatedLog.validateOffsetAndEpoch",
     mutant=on("Fetch", change={"responses": {"partitions": {"diverging_epoch": {"end_offset": 1}}}}),

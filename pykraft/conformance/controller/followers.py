@@ -99,8 +99,8 @@ async def topics(controller: Controller) -> None:
 
 @GROUP.case(
     "C-FOL-03", Level.MUST, "a follower responds to Fetch with NOT_LEADER_OR_FOLLOWER and CurrentLeader",
-    rule="A follower must reject a Fetch with NOT_LEADER_OR_FOLLOWER for the partition, and name the leader and its "
-    "epoch in CurrentLeader.",
+    rule="A follower controller must reject a Fetch with NOT_LEADER_OR_FOLLOWER for the partition, and name the leader "
+    "and its epoch in CurrentLeader.",
     apis="DescribeQuorum, Fetch v13+",
     source="KafkaRaftClientTest.testDescribeQuorumNonLeader; KafkaRaftClient.validateLeaderOnlyRequest",
     mutant=on("Fetch", change={"responses": {"partitions": {"error_code": "NONE"}}}),
@@ -118,7 +118,7 @@ async def fetch(controller: Controller) -> None:
 @GROUP.case(
     "C-FOL-04", Level.MUST, "DescribeQuorum finds exactly one leader among the controllers",
     rule="In a stable quorum, the controllers that respond to DescribeQuorum without an error must all name the same "
-    "leader and epoch, and there must be one that does.",
+    "leader and epoch, and at least one controller must respond without an error.",
     apis="DescribeQuorum",
     source="KafkaRaftClient.handleDescribeQuorumRequest",
     mutant=on("DescribeQuorum", change={"topics": {"partitions": {"error_code": "NONE", "leader_epoch": 1000}}}),
@@ -137,8 +137,8 @@ async def one_leader(controller: Controller) -> None:
 
 @GROUP.case(
     "C-FOL-05", Level.SHOULD, "a follower responds to FetchSnapshot with NOT_LEADER_OR_FOLLOWER and CurrentLeader",
-    rule="A follower should reject a FetchSnapshot with NOT_LEADER_OR_FOLLOWER for the partition, and name the leader "
-    "and its epoch in CurrentLeader.",
+    rule="A follower controller should reject a FetchSnapshot with NOT_LEADER_OR_FOLLOWER for the partition, and name "
+    "the leader and its epoch in CurrentLeader.",
     apis="DescribeQuorum, FetchSnapshot",
     source="KafkaRaftClientSnapshotTest.testFetchSnapshotRequestAsFollower",
     mutant=on("FetchSnapshot", change={"error_code": "UNKNOWN_SERVER_ERROR"}),

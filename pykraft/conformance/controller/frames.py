@@ -224,7 +224,7 @@ async def half_closed(controller: Controller) -> None:
 
 @GROUP.case(
     "C-FRM-14", Level.MUST, "a request of 1 MiB gets a response",
-    rule="A controller must accept a request of 1 MiB, and respond as it does to the same request without the padding.",
+    rule="A controller must accept a request of 1 MiB, and respond to it as to a small one.",
     apis="BrokerHeartbeat",
     source="NetworkReceive.readFrom",
     mutant=on("BrokerHeartbeat", close=True),

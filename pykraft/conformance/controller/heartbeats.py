@@ -264,8 +264,8 @@ def _is_about(record: object, broker_id: int) -> bool:
 
 @GROUP.case(
     "C-HB-15", Level.MUST, "a partition whose replicas are fenced concurrently gets a leader when they are unfenced",
-    rule="When all replicas of a partition are fenced at the same time, a controller must keep one of them eligible, "
-    "and elect that one when the brokers are unfenced.",
+    rule="When all replicas of a partition are fenced at the same time, a controller must keep one replica in the ISR "
+    "or among the eligible leader replicas, and elect that replica when the brokers are unfenced.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, Fetch v13+",
     source="ReplicationControlManager.handleBrokerFenced",
     mutant=NOT_FENCED,

@@ -167,8 +167,8 @@ async def begins_with_version(controller: Controller) -> None:
 
 @GROUP.case(
     "C-LOG-05", Level.MUST, "the current epoch gets a metadata record, which brokers wait for to catch up",
-    rule="A leader must commit a metadata record in its epoch even when nothing happens, because a starting broker "
-    "waits for one before it publishes its metadata.",
+    rule="A quorum leader must commit a metadata record in its epoch even when nothing happens, because a starting "
+    "broker waits for one before it publishes its metadata.",
     apis="Fetch v13+",
     source="MetadataLoader.stillNeedToCatchUp",
     mutant=EMPTY,

@@ -224,8 +224,9 @@ async def registers(migration: MigrationRun) -> None:
 
 @step(
     "C-MIG-06", Level.MUST, "the controller claims /controller only after all ZooKeeper-mode brokers have registered",
-    rule="A migrating controller must leave /controller alone until all ZooKeeper-mode brokers have registered. Then "
-    "it must claim /controller, increase /controller_epoch by one, and record its log offset in /migration.",
+    rule="A migrating controller must leave the znode /controller alone until all ZooKeeper-mode brokers have "
+    "registered. Then it must claim /controller, increase /controller_epoch by one, and record its log offset in "
+    "/migration.",
     apis="BrokerRegistration v1+, BrokerHeartbeat, Fetch v13+",
     source="KRaftMigrationDriver.areZkBrokersReadyForMigration; "
     "KafkaZkClient.tryRegisterKRaftControllerAsActiveController",
@@ -282,8 +283,9 @@ async def sends_metadata(migration: MigrationRun) -> None:
 
 @step(
     "C-MIG-08", Level.MUST, "requests to brokers have the incremented ControllerEpoch and a valid BrokerEpoch",
-    rule="Each request to a ZooKeeper-mode broker must have the new value of /controller_epoch as ControllerEpoch, and "
-    "either that broker's KRaft epoch or -1 as BrokerEpoch.",
+    rule="Each request to a ZooKeeper-mode broker must have the value that the controller wrote to the znode "
+    "/controller_epoch as ControllerEpoch, and either the epoch of that broker's KRaft registration or -1 as "
+    "BrokerEpoch.",
     apis="BrokerRegistration v1+, BrokerHeartbeat, Fetch v13+",
     source="MigrationPropagator.sendRPCsToBrokersFromMetadataImage",
     mutant=on("UpdateMetadata", change_request={"controller_epoch": CONTROLLER_EPOCH}),
@@ -305,7 +307,7 @@ async def names_epochs(migration: MigrationRun) -> None:
 @step(
     "C-MIG-10", Level.MUST, "a broker that rejects UpdateMetadata or disconnects does not block the other brokers",
     rule="When one ZooKeeper-mode broker rejects a request or closes the connection, a migrating controller must keep "
-    "updating the other brokers, and reconnect to that one.",
+    "updating the other brokers, and reconnect to that broker.",
     apis="BrokerRegistration v1+, BrokerHeartbeat, CreateTopics, Fetch v13+",
     source="RequestSendThread.doWork",
     mutant=on("UpdateMetadata", change_request={"topic_states": []}),

@@ -58,8 +58,8 @@ async def errors(controller: Controller, requests: dict[str, Message]) -> dict[s
 
 @GROUP.case(
     "C-QRM-01", Level.MUST, "every version of DescribeQuorum returns the leader, its epoch and the high watermark",
-    rule="In every version of DescribeQuorum, the leader must report its id, its epoch and the high watermark, and "
-    "list itself among the voters with a LogEndOffset at or above the high watermark.",
+    rule="In every version of DescribeQuorum, the quorum leader must report its id, its epoch and the high watermark, "
+    "and list itself among the voters with a LogEndOffset at or above the high watermark.",
     apis="DescribeQuorum",
     source="DescribeQuorumRequestTest.testDescribeQuorum",
     mutant=on("DescribeQuorum", version=0, change={"topics": {"partitions": {"current_voters": []}}}),
@@ -114,8 +114,8 @@ async def another_cluster(controller: Controller) -> None:
 
 @GROUP.case(
     "C-QRM-04", Level.MUST, "AddRaftVoter, RemoveRaftVoter and UpdateRaftVoter are rejected in a static quorum",
-    rule="At kraft.version 0, the leader must reject AddRaftVoter and RemoveRaftVoter with UNSUPPORTED_VERSION. It "
-    "must reject UpdateRaftVoter of an unknown voter with that error or VOTER_NOT_FOUND, and fill in "
+    rule="At kraft.version 0, the quorum leader must reject AddRaftVoter and RemoveRaftVoter with UNSUPPORTED_VERSION. "
+    "It must reject UpdateRaftVoter of an unknown voter with that error or VOTER_NOT_FOUND, and fill in "
     "CurrentLeader.",
     apis="ApiVersions v3+, DescribeQuorum, AddRaftVoter, RemoveRaftVoter, UpdateRaftVoter",
     source="KafkaRaftClientReconfigTest.testAddVoterWithKraftVersion0", since="3.9",
@@ -134,8 +134,8 @@ async def static_voters(controller: Controller) -> None:
 
 @GROUP.case(
     "C-QRM-05", Level.SHOULD, "RemoveRaftVoter for an unknown voter is rejected",
-    rule="The leader should reject RemoveRaftVoter of a node that is no voter: with VOTER_NOT_FOUND in a dynamic "
-    "quorum, and with UNSUPPORTED_VERSION in a static one.",
+    rule="The quorum leader should reject RemoveRaftVoter of a node that is no voter: with VOTER_NOT_FOUND in a "
+    "dynamic quorum, and with UNSUPPORTED_VERSION in a static one.",
     apis="ApiVersions v3+, DescribeQuorum, RemoveRaftVoter",
     source="KafkaRaftClientReconfigTest.testRemoveVoterWithNoneVoterId", since="3.9",
     mutant=on("RemoveRaftVoter", change={"error_code": "NONE"}),
@@ -149,8 +149,8 @@ async def unknown_voter(controller: Controller) -> None:
 
 @GROUP.case(
     "C-QRM-06", Level.SHOULD, "the leader has the latest LastCaughtUpTimestamp of all voters",
-    rule="From DescribeQuorum v1 on, the leader should report a LastCaughtUpTimestamp for itself that is no earlier "
-    "than that of any other voter.",
+    rule="From DescribeQuorum v1 on, the quorum leader should report a LastCaughtUpTimestamp for itself that is no "
+    "earlier than that of any other voter.",
     apis="DescribeQuorum v1+",
     source="LeaderState.getReplicaState; KIP-836",
     mutant=on("DescribeQuorum", change={"topics": {"partitions": {"current_voters": {"last_caught_up_timestamp": 0}}}}),
@@ -170,8 +170,8 @@ async def leader_is_current(controller: Controller) -> None:
 
 @GROUP.case(
     "C-QRM-07", Level.SHOULD, "Nodes has listeners for every voter, and the leader's are reachable",
-    rule="From DescribeQuorum v2 on, Nodes should have listeners for exactly the voters, and the leader's listeners "
-    "should accept connections.",
+    rule="From DescribeQuorum v2 on, Nodes should have listeners for exactly the voters, and the quorum leader's "
+    "listeners should accept connections.",
     apis="DescribeQuorum v2+",
     source="QuorumInfo.nodes; KIP-853", since="3.9",
     mutant=on("DescribeQuorum", change={"nodes": []}),

@@ -74,7 +74,7 @@ async def hands_over(controller: Controller) -> None:
 @GROUP.case(
     "C-SHD-03", Level.KAFKA, "ShouldShutDown waits until the other brokers have caught up with the leader change",
     rule="Kafka's controller withholds ShouldShutDown until every other unfenced broker reports a "
-    "CurrentMetadataOffset that includes the leader changes.",
+    "CurrentMetadataOffset that includes the leader changes of the shutdown.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics",
     source="BrokerHeartbeatManager.lowestActiveOffset",
     mutant=on("BrokerHeartbeat", change={"should_shut_down": True}),

@@ -48,7 +48,7 @@ async def error_of(controller: Controller, request: FetchSnapshotRequestData) ->
 
 @GROUP.case(
     "C-SNP-01", Level.MUST, "FetchSnapshot with a wrong ClusterId gets INCONSISTENT_CLUSTER_ID",
-    rule="The leader must reject a FetchSnapshot with the ClusterId of another cluster with a top-level "
+    rule="The quorum leader must reject a FetchSnapshot with the ClusterId of another cluster with a top-level "
     "INCONSISTENT_CLUSTER_ID.",
     apis="FetchSnapshot",
     source="KafkaRaftClientSnapshotTest.testFetchSnapshotRequestClusterIdValidation",
@@ -62,7 +62,8 @@ async def another_cluster(controller: Controller) -> None:
 
 @GROUP.case(
     "C-SNP-02", Level.SHOULD, "FetchSnapshot of a snapshot that does not exist gets SNAPSHOT_NOT_FOUND",
-    rule="The leader should respond to a FetchSnapshot for a snapshot that it does not have with SNAPSHOT_NOT_FOUND.",
+    rule="The quorum leader should respond to a FetchSnapshot for a snapshot that it does not have with "
+    "SNAPSHOT_NOT_FOUND.",
     apis="FetchSnapshot, Fetch v13+",
     source="KafkaRaftClientSnapshotTest.testFetchSnapshotRequestMissingSnapshot",
     mutant=ACCEPTED,
@@ -75,7 +76,7 @@ async def missing(controller: Controller) -> None:
 
 @GROUP.case(
     "C-SNP-03", Level.SHOULD, "FetchSnapshot with a wrong leader epoch, topic or partition gets the matching error",
-    rule="The leader should reject a FetchSnapshot with FENCED_LEADER_EPOCH for a lower leader epoch, "
+    rule="The quorum leader should reject a FetchSnapshot with FENCED_LEADER_EPOCH for a lower leader epoch, "
     "UNKNOWN_LEADER_EPOCH for a higher one, and UNKNOWN_TOPIC_OR_PARTITION for anything but the metadata "
     "partition.",
     apis="DescribeQuorum, FetchSnapshot",
@@ -100,8 +101,8 @@ async def wrong_requests(controller: Controller) -> None:
 
 @GROUP.case(
     "C-SNP-05", Level.MUST, "a snapshot fetched in chunks equals the snapshot fetched in one response",
-    rule="The leader must serve a snapshot in chunks from any Position, each with its Position and SnapshotId, and the "
-    "chunks must add up to the bytes of the whole snapshot.",
+    rule="The quorum leader must serve a snapshot in chunks from any Position, each with its Position and SnapshotId, "
+    "and the chunks must add up to the bytes of the whole snapshot.",
     apis="FetchSnapshot, Fetch v13+",
     source="KafkaRaftClientSnapshotTest.testPartialFetchSnapshotRequestAsLeader",
     mutant=on("FetchSnapshot", nth=2, change={"topics": {"partitions": {"position": 0}}}),
@@ -115,8 +116,8 @@ async def in_chunks(controller: Controller) -> None:
 
 @GROUP.case(
     "C-SNP-06", Level.SHOULD, "a Position outside the snapshot gets POSITION_OUT_OF_RANGE",
-    rule="The leader should reject a FetchSnapshot whose Position is negative, or at or beyond the snapshot's size, "
-    "with POSITION_OUT_OF_RANGE.",
+    rule="The quorum leader should reject a FetchSnapshot whose Position is negative, or at or beyond the snapshot's "
+    "size, with POSITION_OUT_OF_RANGE.",
     apis="FetchSnapshot, Fetch v13+",
     source="KafkaRaftClientSnapshotTest.testFetchSnapshotRequestWithInvalidPosition",
     mutant=ACCEPTED,
@@ -134,8 +135,8 @@ async def outside(controller: Controller) -> None:
 
 @GROUP.case(
     "C-SNP-07", Level.MUST, "a Fetch at the end offset of the snapshot gets neither SnapshotId nor DivergingEpoch",
-    rule="The leader must accept a Fetch at the end offset and epoch of its snapshot, without sending the replica to a "
-    "snapshot again or making it truncate.",
+    rule="The quorum leader must accept a Fetch at the end offset and epoch of its snapshot, without sending the "
+    "replica to a snapshot again or making it truncate.",
     apis="Fetch v13+",
     source="KafkaRaftClientSnapshotTest.testFetchRequestAtLogStartOffsetWithValidEpoch",
     mutant=on("Fetch", nth=2, change={"responses": {"partitions": {"snapshot_id": {"end_offset": 1, "epoch": 1}}}}),
@@ -212,7 +213,7 @@ def _contents(image: MetadataImage) -> dict[str, object]:
 @GROUP.case(
     "C-SNP-09", Level.MUST, "a FetchSnapshot response has CurrentLeader and the leader's endpoint",
     rule="A FetchSnapshot response must have CurrentLeader, and from v1 on also NodeEndpoints with an address of the "
-    "leader that accepts connections.",
+    "quorum leader that accepts connections.",
     apis="FetchSnapshot, Fetch v13+",
     source="RaftUtil.singletonFetchSnapshotResponse; KIP-853",
     mutant=on("FetchSnapshot", change={"topics": {"partitions": {"current_leader": {"leader_id": -1}}}}),

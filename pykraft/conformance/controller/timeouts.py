@@ -189,8 +189,8 @@ async def behind(controller: Controller) -> None:
 
 @GROUP.case(
     "C-TIM-04", Level.SHOULD, "after a Vote for the next epoch the quorum has a leader again within 3 s",
-    rule="After a Vote for the next epoch has deposed the leader, the quorum should have an active controller again "
-    "within 3 seconds, with Kafka's default election timeout.",
+    rule="After a Vote for the next epoch has deposed the quorum leader, the quorum should have an active controller "
+    "again within 3 seconds, with Kafka's default election timeout.",
     apis="DescribeQuorum, Vote",
     source="KafkaRaftClient.handleVoteRequest; CandidateState.hasElectionTimeoutExpired", needs=Option.DISRUPTIVE,
     mutant=on("BrokerHeartbeat", error="NOT_CONTROLLER"),
@@ -240,8 +240,8 @@ async def next_leader(controller: Controller) -> None:
 
 @GROUP.case(
     "C-TIM-06", Level.MUST, "acknowledged topics and registrations survive a crash of the leader",
-    rule="Every topic and registration that a controller has acknowledged must still exist after the leader is killed "
-    "and restarted, and the quorum must continue in a higher epoch.",
+    rule="Every topic and registration that a controller has acknowledged must still exist after the quorum leader is "
+    "killed and restarted, and the quorum must continue in a higher epoch.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics v1+, DescribeQuorum",
     source="KafkaRaftClient.initialize", needs=Option.RESTART_COMMAND,
     mutant=on("CreateTopics", validate_only=True, change={"topics": {"error_code": "NONE"}}),

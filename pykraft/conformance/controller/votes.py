@@ -106,8 +106,8 @@ async def another_topic(controller: Controller) -> None:
 
 @GROUP.case(
     "C-VOT-03", Level.MUST, "a stale BeginQuorumEpoch or EndQuorumEpoch gets FENCED_LEADER_EPOCH and the leader",
-    rule="The leader must reject BeginQuorumEpoch and EndQuorumEpoch of an earlier epoch with FENCED_LEADER_EPOCH, "
-    "name itself and its epoch in the response, and stay the leader.",
+    rule="The quorum leader must reject BeginQuorumEpoch and EndQuorumEpoch of an earlier epoch with "
+    "FENCED_LEADER_EPOCH, name itself and its epoch in the response, and stay the leader.",
     apis="DescribeQuorum, BeginQuorumEpoch, EndQuorumEpoch",
     source="KafkaRaftClientTest.testEndQuorumIgnoredAsLeaderIfOlderEpoch",
     mutant=on("EndQuorumEpoch", change={"topics": {"partitions": {"leader_epoch": 0}}}),
@@ -122,8 +122,8 @@ async def earlier_leader(controller: Controller) -> None:
 
 @GROUP.case(
     "C-VOT-04", Level.MUST, "a Vote with a stale epoch gets FENCED_LEADER_EPOCH and the current leader",
-    rule="The leader must reject a Vote of an earlier epoch with FENCED_LEADER_EPOCH, grant no vote, and name itself "
-    "and its epoch in the response.",
+    rule="The quorum leader must reject a Vote of an earlier epoch with FENCED_LEADER_EPOCH, grant no vote, and name "
+    "itself and its epoch in the response.",
     apis="DescribeQuorum, Vote",
     source="KafkaRaftClientTest.testHandleInvalidVoteRequestWithOlderEpoch",
     mutant=VOTE_ACCEPTED,
@@ -138,7 +138,8 @@ async def earlier_candidate(controller: Controller) -> None:
 
 @GROUP.case(
     "C-VOT-05", Level.MUST, "the leader grants no Vote in its own epoch",
-    rule="The leader must grant no vote in its own epoch, must name itself in the response, and must stay the leader.",
+    rule="The quorum leader must grant no vote in its own epoch, must name itself in the response, and must stay the "
+    "leader.",
     apis="DescribeQuorum, Vote",
     source="KafkaRaftClientTest.testLeaderIgnoreVoteRequestOnSameEpoch",
     mutant=GRANTED,
@@ -173,8 +174,8 @@ async def invalid_candidate(controller: Controller) -> None:
 
 @GROUP.case(
     "C-VOT-07", Level.MUST, "an active leader grants no PreVote",
-    rule="A leader must respond to a Vote that has PreVote without an error and without granting it, and must stay the "
-    "leader of the same epoch.",
+    rule="A quorum leader must respond to a Vote that has PreVote without an error and without granting it, and must "
+    "stay the leader of the same epoch.",
     apis="DescribeQuorum, Vote v2+",
     source="LeaderState.canGrantVote; KIP-996", since="4.0",
     mutant=GRANTED,
@@ -268,7 +269,7 @@ async def another_voter(controller: Controller) -> None:
 @GROUP.case(
     "C-VOT-13", Level.MUST, "Vote, BeginQuorumEpoch and EndQuorumEpoch responses have the leader's endpoint",
     rule="From v1 on, the responses to Vote, BeginQuorumEpoch and EndQuorumEpoch must have NodeEndpoints with an "
-    "address of the leader that accepts connections.",
+    "address of the quorum leader that accepts connections.",
     apis="DescribeQuorum, Vote v1+, BeginQuorumEpoch v1+, EndQuorumEpoch v1+",
     source="RaftUtil.singletonVoteResponse; KIP-853", since="3.9",
     mutant=on("Vote", change={"node_endpoints": []}),
@@ -282,8 +283,8 @@ async def leader_endpoint(controller: Controller) -> None:
 
 @GROUP.case(
     "C-VOT-14", Level.KAFKA, "a non-voter gets no vote, and before 3.9 also INCONSISTENT_VOTER_SET",
-    rule="Kafka's leader refuses the Vote of a non-voter in its own epoch: with INCONSISTENT_VOTER_SET before 3.9, and "
-    "without an error from 3.9 on.",
+    rule="Kafka's quorum leader refuses the Vote of a non-voter in its own epoch: with INCONSISTENT_VOTER_SET before "
+    "3.9, and without an error from 3.9 on.",
     apis="DescribeQuorum, Vote",
     source="KafkaRaftClient.validateVoterOnlyRequest; KIP-853",
     mutant=on("Vote", error="NOT_CONTROLLER"),

@@ -34,8 +34,9 @@ async def forwards(broker: ZkBroker) -> None:
 
 @GROUP.case(
     "Z-UMR-02", Level.MUST, "the broker rejects UpdateMetadata with a stale BrokerEpoch or ControllerEpoch",
-    rule="A ZooKeeper-mode broker must reject UpdateMetadata with STALE_BROKER_EPOCH for a BrokerEpoch below its KRaft "
-    "epoch, and with STALE_CONTROLLER_EPOCH for a ControllerEpoch below the highest that it has seen.",
+    rule="A ZooKeeper-mode broker must reject UpdateMetadata with STALE_BROKER_EPOCH for a BrokerEpoch below the epoch "
+    "of its KRaft registration, and with STALE_CONTROLLER_EPOCH for a ControllerEpoch below the highest that it "
+    "has seen.",
     apis="UpdateMetadata",
     source="KafkaApis.handleUpdateMetadataRequest; ReplicaManager.maybeUpdateMetadataCache",
     mutant=on("UpdateMetadata", change={"error_code": "NONE"}), symptom="stale BrokerEpoch",

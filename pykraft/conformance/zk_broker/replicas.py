@@ -62,8 +62,8 @@ GROUP.case(
 
 @GROUP.case(
     "Z-LSR-03", Level.MUST, "LeaderAndIsr with a stale LeaderEpoch gets STALE_CONTROLLER_EPOCH for the partition",
-    rule="A ZooKeeper-mode broker must reject a partition state whose LeaderEpoch is lower than its own with "
-    "STALE_CONTROLLER_EPOCH for the partition, and keep its role.",
+    rule="A ZooKeeper-mode broker must reject a partition state of LeaderAndIsr whose LeaderEpoch is lower than its "
+    "own with STALE_CONTROLLER_EPOCH for the partition, and keep its role.",
     apis="LeaderAndIsr, Produce v3-12",
     source="ReplicaManager.becomeLeaderOrFollower",
     mutant=on("LeaderAndIsr", change={"topics": {"partition_errors": {"error_code": "NONE"}}}),
@@ -85,8 +85,8 @@ def _rejects_new_replicas(request: Request, response: Any) -> None:
 
 @GROUP.case(
     "Z-LSR-04", Level.KAFKA, "LeaderAndIsr with new replicas and the same LeaderEpoch is accepted",
-    rule="Kafka's ZooKeeper-mode broker accepts a partition state with the same LeaderEpoch and other replicas, as a "
-    "KRaft controller sends it for a reassignment.",
+    rule="Kafka's ZooKeeper-mode broker accepts a partition state of LeaderAndIsr with the same LeaderEpoch and other "
+    "replicas, as a KRaft controller sends it for a reassignment.",
     apis="LeaderAndIsr, Produce v3-12",
     source="ReplicaManager.becomeLeaderOrFollower; KAFKA-16121", since="3.7",
     mutant=on("LeaderAndIsr", change=_rejects_new_replicas), symptom="same LeaderEpoch",
@@ -100,8 +100,8 @@ async def same_epoch(broker: ZkBroker) -> None:
 
 @GROUP.case(
     "Z-LSR-05", Level.MUST, "LeaderAndIsr with another id for a known topic gets INCONSISTENT_TOPIC_ID",
-    rule="A ZooKeeper-mode broker must reject a partition state with INCONSISTENT_TOPIC_ID when its topic id is not "
-    "that of the broker's log.",
+    rule="A ZooKeeper-mode broker must reject a partition state of LeaderAndIsr with INCONSISTENT_TOPIC_ID when its "
+    "topic id is not that of the broker's log.",
     apis="LeaderAndIsr, Produce v3-12",
     source="ReplicaManager.becomeLeaderOrFollower; KIP-516",
     mutant=on("LeaderAndIsr", change={"topics": {"partition_errors": {"error_code": "NONE"}}}),
@@ -119,8 +119,8 @@ async def another_id(broker: ZkBroker) -> None:
 
 @GROUP.case(
     "Z-LSR-06", Level.SHOULD, "LeaderAndIsr without the broker among the replicas gets UNKNOWN_TOPIC_OR_PARTITION",
-    rule="A ZooKeeper-mode broker should reject a partition state whose replicas do not include it with "
-    "UNKNOWN_TOPIC_OR_PARTITION.",
+    rule="A ZooKeeper-mode broker should reject a partition state of LeaderAndIsr whose replicas do not include it "
+    "with UNKNOWN_TOPIC_OR_PARTITION.",
     apis="LeaderAndIsr",
     source="ReplicaManager.becomeLeaderOrFollower",
     mutant=on("LeaderAndIsr", change={"topics": {"partition_errors": {"error_code": "NONE"}}}), symptom="not a replica",
@@ -135,8 +135,9 @@ async def no_replica(broker: ZkBroker) -> None:
 
 @GROUP.case(
     "Z-LSR-07", Level.MUST, "the broker rejects LeaderAndIsr with a stale BrokerEpoch or ControllerEpoch",
-    rule="A ZooKeeper-mode broker must reject LeaderAndIsr with STALE_BROKER_EPOCH for a BrokerEpoch below its KRaft "
-    "epoch, and with STALE_CONTROLLER_EPOCH for a ControllerEpoch below the highest that it has seen.",
+    rule="A ZooKeeper-mode broker must reject LeaderAndIsr with STALE_BROKER_EPOCH for a BrokerEpoch below the epoch "
+    "of its KRaft registration, and with STALE_CONTROLLER_EPOCH for a ControllerEpoch below the highest that it "
+    "has seen.",
     apis="LeaderAndIsr",
     source="KafkaApis.handleLeaderAndIsrRequest; ReplicaManager.becomeLeaderOrFollower",
     mutant=on("LeaderAndIsr", change={"error_code": "NONE"}), symptom="stale BrokerEpoch",

@@ -102,8 +102,9 @@ async def unknown(broker: ZkBroker) -> None:
 
 @GROUP.case(
     "Z-STP-05", Level.MUST, "the broker rejects StopReplica with a stale BrokerEpoch or ControllerEpoch",
-    rule="A ZooKeeper-mode broker must reject StopReplica with STALE_BROKER_EPOCH for a BrokerEpoch below its KRaft "
-    "epoch, and with STALE_CONTROLLER_EPOCH for a ControllerEpoch below the highest that it has seen.",
+    rule="A ZooKeeper-mode broker must reject StopReplica with STALE_BROKER_EPOCH for a BrokerEpoch below the epoch of "
+    "its KRaft registration, and with STALE_CONTROLLER_EPOCH for a ControllerEpoch below the highest that it has "
+    "seen.",
     apis="StopReplica",
     source="KafkaApis.handleStopReplicaRequest; ReplicaManager.stopReplicas",
     mutant=on("StopReplica", change={"error_code": "NONE"}), symptom="stale BrokerEpoch",
