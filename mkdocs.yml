@@ -1,6 +1,6 @@
 # The pages of docs/ as a site: `tools/docs` builds it, `tools/docs serve` shows it while you write.
 site_name: pykraft
-site_description: A KRaft controller you can start in a test
+site_description: A Kafka cluster and a KRaft controller you can start in a test
 docs_dir: docs
 site_dir: .site
 strict: true
@@ -55,9 +55,11 @@ nav:
   - Overview: README.md
   - Install: install.md
   - Test:
+      - A cluster without Java: cluster.md
       - Test with a controller: testing.md
       - Fault injection: faults.md
       - HTTP control interface: control-api.md
+      - Go, Java and other languages: other-languages.md
       - Real Kafka clusters: lab.md
       - Conformance suite: conformance.md
       - Conformance results: conformance/README.md
@@ -80,6 +82,7 @@ nav:
       - Troubleshooting: troubleshooting.md
       - Metadata logs: recorded-logs.md
       - Incidents: incidents.md
+      - Recover a lost quorum: lost-quorum.md
       - Request journal: journal.md
       - Web UI: ui.md
   - Library:
