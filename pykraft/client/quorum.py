@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
-from typing import Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
 
 import trio
 
@@ -24,9 +24,11 @@ from pykraft.protocol.messages.api_versions_response import ApiVersionsResponseD
 from pykraft.protocol.messages.end_quorum_epoch_response import EndQuorumEpochResponseData
 from pykraft.raft.requests import describe_quorum, end_quorum_epoch
 from pykraft.raft.voter_set import ReplicaKey
-from pykraft.security.client import ClientSecurity
 from pykraft.security.settings import HandshakeError
 from pykraft.transport import Connection, FrameError, connect
+
+if TYPE_CHECKING:
+    from pykraft.security.client import ClientSecurity
 
 CLIENT_ID: Final = "pykraft"
 API_VERSIONS_VERSION: Final = 3

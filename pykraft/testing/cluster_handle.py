@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import errno
 import inspect
+import socket
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
@@ -12,7 +14,7 @@ from typing import Final
 from pykraft.address import HostPort
 from pykraft.controller.known_keys import check_keys
 from pykraft.fakes.broker import broker as fake_broker
-from pykraft.fakes.broker.broker import SimulatedBroker
+from pykraft.fakes.broker.broker import SimulatedBroker, SimulatedBrokerError
 from pykraft.fakes.broker.settings import STORED_BYTES_MAX
 from pykraft.faults.errors import FaultError
 from pykraft.journal.journal import Journal
@@ -109,6 +111,9 @@ class Cluster(Quorum):
     def start(self, timeout_s: float | None = START_TIMEOUT_S) -> None:
         """Start the controllers that do not run. The first time, and after `stop`, also start the brokers, and wait
         until they are unfenced and know each other."""
+        if self._broker_thread is None:
+            for each in self.brokers.values():
+                _check_address(each)
         super().start(timeout_s)
         if self._broker_thread is None:
             self._broker_thread = ExitStack()
@@ -152,6 +157,19 @@ class Cluster(Quorum):
         offset = self.read(lambda image: image.offset)
         for each in self.brokers.values():
             each.wait(lambda b: b.fetched_offset > offset or not b.running or b.is_cut_off, METADATA_TIMEOUT_S)
+
+
+def _check_address(broker: SimulatedBroker) -> None:
+    """Raise SimulatedBrokerError if a broker cannot listen: usually another Kafka has the port."""
+    try:
+        family, *_ = socket.getaddrinfo(broker.host, broker.port, type=socket.SOCK_STREAM)[0]
+        socket.create_server((broker.host, broker.port), family=family).close()
+    except (OSError, UnicodeError) as error:
+        is_taken = getattr(error, "errno", None) == errno.EADDRINUSE
+        reason = "the port is in use: choose another, or 0 for free ports" if is_taken else error
+        raise SimulatedBrokerError(
+            f"broker {broker.broker_id} cannot listen on {HostPort(broker.host, broker.port)}: {reason}"
+        ) from None
 
 
 @contextmanager

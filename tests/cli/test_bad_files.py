@@ -56,7 +56,7 @@ STATUS, RECORD = f"migration status {QUORUM}", f"record --listen {ADDRESS} --to 
 WAIT, FINALIZE = f"migration wait --until dual-write {QUORUM}", f"migration finalize {QUORUM}"
 CONFORMANCE, DIFF = f"conformance controller {QUORUM}", f"zk diff {ZOOKEEPER} {QUORUM}"
 FAULTS = ("add on Fetch", "list", "remove 1", "release 1", "clear", "requests", "events", "brokers", "topics")
-FAULTS += ("fence 1", "unfence 1", "migration go", "restart")
+FAULTS += ("fence 1", "unfence 1", "migration go", "restart", "wait 1", "check", "mark", "reset")
 TLS = "listeners=CONTROLLER://:0 controller.listener.names=CONTROLLER listener.security.protocol.map=CONTROLLER:SSL"
 CLUSTER = "cluster --port 0"
 CLIENT = f"{STATUS} --command-config"

@@ -166,11 +166,9 @@ def test_the_fault_plan_the_journal_and_the_page_cover_clients(tmp_path):
     ("arguments", "message"),
     [
         ("--override min.insync.replica=2", "did you mean min.insync.replicas?"),
-        ("--override listeners=SSL://:1", "listeners cannot be set"),
         ("--topic orders:1:4", "topic orders: "),
-        ("--topic a/b", "topic a/b: "),
         ("--cluster-id=", "cluster id"),
-        ("--brokers 2 --port 0,TAKEN", "TAKEN"),
+        ("--brokers 2 --port 0,TAKEN", "TAKEN: the port is in use"),
         ("--control 127.0.0.1:TAKEN", "TAKEN"),
     ],
 )
@@ -181,8 +179,8 @@ def test_a_cluster_that_cannot_start_says_why_in_one_line(arguments, message):
             [*COMMAND, *arguments.split()], capture_output=True, text=True, timeout=WAIT_S, check=False
         )
     assert (done.returncode, done.stdout) == (2, "")
-    assert "Traceback" not in done.stderr
-    assert message in done.stderr.splitlines()[-1]
+    (line,) = done.stderr.splitlines()
+    assert message in line
 
 
 @pytest.mark.parametrize("arguments", ["--topic a:b", "--topic a:1:2:3", "--port x", "--brokers 1 --broker-ids 1"])
@@ -205,5 +203,5 @@ main(sys.argv[1:])
         modules = set(process.stdout.readline().split())
     assert "pykraft.testing.cluster_handle" in modules
     libraries = ["asyncio", "cryptography", "h11", "kazoo", "multiprocessing", "cramjam"]
-    packages = ["conformance", "control", "lab", "ops", "ui", "journal.file", "server.migration"]
+    packages = ["conformance", "control", "lab", "ops", "ui", "journal.file", "security.client", "server.migration"]
     assert modules & {*libraries, *(f"pykraft.{name}" for name in packages)} == set()

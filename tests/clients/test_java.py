@@ -167,3 +167,25 @@ def test_a_producer_and_a_consumer_survive_the_leaders_death(target, name, versi
         workload.wait_flowing()
         accounts = workload.finish()
     assert accounts.is_whole, accounts
+
+
+@pytest.mark.pykraft_only
+def test_a_transactional_producer_fails_with_the_reason(target, shell, name):
+    topic = target.create_topic()
+    done = shell.run_tool(
+        f"{TOOLS}.ProducerPerformance", "--topic", topic, "--num-records", "1", "--record-size", "1",
+        "--throughput", "-1", "--transactional-id", name, "--transaction-duration-ms", "100",
+        "--producer-props", f"bootstrap.servers={target.bootstrap_servers}",
+    )  # fmt: skip
+    assert "not support transactions" in done.stderr
+
+
+@pytest.mark.pykraft_only
+def test_a_consumer_with_the_new_group_protocol_fails_with_the_reason(target, shell, tmp_path):
+    settings = tmp_path / "consumer.properties"
+    settings.write_text("group.protocol=consumer")
+    done = shell.run_tool(
+        f"{TOOLS}.ConsumerPerformance", "--bootstrap-server", target.bootstrap_servers, "--messages", "1",
+        "--topic", target.create_topic(), "--consumer.config", str(settings), "--timeout", "60000",
+    )  # fmt: skip
+    assert "UnsupportedVersionException" in done.stderr
