@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Collection, Iterator
-from difflib import get_close_matches
 from typing import NamedTuple
 
 from pykraft.answers.changes import Change, changes, changes_of, partition_change
@@ -15,6 +14,7 @@ from pykraft.log.errors import LogError
 from pykraft.replay.history import Step
 from pykraft.replay.points import Window
 from pykraft.replay.recorded import Progress, RecordedLog
+from pykraft.spelling import nearest
 
 log = logging.getLogger(__name__)
 
@@ -25,7 +25,7 @@ class SubjectError(LogError, LookupError):
 
 def unknown_topic(name: str, known: Collection[str]) -> SubjectError:
     """Return the error for a topic that is not among the known ones."""
-    hint = "".join(f"; did you mean {each!r}?" for each in get_close_matches(name, known, n=1))
+    hint = f"; did you mean {meant!r}?" if (meant := nearest(name, known)) else ""
     return SubjectError(f"there is no topic {name!r} in this part of the log{hint}")
 
 

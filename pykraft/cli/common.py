@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 from pykraft.address import AddressError, HostPort
 from pykraft.errors import PykraftError, is_expected, root_causes
+from pykraft.spelling import nearest
 from pykraft.terminal import GuardedBytes, guarded_output, one_line
 
 if TYPE_CHECKING:
@@ -141,14 +142,6 @@ class Parser(argparse.ArgumentParser):
         renamed = {action for flag, action in self._option_string_actions.items() if flag not in action.option_strings}
         older = [match for match in matches if match[0] not in renamed or match[1] not in match[0].option_strings]
         return list({match[0]: match for match in older or matches}.values())
-
-
-def nearest(word: str, known: Iterable[str]) -> str | None:
-    """Return the known word that `word` is probably a misspelling of. Case and leading dashes are ignored."""
-    from difflib import get_close_matches
-
-    names = {name.lstrip("-").lower(): name for name in known}
-    return next((names[name] for name in get_close_matches(word.lstrip("-").lower(), names, n=1)), None)
 
 
 def alias(parser: argparse.ArgumentParser, flag: str, *old_spellings: str) -> None:

@@ -10,6 +10,7 @@ from pykraft.controller.activation import FINALIZE_FORCE
 from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS, broker_config_synonyms
 from pykraft.controller.configs.controller_config import SETTINGS, ConfigError
 from pykraft.security.support import ALL as SECURITY_SETTINGS
+from pykraft.spelling import nearest
 
 KNOWN: Final = frozenset({*BROKER_CONFIGS, FINALIZE_FORCE, PROVIDERS, *SETTINGS, *SECURITY_SETTINGS})
 
@@ -24,9 +25,7 @@ def check_keys(keys: Iterable[str], *, others: Iterable[str] = (), separator: st
         dotted = key.replace(separator, ".")
         if not KNOWN.isdisjoint(broker_config_synonyms(dotted)) or dotted.startswith(f"{PROVIDERS}."):
             continue
-        from difflib import get_close_matches  # only a wrong key needs it
-
         words = [*others, *(name.replace(".", separator) for name in KNOWN)]
-        meant = get_close_matches(key, words, n=1)
-        hint = f"did you mean {meant[0]}?" if meant else "it would have no effect"
+        meant = nearest(key, words)
+        hint = f"did you mean {meant}?" if meant else "it would have no effect"
         raise ConfigError(f"{key} is not a setting of Kafka's controllers or brokers: {hint}")

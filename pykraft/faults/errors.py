@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable
-from difflib import get_close_matches
 
 from pykraft.errors import PykraftError
+from pykraft.spelling import nearest
 
 
 class FaultError(PykraftError, ValueError):
@@ -19,9 +19,8 @@ class UnmetRuleError(PykraftError):
 def unknown(what: str, word: object, known: Iterable[str]) -> FaultError:
     """Return the error for an unknown name, with the closest known name."""
     words = list(known)
-    lower = {each.lower(): each for each in words}
-    nearest = get_close_matches(str(word).lower(), lower, n=1, cutoff=0.5)
-    hint = f"did you mean {lower[nearest[0]]!r}?" if nearest else f"use one of {', '.join(map(repr, words))}"
+    meant = nearest(str(word), words, similarity_min=0.5)
+    hint = f"did you mean {meant!r}?" if meant else f"use one of {', '.join(map(repr, words))}"
     return FaultError(f"{word!r} is not a known {what}: {hint}")
 
 

@@ -11,7 +11,6 @@ import re
 import shutil
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
-from difflib import get_close_matches
 from pathlib import Path
 from typing import Any, Final
 
@@ -41,6 +40,7 @@ from pykraft.replay.anonymise import Names, drop_unknown_fields
 from pykraft.replay.record_text import type_name
 from pykraft.replay.recorded import Checkpoint, NotALogError, Progress, RecordedLog, RecordError
 from pykraft.replay.unknown_types import REMEDY, SKIPPED, unknown_type
+from pykraft.spelling import nearest
 from pykraft.user_files import read_bytes
 
 NODE_ID_FIELDS: Final = frozenset({"broker_id", "controller_id", "leader", "leader_id", "voter_id"})
@@ -236,8 +236,8 @@ def _decoded(value: bytes, offset: int) -> ApiMessageAndVersion:
 def _meant(entry: str, known: Iterable[str]) -> str:
     """What to say of a record type that does not exist."""
     short = {name.removesuffix("_RECORD"): name for name in known}
-    found = get_close_matches(entry.upper().removesuffix("_RECORD"), short, n=1)
-    return f" (did you mean {short[found[0]]}?)" if found else " such as NO_OP_RECORD"
+    found = nearest(entry.upper().removesuffix("_RECORD"), short)
+    return f" (did you mean {short[found]}?)" if found else " such as NO_OP_RECORD"
 
 
 def edit(log: RecordedLog, target: Path, edits: Edits, progress: Progress | None = None) -> Report:
