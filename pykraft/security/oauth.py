@@ -17,6 +17,7 @@ from typing import Any, Final
 import jwt
 
 from pykraft.config.values import trim
+from pykraft.documents import decode_json
 from pykraft.security.provider_keys import KEY_TYPES, ProviderKeys
 from pykraft.security.sasl import SASL_NAME, Identity, LoginError
 from pykraft.security.settings import SecurityError, SecuritySettings
@@ -53,7 +54,7 @@ class TokenValidator:
             subject = trim(_text(claims, self._subject_claim) or "")
             if not subject:
                 raise ValueError(f"the claim {self._subject_claim} is missing or empty")
-        except (jwt.PyJWTError, ValueError, RecursionError) as error:
+        except (jwt.PyJWTError, ValueError, RecursionError) as error:  # PyJWT parses the header without limits.
             raise LoginError(f"the token is rejected: {error}") from None
         return Identity(f"User:{subject}", expires_s * 1000)
 
@@ -63,7 +64,7 @@ class TokenValidator:
         if algorithm not in KEY_TYPES or "crit" in header:
             raise ValueError("its signature algorithm, or a critical header, is not supported")
         payload = jwt.PyJWS().decode(token, self._keys.find(header), [algorithm])
-        claims = json.loads(payload, object_pairs_hook=_unique)
+        claims = decode_json(payload, lambda data: json.loads(data.decode(), object_pairs_hook=_unique))
         if not isinstance(claims, dict):
             raise ValueError("its claims are not a JSON object")
         return claims

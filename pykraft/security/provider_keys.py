@@ -19,10 +19,11 @@ import msgspec
 import trio
 
 from pykraft.config.kafka_config import KafkaConfig
+from pykraft.documents import decode_json
 from pykraft.security.sasl import LoginError
 from pykraft.security.settings import FILE_BYTES_MAX, SecurityError, SecuritySettings
 from pykraft.security.tls_contexts import client_context
-from pykraft.user_files import UserFileError, decode, read_bytes
+from pykraft.user_files import UserFileError, as_utf8, read_bytes
 
 log = logging.getLogger(__name__)
 
@@ -136,8 +137,8 @@ class ProviderKeys:
                 data = read_bytes(Path(url2pathname(urlsplit(self._url).path)), FILE_BYTES_MAX)
             else:
                 data = self._fetch()
-            members = msgspec.json.decode(decode(data, "the key set")[0], type=_KeySet).keys
-        except (OSError, HTTPException, ValueError, RecursionError, msgspec.MsgspecError, UserFileError) as error:
+            members = decode_json(as_utf8(data, "the key set"), msgspec.json.Decoder(_KeySet).decode).keys
+        except (OSError, HTTPException, ValueError, UserFileError) as error:
             raise SecurityError(f"{self._shown} returned no keys: {error}") from None
         keys = [key for key in map(_verification_key, members) if key is not None]
         if not keys:

@@ -15,6 +15,7 @@ import pytest
 import trio
 
 from pykraft.config.kafka_config import KafkaConfig
+from pykraft.documents import DEPTH_MAX, NUMBER_DIGITS_MAX
 from pykraft.security import provider_keys
 from pykraft.security.login_contexts import OAUTH_MODULE
 from pykraft.security.oauth import BearerServer
@@ -73,6 +74,24 @@ def test_tokens_are_validated_as_in_kafka(tmp_path):
     """tests/oracle/test_security.py holds Kafka to the same cases."""
     for name, settings, keys, text, principal in bearer_cases.cases():
         assert principal_of(bearer_cases.listener_settings(tmp_path, settings, keys), text) == principal, name
+
+
+@pytest.mark.parametrize(
+    ("within", "beyond"),
+    [
+        ("[" * (DEPTH_MAX - 1) + "]" * (DEPTH_MAX - 1), "[" * DEPTH_MAX + "]" * DEPTH_MAX),
+        ("9" * NUMBER_DIGITS_MAX, "9" * (NUMBER_DIGITS_MAX + 1)),
+    ],
+    ids=["nesting", "digits"],
+)
+def test_claims_and_key_sets_have_the_limits_of_all_json(tmp_path, within, beyond):
+    settings = bearer_cases.listener_settings(tmp_path, {}, [public_key("ec")])
+    assert principal_of(settings, message(token(extra=json.loads(within)))) == "ann"
+    assert principal_of(settings, message(token(extra=json.loads(beyond)))) is None
+    path = tmp_path / "beyond.json"
+    path.write_text(json.dumps({"keys": [public_key("ec")], "extra": json.loads(beyond)}))
+    with pytest.raises(SecurityError, match=r"returned no keys: .*, the limit"):
+        ProviderKeys(SecuritySettings(KafkaConfig.of({URL_KEY: path.as_uri()}), "CONTROLLER"), {})
 
 
 def test_unverified_claims(tmp_path):
