@@ -13,12 +13,12 @@ from typing import Final, NamedTuple, TypeAlias, TypeVar
 
 import trio
 
-from pykraft.client.quorum import NodeClient, NodeRequestError, connected, connected_to_leader
-from pykraft.config.listeners import SecurityProtocol
+from pykraft.client.quorum import NodeClient, NodeRequestError, connected_to_leader
 from pykraft.controller.authorizer import AclOperation, AclPermission, AclResourceType, PatternType
 from pykraft.image.model import Acl, ResourceType
 from pykraft.migration.preconditions import some
 from pykraft.ops.behaviour import observation as observed
+from pykraft.ops.behaviour.listener import Listener, connected_to_listener
 from pykraft.ops.behaviour.observation import UNKNOWN_OFFSET, Aspect, EndOffsets, Facts, Observation
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode, error_name
@@ -63,11 +63,6 @@ _TRANSIENT: Final = (ErrorCode.NOT_CONTROLLER, ErrorCode.REQUEST_TIMED_OUT)
 
 T = TypeVar("T")
 Partitions: TypeAlias = dict[str, list[int]]
-
-
-class Listener(NamedTuple):
-    address: str
-    protocol: SecurityProtocol
 
 
 class Target(NamedTuple):
@@ -124,14 +119,10 @@ class _Observer:
         self._responses: Facts = self._found.facts.setdefault(Aspect.RESPONSE, {})
 
     def _connected(self, broker_id: int, timeout_s: float = TIMEOUT_S) -> AbstractAsyncContextManager[NodeClient]:
-        listener, login = self._target.brokers.get(broker_id, {}).get(self._listener), self._logins.brokers
+        listener = self._target.brokers.get(broker_id, {}).get(self._listener)
         if listener is None:
             raise NodeRequestError(f"broker {broker_id} has not registered the listener {self._listener}")
-        if listener.protocol is SecurityProtocol.PLAINTEXT:
-            return connected(listener.address, timeout_s)
-        if login is None or login.protocol is not listener.protocol:
-            raise NodeRequestError(f"the plan has no login for {self._listener}, which uses {listener.protocol.name}")
-        return connected(listener.address, timeout_s, login)
+        return connected_to_listener(self._listener, listener, timeout_s, self._logins.brokers)
 
     async def has_rights(self) -> bool:
         """Return whether the login may describe the configs of every broker. Raises NodeRequestError."""

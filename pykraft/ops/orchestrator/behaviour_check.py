@@ -21,8 +21,9 @@ from pykraft.formats import FormatVersionError
 from pykraft.ops.behaviour import review
 from pykraft.ops.behaviour.baseline import Baseline, delete_baseline, read_baseline, write_baseline
 from pykraft.ops.behaviour.comparison import Difference, differences, latest_offsets, set_before
+from pykraft.ops.behaviour.listener import Listener
 from pykraft.ops.behaviour.observation import Aspect, Observation
-from pykraft.ops.behaviour.observer import Listener, Logins, Target, observe
+from pykraft.ops.behaviour.observer import Logins, Target, observe
 from pykraft.ops.findings import Acceptances, Finding, Severity
 from pykraft.ops.orchestrator.node_properties import Kind, Mode
 from pykraft.ops.orchestrator.state import ClusterState

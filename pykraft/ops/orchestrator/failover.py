@@ -5,15 +5,14 @@ Such a broker still sends its controlled shutdown to the stopped KRaft controlle
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from contextlib import suppress
 from typing import Final
 
 import trio
 
-from pykraft.client.quorum import NodeRequestError, connected
-from pykraft.config.listeners import SecurityProtocol
-from pykraft.ops.behaviour.observer import Listener
+from pykraft.client.quorum import NodeRequestError
+from pykraft.ops.behaviour.listener import Listener, connected_to_listener
 from pykraft.ops.status_facts import BROKER_TIMEOUT_S
 from pykraft.protocol.messages.metadata_request import MetadataRequestData
 from pykraft.protocol.messages.metadata_response import MetadataResponseData
@@ -32,7 +31,7 @@ async def brokers_behind(
     behind = []
 
     async def check(broker_id: int) -> None:
-        if await _names_another(listeners[broker_id].values(), controller_id, login):
+        if await _names_another(listeners[broker_id], controller_id, login):
             behind.append(broker_id)
 
     async with trio.open_nursery() as nursery:
@@ -41,14 +40,11 @@ async def brokers_behind(
     return sorted(behind)
 
 
-async def _names_another(listeners: Iterable[Listener], controller_id: int, login: ClientSecurity | None) -> bool:
+async def _names_another(listeners: Mapping[str, Listener], controller_id: int, login: ClientSecurity | None) -> bool:
     request = MetadataRequestData(topics=[], allow_auto_topic_creation=False)
-    for listener in listeners:
-        security = None if listener.protocol is SecurityProtocol.PLAINTEXT else login
-        if listener.protocol is not (SecurityProtocol.PLAINTEXT if security is None else security.protocol):
-            continue
+    for name, listener in listeners.items():
         with suppress(NodeRequestError):
-            async with connected(listener.address, BROKER_TIMEOUT_S, security) as node:
+            async with connected_to_listener(name, listener, BROKER_TIMEOUT_S, login) as node:
                 for _ in range(PROBES):
                     if (await node.ask(request, MetadataResponseData)).controller_id != controller_id:
                         return True

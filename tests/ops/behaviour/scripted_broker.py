@@ -8,7 +8,8 @@ from contextlib import suppress
 import trio
 
 from pykraft.config.listeners import SecurityProtocol
-from pykraft.ops.behaviour.observer import Listener, Target
+from pykraft.ops.behaviour.listener import Listener
+from pykraft.ops.behaviour.observer import Target
 from pykraft.protocol.api import ApiKey, release_apis, response_class
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.frame import decode_request, encode_response
