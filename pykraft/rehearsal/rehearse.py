@@ -20,6 +20,7 @@ from pykraft.lab.cluster import Lab
 from pykraft.migration.preconditions import RESTART_BROKERS
 from pykraft.ops.findings import blockers
 from pykraft.ops.orchestrator.cluster import PlannedCluster
+from pykraft.ops.orchestrator.executor import Executor
 from pykraft.ops.orchestrator.runner import Outcome, PhaseTotals, Reporter, Runner, RunResult, approve_all
 from pykraft.ops.orchestrator.steps import GOALS
 from pykraft.ops.status import StatusFacts
@@ -62,7 +63,7 @@ def rehearse(
     async def run(cluster: PlannedCluster) -> RunResult:
         async with cluster.opened():
             return await Runner(
-                cluster, GOALS[goal], reporter=reporter, approver=approve_all, timeout_s=timeout_s
+                cluster, Executor(cluster), GOALS[goal], reporter=reporter, approver=approve_all, timeout_s=timeout_s
             ).run()
 
     copy = source.copy

@@ -20,8 +20,9 @@ from pykraft.fakes.zookeeper.fake import Fault, FaultKind, On
 from pykraft.fakes.zookeeper.small_cluster import small_zookeeper
 from pykraft.log.files import replace_file
 from pykraft.ops.orchestrator import agents, node_files, runner
-from pykraft.ops.orchestrator.agents import Agent, AgentsCluster
+from pykraft.ops.orchestrator.agents import Agent, AgentsCluster, AgentsExecutor
 from pykraft.ops.orchestrator.cluster import Connect, PlannedCluster
+from pykraft.ops.orchestrator.executor import Executor
 from pykraft.ops.orchestrator.lock import MigrationLock, read_state, update_state
 from pykraft.ops.orchestrator.managed_node import ChangeError, Execute, ManagedNode
 from pykraft.ops.orchestrator.migrate import migrate
@@ -86,9 +87,10 @@ class Cluster:
             self.nodes.plan, directory or self.directory, connect or self.connect, execute=execute or self.execute
         )
         async with planned.opened() as cluster:
-            return (
-                await Runner(cluster, phases, reporter=reporter, approver=approve_all, timeout_s=timeout_s).run()
-            ).outcome
+            run = Runner(
+                cluster, Executor(cluster), phases, reporter=reporter, approver=approve_all, timeout_s=timeout_s
+            )
+            return (await run.run()).outcome
 
 
 @pytest.fixture
@@ -513,5 +515,7 @@ async def test_an_agent_of_the_first_release_gets_no_change_that_it_would_get_wr
             report = {"settings": {"kind": settings.kind, "text": text}, "runs": node_id in BROKERS}
             await port.multi([Create(f"{REPORTS}/{node_id}", json.dumps(report).encode())])
         with pytest.raises(ChangeError, match="the agent of controller 3000 is too old"):
-            await Runner(planned, FORWARD, reporter=print, approver=approve_all, timeout_s=0).run()
+            await Runner(
+                planned, AgentsExecutor(planned), FORWARD, reporter=print, approver=approve_all, timeout_s=0
+            ).run()
         assert (await read_state(port)).node_id is None

@@ -21,6 +21,7 @@ from pykraft.config.providers import PROVIDERS
 from pykraft.errors import PykraftError
 from pykraft.ops.orchestrator import znodes
 from pykraft.ops.orchestrator.cluster import PlannedCluster
+from pykraft.ops.orchestrator.executor import Executor
 from pykraft.ops.orchestrator.lock import read_state, update_state
 from pykraft.ops.orchestrator.managed_node import ChangeError, CommandError, ManagedNode
 from pykraft.ops.orchestrator.node_properties import Kind, Mode, NodeProperties, SettingsError
@@ -103,11 +104,12 @@ class AgentsCluster(PlannedCluster):
     _last_reports: Mapping[int, AgentReport] = MappingProxyType({})
 
     async def _poll_nodes(self) -> dict[int, bool]:
-        reports = self._last_reports = await self._reports()
-        self._settings = {node_id: report.settings for node_id, report in reports.items()}
+        reports = self._last_reports = await self.reports()
+        self.settings = {node_id: report.settings for node_id, report in reports.items()}
         return {node_id: report.runs for node_id, report in reports.items()}
 
-    async def _reports(self) -> dict[int, AgentReport]:
+    async def reports(self) -> dict[int, AgentReport]:
+        """Read the report of every agent. Raises NodeRequestError if a node has none."""
         node_ids = [*self.plan.brokers.hosts, *self.plan.controllers.hosts]
         found = await get_data_many(await self.connected(), [report_path(node_id) for node_id in node_ids])
         reports = {
@@ -120,11 +122,11 @@ class AgentsCluster(PlannedCluster):
         return reports
 
     @property
-    def _controller(self) -> KafkaConfig:
+    def controller(self) -> KafkaConfig:
         """Reports have no secrets, so password.encoder.secret, which all nodes share, comes from the local node."""
         own = Properties() if self.own is None else Properties(self.own.settings().text)
         needed = {key: own[key] for key in own if key == SECRET or key.startswith(PROVIDERS)}
-        return super()._controller | KafkaConfig.of({SECRET: "", **needed})
+        return super().controller | KafkaConfig.of({SECRET: "", **needed})
 
     @property
     def _copying_controller(self) -> None:
@@ -145,12 +147,18 @@ class AgentsCluster(PlannedCluster):
             return None
         if step.no_effect is not None:
             return f"{step.no_effect}. Its agent is too old to repeat the change: upgrade pykraft there"
-        if self._files.needs_new_agent(node.node_id, step.mode):
+        if self.files.needs_new_agent(node.node_id, step.mode):
             return f"the agent of {node} is too old to write the node's new file: upgrade pykraft there"
         return None
 
+
+class AgentsExecutor(Executor):
+    """Records each change in ZooKeeper, where the node's agent finds and applies it."""
+
+    _cluster: AgentsCluster
+
     async def _execute_change(self, port: ZooKeeperPort, step: Step) -> None:
-        if (reason := self.too_old_for(step)) is not None:
+        if (reason := self._cluster.too_old_for(step)) is not None:
             raise ChangeError(reason)
         await super()._execute_change(port, step)
 
@@ -159,11 +167,11 @@ class AgentsCluster(PlannedCluster):
         is_repeat = step.no_effect is not None
         while True:
             try:
-                report = (await self._reports())[node.node_id]
+                report = (await self._cluster.reports())[node.node_id]
             except NodeRequestError:  # A restarted agent resumes the change.
                 await trio.sleep(POLL_INTERVAL_S)
                 continue
-            has_tried = report.tried_s == self.lock.state.changed_s
+            has_tried = report.tried_s == self._cluster.lock.state.changed_s
             if has_tried and report.failure is not None:
                 raise (NodeRequestError if report.failure == STALE_REQUEST else ChangeError)(
                     f"{node}: {report.failure}"
@@ -185,18 +193,21 @@ async def run_agent(cluster: AgentsCluster, own: ManagedNode, reporter: Reporter
     """
     own.settings()  # A missing file is reported before ZooKeeper is contacted.
     cluster.own = own
+    executor = AgentsExecutor(cluster)
     async with cluster.opened(), background_tasks() as nursery:
         port = await cluster.connected()
         nursery.start_soon(Agent(own, cluster.plan.zookeeper, reporter).serve, port)
         while True:
             try:
-                await _follow_goal(cluster, port, reporter)
+                await _follow_goal(cluster, executor, port, reporter)
             except ZooKeeperError as error:
                 reporter(str(error))
             await trio.sleep(POLL_INTERVAL_S)
 
 
-async def _follow_goal(cluster: AgentsCluster, port: ZooKeeperPort, reporter: Reporter) -> None:
+async def _follow_goal(
+    cluster: AgentsCluster, executor: AgentsExecutor, port: ZooKeeperPort, reporter: Reporter
+) -> None:
     """Orchestrate until the goal is reached or replaced."""
     state = await read_state(port)
     if state.goal in ("", state.reached):
@@ -205,7 +216,9 @@ async def _follow_goal(cluster: AgentsCluster, port: ZooKeeperPort, reporter: Re
     async with background_tasks() as nursery:
         nursery.start_soon(_cancel_when_changed, port, state, nursery.cancel_scope)
         # The operator approved the changes when setting the goal.
-        runner = Runner(cluster, GOALS[state.goal], reporter=reporter, approver=approve_all, timeout_s=math.inf)
+        runner = Runner(
+            cluster, executor, GOALS[state.goal], reporter=reporter, approver=approve_all, timeout_s=math.inf
+        )
         try:
             result = await runner.run()
             if result.outcome is Outcome.DIFFERS:

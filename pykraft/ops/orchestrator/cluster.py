@@ -1,4 +1,4 @@
-"""The cluster that a plan describes: polls its state and executes the steps of a migration."""
+"""The cluster that a plan describes: reads the files of its nodes, and polls its state."""
 
 from __future__ import annotations
 
@@ -12,17 +12,17 @@ from typing import Final, NamedTuple, Self, TypeAlias
 import msgspec
 import trio
 
-from pykraft.client.quorum import NodeRequestError, RejectedError, call_election
+from pykraft.client.quorum import NodeRequestError, RejectedError
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.image.model import ZkMigrationState
 from pykraft.ops import zk_survey as survey
 from pykraft.ops.behaviour.observer import Logins
 from pykraft.ops.findings import Acceptances, Finding, Severity
-from pykraft.ops.orchestrator import checks, leaderships, partitions, placeholders
+from pykraft.ops.orchestrator import checks, partitions
 from pykraft.ops.orchestrator.behaviour_check import BehaviourCheck, Nodes, Occasion, advertised_listeners
 from pykraft.ops.orchestrator.cluster_files import ClusterFiles
 from pykraft.ops.orchestrator.failover import brokers_behind
-from pykraft.ops.orchestrator.last_change import begun_change, with_last_change
+from pykraft.ops.orchestrator.last_change import with_last_change
 from pykraft.ops.orchestrator.lock import MigrationLock, read_state
 from pykraft.ops.orchestrator.managed_node import CommandError, Execute, ManagedNode
 from pykraft.ops.orchestrator.node_properties import (
@@ -36,13 +36,11 @@ from pykraft.ops.orchestrator.node_properties import (
     parse,
 )
 from pykraft.ops.orchestrator.plan import Plan
-from pykraft.ops.orchestrator.release import Release
-from pykraft.ops.orchestrator.shell import in_shell
 from pykraft.ops.orchestrator.state import ClusterState, NodeState, is_seen
-from pykraft.ops.orchestrator.steps import Action, Phase, Step, changes_left
+from pykraft.ops.orchestrator.steps import Phase, changes_left
 from pykraft.ops.preflight import check_zookeeper
 from pykraft.ops.status import StatusFacts
-from pykraft.ops.status_facts import BROKER_TIMEOUT_S, CONTROLLER_TIMEOUT_S, LeadersLog, status_facts
+from pykraft.ops.status_facts import BROKER_TIMEOUT_S, LeadersLog, status_facts
 from pykraft.ops.tasks import background_tasks
 from pykraft.security.client import ClientSecurity
 from pykraft.security.zookeeper import ZooKeeperSecurity
@@ -51,7 +49,6 @@ from pykraft.zookeeper.port import ZooKeeperPort
 
 CONCURRENT_CHECKS_MAX: Final = 10
 DAY_S: Final = 86_400
-NOTIFY_TIMEOUT_S: Final = 60.0
 
 Connect: TypeAlias = Callable[[], AbstractAsyncContextManager[ZooKeeperPort]]
 """Opens a connection to ZooKeeper."""
@@ -87,28 +84,28 @@ class PlannedCluster:
 
         Raises ConfigError, SecurityError, UserFileError.
         """
-        self.plan, self._directory = plan, directory
+        self.plan, self.directory = plan, directory
         self.nodes = {
             node_id: ManagedNode(plan, directory, kind, node_id, execute)
             for kind in Kind
             for node_id in plan.of(kind).hosts
         }
-        self._settings: dict[int, NodeProperties] = {}
+        self.settings: dict[int, NodeProperties] = {}
         self._runs: dict[int, bool] = {}
         self._client = None if plan.command_config is None else KafkaConfig.read(directory / plan.command_config)
-        self._security = None if self._client is None else ClientSecurity.of_client(self._client)
+        self.security = None if self._client is None else ClientSecurity.of_client(self._client)
         self._zookeeper_security = zookeeper_security(plan, directory)
         self._connect = connect or partial(survey.zookeeper, plan.zookeeper, self._zookeeper_security)
-        self._log: LeadersLog | None = None
-        self._port: ZooKeeperPort | None = None
+        self.log: LeadersLog | None = None
+        self.port: ZooKeeperPort | None = None
         self.lock, self.acceptances = MigrationLock(), Acceptances(plan.accept)
-        self._broker_login = self._security
+        self._broker_login = self.security
         if plan.broker_command_config is not None:
             self._broker_login = ClientSecurity.of_client(KafkaConfig.read(directory / plan.broker_command_config))
-        self.behaviour = BehaviourCheck(Logins(self._broker_login, self._security), self.acceptances)
-        self._release = Release()
-        self._partitions: list[partitions.Partition] = []
-        self._warnings: list[str] = []
+        self.behaviour = BehaviourCheck(Logins(self._broker_login, self.security), self.acceptances)
+        self.partitions: list[partitions.Partition] = []
+        self.warnings: list[str] = []
+        """Every later poll reports these warnings."""
         self.state: ClusterState | None = None
         """The result of the last complete poll."""
         self.changed: int | None = None
@@ -116,9 +113,9 @@ class PlannedCluster:
 
     def check_files(self) -> None:
         """Raise PlanError or SettingsError unless every server.properties is readable and the quorum is configured."""
-        self._settings = {node_id: node.settings() for node_id, node in self.nodes.items()}
-        controller_addresses(self._controller)
-        for_brokers(self._controller)
+        self.settings = {node_id: node.settings() for node_id, node in self.nodes.items()}
+        controller_addresses(self.controller)
+        for_brokers(self.controller)
 
     async def fetch_files(self) -> None:
         """Create or update the copies of the nodes' files, if the plan has `fetch`. Raises CommandError, PlanError."""
@@ -127,11 +124,11 @@ class PlannedCluster:
                 node.file.adopt(await node.fetch())
             else:
                 try:
-                    await self._fetch(node)
+                    await self.fetch(node)
                 except CommandError as error:  # The node may be down, and waiting for this run to start it.
-                    self._warnings.append(f"the copy of the file of {node} may be out of date: {error.summary}")
+                    self.warnings.append(f"the copy of the file of {node} may be out of date: {error.summary}")
 
-    async def _fetch(self, node: ManagedNode) -> bool:
+    async def fetch(self, node: ManagedNode) -> bool:
         """Fetch a node's file as the basis of its next change, and return whether the copy was replaced."""
         if not node.can_fetch:
             return False
@@ -143,11 +140,11 @@ class PlannedCluster:
         if settings.is_due or mode_of(parse(text)) is not mode_of(parse(settings.text)):
             # The last file has not arrived or was put back. The copy keeps its mode, and the next file has the edits.
             before = settings.text if settings.before is None else settings.before
-            self._settings[node.node_id] = msgspec.structs.replace(settings, text=text, before=before)
+            self.settings[node.node_id] = msgspec.structs.replace(settings, text=text, before=before)
             return False
         node.file.adopt(text)
         head = f"{node} has another file than its copy had, and the node's file is used"
-        self._warnings.append("\n    ".join([head, *differences(settings.text, text)]))
+        self.warnings.append("\n    ".join([head, *differences(settings.text, text)]))
         return True
 
     @asynccontextmanager
@@ -172,7 +169,7 @@ class PlannedCluster:
         runs = self._runs = await self._poll_nodes()
         nodes = [
             NodeState(node_id, settings.kind, settings.mode(runs=runs[node_id]), settings.is_due, runs[node_id])
-            for node_id, settings in self._settings.items()
+            for node_id, settings in self.settings.items()
         ]
         if any(node.mode is not Mode.KRAFT or node.is_due for node in nodes):
             state = await self._poll_with_zookeeper(nodes, forward=forward, acquire_lock=acquire_lock)
@@ -194,7 +191,7 @@ class PlannedCluster:
         elif (other := await self.lock.acquire(port)) is not None:
             return ClusterState(nodes=nodes, lock_owner=other)
         state = await self._poll_cluster([self._with_change(node) for node in nodes], port, forward=forward)
-        state, last = await with_last_change(port, state, self.lock.state.last, self._partitions)
+        state, last = await with_last_change(port, state, self.lock.state.last, self.partitions)
         if acquire_lock and last is not None and last != self.lock.state.last:
             await self.lock.record_seen(port, last)
         return state if forward else msgspec.structs.replace(state, behind=await self._brokers_behind(port, state))
@@ -210,9 +207,9 @@ class PlannedCluster:
 
     async def connected(self) -> ZooKeeperPort:
         """Return the connection to ZooKeeper. Raises ZooKeeperError if the first connection fails."""
-        if self._port is None:
-            self._port = await self._nursery.start(self._stay_connected)
-        return self._port
+        if self.port is None:
+            self.port = await self._nursery.start(self._stay_connected)
+        return self.port
 
     def _with_change(self, node: NodeState) -> NodeState:
         """Mark the node as due if ZooKeeper records an unfinished change that the node's file does not show."""
@@ -228,15 +225,15 @@ class PlannedCluster:
         self, nodes: Sequence[NodeState], port: ZooKeeperPort | None, *, forward: bool
     ) -> ClusterState:
         status, problem, zookeeper = None, None, None
-        self._log = self._log or LeadersLog(controller_addresses(self._controller), self._security)
+        self.log = self.log or LeadersLog(controller_addresses(self.controller), self.security)
         try:
-            status = await status_facts(self._log, port, expected=frozenset(self.plan.brokers.hosts))
+            status = await status_facts(self.log, port, expected=frozenset(self.plan.brokers.hosts))
             zookeeper = status.zookeeper
         except NodeRequestError as error:
             problem = error
             if port is not None:
                 zookeeper = await survey.zookeeper_facts(port, before_copy=True, ask_timeout_s=BROKER_TIMEOUT_S)
-        self._partitions = await self._read_partitions(port, status)
+        self.partitions = await self._read_partitions(port, status)
         missing, blockers, warnings = 0, list[str](), list[str]()
         # Both read all of ZooKeeper: skip them during a rolling restart of the brokers.
         modes = {node.mode for node in nodes if node.kind is Kind.BROKER}
@@ -244,8 +241,8 @@ class PlannedCluster:
         if forward and port is not None and modes == {Mode.ZOOKEEPER}:
             blockers, warnings = await self._preflight(port, status)
         elif forward and port is not None and len(modes) == 1 and is_dual_write:
-            missing, warnings = await checks.missing_writes(port, self._log, self._controller)
-            warnings += map(str, self._files.drift())
+            missing, warnings = await checks.missing_writes(port, self.log, self.controller)
+            warnings += map(str, self.files.drift())
         end_s = self.lock.state.changed_s + self.plan.reversible_days * DAY_S
         left_s = max(0.0, end_s - time.time())
         return ClusterState(
@@ -254,11 +251,11 @@ class PlannedCluster:
             no_leader="" if problem is None else str(problem),
             is_rejected=isinstance(problem, RejectedError),
             zookeeper=zookeeper,
-            under_replicated=partitions.under_replicated(self._partitions),
-            without_spare=partitions.without_spare_replica(self._partitions, self.acceptances),
+            under_replicated=partitions.under_replicated(self.partitions),
+            without_spare=partitions.without_spare_replica(self.partitions, self.acceptances),
             missing=missing,
             blockers=blockers,
-            warnings=[*self._warnings, *warnings],
+            warnings=[*self.warnings, *warnings],
             reversible_until=time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(end_s)) if left_s else None,
             reversible_s=left_s,
         )
@@ -267,12 +264,12 @@ class PlannedCluster:
         self, port: ZooKeeperPort | None, status: StatusFacts | None
     ) -> list[partitions.Partition]:
         if status is not None and status.image.zk_migration_state is not ZkMigrationState.PRE_MIGRATION:
-            return partitions.partitions_in_log(status.image, self._brokers)
-        return [] if port is None else await partitions.partitions_in_zookeeper(port, self._brokers)
+            return partitions.partitions_in_log(status.image, self.brokers)
+        return [] if port is None else await partitions.partitions_in_zookeeper(port, self.brokers)
 
     async def _poll_nodes(self) -> dict[int, bool]:
         """Refresh the settings of all nodes, and return whether each node runs."""
-        self._settings = {node_id: node.settings() for node_id, node in self.nodes.items()}
+        self.settings = {node_id: node.settings() for node_id, node in self.nodes.items()}
         runs: dict[int, bool] = {}
         limiter = trio.CapacityLimiter(CONCURRENT_CHECKS_MAX)
 
@@ -286,40 +283,40 @@ class PlannedCluster:
         return runs
 
     @property
-    def _controller(self) -> KafkaConfig:
+    def controller(self) -> KafkaConfig:
         """The settings of a controller: how to reach the quorum, and the secret that it shares with the brokers."""
-        return parse(self._settings[min(self.plan.controllers.hosts)].text)
+        return parse(self.settings[min(self.plan.controllers.hosts)].text)
 
     @property
-    def _brokers(self) -> dict[int, KafkaConfig]:
-        return {node_id: parse(self._settings[node_id].text) for node_id in self.plan.brokers.hosts}
+    def brokers(self) -> dict[int, KafkaConfig]:
+        return {node_id: parse(self.settings[node_id].text) for node_id in self.plan.brokers.hosts}
 
     async def _preflight(self, port: ZooKeeperPort, status: StatusFacts | None) -> tuple[list[str], list[str]]:
         """Return the blockers and the warnings for the settings that the nodes will have."""
         findings, facts = check_zookeeper(await survey.survey(port, self._zookeeper_security), self._copying_controller)
-        findings += self._files.findings(facts, self._client)
+        findings += self.files.findings(facts, self._client)
         findings = self.acceptances.apply(findings)
         blockers = [str(each) for each in findings if each.severity is Severity.BLOCKER]
-        blockers += checks.version_mismatch(None if status is None else status.image, self._brokers.values())
+        blockers += checks.version_mismatch(None if status is None else status.image, self.brokers.values())
         return blockers, [str(each) for each in findings if each.severity is not Severity.BLOCKER]
 
     @property
     def _copying_controller(self) -> KafkaConfig | None:
         """The settings with which a controller will copy ZooKeeper, if this process knows their secrets."""
-        return parse(self._text_for(min(self.plan.controllers.hosts), Mode.MIGRATION))
+        return parse(self.text_for(min(self.plan.controllers.hosts), Mode.MIGRATION))
 
     async def review(self, occasion: Occasion) -> list[Finding]:
         """Record or compare the cluster's behaviour as of the last poll. Raises as `BehaviourCheck.review` does."""
         assert self.state is not None
-        nodes = Nodes(self._brokers[min(self.plan.brokers.hosts)], controller_addresses(self._controller))
-        return await self.behaviour.review(self._port if self.state.zookeeper else None, self.state, nodes, occasion)
+        nodes = Nodes(self.brokers[min(self.plan.brokers.hosts)], controller_addresses(self.controller))
+        return await self.behaviour.review(self.port if self.state.zookeeper else None, self.state, nodes, occasion)
 
-    # -- executing steps -------------------------------------------------------------------------------------------
+    # -- planned changes -------------------------------------------------------------------------------------------
 
     def changes(self, state: ClusterState, phases: Sequence[Phase]) -> list[NodeChange]:
         """Return every node change up to the end of `phases`. Raises SettingsError."""
-        texts = {node_id: settings.text for node_id, settings in self._settings.items()}
-        changes, files = [], self._files
+        texts = {node_id: settings.text for node_id, settings in self.settings.items()}
+        changes, files = [], self.files
         for phase, node in changes_left(state, phases):
             text = files.text_for(node.node_id, phase.mode)
             changes.append(NodeChange(phase.name, node, phase.mode, differences(texts[node.node_id], text)))
@@ -328,118 +325,24 @@ class PlannedCluster:
 
     def differences(self, node_id: int, mode: Mode) -> list[str]:
         """Return the settings that a node loses and gains in another mode, one per line. Raises SettingsError."""
-        return differences(self._settings[node_id].text, self._text_for(node_id, mode))
+        return differences(self.settings[node_id].text, self.text_for(node_id, mode))
 
-    def _text_for(self, node_id: int, mode: Mode) -> str:
-        return self._files.text_for(node_id, mode)
+    def text_for(self, node_id: int, mode: Mode) -> str:
+        """Return a node's file in another mode. Raises SettingsError."""
+        return self.files.text_for(node_id, mode)
 
     @property
-    def _files(self) -> ClusterFiles:
-        return ClusterFiles(self._settings, self.plan, self._runs)
-
-    async def prepare(self, step: Step) -> bool:
-        """Fetch the file of a node that is about to be restarted. Return False if the step has to be decided again,
-        because the file has changed. Raises CommandError, PlanError."""
-        if step.action is not Action.CHANGE or step.node is None:
-            return True
-        if step.node.kind is Kind.CONTROLLER and step.mode is Mode.ZOOKEEPER:
-            return True
-        try:
-            return not await self._fetch(self.nodes[step.node.node_id])
-        except CommandError as error:
-            if step.node.runs:
-                raise
-            self._warnings.append(f"{step.node} is down and is started with the copy of its file: {error.summary}")
-            return True
-
-    async def execute(self, step: Step) -> None:
-        """Execute a step that was decided from the last poll.
-
-        Raises ChangeError, CommandError, NodeRequestError, SettingsError, ZooKeeperError.
-        """
-        port = await self.connected()
-        if step.action is Action.ELECT:
-            addresses, cluster_id = controller_addresses(self._controller), await survey.read_cluster_id(port)
-            await call_election(addresses, cluster_id, CONTROLLER_TIMEOUT_S, self._security)
-        elif step.action is Action.RELEASE:
-            last = self.lock.state.last
-            self._warnings += await self._release.release(port, is_prepared=last is not None and last.raised_versions)
-        elif step.action is Action.RESTORE_LEADERS:
-            await self._restore_leaders(port)
-        else:
-            await self._execute_change(port, step)
-
-    async def _execute_change(self, port: ZooKeeperPort, step: Step) -> None:
-        node, state, log = step.node, self.state, self._log
-        assert node is not None
-        assert state is not None
-        assert log is not None
-        last = await begun_change(port, step, self.lock.state.last, self._partitions)
-        follows_log = last.is_stop(node.kind) and state.is_claimed and state.status is not None
-        if follows_log and await self._release.prepare(port, log):
-            last = msgspec.structs.replace(last, raised_versions=True)
-        await self.lock.begin_change(
-            port, node.node_id, step.mode, self._files.published_for(node.node_id), is_new=step.is_new,
-            is_repeat=step.no_effect is not None, last=last,
-        )  # fmt: skip
-        self.changed = node.node_id
-        async with background_tasks() as nursery:
-            if follows_log:
-                nursery.start_soon(self._release.follow, log)
-            await self._change(step, node)
-        await self.lock.end_change(port)
-
-    async def _change(self, step: Step, node: NodeState) -> None:
-        is_new = step.is_new and not self._settings[node.node_id].is_due
-        await self.nodes[node.node_id].change(self._text_for(node.node_id, step.mode), step.mode, is_new=is_new)
-
-    async def _restore_leaders(self, port: ZooKeeperPort) -> None:
-        last, state, log = self.lock.state.last, self.state, self._log
-        assert last is not None
-        assert state is not None
-        assert log is not None
-        holder = None if state.zookeeper is None else state.zookeeper.controller
-        if holder is not None and not holder.is_kraft:
-            read = partial(partitions.partitions_in_zookeeper, port, self._brokers)
-            problem = await leaderships.restore_in_zookeeper(port, read, last)
-        else:
-            addresses = controller_addresses(self._controller)
-            problem = await leaderships.restore_in_kraft(addresses, self._security, log, last)
-        if problem is not None:
-            self._warnings.append(
-                f"broker {last.node_id} has not got back all its preferred leaderships ({problem}): elect them with"
-                " `kafka-leader-election --election-type preferred --all-topic-partitions`"
-            )
-        await self.lock.record_seen(port, last.completed())
-
-    async def notify(self, message: str) -> None:
-        """Run the plan's `notify` command, if it has one. Raises CommandError."""
-        if self.plan.notify is None:
-            return
-        command = placeholders.with_message_variables(self.plan.notify)
-        variables = placeholders.message_variables(message) if command != self.plan.notify else {}
-        outcome = f"timed out after {NOTIFY_TIMEOUT_S:g} s"
-        with trio.move_on_after(NOTIFY_TIMEOUT_S):
-            if (code := await in_shell(self._directory, command, stdin=f"{message}\n", variables=variables)) == 0:
-                return
-            outcome = f"exited with code {code}"
-        raise CommandError("notify", self.plan.notify, outcome)
+    def files(self) -> ClusterFiles:
+        return ClusterFiles(self.settings, self.plan, self._runs)
 
     def may_be_down(self) -> list[str]:
         """Return the nodes that should run and were not seen running at the end."""
         nodes = () if self.state is None else self.state.nodes
         ids = {node.node_id for node in nodes if node.is_due or node.is_starting or not node.runs}
         ids -= {node.node_id for node in nodes if node.kind is Kind.CONTROLLER and node.mode is Mode.ZOOKEEPER}
-        ids |= {node_id for node_id, settings in self._settings.items() if settings.is_due and not nodes}
+        ids |= {node_id for node_id, settings in self.settings.items() if settings.is_due and not nodes}
         ids |= {node_id for node_id, node in self.nodes.items() if node.changing is not None}
         return [str(node) for node_id, node in self.nodes.items() if node_id in ids or node_id == self.changed]
-
-    async def clean_up(self) -> None:
-        """Delete the orchestrator's znodes after a rollback."""
-        if self._port is not None:
-            with suppress(ZooKeeperError):  # Leftover znodes do no harm.
-                await self.behaviour.forget(self._port)
-                await self.lock.delete(self._port)
 
 
 def zookeeper_security(plan: Plan, directory: Path) -> ZooKeeperSecurity:

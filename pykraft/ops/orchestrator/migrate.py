@@ -15,6 +15,7 @@ from pykraft.ops.findings import Finding, blockers
 from pykraft.ops.orchestrator.agents import POLL_INTERVAL_S, AgentsCluster
 from pykraft.ops.orchestrator.behaviour_check import Occasion
 from pykraft.ops.orchestrator.cluster import PlannedCluster
+from pykraft.ops.orchestrator.executor import Executor
 from pykraft.ops.orchestrator.lock import read_state, update_state
 from pykraft.ops.orchestrator.node_properties import SettingsError
 from pykraft.ops.orchestrator.plan import read_plan
@@ -80,7 +81,9 @@ async def migrate(
     """
     phases = GOALS[goal]
     if not isinstance(cluster, AgentsCluster):
-        runner = Runner(cluster, phases, reporter=reporter, approver=approver, scope=scope, timeout_s=timeout_s)
+        runner = Runner(
+            cluster, Executor(cluster), phases, reporter=reporter, approver=approver, scope=scope, timeout_s=timeout_s
+        )
         return await runner.run()
     if scope is not ApprovalScope.NEVER or goal == FINALIZED:
         reporter(text := str(await dry_run(cluster, phases)))

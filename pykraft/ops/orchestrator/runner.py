@@ -18,6 +18,7 @@ from pykraft.formats import FormatVersionError
 from pykraft.ops.findings import Finding, Severity, blockers
 from pykraft.ops.orchestrator.behaviour_check import Occasion
 from pykraft.ops.orchestrator.cluster import NodeChange, PlannedCluster
+from pykraft.ops.orchestrator.executor import Executor
 from pykraft.ops.orchestrator.managed_node import CommandError
 from pykraft.ops.orchestrator.node_properties import Mode
 from pykraft.ops.orchestrator.progress import Progress, as_warning
@@ -167,6 +168,7 @@ class Runner:
     def __init__(
         self,
         cluster: PlannedCluster,
+        executor: Executor,
         phases: Sequence[Phase],
         *,
         reporter: Reporter,
@@ -175,7 +177,7 @@ class Runner:
         timeout_s: float = TIMEOUT_S,
     ) -> None:
         """The `cluster` must be opened. It has `timeout_s` to become ready for each step."""
-        self._cluster, self._phases, self._timeout_s = cluster, phases, timeout_s
+        self._cluster, self._executor, self._phases, self._timeout_s = cluster, executor, phases, timeout_s
         self._approver, self._scope = approver, scope
         self._approved: set[tuple[str, int | None]] = set()
         self._progress = Progress(reporter)
@@ -226,14 +228,14 @@ class Runner:
                     return outcome  # Otherwise poll again: the comparison may have taken a long time.
             elif step.action is Action.DONE:
                 if self._phases is ROLLBACK:
-                    await self._cluster.clean_up()
+                    await self._executor.clean_up()
                 return Outcome.REACHED
             elif self._needs_approval(step):
                 if not await self._get_approval(step):
                     return Outcome.NOT_APPROVED
                 progress_s = trio.current_time()  # The approval may have taken a long time: poll again.
                 self._is_reviewed &= progress_s - now_s < REVIEW_FRESH_S
-            elif not is_fetched and not await self._cluster.prepare(step):
+            elif not is_fetched and not await self._executor.prepare(step):
                 is_fetched = True  # The node's file has changed: check it in another poll.
             else:
                 totals.restarts += step.action is Action.CHANGE
@@ -326,7 +328,7 @@ class Runner:
             "the step is being made" if step.node is None else f"the command for {step.node} is running"
         )
         try:
-            await self._cluster.execute(step)
+            await self._executor.execute(step)
         except (NodeRequestError, ZooKeeperError) as error:
             self._progress.wait([str(error)])
         else:
@@ -353,7 +355,7 @@ class Runner:
             return
         self._notified = text
         try:
-            await self._cluster.notify(text)
+            await self._executor.notify(text)
         except CommandError as error:
             self._progress.report(f"the notification failed: {error}")
 

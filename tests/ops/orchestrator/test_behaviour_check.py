@@ -46,7 +46,7 @@ class ObservedCluster:
     async def run(self, phases, accept=()) -> Outcome:
         self.begin(accept)
         lines = []
-        result = await Runner(self, phases, reporter=lines.append, approver=approve_all, timeout_s=60).run()
+        result = await Runner(self, self, phases, reporter=lines.append, approver=approve_all, timeout_s=60).run()
         self.output = "\n".join(lines)
         return result.outcome
 

@@ -6,6 +6,7 @@ import tomllib
 import pytest
 
 from pykraft.ops.orchestrator.cluster import PlannedCluster
+from pykraft.ops.orchestrator.executor import Executor
 from pykraft.ops.orchestrator.plan import PlanError, parse_plan
 
 MESSAGE = 'topic a$(touch hit) `touch hit`; touch hit\n    it\'s "quoted" \\ * {message} & ü'
@@ -24,7 +25,7 @@ def plan(notify="true", host="b1", properties="{id}.properties", restart="ssh {h
 
 
 async def notified(directory, notify):
-    await PlannedCluster(plan(notify), directory).notify(MESSAGE)
+    await Executor(PlannedCluster(plan(notify), directory)).notify(MESSAGE)
     assert not (directory / "hit").exists()
     return (directory / "out").read_text()
 

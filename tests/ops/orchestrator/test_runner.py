@@ -17,7 +17,7 @@ from tests.ops.orchestrator.model_cluster import TO_KRAFT, Cluster, ready_for_th
 
 
 class TimedCluster:
-    """A cluster whose replicas are in sync again `sync_s` after each step; remembers when each step was done."""
+    """A cluster and its executor. Replicas are in sync again `sync_s` after each step, whose time is recorded."""
 
     def __init__(self, settle_s: float, sync_s: float) -> None:
         self.plan, self.sync_s = SimpleNamespace(settle_s=settle_s), sync_s
@@ -61,7 +61,7 @@ async def run(
         return approves
 
     runner = Runner(
-        cluster, phases, reporter=cluster.reports.append, approver=approver, scope=ApprovalScope(scope),
+        cluster, cluster, phases, reporter=cluster.reports.append, approver=approver, scope=ApprovalScope(scope),
         timeout_s=timeout_s,
     )  # fmt: skip
     return (await runner.run()).outcome
