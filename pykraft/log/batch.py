@@ -20,12 +20,15 @@ HEADER_SIZE = 61
 LENGTH_OVERHEAD = 12  # baseOffset and batchLength, which batchLength does not count
 CRC_START = 21
 MAGIC = 2
+COMPRESSION_MASK = 0x07
+LOG_APPEND_TIME_ATTRIBUTE = 0x08
+TRANSACTIONAL_ATTRIBUTE = 0x10
 CONTROL_ATTRIBUTE = 0x20
 
 BATCH_BYTES_MAX = 8 * 1024 * 1024
 BATCH_RECORDS_MAX = 10_000
 
-_HEADER = struct.Struct(">qiibIhiqqqhii")
+HEADER = struct.Struct(">qiibIhiqqqhii")
 _AFTER_CRC = struct.Struct(">hiqqqhii")
 _BEFORE_CRC = struct.Struct(">qiibI")
 _LENGTH_AND_CRC = struct.Struct(">8xi5xI")
@@ -224,7 +227,7 @@ def _runs(values: Sequence[bytes]) -> Iterator[tuple[int, int]]:
 
 def read_header(data: bytes, position: int = 0) -> BatchHeader:
     """The header at `position`, unchecked; struct.error when fewer than 61 bytes are left."""
-    return _new(BatchHeader, _HEADER.unpack_from(data, position))
+    return _new(BatchHeader, HEADER.unpack_from(data, position))
 
 
 def check_header(header: BatchHeader, position: int = 0) -> None:

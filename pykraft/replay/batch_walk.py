@@ -14,7 +14,15 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from pykraft.errors import PykraftError
-from pykraft.log.batch import HEADER_SIZE, LENGTH_OVERHEAD, MAGIC, BatchHeader, read_header
+from pykraft.log.batch import (
+    COMPRESSION_MASK,
+    HEADER_SIZE,
+    LENGTH_OVERHEAD,
+    LOG_APPEND_TIME_ATTRIBUTE,
+    MAGIC,
+    BatchHeader,
+    read_header,
+)
 
 COMPRESSION_NAMES: Final = ("none", "gzip", "snappy", "lz4", "zstd")
 _UP_TO_MAGIC: Final = 17
@@ -87,7 +95,7 @@ def header_at(data: Buffer, position: int, name: str) -> BatchHeader | None:
 
 def compression_of(header: BatchHeader) -> str:
     """The name of the batch's compression; UnreadableError for a number that has none."""
-    number = header.attributes & 7
+    number = header.attributes & COMPRESSION_MASK
     if number >= len(COMPRESSION_NAMES):
         raise UnreadableError(f"Unknown compression type id: {number}")
     return COMPRESSION_NAMES[number]
@@ -123,26 +131,28 @@ def _record(batch: bytes, position: int, header: BatchHeader) -> tuple[RawRecord
         )
     timestamp_delta, at = varint(batch, position + 1, bytes_max=10)
     offset_delta, at = varint(batch, at)
-    key, at = _sized(batch, at)
-    value, at = _sized(batch, at)
+    key, at = nullable_bytes(batch, at)
+    value, at = nullable_bytes(batch, at)
     count, at = varint(batch, at)
     if not 0 <= count <= len(batch) - at:
         raise UnreadableError(f"Found invalid number of record headers {count}")
     keys = []
     for _ in range(count):
-        name, at = _sized(batch, at)
+        name, at = nullable_bytes(batch, at)
         if name is None:
             raise UnreadableError("Invalid negative header key size -1")
         keys.append(name.decode(errors="replace"))
-        _, at = _sized(batch, at)
+        _, at = nullable_bytes(batch, at)
     if at != stop:
         raise UnreadableError(f"Invalid record size: expected to read {size} bytes in record payload, but instead read"
                               f" {at - position}")  # fmt: skip
-    timestamp = header.max_timestamp_ms if header.attributes & 8 else header.base_timestamp_ms + timestamp_delta
+    has_append_time = header.attributes & LOG_APPEND_TIME_ATTRIBUTE
+    timestamp = header.max_timestamp_ms if has_append_time else header.base_timestamp_ms + timestamp_delta
     return RawRecord(header.base_offset + offset_delta, timestamp, key, value, tuple(keys)), stop
 
 
-def _sized(batch: bytes, position: int) -> tuple[bytes | None, int]:
+def nullable_bytes(batch: bytes, position: int) -> tuple[bytes | None, int]:
+    """Return the bytes that follow their size, and the position after them. Raises UnreadableError."""
     size, position = varint(batch, position)
     if size < 0:
         return None, position

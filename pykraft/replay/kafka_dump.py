@@ -10,7 +10,15 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Final
 
-from pykraft.log.batch import HEADER_SIZE, LENGTH_OVERHEAD, BatchHeader, ControlRecordType, batch_crc
+from pykraft.log.batch import (
+    HEADER_SIZE,
+    LENGTH_OVERHEAD,
+    LOG_APPEND_TIME_ATTRIBUTE,
+    TRANSACTIONAL_ATTRIBUTE,
+    BatchHeader,
+    ControlRecordType,
+    batch_crc,
+)
 from pykraft.log.checkpoint import BOOTSTRAP_NAME
 from pykraft.log.joined import Joined
 from pykraft.log.no_ops import NO_OP_BATCH_BYTES, NO_OP_VALUE
@@ -24,8 +32,6 @@ from pykraft.replay.locate import base_offset, checkpoint_of
 from pykraft.replay.record_runs import RecordShape
 from pykraft.replay.record_text import minor_of, payload, type_name
 
-_LOG_APPEND_TIME: Final = 0x08
-_TRANSACTIONAL: Final = 0x10
 _DELETE_HORIZON: Final = 0x40
 _NO_HEADERS: Final = " sequence: -1 headerKeys: []"
 _NO_PRODUCER: Final = " baseSequence: -1 lastSequence: -1 producerId: -1 producerEpoch: -1 partitionLeaderEpoch: "
@@ -119,7 +125,7 @@ class KafkaDump(Dump):
 
     def record(self, record: RawRecord, header: BatchHeader) -> Iterator[str]:
         if not self._skip:
-            time_type = "LogAppendTime" if header.attributes & _LOG_APPEND_TIME else "CreateTime"
+            time_type = "LogAppendTime" if header.attributes & LOG_APPEND_TIME_ATTRIBUTE else "CreateTime"
             yield (
                 f"| offset: {record.offset} {time_type}: {record.timestamp_ms} keySize: {_size(record.key)}"
                 f" valueSize: {_size(record.value)} sequence: {_sequence(record, header)}"
@@ -153,13 +159,14 @@ def batch_line(header: BatchHeader, position: int, batch: bytes) -> str:
     if header.base_sequence != -1:
         last_sequence = _incremented(header.base_sequence, header.last_offset_delta)
     horizon = f"OptionalLong[{header.base_timestamp_ms}]" if attributes & _DELETE_HORIZON else "OptionalLong.empty"
-    time_type = "LogAppendTime" if attributes & _LOG_APPEND_TIME else "CreateTime"
+    time_type = "LogAppendTime" if attributes & LOG_APPEND_TIME_ATTRIBUTE else "CreateTime"
     is_valid = header.size >= HEADER_SIZE and batch_crc(batch, 0, header.size) == header.crc
     return (
         f"baseOffset: {header.base_offset} lastOffset: {header.base_offset + header.last_offset_delta}"
         f" count: {header.record_count} baseSequence: {header.base_sequence} lastSequence: {last_sequence}"
         f" producerId: {header.producer_id} producerEpoch: {header.producer_epoch}"
-        f" partitionLeaderEpoch: {header.leader_epoch} isTransactional: {_java(bool(attributes & _TRANSACTIONAL))}"
+        f" partitionLeaderEpoch: {header.leader_epoch}"
+        f" isTransactional: {_java(bool(attributes & TRANSACTIONAL_ATTRIBUTE))}"
         f" isControl: {_java(header.is_control)} deleteHorizonMs: {horizon} position: {position}"
         f" {time_type}: {header.max_timestamp_ms} size: {header.size} magic: {header.magic}"
         f" compresscodec: {compression_of(header)} crc: {header.crc} isvalid: {_java(is_valid)}\n"

@@ -11,8 +11,16 @@ from typing import Final, NamedTuple
 from pykraft.config.values import parse_integer, trim
 from pykraft.controller.errors import ApiError
 from pykraft.fakes.broker.compression import Compression, can_decompress
-from pykraft.fakes.broker.record_batch import COMPRESSION_MASK, TRANSACTIONAL_ATTRIBUTE, decode_records
-from pykraft.log.batch import HEADER_SIZE, MAGIC, BatchHeader, batch_crc, read_header
+from pykraft.fakes.broker.record_batch import decode_records
+from pykraft.log.batch import (
+    COMPRESSION_MASK,
+    HEADER_SIZE,
+    MAGIC,
+    TRANSACTIONAL_ATTRIBUTE,
+    BatchHeader,
+    batch_crc,
+    read_header,
+)
 from pykraft.protocol.errors import ErrorCode
 
 NO_TRANSACTIONS: Final = "pykraft's brokers do not support transactions: remove transactional.id from the producer."

@@ -5,26 +5,29 @@ Unlike the batches of the metadata log in `pykraft.log.batch`, they have keys, t
 
 from __future__ import annotations
 
-import struct
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
 from pykraft.controller.errors import ApiError
 from pykraft.fakes.broker.compression import Compression, decompress
-from pykraft.log.batch import CRC_START, HEADER_SIZE, LENGTH_OVERHEAD, MAGIC, BatchHeader, read_header
+from pykraft.log.batch import (
+    COMPRESSION_MASK,
+    CRC_START,
+    HEADER,
+    HEADER_SIZE,
+    LENGTH_OVERHEAD,
+    LOG_APPEND_TIME_ATTRIBUTE,
+    MAGIC,
+    BatchHeader,
+    read_header,
+)
 from pykraft.log.crc import crc32c
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.varint import varint
-
-COMPRESSION_MASK: Final = 0x07
-LOG_APPEND_TIME_ATTRIBUTE: Final = 0x08
-TRANSACTIONAL_ATTRIBUTE: Final = 0x10
+from pykraft.replay import batch_walk
 
 RECORDS_READ_MAX: Final = 250_000
 """The number of records in a batch that is looked into; 1 MB holds at most 150,000 without compression."""
-
-_HEADER: Final = struct.Struct(">qiibIhiqqqhii")
-_VARLONG_BITS: Final = 70
 
 
 class Record(NamedTuple):
@@ -54,15 +57,15 @@ def _encode_bytes(data: bytes | None) -> bytes:
 
 
 def _with_crc(header: BatchHeader, body: bytes) -> bytes:
-    crc = crc32c(_HEADER.pack(*header)[CRC_START:] + body)
-    return _HEADER.pack(*header._replace(crc=crc)) + body
+    crc = crc32c(HEADER.pack(*header)[CRC_START:] + body)
+    return HEADER.pack(*header._replace(crc=crc)) + body
 
 
 def stamped(batch: bytes, base_offset: int, leader_epoch: int, append_time_ms: int = -1) -> bytes:
     """Return a producer's batch as the leader stores it, with the log append time if that is not -1."""
     header = read_header(batch)._replace(base_offset=base_offset, leader_epoch=leader_epoch)
     if append_time_ms < 0:
-        return _HEADER.pack(*header) + batch[HEADER_SIZE:]  # The CRC covers neither field.
+        return HEADER.pack(*header) + batch[HEADER_SIZE:]  # The CRC covers neither field.
     attributes = header.attributes | LOG_APPEND_TIME_ATTRIBUTE
     return _with_crc(header._replace(attributes=attributes, max_timestamp_ms=append_time_ms), batch[HEADER_SIZE:])
 
@@ -88,36 +91,14 @@ def decode_records(batch: bytes) -> list[Record]:
     records, position = [], 0
     try:
         for offset in range(header.base_offset, header.next_offset):
-            record, position = _read_bytes(data, position)
+            record, position = batch_walk.nullable_bytes(data, position)
             record = record or b""
-            delta_ms, at = _read_number(record, 1)
-            _, at = _read_number(record, at)  # The offset delta.
-            key, at = _read_bytes(record, at)
-            value, _ = _read_bytes(record, at)
+            delta_ms, at = batch_walk.varint(record, 1, bytes_max=10)
+            _, at = batch_walk.varint(record, at)  # The offset delta.
+            key, at = batch_walk.nullable_bytes(record, at)
+            value, _ = batch_walk.nullable_bytes(record, at)
             timestamp_ms = header.max_timestamp_ms if has_append_time else header.base_timestamp_ms + delta_ms
             records.append(Record(offset, timestamp_ms, key, value))
-    except IndexError:
+    except batch_walk.UnreadableError:
         raise ApiError(ErrorCode.INVALID_RECORD, f"Record {len(records)} of the batch cannot be read.") from None
     return records
-
-
-def _read_number(data: bytes, position: int) -> tuple[int, int]:
-    """Return a zigzag varlong and the position after it. Raises IndexError."""
-    value = 0
-    for shift in range(0, _VARLONG_BITS, 7):
-        byte = data[position]
-        position += 1
-        value |= (byte & 0x7F) << shift
-        if byte < 0x80:
-            return (value >> 1) ^ -(value & 1), position
-    raise IndexError(position)
-
-
-def _read_bytes(data: bytes, position: int) -> tuple[bytes | None, int]:
-    """Return nullable bytes and the position after them. Raises IndexError."""
-    size, position = _read_number(data, position)
-    if size < 0:
-        return None, position
-    if position + size > len(data):
-        raise IndexError(position)
-    return data[position : position + size], position + size
