@@ -187,17 +187,13 @@ def run(options: argparse.Namespace) -> int:
 
 
 async def _main(options: argparse.Namespace, emit: Emit) -> None:
-    import trio
-
     from pykraft.cli.controller_settings import configure, with_control_variables
+    from pykraft.cli.signals import until_signal
 
     options = with_control_variables(options, os.environ)
     config, settings = configure(options, os.environ)
-    with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals:
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(_serve, options, config, settings, emit)
-            log.info("%s: shutting down", signal.Signals(await anext(signals)).name)
-            nursery.cancel_scope.cancel()
+    async with until_signal(lambda received: log.info("%s: shutting down", received.name)) as nursery:
+        nursery.start_soon(_serve, options, config, settings, emit)
 
 
 async def _serve(options: argparse.Namespace, config: ControllerConfig, settings: NodeSettings, emit: Emit) -> None:

@@ -8,17 +8,16 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from pykraft.address import HostPort
+from pykraft.address import PORT_MAX, HostPort
 from pykraft.cli.common import UsageError
 from pykraft.config.kafka_config import BOOTSTRAP_SERVERS, VOTERS
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.log.meta_properties import read_meta_properties
 from pykraft.protocol.uuids import random_uuid, uuid_to_text
 from pykraft.server.settings import WILDCARD_HOSTS, NodeSettings
+from pykraft.testing.cluster_layout import CONTROLLERS_MAX
 from pykraft.testing.quorum_handle import QUICK, free_ports
 
-CONTROLLERS_MAX: Final = 9
-_LAST_PORT: Final = 65_535
 _OF_ONE_NODE: Final = (VOTERS, BOOTSTRAP_SERVERS, "listeners", "advertised.listeners")
 
 
@@ -31,7 +30,7 @@ def quorum_of(
         raise UsageError(f"--controllers {count}: give a number from 1 to {CONTROLLERS_MAX}")
     if given := [key for key in _OF_ONE_NODE if config.properties.get(key)]:
         raise UsageError(f"--controllers chooses the voters and their listeners: remove {given[0]}, and use --listen")
-    if settings.host in WILDCARD_HOSTS or settings.port + count - 1 > _LAST_PORT:
+    if settings.host in WILDCARD_HOSTS or settings.port + count - 1 > PORT_MAX:
         raise UsageError("--controllers: give --listen a host that brokers can reach, and port 0 or the first port")
     if read_meta_properties(directory) is not None:
         raise UsageError(f"{directory} has the data of a single controller: give --controllers another --data")

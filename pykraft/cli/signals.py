@@ -3,17 +3,17 @@
 from __future__ import annotations
 
 import signal
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 
 import trio
 
 
 @asynccontextmanager
-async def until_signal() -> AsyncIterator[trio.Nursery]:
+async def until_signal(on_signal: Callable[[signal.Signals], None] = lambda _: None) -> AsyncIterator[trio.Nursery]:
     """Open a nursery whose tasks run on after the block, until SIGTERM or SIGINT cancels them."""
     with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals:
         async with trio.open_nursery() as nursery:
             yield nursery
-            await anext(signals)
+            on_signal(signal.Signals(await anext(signals)))
             nursery.cancel_scope.cancel()

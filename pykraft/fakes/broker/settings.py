@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Mapping
-from difflib import get_close_matches
 from fnmatch import fnmatchcase
 from typing import Final
 
@@ -19,6 +18,7 @@ from pykraft.controller.configs.kafka_checks import invalid_values
 from pykraft.controller.releases import DEFAULT_RELEASE, Release
 from pykraft.fakes.broker.registry import registry
 from pykraft.fakes.broker.state import BrokerState
+from pykraft.spelling import nearest
 
 STORED_BYTES_MAX: Final = 512 * 1024 * 1024
 """The default limit of the record batches on one broker."""
@@ -81,8 +81,8 @@ def check_settings(properties: Mapping[str, str], release: Release = DEFAULT_REL
         elif key in BROKER_CONFIGS and key not in obeyed:
             raise ConfigError(f"pykraft's brokers do not support the setting {key}: remove it")
         elif key not in obeyed and not key.startswith("config.providers."):
-            nearest = get_close_matches(key, [*obeyed, *BROKER_CONFIGS], n=1)
-            hint = f"did you mean {nearest[0]}?" if nearest else "remove it"
+            meant = nearest(key, [*obeyed, *BROKER_CONFIGS])
+            hint = f"did you mean {meant}?" if meant else "remove it"
             raise ConfigError(f"{key!r} is not a setting that pykraft's brokers know: {hint}")
     for reason in invalid_values(config, config, release):
         raise ConfigError(reason)
