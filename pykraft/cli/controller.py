@@ -233,7 +233,7 @@ async def _run_nodes(
     """Run nodes with fault rules and a journal. `on_start` gets the first node after each of its starts."""
     settings, config = nodes[0]
     if options.control is None and options.controllers is None:
-        from pykraft.server.control.serve import run_gated_node
+        from pykraft.server.gated_node import run_gated_node
 
         await run_gated_node(config, settings, options.faults, journal, emit, on_start)
         return

@@ -16,7 +16,7 @@ from pykraft.faults.interceptors import ends_by_rule
 from pykraft.gate import KilledError
 from pykraft.image.delta import MetadataDelta
 from pykraft.image.metadata_image import MetadataImage
-from pykraft.server.control.runs import NodeRunner
+from pykraft.server.gated_node import NodeRunner
 from pykraft.server.node import Node
 from pykraft.server.settings import NodeSettings
 from pykraft.testing.errors import ControllerEndedError, ControllerError

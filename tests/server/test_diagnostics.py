@@ -7,8 +7,8 @@ from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.gate import KilledError
 from pykraft.journal.journal import Journal, _Kept
 from pykraft.server.announcer import Announcer
-from pykraft.server.control.serve import run_gated_node
 from pykraft.server.diagnostics import diagnostic_interceptor
+from pykraft.server.gated_node import run_gated_node
 from pykraft.server.metrics import Metrics
 from pykraft.server.refusals import Refusals
 from pykraft.server.settings import NodeSettings

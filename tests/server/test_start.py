@@ -15,7 +15,7 @@ LIBRARIES = "asyncio cryptography h11 http importlib.metadata jwt kazoo multipro
 PACKAGES = "client conformance fakes faults lab migration ops replay scenarios simulator testing ui zookeeper"
 MODULES = """
 controller.configs.client_metrics controller.configs.group_definitions
-controller.election controller.topics journal.file journal.journal security.client security.tls server.control
+controller.election controller.topics journal.file journal.journal security.client security.tls server.gated_node
 server.http server.metrics server.migration server.network.listener_security server.quorum.standby
 server.quorum.voter_connections
 """

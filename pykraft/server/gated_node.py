@@ -1,0 +1,76 @@
+"""Runs a node behind a gate with fault rules and a journal, for the test handle and for the command alike."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+
+import trio
+
+from pykraft.controller.configs.controller_config import ControllerConfig
+from pykraft.faults.interceptors import FaultGate, NodeRules
+from pykraft.faults.migration import MigrationHold
+from pykraft.faults.plan import planned_rules
+from pykraft.faults.rule import Rules
+from pykraft.journal.journal import Journal
+from pykraft.server.diagnostics import diagnostic, diagnostic_interceptor
+from pykraft.server.events import Emit
+from pykraft.server.node import Node, run_node
+from pykraft.server.settings import NodeSettings
+
+
+class NodeRunner:
+    """Runs a node, each time on the same ports and data. Rules, journal and migration holds outlast a run.
+
+    `node` and `gate` belong to the latest run. `shared` are the rules of the node's quorum. `journal` is the node's
+    part of the given journal.
+    """
+
+    def __init__(
+        self,
+        config: ControllerConfig,
+        settings: NodeSettings,
+        rules: Rules,
+        journal: Journal,
+        shared: Rules | None = None,
+    ) -> None:
+        self.journal = journal.of_node(config.node_id, self.is_standby)
+        self.hold = MigrationHold()
+        self.node: Node | None = None
+        self.gate: FaultGate | None = None
+        self._config = config
+        self._settings = settings
+        self._rules = rules if shared is None else NodeRules(rules, shared, self.is_standby)
+        self._journal = diagnostic_interceptor("the journal", self.journal)
+        self._is_ready = False
+
+    def is_standby(self) -> bool:
+        """Return whether the node is starting, or is not the active controller."""
+        return not (self._is_ready and self.node is not None and self.node.writer.is_active)
+
+    async def run(self, emit: Emit, on_start: Callable[[Node], None]) -> None:
+        """Run until cancelled, and call `on_start` when the node is ready. Raises the errors of `run_node`."""
+        self._is_ready = False
+        hold = self.hold if self._config.zookeeper_metadata_migration_enable else None
+        self.gate = FaultGate(self._rules, self._journal, hold, self._config.node_id, self.is_standby)
+        async with trio.open_nursery() as nursery:
+            node: Node = await nursery.start(run_node, self._config, self._settings, emit, self.gate)
+            self._settings = node.bound_settings or self._settings
+            self.node, self._is_ready = node, True
+            diagnostic("the start callback", on_start)(node)
+
+
+async def run_gated_node(
+    config: ControllerConfig,
+    settings: NodeSettings,
+    fault_plan: Path | None,
+    journal: Journal,
+    emit: Emit,
+    on_start: Callable[[Node], None] = lambda node: None,
+) -> None:
+    """Run a node until cancelled. `on_start` gets the node once it is ready.
+
+    Raises FaultError for the plan, and the errors of `run_node`.
+    """
+    with planned_rules(fault_plan) as rules:
+        await NodeRunner(config, settings, rules, journal).run(emit, on_start)
