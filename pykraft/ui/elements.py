@@ -11,7 +11,7 @@ from typing import Final, NamedTuple, TypeAlias
 
 Node: TypeAlias = "str | Element"
 
-_EMPTY: Final = frozenset({"input", "link", "meta"})
+_EMPTY: Final = frozenset({"input", "link", "meta", "wbr"})
 """Elements without an end tag."""
 _RAW: Final = frozenset({"script", "style"})
 """Elements in which text is not escaped. It ends with the first `</`, so that it must have none."""

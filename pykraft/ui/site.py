@@ -119,7 +119,7 @@ def static(name: str) -> str:
 
 def style() -> str:
     """Return the style sheet of all pages."""
-    return static("page.css") + static("requests.css")
+    return static("base.css") + static("page.css") + static("requests.css")
 
 
 @cache
