@@ -8,7 +8,8 @@ from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
-from pykraft.conformance.case import Group
+from pykraft.conformance.case import Case, Group
+from pykraft.conformance.causes import causes
 from pykraft.conformance.report import Report, Result, Verdict, applicable, outcome
 
 SYMBOLS: Final[Mapping[Verdict, str]] = {
@@ -37,12 +38,18 @@ class Row(NamedTuple):
         """Whether the case passed wherever it ran."""
         return all(each is None or each.verdict in (Verdict.PASS, Verdict.SKIP) for each in self.results)
 
+    @property
+    def is_blocked(self) -> bool:
+        """Whether a missing API or a fault kept the case from running somewhere."""
+        return any(each is not None and is_blocked(each) for each in self.results)
+
 
 class Matrix:
     """Reports by name. Cases and groups have their titles from `current`, by id: a report may have older titles."""
 
     def __init__(self, reports: Mapping[str, Report], current: Sequence[Group[Any]] = ()) -> None:
         self.reports = reports
+        self.cases: Mapping[str, Case[Any]] = {case.id: case for group in current for case in group}
         titles = {each.id: each.title for group in current for each in (group, *group)}
         groups = (each for report in reports.values() for each in report.groups.items())
         self.titles = {group: titles.get(group, title) for group, title in groups}
@@ -57,17 +64,21 @@ class Matrix:
 
     def markdown(self) -> str:
         """Return a table of all groups with the cases that did not pass everywhere, followed by their outcomes."""
-        lines = [f"| | {' | '.join(map(_plain, self.reports))} |", "|---" + "|:-:" * len(self.reports) + "|"]
+        lines = [f"| | {' | '.join(map(escape_markdown, self.reports))} |", "|---" + "|:-:" * len(self.reports) + "|"]
         rows = {group: [row for row in found if not row.is_same] for group, found in self.groups.items() if found}
         for group, differing in rows.items():
             shares = [share([row.results[number] for row in self.groups[group]]) for number in range(len(self.reports))]
-            lines.append(f"| **{group} {_plain(self.titles[group])}** | {' | '.join(shares)} |")
+            lines.append(f"| **{group} {escape_markdown(self.titles[group])}** | {' | '.join(shares)} |")
             for case, results in differing:
                 cells = (SYMBOLS[each.verdict] if each else "" for each in results)
-                lines.append(f"| {case.id} {_plain(case.title)} | {' | '.join(cells)} |")
+                lines.append(f"| {case.id} {escape_markdown(case.title)} | {' | '.join(cells)} |")
         lines += ["", f"{LEGEND}."]
         for row in (row for differing in rows.values() for row in differing):
-            lines += ["", f"**{row.case.id}** ({row.case.level}) {_plain(row.case.title)}", *self._outcomes(row)]
+            lines += [
+                "",
+                f"**{row.case.id}** ({row.case.level}) {escape_markdown(row.case.title)}",
+                *self._outcomes(row),
+            ]
         return "\n".join(lines) + "\n"
 
     def verdicts(self) -> Iterator[dict[str, object]]:
@@ -83,7 +94,7 @@ class Matrix:
             if result is not None and result.verdict not in (Verdict.PASS, Verdict.SKIP):
                 names.setdefault(outcome(result), []).append(name)
         for description, found in names.items():
-            yield f"- {', '.join(found)}: {_plain(description)}"
+            yield f"- {', '.join(found)}: {escape_markdown(description)}"
 
 
 def share(results: Sequence[Result | None]) -> str:
@@ -92,10 +103,15 @@ def share(results: Sequence[Result | None]) -> str:
     return f"{tested.count(Verdict.PASS)}/{len(tested)}" if tested else ""
 
 
+def is_blocked(result: Result) -> bool:
+    """Return whether a case was skipped because of the target: for a missing API or a fault."""
+    return result.verdict is Verdict.SKIP and bool(causes([result]))
+
+
 def _is_for_other_release(case: Result) -> bool:
     return case.verdict is Verdict.SKIP and case.reason == applicable(case.since, case.until)
 
 
-def _plain(words: str) -> str:
-    """Escape Markdown."""
+def escape_markdown(words: str) -> str:
+    """Return text that Markdown shows as it is."""
     return _MARKUP.sub(r"\\\1", words)

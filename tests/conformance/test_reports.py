@@ -122,14 +122,17 @@ class Page(HTMLParser):
 
 async def test_pages_need_nothing_from_elsewhere_and_escape_everything(tmp_path: Path) -> None:
     report = load(await report_to(tmp_path))
-    write_pages(Matrix({"mine": report, "<i>": report}), tmp_path / "pages")
+    write_pages(Matrix({"mine": report, "<u>": report}), tmp_path / "pages")
     pages = {path.name: Page(path) for path in (tmp_path / "pages").glob("*.html")}
     assert len(pages) == 1 + len(GROUP.cases)
     for page in pages.values():
-        assert not {"script", "i"} & set(page.tags)
+        assert "u" not in page.tags
+        assert page.tags.count("script") == page.links.count("filter.js")
         assert all((tmp_path / "pages" / link.partition("#")[0]).is_file() for link in page.links)
     assert MARKUP.replace("\0", "\ufffd") in pages["index.html"].text
-    assert DIFFERENCE in pages["C-MUP-02.html"].text
+    assert DIFFERENCE in pages["index.html"].text
+    assert "BrokerHeartbeatResponse.errorCode0 NONE41 NOT_CONTROLLER" in pages["C-MUP-02.html"].text
+    assert MARKUP.replace("\0", "\ufffd") in pages["C-MUP-03.html"].text
     assert "0000000178" in pages["C-MUP-02.html"].text
 
 

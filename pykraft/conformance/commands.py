@@ -1,0 +1,30 @@
+"""The command that tests one rule, for readers who have no report yet."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from pykraft.conformance.case import Case, Level, Option
+from pykraft.controller.releases import Release
+
+_USUAL_RELEASE: Final = Release(3, 9)
+_BROKER: Final = "-- START_COMMAND {properties}"
+_COMMANDS: Final = {
+    "C": ("controller", "--bootstrap-controller HOST:PORT"),
+    "B": ("broker", _BROKER),
+    "Z": ("broker", f"--mode zookeeper --zookeeper HOST:PORT {_BROKER}"),
+}
+"""The subcommand and the target's arguments, by the first letter of a case's id."""
+_VALUES: Final = {Option.ZOOKEEPER: "HOST:PORT", Option.RESTART_COMMAND: "COMMAND"}
+
+
+def command(case: Case[Any]) -> str:
+    """Return the command that runs this case alone, with placeholders in capitals for what only its user knows."""
+    kind, target = _COMMANDS[case.id[0]]
+    words = ["pykraft conformance", kind, "--case", case.id]
+    if case.level is Level.KAFKA:
+        release = _USUAL_RELEASE if case.applies_to(_USUAL_RELEASE) else case.until or case.since
+        words += "--release", str(release)
+    if case.needs is not None:
+        words.append(f"{case.needs} {_VALUES.get(case.needs, '')}".rstrip())
+    return " ".join([*words, target])

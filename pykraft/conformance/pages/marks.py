@@ -1,0 +1,58 @@
+"""Finds the fields of a conversation that the differing rows of a verdict are about."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Any, NamedTuple, TypeAlias
+
+from pykraft.conformance.rows import Comparison, text
+
+Place: TypeAlias = tuple[str | int, ...]
+"""The index of a message, followed by the keys and indexes that lead to one of its fields."""
+
+
+class _Field(NamedTuple):
+    place: Place
+    path: str
+    value: Any
+
+    def has(self, row: Comparison) -> bool:
+        return text(self.value, self.path.rpartition(".")[2]) == row.actual
+
+
+def marks(messages: Sequence[tuple[str, Any]], rows: Sequence[Comparison]) -> dict[Place, Comparison]:
+    """Return the place of each differing row that can be found. A row that is about no single field has none.
+
+    `messages` has the name and JSON of each message up to the failed check, and `rows` has the equal rows too.
+    """
+    fields = [each for index, (name, message) in enumerate(messages) for each in _fields((index,), name, message)]
+    found = _of_parts(fields, [row for row in rows if row.part])
+    for row in rows:
+        if row.differs and not row.part:
+            same = [each for each in fields if row.field in (each.path, each.path.rpartition(".")[2]) and each.has(row)]
+            found |= {each.place: row for each in same if each.place[0] == same[-1].place[0]}
+    return found
+
+
+def _of_parts(fields: Sequence[_Field], rows: Sequence[Comparison]) -> dict[Place, Comparison]:
+    """Find rows that compare one field of several requests: the last run of a path that has exactly their values."""
+    by_path: dict[str, list[_Field]] = {}
+    for each in reversed(fields) if rows else ():
+        if each.path.rpartition(".")[2] == rows[0].field.rpartition(".")[2]:
+            by_path.setdefault(each.path, []).append(each)
+    for backwards in by_path.values():
+        for start in range(len(backwards) - len(rows) + 1):
+            pairs = list(zip(backwards[start : start + len(rows)], reversed(rows), strict=True))
+            if all(each.has(row) for each, row in pairs):
+                return {each.place: row for each, row in pairs if row.differs}
+    return {}
+
+
+def _fields(place: Place, path: str, value: Any) -> Iterator[_Field]:
+    if isinstance(value, dict):
+        for key, each in value.items():
+            yield _Field((*place, key), f"{path}.{key}", each)
+            yield from _fields((*place, key), f"{path}.{key}", each)
+    elif isinstance(value, list):
+        for index, each in enumerate(value):
+            yield from _fields((*place, index), f"{path}[]", each)

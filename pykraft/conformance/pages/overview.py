@@ -1,0 +1,159 @@
+"""The first page: totals, what to fix next, what works, and the table of cases, which opens on the differences."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from pykraft.conformance.abilities import abilities
+from pykraft.conformance.case import Level
+from pykraft.conformance.causes import causes
+from pykraft.conformance.matrix import Matrix, Row, share
+from pykraft.conformance.pages.verdicts import LOOKS, breakable, command_line, counted, link, look
+from pykraft.conformance.reference import kinds
+from pykraft.conformance.report import Cause, Report, Result, Verdict, differences, reason
+from pykraft.conformance.terminal import NEXT_MAX
+from pykraft.ui.elements import Element, e, shortened
+
+OUTCOME_MAX: Final = 200
+"""The most characters of an outcome in the overview. The case's page has all."""
+_ABILITIES: Final = (("Can", True, "✔", "pass"), ("Cannot yet", False, "✘", "fail"), ("Not tested", None, "-", "skip"))
+_UPRIGHT_COLUMNS_MAX: Final = 2
+"""With more reports, a phone shows their names turned."""
+
+
+def overview(matrix: Matrix) -> Iterator[Element]:
+    """Yield the content of index.html."""
+    rows = [row for found in matrix.groups.values() for row in found]
+    subject = " and ".join(kinds(matrix.reports.values())).replace("zk-", "ZooKeeper-mode ")
+    heading = e("h1", "Conformance ", e("small", f"of {subject}") if subject else None)
+    yield e("header", heading, e("p", f"{len(rows)} case{'s' * (len(rows) != 1)}", class_="quiet"))
+    totals = (_totals(name, report) for name, report in matrix.reports.items())
+    findings = (_findings(number, *each) for number, each in enumerate(matrix.reports.items()))
+    yield e(
+        "main",
+        e("section", *totals, class_="totals", aria_label="Totals"),
+        e("aside", *findings),
+        e("section", _filters(rows), *_table(matrix), *_runs(matrix), class_="cases"),
+        class_="overview",
+    )
+
+
+def _totals(name: str, report: Report) -> Element:
+    counts = Counter(map(look, report.cases))
+    found = [each for each in LOOKS if counts[each]]
+    bar = (e("span", class_=each.name, style=f"flex-grow: {counts[each]}") for each in found)
+    words = (e("span", counted(each, counts[each]), class_=each.name) for each in found)
+    return e("div", e("b", name), e("div", *bar, class_="bar"), e("p", *words))
+
+
+def _findings(column: int, name: str, report: Report) -> Element:
+    """Return the causes and abilities of a report. Only those of the first report are unfolded."""
+    found = [_cause(column, each) for each in causes(report.cases)]
+    parts = [e("h2", "Fix next"), e("ul", *found[:NEXT_MAX], class_="causes")] if found else []
+    if more := found[NEXT_MAX:]:
+        parts.append(e("details", e("summary", f"{len(more)} more"), e("ul", *more, class_="causes"), class_="more"))
+    judged = abilities(report.cases)
+    for title, works, symbol, class_ in _ABILITIES:
+        items = [
+            e("li", e("span", symbol, class_=class_), e("div", each.name, " ", e("small", each.reason)))
+            for each in judged
+            if each.works is works
+        ]
+        listed = e("ul", *items, class_=f"abilities{' works' * bool(works)}")
+        if items and works is None:
+            parts.append(e("details", e("summary", f"{len(items)} {title.lower()}"), listed, class_="more"))
+        elif items:
+            parts += e("h2", title), listed
+    about = [f"{sum(each.works is True for each in judged)} of {len(judged)} abilities"] * bool(judged)
+    about += [f"{len(found)} cause{'s' * (len(found) > 1)}"] * bool(found)
+    return e("details", e("summary", e("b", name), " ", e("small", ", ".join(about))), *parts, open=not column)
+
+
+def _cause(column: int, cause: Cause) -> Element:
+    count = len(cause.cases)
+    title = e("div", *breakable(shortened(cause.title, OUTCOME_MAX)))
+    summary = e("summary", e("b", f"{count} case{'s' * (count > 1)}"), title)
+    return e("li", e("details", summary, e("p", *(link(each, column) for each in cause.cases))))
+
+
+def _filters(rows: Sequence[Row]) -> Element:
+    """Return the form of filter.js. Without the script it stays hidden, and the table has all cases."""
+    counts = {
+        "differences": sum(not row.is_same for row in rows),
+        "blocked": sum(row.is_blocked for row in rows),
+        "all": len(rows),
+    }
+    views = [name for name, count in counts.items() if count or name == "all"]
+    tabs = (
+        e(
+            "label",
+            e("input", type="radio", name="show", value=name, checked=name == views[0]),
+            e("span", f"{name.capitalize()} ", e("small", str(counts[name]))),
+        )
+        for name in views
+    )
+    levels = (e("option", "All levels", value=""), *(e("option", each.value) for each in Level))
+    search = e("input", type="search", name="q", placeholder="Search", aria_label="Search")
+    return e("form", e("div", *tabs), search, e("select", *levels, name="level", aria_label="Level"), hidden=True)
+
+
+def _table(matrix: Matrix) -> Iterator[Element]:
+    names = [e("th", e("span", name.replace("-", " ", 1)), scope="col") for name in matrix.reports]
+    groups = (e("tbody", *_group(matrix, group, rows)) for group, rows in matrix.groups.items() if rows)
+    head = e("thead", e("tr", e("th", "Case", scope="col"), *names))
+    yield e("table", head, *groups, class_="matrix" + " many" * (len(names) > _UPRIGHT_COLUMNS_MAX))
+    yield e("p", "No case matches.", id="none", hidden=True)
+    legend = (e("span", e("b", each.symbol, class_=each.name), f" {each.word}") for each in LOOKS)
+    yield e("p", *legend, e("span", "blank: not run, or not for the release"), class_="legend")
+
+
+def _group(matrix: Matrix, group: str, rows: list[Row]) -> Iterator[Element]:
+    shares = (share([row.results[number] for row in rows]) for number in range(len(matrix.reports)))
+    title = e("th", f"{group} {matrix.titles[group]}", scope="rowgroup")
+    yield e("tr", title, *(e("td", each) for each in shares), class_="group", id=group)
+    for row in rows:
+        case, page = row.case, f"{row.case.id}.html"
+        title = e("div", e("a", case.id, href=page), " ", *breakable(case.title), " ", e("small", case.level))
+        cells = [e("td") if each is None else _cell(each, f"{page}#{n}") for n, each in enumerate(row.results)]
+        views = "all" + " differences" * (not row.is_same) + " blocked" * row.is_blocked
+        yield e(
+            "tr",
+            e("th", title, _why(row, list(matrix.reports)), scope="row"),
+            *cells,
+            data_show=views,
+            data_level=case.level,
+        )
+
+
+def _why(row: Row, names: Sequence[str]) -> Element | None:
+    """Return the outcome of the first report in which the case failed, or else was blocked."""
+    results = zip(names, row.results, strict=True)
+    found = [(name, each) for name, each in results if each is not None and look(each).name not in ("pass", "skip")]
+    if not found:
+        return None
+    name, result = min(found, key=lambda each: each[1].verdict is Verdict.SKIP)
+    return e("small", None if name == names[0] else e("b", f"{name} "), *breakable(_brief(result)))
+
+
+def _brief(result: Result) -> str:
+    """Return the first differing row of a result, or its reason."""
+    rows = differences(result)
+    more = f" (and {len(rows) - 1} more)" * (len(rows) > 1)
+    return shortened(str(rows[0]) if rows else reason(result), OUTCOME_MAX) + more
+
+
+def _cell(result: Result, target: str) -> Element:
+    shown = look(result)
+    hint = ": ".join(filter(None, (shown.word, _brief(result))))
+    return e("td", e("a", shown.symbol, href=target, title=hint, aria_label=shown.word), class_=shown.name)
+
+
+def _runs(matrix: Matrix) -> Iterator[Element]:
+    runs: list[Element] = []
+    for name, report in matrix.reports.items():
+        about = e("div", f"{report.time[:10]}, version {report.suite} of the suite")
+        runs += e("dt", name), e("dd", about, command_line(report.command))
+    yield e("h2", "Runs")
+    yield e("dl", *runs)

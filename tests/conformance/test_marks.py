@@ -1,0 +1,29 @@
+"""A differing row is marked at the field that it is about, and nowhere if that is uncertain."""
+
+from pykraft.conformance.pages.marks import marks
+from pykraft.conformance.rows import compared
+
+PATH = "CreateTopicsResponse.topics[].errorCode"
+
+
+def response(*codes):
+    return "CreateTopicsResponse", {"topics": [{"errorCode": code} for code in codes]}
+
+
+def test_a_path_is_marked_in_the_last_message_that_has_the_actual_value():
+    row = compared(PATH, 36, 42)
+    messages = [response(42), response(0, 42), response(0), ("OtherResponse", {"topics": [{"errorCode": 42}]})]
+    assert marks(messages, [row]) == {(1, "topics", 1, "errorCode"): row}
+
+
+def test_parts_are_told_apart_by_their_order():
+    rows = [compared("errorCode", *each) for each in [(0, 0, "a"), (37, 0, "b"), (38, 38, "c")]]
+    assert marks([response(0), response(0), response(0), response(38)], rows) == {
+        (2, "topics", 0, "errorCode"): rows[1]
+    }
+    assert marks([response(0, 0, 38), response(0)], rows) == {(0, "topics", 1, "errorCode"): rows[1]}
+    assert marks([response(0), response(38)], rows) == {}
+
+
+def test_equal_rows_and_descriptions_are_not_marked():
+    assert marks([response(0)], [compared(PATH, 0, 0), compared("number of topics", 1, 0)]) == {}

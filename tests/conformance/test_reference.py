@@ -1,0 +1,70 @@
+"""`conformance matrix --against` compares a report with the results of Kafka that come with pykraft."""
+
+import gzip
+import json
+import re
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+
+from pykraft.cli import main
+from pykraft.conformance import reference
+from pykraft.conformance.pages.conversation import conversation
+from pykraft.conformance.report import Verdict
+from pykraft.ui.elements import to_html
+
+
+def report_file(directory, kind, name="mine"):
+    """Write a report like Kafka's, in which the first case has failed."""
+    report = reference.load_reference(kind, "kafka-3.9.1")
+    report.cases[0].verdict = Verdict.FAIL
+    path = directory / f"{name}.json"
+    path.write_bytes(msgspec.json.encode(report))
+    return str(path), report.cases[0].id
+
+
+@pytest.mark.parametrize("kind", ["controllers", "brokers", "zk-brokers"])
+def test_the_column_is_of_the_same_kind_of_target(tmp_path, capsys, kind):
+    path, failed = report_file(tmp_path, kind)
+    assert main.main(["conformance", "matrix", path, "--against", "kafka-3.9.1", "--json"]) == 0
+    rows = {row["id"]: row["verdicts"] for row in map(json.loads, capsys.readouterr().out.splitlines())}
+    assert rows.pop(failed) == {"mine": "fail", "kafka-3.9.1": "pass"}
+    assert rows
+    assert all(each["mine"] == each["kafka-3.9.1"] for each in rows.values())
+
+
+def test_all_is_each_release_with_results_for_that_kind_once(tmp_path, capsys):
+    path, _ = report_file(tmp_path, "zk-brokers")
+    assert main.main(["conformance", "matrix", path, "--against", "kafka-3.9.1", "--against", "all"]) == 0
+    assert capsys.readouterr().out.startswith("| | mine | kafka-3.4.1 | kafka-3.7.2 | kafka-3.9.1 |\n")
+
+
+@pytest.mark.parametrize(
+    ("files", "against", "message"),
+    [
+        ({"mine": "zk-brokers"}, "kafka-4.4.0", "kafka-4.4.0 has no results for zk-brokers: choose among kafka-3.4.1"),
+        ({"a": "brokers", "b": "zk-brokers"}, "all", "one kind of target, and these are of brokers and zk-brokers"),
+        ({"kafka-3.9.1": "brokers"}, "kafka-3.9.1", "rename the file"),
+    ],
+)
+def test_a_comparison_that_cannot_be_made_is_refused(tmp_path, capsys, files, against, message):
+    paths = [report_file(tmp_path, kind, name)[0] for name, kind in files.items()]
+    assert main.main(["conformance", "matrix", *paths, "--against", against]) == 2
+    assert message in capsys.readouterr().err
+
+
+def test_a_report_without_rows_has_its_field_marked():
+    report = reference.load_reference("controllers", "kafka-3.4.1")
+    (result,) = (replace(each, rows=[]) for each in report.cases if each.id == "C-SNP-06")
+    assert (
+        re.findall(r"<mark><i>(\w+)</i> (.+?) <b>", to_html(conversation(result)))
+        == [("errorCode", "-1 UNKNOWN_SERVER_ERROR")] * 2
+    )
+
+
+def test_a_stored_report_gets_its_titles_back_and_packs_to_the_same_bytes():
+    report = reference.load_reference("brokers", "kafka-3.9.1")
+    assert all(each.title and each.source for each in report.cases)
+    stored = (reference.DIRECTORY / "brokers" / "kafka-3.9.1.json.gz").read_bytes()
+    assert gzip.decompress(reference.packed(report)) == gzip.decompress(stored)
