@@ -51,7 +51,8 @@ def test_the_site_is_complete_and_loads_nothing_from_elsewhere(site):
 def test_tables_fit_and_diagrams_follow_the_colour_scheme(site):
     with sync_playwright() as playwright, launched(playwright) as browser:
         page = browser.new_page(viewport={"width": 1440, "height": 900})
-        for name in ("index", "conformance/index", "supported", "performance", "troubleshooting", "internals/kip-866"):
+        names = "index", "conformance/index", "conformance/rules/index", "conformance/rules/broker-zookeeper"
+        for name in (*names, "supported", "performance", "troubleshooting", "internals/kip-866"):
             page.goto((site / f"{name}.html").as_uri())
             assert page.evaluate(_CUT_OFF) == [], name
         for scheme, colour in {"light": "rgb(51, 51, 51)", "dark": "rgb(204, 204, 204)"}.items():

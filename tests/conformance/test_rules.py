@@ -1,0 +1,49 @@
+"""The pages of docs/conformance/rules/ are current, have every rule, and name commands that test it."""
+
+import re
+import shlex
+
+import pytest
+
+from pykraft.cli.completion import load_all
+from pykraft.cli.conformance.common import selection
+from pykraft.cli.main import make_parser
+from pykraft.conformance.case import Group
+from pykraft.conformance.catalog import all_groups
+from pykraft.conformance.commands import command
+from tools import conformance_rules
+from tools.conformance_rules import DIRECTORY, pages
+
+CASES = [case for group in all_groups() for case in group]
+
+
+def test_the_pages_are_generated_from_the_cases():
+    stored = {path.name: path.read_text("utf-8") for path in DIRECTORY.iterdir()}
+    assert stored == pages(), "run python -m tools.conformance_rules"
+
+
+def test_every_rule_is_there_once_with_its_facts():
+    blocks = re.findall(r'<div class="rule" id="(.+?)" markdown>(.+?)</div>', "".join(pages().values()), re.DOTALL)
+    assert sorted(id_ for id_, _ in blocks) == sorted(case.id for case in CASES)
+    texts = {id_: re.sub(r"[`\\]", "", text) for id_, text in blocks}
+    for case in CASES:
+        facts = case.rule, case.level, f"Kafka {case.since}", *case.source.split("; "), f"--case {case.id}"
+        assert [each for each in facts if each not in texts[case.id]] == [], case.id
+
+
+def test_a_new_group_needs_a_topic(monkeypatch):
+    monkeypatch.setattr(conformance_rules, "all_groups", lambda: [*all_groups(), Group("C-NEW", "new")])
+    with pytest.raises(SystemExit, match=r"conformance_topics\.toml must have each group .*: C-NEW$"):
+        pages()
+
+
+@pytest.mark.integration
+def test_the_command_of_a_rule_selects_its_case_and_does_not_skip_it():
+    parser, groups = make_parser(["conformance"]), all_groups()
+    load_all(parser)
+    for case in CASES:
+        options = parser.parse_args(shlex.split(command(case))[1:])
+        selected = selection(options, groups)
+        assert selected.run == [case.id]
+        assert selected.missing(case, selected.like_kafka or case.since) is None, case.id
+        assert getattr(options, "mode", None) == {"C": None, "B": "kraft", "Z": "zookeeper"}[case.id[0]]

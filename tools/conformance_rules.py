@@ -1,0 +1,130 @@
+"""Writes docs/conformance/rules/: the rules of all conformance cases, by the topics of conformance_topics.toml."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import Any, Final
+
+import msgspec
+
+from pykraft.conformance.case import Case, Level
+from pykraft.conformance.catalog import all_groups
+from pykraft.conformance.commands import command
+from pykraft.conformance.matrix import escape_markdown
+from pykraft.conformance.report import Verdict, releases, result
+
+DIRECTORY: Final = Path(__file__).parents[1] / "docs" / "conformance" / "rules"
+TOPICS: Final = Path(__file__).with_name("conformance_topics.toml")
+GENERATED: Final = "<!-- `python -m tools.conformance_rules` generates this page: do not edit it. -->"
+_LITERAL: Final = re.compile(r"(\b[A-Z]+(?:_[A-Z]+)+\b|\b__\w+|(?<![\w.])[a-z]{2,}(?:\.[a-z]+)+\b|(?<!\S)/[a-z_]+)")
+"""Errors, internal topics, settings and znodes."""
+_KAFKA_NAME: Final = re.compile(r"(?!KIP-|KAFKA-)[\w.$]+")
+
+INDEX: Final = """# The rules of the KRaft protocol
+
+Kafka's message schemas define the bytes between brokers and controllers, but not what either side has to do. These pages
+state that behaviour as {count} rules. Each rule is a case of the [conformance suite](../../conformance.md), and the
+[results](../README.md) show where Apache Kafka's own releases depart from them. The rules are derived from Kafka's source
+and KIPs, and are not a document of the Apache Kafka project.
+
+To write a broker, read [its pages](#broker) from top to bottom; those of the controller tell you what it can rely on. To
+write a controller, begin with [the wire protocol](controller-protocol.md).
+
+{parts}
+
+## How to read a rule
+
+| part | meaning |
+|---|---|
+| MUST | otherwise a broker or client breaks, or loses data |
+| SHOULD | a careful implementation does this; the suite only warns |
+| KAFKA | what Apache Kafka does; only an exact replacement for one of its releases needs it |
+| releases | the Kafka releases to which the rule applies; the suite begins at 3.4 |
+| source | the class and method of Kafka that has or tests the behaviour, or the KIP |
+| command | tests this rule alone. Replace `HOST:PORT` with your controller's or ZooKeeper's address, `START_COMMAND` with what [starts your broker](../../conformance.md#test-a-broker), `COMMAND` with what restarts your controller, and the value of `--release` with the release that you replace. |
+
+Names such as BrokerEpoch are fields of Kafka's [message schemas](../../messages.md), and names such as `NOT_CONTROLLER` are
+its error codes. A *top-level* error is that of the whole response, not of a topic or partition in it.
+"""  # noqa: E501
+
+
+class Topic(msgspec.Struct, forbid_unknown_fields=True):
+    """A group of cases with its introduction. The cases with the numbers of `first` lead their level."""
+
+    id: str
+    title: str
+    about: str
+    first: list[int] = []
+
+
+class Page(msgspec.Struct, forbid_unknown_fields=True):
+    """Some topics for the author of a controller or of a broker, as `part` says."""
+
+    name: str
+    part: str
+    title: str
+    about: str
+    group: list[Topic]
+
+
+def pages() -> dict[str, str]:
+    """Return the text of each page by its file name. Exits unless every group of cases has exactly one topic."""
+    planned = msgspec.toml.decode(TOPICS.read_bytes(), type=dict[str, list[Page]])["page"]
+    cases = {group.id: group.cases for group in all_groups()}
+    listed = [topic.id for page in planned for topic in page.group]
+    if wrong := [id_ for id_ in {*listed, *cases} if listed.count(id_) != 1 or id_ not in cases]:
+        raise SystemExit(f"{TOPICS.name} must have each group of cases once, and no other: {', '.join(sorted(wrong))}")
+    texts = {f"{page.name}.md": "\n\n".join(_page(page, cases)) + "\n" for page in planned}
+    parts = ("\n".join(_part(part, planned, cases)) for part in dict.fromkeys(page.part for page in planned))
+    texts["README.md"] = INDEX.format(count=sum(map(len, cases.values())), parts="\n\n".join(parts))
+    return {name: f"{text}\n{GENERATED}\n" for name, text in texts.items()}
+
+
+def _part(part: str, planned: Sequence[Page], cases: dict[str, list[Case[Any]]]) -> Iterator[str]:
+    yield from (f"## {part}", "", "| page | topics | rules |", "|---|---|--:|")
+    for page in (each for each in planned if each.part == part):
+        count = sum(len(cases[topic.id]) for topic in page.group)
+        yield f"| [{page.title}]({page.name}.md) | {' · '.join(topic.title for topic in page.group)} | {count} |"
+
+
+def _page(page: Page, cases: dict[str, list[Case[Any]]]) -> Iterator[str]:
+    yield f"# {page.part}: {page.title}"
+    yield f"{page.about} See also [how to read a rule](README.md#how-to-read-a-rule)."
+    for topic in page.group:
+        yield from (f"## {topic.title}", topic.about)
+        yield from map(_rule, _in_reading_order(topic, cases[topic.id]))
+
+
+def _in_reading_order(topic: Topic, cases: Sequence[Case[Any]]) -> list[Case[Any]]:
+    order = list(dict.fromkeys([*(f"{topic.id}-{each:02}" for each in topic.first), *sorted(c.id for c in cases)]))
+    return sorted(cases, key=lambda case: (list(Level).index(case.level), order.index(case.id)))
+
+
+def _rule(case: Case[Any]) -> str:
+    pieces = _LITERAL.split(case.rule)
+    sentence = "".join(f"`{each}`" if index % 2 else escape_markdown(each) for index, each in enumerate(pieces))
+    sources = (
+        f"`{each}`" if _KAFKA_NAME.fullmatch(each) else escape_markdown(each) for each in case.source.split("; ")
+    )
+    facts = (
+        f"[{case.id}](#{case.id}) · **{case.level}** · {releases(result(case, Verdict.SKIP))} · {', '.join(sources)}"
+    )
+    start = f'<div class="rule" id="{case.id}" markdown>'
+    return "\n\n".join((start, sentence, f"<small>{facts}<br>\n`{command(case)}`</small>", "</div>"))
+
+
+def main() -> None:
+    """Write the pages, and remove those that are no longer planned."""
+    texts = pages()
+    DIRECTORY.mkdir(exist_ok=True)
+    for path in DIRECTORY.glob("*.md"):
+        path.unlink()
+    for name, text in texts.items():
+        (DIRECTORY / name).write_text(text, "utf-8")
+    print(f"written: {len(texts)} pages in {DIRECTORY}")
+
+
+if __name__ == "__main__":
+    main()
