@@ -1,5 +1,6 @@
 """Tests the controllers and brokers of Kafka's releases, and pykraft, and writes the results to docs/conformance/.
 
+Kafka's reports go into the package, pykraft/conformance/reference/, where `conformance matrix --against` finds them.
 Each target is started on its own. Reports are kept in `.conformance/` under a digest of the code that they depend on,
 so an interrupted run resumes, and a run after a code change starts over. Brokers are tested in several parts of a
 minute or two each.
@@ -24,6 +25,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from pykraft.conformance import reference
 from pykraft.conformance.abilities import abilities
 from pykraft.conformance.case import Option
 from pykraft.conformance.catalog import all_groups
@@ -143,7 +145,7 @@ PAGE: Final = """# Conformance results
 
 The results of [`pykraft conformance`](../conformance.md) for Apache Kafka's releases, and for pykraft as a replacement
 for two of them. The row of a group shows the passed cases out of those that ran. Below it are the cases that did not
-pass everywhere. `tools/conformance` generates this page: do not edit it.
+pass everywhere; [the rules](rules/README.md) has every case. `tools/conformance` generates this page: do not edit it.
 
 {tables}
 ## Requests and responses
@@ -152,7 +154,7 @@ This command writes the whole table as HTML, with a page for each case. A case t
 requests and responses there.
 
 ```sh
-pykraft conformance matrix docs/conformance/controllers/*.json.gz --html pages
+pykraft conformance matrix docs/conformance/controllers/*.json.gz --against all --html pages
 ```
 
 ## Runs
@@ -186,7 +188,7 @@ def main() -> int:
             table = TABLES[name.partition("/")[0]]
             column = next(each for each in table.columns if name.endswith(f"/{each.name}"))
             if args.repeat:
-                differing += _repeat(table, column, load(PUBLISHED / f"{name}.json.gz"), args.repeat)
+                differing += _repeat(table, column, load(_path(name.partition("/")[0], column)), args.repeat)
                 continue
             for groups, report in zip(table.parts, _reports(table, column), strict=True):
                 _write_report(table, column, groups, report)
@@ -195,9 +197,9 @@ def main() -> int:
     return 1 if differing else 0
 
 
-def _repeat(table: Table, column: Column, published: Report, times: int) -> int:
+def _repeat(table: Table, column: Column, earlier: Report, times: int) -> int:
     """Run all cases but the slow ones again and again; how many runs differ, whose reports are kept."""
-    verdicts = {each.id: each.verdict for each in published.cases}
+    verdicts = {each.id: each.verdict for each in earlier.cases}
     differing = 0
     REPORTS.mkdir(exist_ok=True)
     with _started(table, column, without=Option.SLOW) as run_suite:
@@ -261,12 +263,27 @@ def _publish() -> None:
         for result in (each for rows in matrix.groups.values() for row in rows if row.is_same for each in row.results):
             if result is not None:
                 result.wire = []
-        (PUBLISHED / directory).mkdir(parents=True, exist_ok=True)
-        for name, report in found.items():
+        for column in (each for each in table.columns if each.name in found):
+            report, path = found[column.name], _path(directory, column)
+            path.parent.mkdir(parents=True, exist_ok=True)
             # Without the time, the same report has the same bytes.
-            data = gzip.compress(msgspec.json.encode(report), mtime=0)
-            (PUBLISHED / directory / f"{name}.json.gz").write_bytes(data)
+            path.write_bytes(
+                reference.packed(report) if column.is_kafka else gzip.compress(msgspec.json.encode(report), mtime=0)
+            )
     _write_page()
+
+
+def _path(directory: str, column: Column) -> Path:
+    """Return the file of a published report."""
+    if column.is_kafka:
+        return reference.path_of(directory, column.name)
+    return PUBLISHED / directory / f"{column.name}.json.gz"
+
+
+def published() -> dict[str, Report]:
+    """Return the published reports by names such as `brokers/kafka-3.9.1`, Kafka's without titles and sources."""
+    paths = {f"{name}/{each.name}": _path(name, each) for name, table in TABLES.items() for each in table.columns}
+    return {name: load(path) for name, path in paths.items() if path.exists()}
 
 
 def _write_page() -> None:
@@ -276,17 +293,19 @@ def _write_page() -> None:
 
 def page() -> str:
     """Return the page for the published reports, with the current titles of the cases."""
-    tables, runs = [], []
+    tables, found = [], published()
     for directory, table in TABLES.items():
-        paths = {column.name: PUBLISHED / directory / f"{column.name}.json.gz" for column in table.columns}
-        if reports := {name: load(path) for name, path in paths.items() if path.exists()}:
+        prefix = f"{directory}/"
+        if reports := {name.removeprefix(prefix): each for name, each in found.items() if name.startswith(prefix)}:
             tables.append(f"## {table.title}\n\n{table.about}\n\n{Matrix(reports, all_groups()).markdown()}")
-            runs += [_run(f"{directory}/{name}", report) for name, report in reports.items()]
-    return PAGE.format(tables="\n".join(tables), runs="\n".join(runs))
+    return PAGE.format(tables="\n".join(tables), runs="\n".join(_run(*each) for each in found.items()))
 
 
 def _run(name: str, report: Report) -> str:
     about = f"{report.time[:10]}, version {report.suite} of the suite"
+    cases = {case.id for group in all_groups() if group.id in report.groups for case in group}
+    if later := sorted(cases - {each.id for each in report.cases}):
+        about += f", without {', '.join(later)}"
     return f"- {name}: {about}\n  `{report.command}`"
 
 
@@ -294,8 +313,8 @@ def _latest(directory: str, table: Table, column: Column) -> Report | None:
     """The report of all cases, with a command that runs them: a new one, or the one that was published before."""
     parts = _reports(table, column)
     if not all(each.exists() for each in parts):
-        published = PUBLISHED / directory / f"{column.name}.json.gz"
-        return load(published) if published.exists() else None
+        path = _path(directory, column)
+        return load(path) if path.exists() else None
     whole, *others = map(load, parts)
     for each in others:
         whole.cases += each.cases

@@ -1,10 +1,10 @@
-"""The published reports in docs/conformance/ fit the current cases, and their page is up to date."""
+"""The published reports fit the current cases, and their page is up to date."""
 
 from pykraft.client.api_versions import NodeApiVersions
 from pykraft.conformance.catalog import all_groups
 from pykraft.conformance.needs import unmet
-from pykraft.conformance.report import SUITE, load
-from tools.conformance_matrix import PUBLISHED, page
+from pykraft.conformance.report import SUITE
+from tools.conformance_matrix import PUBLISHED, TABLES, page, published
 
 
 def test_the_page_is_generated_from_the_reports():
@@ -13,7 +13,8 @@ def test_the_page_is_generated_from_the_reports():
 
 def test_every_published_case_keeps_its_id_and_level():
     cases = {case.id: case for group in all_groups() for case in group}
-    reports = [load(path) for path in PUBLISHED.glob("*/*.json.gz")]
+    reports = published().values()
+    assert len(reports) == sum(len(table.columns) for table in TABLES.values())
     assert {report.suite for report in reports} == {SUITE}
     for result in (each for report in reports for each in report.cases):
         assert cases[result.id].level == result.level, result.id
@@ -21,7 +22,7 @@ def test_every_published_case_keeps_its_id_and_level():
 
 def test_no_case_declares_an_api_that_a_release_lacks_which_passed_it():
     cases = {case.id: case for group in all_groups() for case in group}
-    for report in map(load, PUBLISHED.glob("controllers/*.json.gz")):
+    for report in (each for name, each in published().items() if name.startswith("controllers/")):
         versions = NodeApiVersions(report.target.api_versions)
         lacking = {each.id: unmet(cases[each.id].apis, versions) for each in report.cases if each.verdict != "skip"}
         assert not {id_: names for id_, names in lacking.items() if names}, report.command

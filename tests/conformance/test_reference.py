@@ -66,5 +66,5 @@ def test_a_report_without_rows_has_its_field_marked():
 def test_a_stored_report_gets_its_titles_back_and_packs_to_the_same_bytes():
     report = reference.load_reference("brokers", "kafka-3.9.1")
     assert all(each.title and each.source for each in report.cases)
-    stored = (reference.DIRECTORY / "brokers" / "kafka-3.9.1.json.gz").read_bytes()
+    stored = reference.path_of("brokers", "kafka-3.9.1").read_bytes()
     assert gzip.decompress(reference.packed(report)) == gzip.decompress(stored)

@@ -31,7 +31,7 @@ def case_page(matrix: Matrix, row: Row) -> Iterator[Element]:
     about = (
         e("p", *breakable((current and current.rule) or case.title), class_="rule"),
         e("p", e("b", case.level), f" · {releases(case)} · Source: ", *source, class_="facts"),
-        current and command_line(command(current)),
+        None if current is None else command_line(command(current)),
     )
     alike: dict[tuple[str, str], list[_Column]] = {}
     for number, (name, result) in enumerate(zip(matrix.reports, row.results, strict=True)):

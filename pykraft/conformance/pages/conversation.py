@@ -87,7 +87,7 @@ def _frame(line: Line, fields: list[Element], *, is_open: bool, differs: bool) -
     )
     if not line.message:
         return e("p", *heading)
-    return e("details", e("summary", *heading), e("code", *fields or ["no fields"]), open=is_open)
+    return e("details", e("summary", *heading), e("code", *fields, None if fields else "no fields"), open=is_open)
 
 
 def _fields(place: Place, value: Any, marked: Mapping[Place, Comparison]) -> Iterator[Element]:

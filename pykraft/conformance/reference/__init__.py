@@ -51,9 +51,14 @@ def comparable(wanted: Sequence[str], reports: Iterable[Report]) -> dict[str, Re
     return {name: load_reference(found[0], name) for name in available if name in wanted or ALL in wanted}
 
 
+def path_of(kind: str, name: str) -> Path:
+    """Return the file of a report."""
+    return DIRECTORY / kind / f"{name}{SUFFIX}"
+
+
 def load_reference(kind: str, name: str) -> Report:
     """Read one report."""
-    report = load(DIRECTORY / kind / f"{name}{SUFFIX}")
+    report = load(path_of(kind, name))
     cases = {case.id: case for group in all_groups() for case in group}
     report.cases = [replace(each, title=cases[each.id].title, source=cases[each.id].source) for each in report.cases]
     return report
