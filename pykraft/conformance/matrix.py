@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from pykraft.conformance.case import Case, Group
 from pykraft.conformance.causes import causes
-from pykraft.conformance.report import Report, Result, Verdict, applicable, outcome
+from pykraft.conformance.report import Report, Result, Verdict, applicable, differences, reason
 
 SYMBOLS: Final[Mapping[Verdict, str]] = {
     Verdict.PASS: "✔",
@@ -88,13 +88,17 @@ class Matrix:
             yield {"id": case.id, "level": case.level, "title": case.title, "verdicts": verdicts}
 
     def _outcomes(self, row: Row) -> Iterator[str]:
-        """Yield the expected and actual values. Reports with the same outcome share a line."""
-        names: dict[str, list[str]] = {}
+        """Yield a table of the differing rows. Reports with the same outcome share their rows."""
+        names: dict[tuple[tuple[str, str, str], ...], list[str]] = {}
         for name, result in zip(self.reports, row.results, strict=True):
             if result is not None and result.verdict not in (Verdict.PASS, Verdict.SKIP):
-                names.setdefault(outcome(result), []).append(name)
-        for description, found in names.items():
-            yield f"- {', '.join(found)}: {escape_markdown(description)}"
+                rows = tuple((each.subject, each.expected, each.actual) for each in differences(result))
+                names.setdefault(rows or (("", "", reason(result)),), []).append(name)
+        yield from ("", "| report | field | expected | actual |", "|---|---|---|---|")
+        for rows, found in names.items():
+            for number, cells in enumerate(rows):
+                texts = ("" if number else ", ".join(found), *(" ".join(each.split()) for each in cells))
+                yield f"| {' | '.join(map(escape_markdown, texts))} |"
 
 
 def share(results: Sequence[Result | None]) -> str:

@@ -99,7 +99,7 @@ async def test_reports_stand_side_by_side(tmp_path: Path) -> None:
     assert lines[0] == "| | one | other |"
     assert "| **C-MUP made up \\<for tests\\>** | 1/3 | 1/2 |" in lines
     assert sum(line.startswith("| C-MUP-") for line in lines) == 2, "only what did not pass"
-    assert f"- one, other: {DIFFERENCE}".replace("_", "\\_") in lines
+    assert "| one, other | BrokerHeartbeatResponse.errorCode | 0 NONE | 41 NOT\\_CONTROLLER |" in lines
 
 
 class Page(HTMLParser):
