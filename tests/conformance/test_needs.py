@@ -1,7 +1,7 @@
 """Each controller case declares exactly the APIs and versions that it needs.
 
-Every build runs each case with only the oldest versions that it declares. PYKRAFT_PROFILE=nightly adds the newest
-versions, every release, and the proof that the case cannot do with less.
+Every build runs each case with only the oldest versions that it declares. PYKRAFT_PROFILE=nightly adds the slow group
+C-TIM, the newest versions, every release, and the proof that the case cannot do with less.
 """
 
 from dataclasses import replace
@@ -47,7 +47,7 @@ def problems(controllers, case, release, *, oldest):
 
 
 @pytest.mark.parametrize("oldest", [True, False] if NIGHTLY else [True])
-@pytest.mark.parametrize("group", GROUPS)
+@pytest.mark.parametrize("group", [each for each in GROUPS if NIGHTLY or each != "C-TIM"])
 def test_the_declared_apis_are_enough(group, oldest):
     with shared_controllers() as controllers:
         found = [

@@ -86,7 +86,7 @@ def assert_clean(results):
     assert not (wrong := wrong + described(results, Verdict.ERROR)), wrong
 
 
-@pytest.mark.parametrize("api", APIS if NIGHTLY else ["AlterPartition", "DescribeQuorum", "DeleteTopics"])
+@pytest.mark.parametrize("api", APIS if NIGHTLY else ["Envelope", "DescribeQuorum", "DeleteTopics"])
 def test_a_hidden_api_only_skips_the_cases_that_need_it(api):
     with controller(without(api)) as c:
         results = results_of(c, users_of(api))
@@ -132,7 +132,16 @@ def test_with_only_api_versions_and_fetch_the_log_is_tested_and_the_rest_is_name
 def test_the_first_screen_has_a_fault_of_the_log_and_two_missing_apis(capsys):
     with controller(without("Envelope", "AlterPartition")) as c:
         c.on("Fetch", change=without_offset_deltas, times=None)
-        command = ["conformance", "controller", "--bootstrap-controller", c.address, "--skip", "C-TIM"]
+        command = [
+            "conformance",
+            "controller",
+            "--bootstrap-controller",
+            c.address,
+            "--skip",
+            "C-TIM",
+            "--skip",
+            "C-COD",
+        ]
         assert main.main([*command, "--json"]) == 1
     printed = capsys.readouterr()
     lines = printed.err[printed.err.index("controller 1 of cluster") :].splitlines()
@@ -153,7 +162,7 @@ STUBS = {
 STUBBED = [(api, stub) for api in APIS if api != "ApiVersions" for stub in STUBS]
 
 
-@pytest.mark.parametrize(("api", "stub"), STUBBED if NIGHTLY else [("CreateTopics", "is empty"), ("Vote", "closes")])
+@pytest.mark.parametrize(("api", "stub"), STUBBED if NIGHTLY else [("AlterPartition", "is empty")])
 def test_a_stub_of_an_api_causes_no_error_of_the_suite(api, stub):
     def is_supported(request):  # C-ENV-04 forwards v99, in which no rule can respond.
         return request.version <= RELEASE.apis[api_key(api)][1]

@@ -20,6 +20,8 @@ GROUP: Final = Group[Controller]("C-SHD", "controlled shutdown")
 
 PAUSE_S: Final = 0.02
 """The heartbeat interval of a broker that waits for its shutdown."""
+REAL_BROKER_FACTOR: Final = 6
+"""A shutdown waits until every broker has applied it, and a real one may still be busy with the topics of C-HB-12."""
 STAYS_UP: Final = on("BrokerHeartbeat", wantShutDown=True, change={"should_shut_down": False})
 STOPS_AT_ONCE: Final = on("BrokerHeartbeat", wantShutDown=True, change={"should_shut_down": True})
 
@@ -27,7 +29,8 @@ STOPS_AT_ONCE: Final = on("BrokerHeartbeat", wantShutDown=True, change={"should_
 async def wait_for_shutdown(controller: Controller, *brokers: Broker, others: Sequence[Broker] = ()) -> None:
     """Send heartbeats until `brokers` get ShouldShutDown, and keep `others` alive. Raises FailedError."""
     waiting = list(brokers)
-    with trio.move_on_after(controller.settings.timeout_s):
+    timeout_s = controller.settings.timeout_s * (REAL_BROKER_FACTOR if controller.settings.brokers else 1)
+    with trio.move_on_after(timeout_s):
         while waiting:
             responses = {each.id: await each.heartbeat(want_shut_down=True) for each in waiting}
             for response in responses.values():
@@ -37,7 +40,7 @@ async def wait_for_shutdown(controller: Controller, *brokers: Broker, others: Se
                 expect(await other.heartbeat(), error_code=ErrorCode.NONE, is_fenced=False)
             await trio.sleep(PAUSE_S)
         return
-    raise FailedError(True, f"false for {controller.settings.timeout_s:g} s", "BrokerHeartbeatResponse.shouldShutDown")
+    raise FailedError(True, f"false for {timeout_s:g} s", "BrokerHeartbeatResponse.shouldShutDown")
 
 
 @GROUP.case(
