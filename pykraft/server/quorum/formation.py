@@ -205,7 +205,8 @@ async def _of_recorded(config: ControllerConfig, settings: NodeSettings, storage
         if (address := await _listening_at(voter)) is not None:
             raise StorageError(
                 f"--force-standalone would split the cluster: voter {node_id} is running at {address}. Start without"
-                " the option, or stop every other voter for good and force the one with the longest log"
+                " the option, or stop every other voter for good and force the one whose log is the most advanced"
+                " (`pykraft log compare` shows it)"
             )
     log.warning(
         "--force-standalone: removing voters %s. Changes after offset %d that only they had are lost. Never start them"
