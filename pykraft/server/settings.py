@@ -169,8 +169,8 @@ def _check_node(config: ControllerConfig) -> None:
     properties, listener = config.properties, config.controller_listener_names[0]
     if "process.roles" in properties and properties.process_roles != {"controller"}:
         raise ConfigError(
-            f"{properties.shown('process.roles')}: pykraft is only a controller, so give"
-            " process.roles=controller; run brokers by themselves"
+            f"{properties.shown('process.roles')}: this command runs only a controller, so give"
+            " process.roles=controller; run brokers by themselves, or use `pykraft cluster` for tests with clients"
         )
     if config.node_id not in config.voter_ids:
         raise ConfigError(
