@@ -63,6 +63,20 @@ nav:
       - Real Kafka clusters: lab.md
       - Conformance suite: conformance.md
       - Conformance results: conformance/README.md
+      - Protocol rules:
+          - Overview: conformance/rules/README.md
+          - conformance/rules/controller-protocol.md
+          - conformance/rules/controller-log.md
+          - conformance/rules/controller-brokers.md
+          - conformance/rules/controller-admin.md
+          - conformance/rules/controller-partitions.md
+          - conformance/rules/controller-quorum.md
+          - conformance/rules/controller-migration.md
+          - conformance/rules/broker-startup.md
+          - conformance/rules/broker-log.md
+          - conformance/rules/broker-requests.md
+          - conformance/rules/broker-failures.md
+          - conformance/rules/broker-zookeeper.md
   - Run:
       - Run a controller: command-line.md
       - Configuration files: configuration.md
