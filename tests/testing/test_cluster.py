@@ -2,10 +2,7 @@
 
 import inspect
 import logging
-import shutil
 import socket
-import subprocess
-import sys
 import threading
 from contextlib import closing
 from pathlib import Path
@@ -223,9 +220,7 @@ async def test_the_asynchronous_handle_kills_a_broker():
         await c.wait_event("broker_fenced", WAIT_S, broker=2)
 
 
-@slow
-def test_the_example_runs(tmp_path):
-    shutil.copy(Path(__file__).parents[2] / "docs/examples/test_broker_failure.py", tmp_path)
-    command = [sys.executable, "-m", "pytest", "-q", "-W", "error", "-p", "no:cacheprovider", "-p", "no:schemathesis"]
-    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
-    assert "1 passed" in done.stdout, done.stdout + done.stderr
+def test_the_example_is_the_first_of_the_readme_whose_blocks_run():
+    root = Path(__file__).parents[2]
+    first = (root / "README.md").read_text().partition("```python\n")[2].partition("```")[0]
+    assert first == (root / "docs/examples/test_broker_failure.py").read_text()
