@@ -138,7 +138,11 @@ class Cluster(Quorum):
             each.resume_replication()
             if not each.running:
                 each.start()
-        self._wait_for_brokers(START_TIMEOUT_S + self.broker_session_timeout_ms / 1000)
+        timeout_s = START_TIMEOUT_S + self.broker_session_timeout_ms / 1000
+        # A broker that was cut off does not know yet that it is fenced.
+        self.wait(lambda image: not any(image.brokers[each].fenced for each in self.brokers), timeout_s)
+        self._after_change()
+        self._wait_for_brokers(timeout_s)
         super().reset()  # The next test must not see the events of these starts.
 
     def check(self) -> None:

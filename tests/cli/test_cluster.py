@@ -88,7 +88,7 @@ def test_the_options_reach_the_clients():
 
 
 def test_brokers_are_hurt_over_http():
-    settings = ["--override=broker.session.timeout.ms=1000", "--override=replica.lag.time.max.ms=1000"]
+    settings = ["--override=replica.lag.time.max.ms=1000"]
     with started("--json", "--control", "127.0.0.1:0", *settings) as process:
         ready = json.loads(process.stdout.readline())
 

@@ -176,14 +176,13 @@ def test_the_cluster_outlives_its_active_controller():
 
 @slow
 def test_reset_ends_the_faults_of_brokers_and_keeps_the_records():
-    with cluster(broker_session_timeout_ms=1000) as c:
+    with cluster() as c:
         c.create_topic("orders", assignments=[[1]])
         assert deliver(c, "orders") == 0
         c.broker(1).shut_down(WAIT_S)
         c.broker(2).cut_off()
         c.broker(3).pause_replication()
         c.create_topic("set-up-does-not-wait-for-those", assignments=[[3]])
-        c.wait_event("broker_fenced", WAIT_S, broker=2)
         c.restart()
         assert not c.broker(1).running
         c.reset()
@@ -191,6 +190,17 @@ def test_reset_ends_the_faults_of_brokers_and_keeps_the_records():
             (True, False, False)
         ] * 3
         assert deliver(c, "orders") == 1
+
+
+@slow
+def test_reset_waits_for_a_broker_that_does_not_know_that_it_is_fenced():
+    with cluster() as c:
+        c.broker(2).cut_off()
+        c.broker(2).silent = True
+        c.wait_event("broker_fenced", WAIT_S, broker=2)
+        threading.Timer(0.2, setattr, (c.broker(2), "silent", False)).start()
+        c.reset()
+        assert not c.read(lambda image: image.brokers[2].fenced)
 
 
 @slow
@@ -211,11 +221,11 @@ def test_the_fixture_takes_options(kraft_cluster):
 
 
 @slow
-async def test_the_asynchronous_handle_kills_a_broker():
+async def test_the_asynchronous_handle_stops_a_broker():
     public = {name for name, _ in inspect.getmembers(Cluster) if not name.startswith("_")} - {"of"}
     assert public <= set(dir(AsyncCluster))
-    async with async_cluster(broker_session_timeout_ms=1000) as c:
-        await c.broker(2).kill()
+    async with async_cluster() as c:
+        await c.broker(2).shut_down(WAIT_S)
         assert not c.broker(2).running
         await c.wait_event("broker_fenced", WAIT_S, broker=2)
 
