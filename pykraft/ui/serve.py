@@ -12,9 +12,9 @@ from typing import NamedTuple, TypeAlias
 
 import trio
 
-from pykraft.server.control.runs import Changes
 from pykraft.server.http import HttpServer, is_loopback
 from pykraft.server.network.listener import bind
+from pykraft.ui.changes import Changes
 from pykraft.ui.page import Page
 from pykraft.ui.site import SendAgain, Site
 

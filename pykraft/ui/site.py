@@ -14,9 +14,9 @@ import msgspec
 import trio
 
 from pykraft.log.errors import LogError
-from pykraft.server.control.runs import Changes
 from pykraft.server.http import Content, HttpError, HttpRequest, MethodNotAllowedError
 from pykraft.ui.address import ConversationAddress, LinkError
+from pykraft.ui.changes import Changes
 from pykraft.ui.elements import Element, e, to_html
 from pykraft.ui.page import Page, View
 

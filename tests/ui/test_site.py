@@ -14,8 +14,8 @@ from pykraft.faults.requests import request_rule
 from pykraft.faults.rule import Rules
 from pykraft.journal.file import read_journal
 from pykraft.replay.recorded import RecordedLog
-from pykraft.server.control.runs import Changes
 from pykraft.server.http import HttpError, HttpRequest
+from pykraft.ui.changes import Changes
 from pykraft.ui.cluster_page import ClusterPage
 from pykraft.ui.conversation_page import rule_text
 from pykraft.ui.page import Reading

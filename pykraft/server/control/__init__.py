@@ -1,1 +1,0 @@
-"""Runs a node behind a gate with fault rules and a journal."""
