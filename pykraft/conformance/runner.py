@@ -7,7 +7,6 @@ import traceback
 from collections.abc import AsyncIterator, Collection, Iterable, Iterator, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from dataclasses import dataclass
-from difflib import get_close_matches
 from fnmatch import fnmatchcase
 from typing import Any, Final, Protocol, TypeVar
 
@@ -21,6 +20,7 @@ from pykraft.conformance.rows import plain
 from pykraft.conformance.wire import Sent
 from pykraft.controller.releases import Release
 from pykraft.errors import PykraftError
+from pykraft.spelling import nearest
 
 CASE_TIMEOUT_S: Final = 600.0
 STALL_S: Final = 0.2
@@ -103,9 +103,9 @@ class Selection:
         cases = [case for group in groups for case in group]
         for pattern in (*self.run, *self.skip, *listed):
             if not any(_is_like(case.id, pattern) for case in cases):
-                (nearest,) = get_close_matches(pattern.upper(), [case.id for case in cases], n=1, cutoff=0)
+                meant = nearest(pattern, [case.id for case in cases], similarity_min=0)
                 raise SelectionError(
-                    f"there is no case {pattern}: did you mean {nearest}? `pykraft conformance list` prints all"
+                    f"there is no case {pattern}: did you mean {meant}? `pykraft conformance list` prints all"
                 )
         if not any(map(self.includes, cases)):
             raise SelectionError("--skip leaves no case to run")

@@ -15,6 +15,7 @@ from pykraft.conformance.case import SkippedError
 from pykraft.controller.errors import ApiError
 from pykraft.fakes.broker.compression import Compression, decompress
 from pykraft.log.batch import (
+    COMPRESSION_MASK,
     CONTROL_ATTRIBUTE,
     HEADER_SIZE,
     MAGIC,
@@ -28,7 +29,6 @@ from pykraft.log.batch import (
 from pykraft.log.errors import CorruptBatchError
 from pykraft.protocol.errors import ErrorCode
 
-CODEC_MASK: Final = 0x07
 VARLONG_BYTES_MAX: Final = 10
 _CONTROL_KEY: Final = struct.Struct(">hh")
 
@@ -113,7 +113,7 @@ class _Bytes:
 def _irregular_batch(header: BatchHeader, body: bytes, note: Note) -> Batch:
     if header.attributes & ~CONTROL_ATTRIBUTE:
         note(Irregularity.BATCH_ATTRIBUTES, f"{header.attributes:#x} at offset {header.base_offset}")
-    records, batch = _Bytes(_decompressed(header.attributes & CODEC_MASK, body)), Batch(header, [], [])
+    records, batch = _Bytes(_decompressed(header.attributes & COMPRESSION_MASK, body)), Batch(header, [], [])
     for index in range(header.record_count):
         record = _Bytes(records.take(records.varint()))
         (attributes,), timestamp_delta, offset_delta = record.take(1), record.varint(), record.varint()
