@@ -16,6 +16,7 @@ from pykraft.conformance.terminal import details
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.alter_partition_response import PartitionData
 from pykraft.protocol.messages.alter_user_scram_credentials_request import ScramCredentialUpsertion
+from pykraft.user_files import UserFileError
 
 CASES = {case.id: case for group in all_groups() for case in group}
 
@@ -59,6 +60,13 @@ def test_a_stored_report_of_the_last_release_has_rows_and_causes():
     (failure,) = (each for each in report.cases if each.verdict is Verdict.FAIL)
     assert [str(row) for row in differences(failure)] == ["errorCode: expected 0 NONE, got -1 UNKNOWN_SERVER_ERROR"]
     assert [each.cases for each in causes(report.cases)] == [[failure.id]]
+
+
+def test_a_report_with_a_frame_that_is_not_hex_is_refused(tmp_path):
+    text = (Path(__file__).parents[1] / "data/released/9c3c5b1/report.json").read_text()
+    (tmp_path / "report.json").write_text(re.sub(r'("hex": ?")', r"\1zz", text, count=1))
+    with pytest.raises(UserFileError, match="hex"):
+        load(tmp_path / "report.json")
 
 
 def test_one_wrong_error_is_one_cause_and_each_missing_validation_its_own():
