@@ -194,13 +194,13 @@ def test_reset_ends_the_faults_of_brokers_and_keeps_the_records():
 
 @slow
 def test_reset_waits_for_a_broker_that_does_not_know_that_it_is_fenced():
-    with cluster() as c:
-        c.broker(2).cut_off()
-        c.broker(2).silent = True
-        c.wait_event("broker_fenced", WAIT_S, broker=2)
-        threading.Timer(0.2, setattr, (c.broker(2), "silent", False)).start()
+    with cluster(1) as c:
+        c.broker(1).cut_off()
+        c.broker(1).silent = True
+        c.wait_event("broker_fenced", WAIT_S, broker=1)
+        threading.Timer(0.2, setattr, (c.broker(1), "silent", False)).start()
         c.reset()
-        assert not c.read(lambda image: image.brokers[2].fenced)
+        assert not c.read(lambda image: image.brokers[1].fenced)
 
 
 @slow
