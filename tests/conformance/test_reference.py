@@ -58,7 +58,7 @@ def test_a_report_without_rows_has_its_field_marked():
     report = reference.load_reference("controllers", "kafka-3.4.1")
     (result,) = (replace(each, rows=[]) for each in report.cases if each.id == "C-SNP-06")
     assert (
-        re.findall(r"<mark><i>(\w+)</i> (.+?) <b>", to_html(conversation(result)))
+        re.findall(r"<mark><span><i>(\w+)</i> (.+?)</span>", to_html(conversation(result)))
         == [("errorCode", "-1 UNKNOWN_SERVER_ERROR")] * 2
     )
 

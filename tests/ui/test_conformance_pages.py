@@ -58,7 +58,7 @@ def test_the_overview_opens_on_totals_causes_and_differences_and_can_be_filtered
     page.reload()
     expect(shown(page)).to_have_text(["C-ENV-03"])
     page.get_by_label("Search").fill("no such words")
-    expect(page.get_by_text("No case matches.")).to_be_visible()
+    expect(page.get_by_text("No case of this tab matches.")).to_be_visible()
 
 
 def test_a_failed_case_marks_the_field_and_both_pages_are_readable(open_page, pages):

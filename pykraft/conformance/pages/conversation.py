@@ -83,7 +83,7 @@ def _frame(line: Line, fields: list[Element], *, is_open: bool, differs: bool) -
         e("small", f"{line.exchange.t:.3f} s"),
         e("span", "→" if to_target else "←", title="to the target" if to_target else "from the target"),
         e("b" if differs else "span", line.label, class_="bad" if differs else None),
-        e("small", e("span", "connection "), str(line.exchange.connection)),
+        e("small", "conn", e("span", "ection"), f" {line.exchange.connection}"),
     )
     if not line.message:
         return e("p", *heading)
@@ -110,7 +110,7 @@ def _field(place: Place, value: Any, marked: Mapping[Place, Comparison]) -> Elem
     is_nested = value and isinstance(value[0] if isinstance(value, list) else value, dict)
     line: list[Node] = [e("i", name)] if is_nested else [e("i", name), f" {_value(name, value)}"]
     if (row := marked.get(place)) is not None:
-        line = [e("mark", *line, " ", e("b", f"expected {shortened(row.expected, VALUE_MAX)}"))]
+        line = [e("mark", e("span", *line), " ", e("b", f"expected {shortened(row.expected, VALUE_MAX)}"))]
     return e("div", *line, *(_fields(place, value, marked) if is_nested else ()))
 
 

@@ -104,7 +104,7 @@ def _table(matrix: Matrix) -> Iterator[Element]:
     groups = (e("tbody", *_group(matrix, group, rows)) for group, rows in matrix.groups.items() if rows)
     head = e("thead", e("tr", e("th", "Case", scope="col"), *names))
     yield e("table", head, *groups, class_="matrix" + " many" * (len(names) > _UPRIGHT_COLUMNS_MAX))
-    yield e("p", "No case matches.", id="none", hidden=True)
+    yield e("p", "No case of this tab matches.", id="none", hidden=True)
     legend = (e("span", e("b", each.symbol, class_=each.name), f" {each.word}") for each in LOOKS)
     yield e("p", *legend, e("span", "blank: not run, or not for the release"), class_="legend")
 
