@@ -6,7 +6,7 @@ import re
 from contextlib import suppress
 from typing import Final
 
-from pykraft.journal.request import Request
+from pykraft.journal.request import Request, is_at_broker
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ProtocolError
 from pykraft.transport import broker_of
@@ -15,11 +15,6 @@ _ELECTIONS: Final = frozenset({ApiKey.VOTE, ApiKey.BEGIN_QUORUM_EPOCH, ApiKey.EN
 _OF_CONTROLLERS: Final = _ELECTIONS | {ApiKey.CONTROLLER_REGISTRATION, ApiKey.UPDATE_RAFT_VOTER}
 _FETCHER: Final = re.compile(r"broker-(\d+)-fetcher-\d+")
 """The client id of a follower, from ReplicaFetcherManager.scala."""
-
-
-def is_at_broker(request: Request) -> bool:
-    """Return whether a broker of `pykraft cluster` has received the request, and not a controller."""
-    return request.sent.is_incoming and request.node_id is not None and request.sent.broker_id == request.node_id
 
 
 class Parties:

@@ -69,10 +69,12 @@ class Request(msgspec.Struct, Generic[RequestT, ResponseT], eq=False, dict=True)
 
     @property
     def summary(self) -> str:
-        """The API and the broker, such as `BrokerHeartbeat of broker 2`."""
+        """The API and the broker, such as `BrokerHeartbeat of broker 2` or `Produce at broker 1`."""
         if not self.is_readable:
             return "unreadable request"
-        way = "of" if self.sent.is_incoming else "to"
+        if not self.sent.is_incoming:  # Without an addressee, `broker` is the controller that sends the request.
+            return self.api if self.sent.broker_id is None else f"{self.api} to broker {self.sent.broker_id}"
+        way = "at" if is_at_broker(self) else "of"
         return self.api if self.broker is None else f"{self.api} {way} broker {self.broker}"
 
     @property
@@ -118,6 +120,11 @@ _NAMES_ITS_BROKER = frozenset({
     ApiKey.BROKER_REGISTRATION, ApiKey.BROKER_HEARTBEAT, ApiKey.FETCH, ApiKey.ALTER_PARTITION,
     ApiKey.ALLOCATE_PRODUCER_IDS, ApiKey.ASSIGN_REPLICAS_TO_DIRS,
 })  # fmt: skip
+
+
+def is_at_broker(request: Request) -> bool:
+    """Return whether a broker of `pykraft cluster` has received the request, and not a controller."""
+    return request.sent.is_incoming and request.node_id is not None and request.sent.broker_id == request.node_id
 
 
 def _named_broker(message: Any) -> int | None:

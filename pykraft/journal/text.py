@@ -5,8 +5,8 @@ from __future__ import annotations
 from datetime import UTC, datetime
 from typing import Any
 
-from pykraft.journal.parties import Parties, is_at_broker
-from pykraft.journal.request import Request
+from pykraft.journal.parties import Parties
+from pykraft.journal.request import Request, is_at_broker
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.jsonconv import to_json
@@ -47,6 +47,8 @@ def line_parts(request: Request) -> list[tuple[str, str]]:
         place = ""
         if is_at_broker(request):
             who, place = Parties().of(request), f" at {who}"
+        elif not request.sent.is_incoming:
+            who = Parties().of(request)
         tone = "warn" if request.answer is None else "good" if result == "ok" else "bad"
         parts += [(f" {who:10} {arrow} ", ""), (api, "title"), (f" v{request.version}{place}: ", ""), (result, tone)]
     except ProtocolError as error:

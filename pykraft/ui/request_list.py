@@ -9,8 +9,8 @@ from contextlib import suppress
 from typing import Final, NamedTuple
 
 from pykraft.answers.words import clock
-from pykraft.journal.parties import Parties, is_at_broker
-from pykraft.journal.request import Request
+from pykraft.journal.parties import Parties
+from pykraft.journal.request import Request, is_at_broker
 from pykraft.journal.subjects import Subjects
 from pykraft.journal.text import outcome, record_offsets
 from pykraft.protocol.errors import ProtocolError

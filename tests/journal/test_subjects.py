@@ -8,6 +8,7 @@ from pykraft.journal.file import read_journal
 from pykraft.journal.parties import Parties
 from pykraft.journal.request import Request
 from pykraft.journal.subjects import Subjects
+from pykraft.journal.text import one_line
 from pykraft.protocol.api import ApiKey, request_class
 from pykraft.protocol.frame import encode_request
 from pykraft.protocol.layout import layout
@@ -88,3 +89,16 @@ def test_nodes_and_clients_are_named_without_ports():
     ]
     names = ["broker 3", "controller 3", "controller 3", "controller 3", "adminclient-1", "10.0.0.1", "10.0.0.1"]
     assert [parties.of(each) for each in requests] == names
+
+
+def test_a_summary_and_a_line_do_not_confuse_the_sender_with_the_receiver():
+    of_a_follower = exchange("Fetch", 12, {"replica_id": 3001}, client_id="raft-client-3001", is_incoming=False)
+    to_a_broker = exchange("UpdateMetadata", 8, {}, is_incoming=False, broker_id=2)
+    of_a_broker = exchange("BrokerHeartbeat", 1, {"broker_id": 2})
+    of_a_client = exchange("Metadata", 12, {}, broker_id=2)
+    of_a_client.node_id = 2
+    assert [each.summary for each in (of_a_follower, to_a_broker, of_a_broker, of_a_client)] == [
+        "Fetch", "UpdateMetadata to broker 2", "BrokerHeartbeat of broker 2", "Metadata at broker 2",
+    ]  # fmt: skip
+    assert " 10.0.0.1:5 ← Fetch " in one_line(of_a_follower)
+    assert " broker 2   ← UpdateMetadata " in one_line(to_a_broker)
