@@ -15,6 +15,8 @@ from pykraft.protocol.messages.offset_commit_request import (
     OffsetCommitRequestTopic,
 )
 from pykraft.protocol.messages.offset_fetch_request import OffsetFetchRequestData, OffsetFetchRequestGroup
+from pykraft.protocol.messages.produce_request import ProduceRequestData
+from pykraft.transport import FrameError
 from tests.clients.members import RawGroup
 from tests.clients.outcomes import eventually
 from tests.clients.targets import DEADLINE_S
@@ -82,7 +84,7 @@ def test_transactions_fail_at_once(clients, caplog):
         producer.init_transactions(DEADLINE_S)
     with pytest.raises(kafka.errors.KafkaError, match=r"coordinator.*UnsupportedVersionError"):
         clients.kafka_python_producer(transactional_id="x").init_transactions()
-    with pytest.raises(aiokafka.errors.TransactionalIdAuthorizationFailed):
+    with pytest.raises(aiokafka.errors.KafkaError, match="UnsupportedVersionError"):
         clients.aiokafka_producer(transactional_id="x", client_id="mine")
     assert any("'mine': pykraft's brokers do not support transactions" in each for each in caplog.messages)
 
@@ -122,3 +124,11 @@ def test_the_versions_of_kafka_4(target, name):
 
     eventually(lambda: brokers(include_fenced_brokers=True), {1: False, 2: False, 3: True})
     assert brokers() == {1: False, 2: False}
+
+
+def test_the_broker_logs_why_it_closes_the_connection_of_an_old_client(target, caplog):
+    with pytest.raises((OSError, FrameError)):
+        target.send(1, ProduceRequestData(acks=1), 2)
+    warnings = [each.getMessage() for each in caplog.records if each.levelname == "WARNING"]
+    reason = "Produce version 2 of the client 'case' is not supported: the client has to use version 3 to 11"
+    assert any(reason in each for each in warnings)

@@ -32,6 +32,12 @@ Handler: TypeAlias = Callable[[Any, int], Awaitable[Message]]
 log = logging.getLogger(__name__)
 
 
+class _UnsupportedRequestError(ProtocolError):
+    def __init__(self, client_id: str | None, key: ApiKey, version: int, versions: range) -> None:
+        hint = f": the client has to use version {versions[0]} to {versions[-1]}" if versions else ""
+        super().__init__(f"{api_name(key)} version {version} of the client {client_id!r} is not supported{hint}")
+
+
 class BrokerListener:
     """Serves the APIs in `handlers`, and otherwise those of the `dispatcher`; every request passes `gate`.
 
@@ -68,6 +74,8 @@ class BrokerListener:
                 await frames.break_off(fault)
             except (FrameError, ProtocolError) as error:
                 level = logging.ERROR if isinstance(error, EncodeError) else logging.INFO
+                if isinstance(error, _UnsupportedRequestError) and self.dispatcher is not None:
+                    level = logging.WARNING  # The client sees only that its connection is closed.
                 log.log(level, "Broker %d closes the connection of %s: %s", broker.broker_id, peer, error)
 
     async def _respond(self, wait_disconnected: Callable[[], Awaitable[None]], request: KafkaRequest) -> bytes:
@@ -80,7 +88,7 @@ class BrokerListener:
             return encode_response(key, version, header.correlation_id, response_class(key)())
         if version not in (versions := self._versions(key)):
             if key is not ApiKey.API_VERSIONS:
-                raise ProtocolError(f"{api_name(key)} version {version} is not supported")
+                raise _UnsupportedRequestError(header.client_id, key, version, versions)
             refusal = ApiVersionsResponseData(ErrorCode.UNSUPPORTED_VERSION, [ApiVersion(key, 0, versions[-1])])
             return encode_response(key, 0, header.correlation_id, refusal)
         decoded = decode_request(request.frame)

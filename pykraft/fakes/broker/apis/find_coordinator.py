@@ -26,8 +26,9 @@ from pykraft.server.services import RequestError
 
 BATCHES_SINCE: Final = 4
 NO_TRANSACTIONS: Final = "pykraft's brokers do not support transactions: remove transactional.id"
-LIBRDKAFKA_VERSION_LATEST: Final = 2
-"""librdkafka retries all errors but those of authorization, for which the other clients hide the message."""
+LIBRDKAFKA_VERSION: Final = 2
+"""librdkafka retries all errors but those of authorization, for which the other clients hide the message. aiokafka
+sends version 1, and kafka-python and Java's clients send later versions."""
 
 log = logging.getLogger(__name__)
 
@@ -62,7 +63,7 @@ def _place_error(
 async def handle(context: ClientContext, request: FindCoordinatorRequestData) -> FindCoordinatorResponseData:
     if request.key_type == KeyType.TRANSACTION:
         log.warning("Rejected the transactional producer %r: %s", context.requester.client_id, NO_TRANSACTIONS)
-        if context.api_version <= LIBRDKAFKA_VERSION_LATEST:
+        if context.api_version == LIBRDKAFKA_VERSION:
             raise ApiError(ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED, NO_TRANSACTIONS)
         raise ApiError(ErrorCode.UNSUPPORTED_VERSION, NO_TRANSACTIONS)
     if request.key_type != KeyType.GROUP:
