@@ -328,7 +328,7 @@ async def _serve(
                     run_diagnostic,
                     "the report of rejected brokers",
                     node.refusals.run,
-                    partial(_unregistered, node.writer),
+                    partial(_unregistered, node.writer, quorum),
                 )
                 nursery.start_soon(snapshots.run)
                 task_status.started(node)
@@ -395,8 +395,9 @@ def _own_security(config: ControllerConfig, listener: str) -> ClientSecurity | N
     return security
 
 
-async def _unregistered(writer: Writer, nodes: frozenset[int]) -> frozenset[int]:
-    return nodes.difference(await writer.read(lambda image: [*image.brokers, *image.controllers]))
+async def _unregistered(writer: Writer, quorum: QuorumDriver, nodes: frozenset[int]) -> frozenset[int]:
+    registered = await writer.read(lambda image: [*image.brokers, *image.controllers])
+    return nodes.difference(registered, quorum.voter_ids)  # Before metadata.version 3.7, controllers do not register.
 
 
 async def _bind(host: str, port: int, stack: ExitStack) -> list[trio.SocketListener]:

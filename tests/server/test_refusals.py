@@ -21,6 +21,7 @@ from pykraft.server.refusals import REGISTRATION_MS_MAX, REPEAT_MS, Refusals
 from pykraft.testing import ControllerError, serve_controller
 from pykraft.transport import KafkaRequest
 from tests.server.client import DEADLINE_S, connected, fetch, header, registration
+from tests.waiting import until
 
 NODE_ID = 1
 
@@ -101,6 +102,27 @@ async def test_a_broker_whose_registration_is_kept_back(nursery: trio.Nursery, m
         while not (refused := [each["broker_id"] for each in events if each["event"] == "broker_refused"]):  # noqa: ASYNC110
             await trio.sleep(0.01)
     assert refused == [7]
+
+
+@pytest.mark.integration
+def test_a_voter_is_not_reported_in_a_release_whose_controllers_do_not_register(monkeypatch, caplog):
+    monkeypatch.setattr(module, "REGISTRATION_MS_MAX", 0)
+    monkeypatch.setattr(module, "CHECK_INTERVAL_MS", 10)
+
+    async def fetch_as_broker(address):
+        async with connected(address) as client:
+            await client.ask(FetchRequestData(replica_id=7), 12)
+
+    def reported():
+        return {each.split()[1] for each in caplog.messages if "does not register" in each}
+
+    with pykraft.testing.quorum(3, release="3.6") as q:
+        until(
+            lambda: trio.run(fetch_as_broker, q.leader.address) or "7" in reported(),
+            "the report of broker 7",
+            deadline_s=DEADLINE_S,
+        )
+    assert reported() == {"7"}
 
 
 async def test_only_the_id_of_a_registration_is_read(
