@@ -19,6 +19,16 @@ def broker_of(c, **fields):
     return SimulatedBroker(2, c.cluster_id, HostPort.parse(c.address), **fields)
 
 
+def test_a_timeout_names_the_state_that_explains_it():
+    with controller() as c, simulated_brokers(c) as [broker]:
+        broker.cut_off()
+        with pytest.raises(SimulatedBrokerError, match=r"broker \d+ \(running and \w+; cut off from the controller\)$"):
+            broker.shut_down(timeout_s=0)
+        broker.kill()
+        with pytest.raises(SimulatedBrokerError, match=r"waiting for broker \d+ \(stopped; "):
+            broker.wait(lambda each: each.running, timeout_s=0)
+
+
 def test_a_second_broker_with_the_same_id_is_rejected():
     with controller(broker_session_timeout_ms=60_000) as c:
         first, second = broker_of(c), broker_of(c)

@@ -252,7 +252,22 @@ class SimulatedBroker(BrokerState):
             self.changed.wait_for(is_over, timeout_s)
         if not is_met:
             self._raised_failure = self.failure or self._raised_failure
-            raise SimulatedBrokerError(self.failure or f"timed out after {timeout_s} s waiting for {self}{missing}")
+            raise SimulatedBrokerError(
+                self.failure or f"timed out after {timeout_s} s waiting for {self._described()}{missing}"
+            )
+
+    def _described(self) -> str:
+        """Return the id and the state that can explain a timeout."""
+        facts = {
+            "stopped": not self.running,
+            "running and not registered": self.running and self.epoch < 0,
+            f"running and {'fenced' if self.fenced else 'unfenced'}": self.running and self.epoch >= 0,
+            "cut off from the controller": self.is_cut_off,
+            "silent": self.silent,
+            "replication paused": self.is_replication_paused,
+            f"registrations rejected with {', '.join(self.refusals)}": self.refusals,
+        }
+        return f"broker {self.broker_id} ({'; '.join(fact for fact, holds in facts.items() if holds)})"
 
     def wait_unfenced(self, timeout_s: float = WAIT_TIMEOUT_S) -> None:
         """Wait until the controller has unfenced the broker. Raises SimulatedBrokerError."""
