@@ -5,13 +5,16 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Iterator, Sequence
 from itertools import chain
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 import msgspec
 
 from pykraft.answers.words import counted
 from pykraft.replay.points import End, end_of
 from pykraft.replay.recorded import Progress, RecordedLog
+
+OTHER_CLUSTER: Final = " within one epoch, so it is of another cluster or was edited"
+"""Ends the text of such a copy. An epoch has one leader, so copies of one log never differ within it."""
 
 
 class Copy(msgspec.Struct, frozen=True):
@@ -41,10 +44,11 @@ class _Run(NamedTuple):
 
 
 class _Overlap(NamedTuple):
-    """The first offset that two copies both have, and the first at which they differ."""
+    """The first offset that two copies both have, the first at which they differ, and whether its epoch is equal."""
 
     first: int | None
     difference: int | None
+    is_same_epoch: bool = False
 
 
 def compare(logs: Sequence[RecordedLog], names: Sequence[str], progress: Progress | None = None) -> list[Copy]:
@@ -57,12 +61,14 @@ def compare(logs: Sequence[RecordedLog], names: Sequence[str], progress: Progres
         end, best = ends[at], ends[ranked[0]]
         state, text, difference = _state(end, best, is_compared=not rank or end.offset < 0)
         for other in ranked[:rank]:
-            first, difference = _overlap(logs[at], logs[other], progress)
+            first, difference, is_same_epoch = _overlap(logs[at], logs[other], progress)
             if difference is not None:
                 state = "diverged"
                 text = (
                     f"diverges from {names[other]} at offset {difference}{' or earlier' * (difference == first != 0)}"
                 )
+                if is_same_epoch:
+                    text += OTHER_CLUSTER
                 break
             if first is not None:
                 state, text, _ = _state(end, best, is_compared=True)
@@ -106,7 +112,7 @@ def _walk(lefts: Iterator[_Run], rights: Iterator[_Run]) -> _Overlap:
         if begin < end:
             first = begin if first is None else first
             if left != right and (difference := _difference(left, right, begin, end)) is not None:
-                return _Overlap(first, difference)
+                return _Overlap(first, difference, left.epoch == right.epoch)
         if left.end == end:
             left = next(lefts, None)
         if right.end == end:

@@ -17,7 +17,7 @@ from typing import Final
 import msgspec
 
 from pykraft.address import HostPort
-from pykraft.answers.copies import Copy, compare
+from pykraft.answers.copies import OTHER_CLUSTER, Copy, compare
 from pykraft.errors import PykraftError
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ZkMigrationState
@@ -61,7 +61,8 @@ class Identity(msgspec.Struct, frozen=True):
 class Recovery(msgspec.Struct, frozen=True):
     """A recovered directory. `last_offset` and `timestamp_ms` are those of the last record of `source`.
 
-    `endpoint` is the voter's address in the log, or None for a static quorum.
+    `endpoint` is the voter's address in the log, or None for a static quorum. `open_transaction` is the offset at which
+    a transaction begins that the log does not end.
     """
 
     directory: str
@@ -77,6 +78,7 @@ class Recovery(msgspec.Struct, frozen=True):
     old_voters: list[int]
     is_migrating: bool
     copies: list[Copy]
+    open_transaction: int | None
 
 
 class _Content:
@@ -122,13 +124,15 @@ def recover(
     cluster_id = _cluster_id(metas, names, wanted.cluster_id)
     try:
         copies = compare(logs, names, progress)
+        if foreign := next((each for each in copies if each.text.endswith(OTHER_CLUSTER)), None):
+            raise RecoveryError(f"{foreign.log} {foreign.text}: name the copies of one cluster")
         ranked = sorted(range(len(logs)), key=lambda at: (-copies[at].last_epoch, -copies[at].last_offset))
         log, best = logs[ranked[0]], copies[ranked[0]]
         content = _Content(log, progress)
     except (DamagedLogError, RecordError) as damage:
         raise RecoveryError(
             f"{damage.path} cannot be read at offset {damage.offset}: {damage.reason}; leave this copy out, or copy it"
-            f" and cut that file off at byte {damage.position}"
+            f" and {_repair(logs, damage.path, damage.position)}"
         ) from damage
     if best.last_offset < 0 or not content.image.features:
         raise RecoveryError(f"{best.log} has no cluster to recover: name a whole __cluster_metadata-0 with records")
@@ -149,17 +153,31 @@ def recover(
         None if voter is None else str(HostPort(*next(iter(voter.endpoints.values())))),
         epoch, best.last_offset, best.timestamp_ms, sorted(voter_ids),
         content.image.zk_migration_state in (ZkMigrationState.PRE_MIGRATION, ZkMigrationState.MIGRATION), copies,
+        content.image.transaction_start_offset,
     )  # fmt: skip
 
 
+def _repair(logs: Sequence[RecordedLog], damaged: Path, position: int) -> str:
+    """Return the change to a damaged copy that loses the fewest records."""
+    log = next((each for each in logs if damaged in each.segments[:-1]), None)
+    if log is None:
+        return f"cut that file off at byte {position}"
+    following = base_offset(log.segments[log.segments.index(damaged) + 1])
+    if any(each.end.offset >= following for each in log.checkpoints):
+        return "remove that segment and all earlier ones, whose changes a snapshot has"
+    return f"cut that file off at byte {position} and remove the later segments, whose changes are then lost"
+
+
 def _directory(log: RecordedLog) -> Path:
-    return log.root if log.root.is_dir() else log.root.parent
+    root = log.root.absolute()  # `.` has a parent too.
+    return root if root.is_dir() else root.parent
 
 
 def _check_input(log: RecordedLog, name: str, target: Path) -> None:
     """Reject a log whose node is running, and a target inside the node's data directory."""
     data = _directory(log).resolve().parent
-    if target.resolve().is_relative_to(data if (data / "meta.properties").exists() else log.root.resolve()):
+    is_data = (data / "meta.properties").exists() or data == Path(name).resolve()
+    if target.resolve().is_relative_to(data if is_data else log.root.resolve()):
         raise RecoveryError(f"{target} is inside {name}, which must not change: name another directory")
     try:
         with (data / LOCK_NAME).open("rb") as file:

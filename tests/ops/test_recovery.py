@@ -15,11 +15,13 @@ import pytest
 import pykraft
 from pykraft.cli.main import main
 from pykraft.lab.ports import free_port
-from pykraft.log.batch import ControlRecordType, encode_control_batch
+from pykraft.log.batch import ControlRecordType, encode_batch, encode_control_batch
 from pykraft.log.meta_properties import MetaProperties, read_meta_properties, write_meta_properties
 from pykraft.log.quorum_state import read_quorum_state, write_quorum_state
 from pykraft.protocol.messages.quorum_state_data import QuorumStateData
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
+from pykraft.protocol.record_frame import encode_record
+from pykraft.protocol.records.begin_transaction_record import BeginTransactionRecord
 from pykraft.raft.voter_set import ReplicaKey, VoterNode, VoterSet
 from pykraft.testing import controller
 from tests.answers.logs import INCIDENT, objects
@@ -44,6 +46,11 @@ def contents(directory):
 
 def segment(directory):
     return next(directory.glob(f"{METADATA_DIRECTORY}/*.log"))
+
+
+def append(directory, record, offset, epoch):
+    with segment(directory).open("ab") as file:
+        file.write(encode_batch([encode_record(record, 0)], base_offset=offset, leader_epoch=epoch, timestamp_ms=2**41))
 
 
 def make_dynamic(directory):
@@ -127,6 +134,8 @@ def test_static_directories_from_one_input_form_a_quorum(tmp_path, capsys):
     [
         ("leader --to behind", "is not an empty directory"),
         ("leader --to leader/new", "must not change"),
+        ("bare --to bare/new", "must not change"),
+        ("leader bare --to new", "is of another cluster"),
         ("successor --to new", "give the new controller's --node-id; the voters were 3000, 3001, 3002"),
         ("leader --to new --node-id 11", "11 is the id of a broker"),
         ("leader --to new --node-id -2", "is not a node id"),
@@ -144,6 +153,10 @@ def test_a_rejected_recovery_writes_nothing(words, message, tmp_path, capsys):
     data = bytearray(segment(tmp_path / "behind").read_bytes())
     data[5000] ^= 1
     segment(tmp_path / "behind").write_bytes(data)
+    shutil.copytree(INCIDENT / "leader", tmp_path / "bare")
+    with segment(tmp_path / "bare").open("r+b") as file:
+        file.truncate(pykraft.open_log("bare").place_of(437).position)
+    append(tmp_path / "bare", BeginTransactionRecord(), 437, 2)
     before = sorted(tmp_path.rglob("*"))
     assert main(["log", "recover", *shlex.split(words)]) == 2
     assert message in capsys.readouterr().err
@@ -157,3 +170,38 @@ def test_the_directory_of_a_running_node_is_rejected(tmp_path):
         command = [sys.executable, "-m", "pykraft", "log", "recover", "leader", "--to", "new"]
         done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
     assert (done.returncode, "stop all controllers and brokers first" in done.stderr) == (2, True)
+
+
+def test_an_open_transaction_is_among_the_losses(tmp_path, capsys):
+    append(tmp_path / "leader", BeginTransactionRecord(), 438, 2)
+    [found] = objects(capsys, "recover", "leader", "--to", "new")
+    assert "transaction from offset 438 on" in found["losses"][1]
+
+
+def test_the_identity_is_found_from_within_the_log_directory(tmp_path, capsys, monkeypatch):
+    monkeypatch.chdir(tmp_path / "leader" / METADATA_DIRECTORY)
+    [found] = objects(capsys, "recover", ".", "--to", tmp_path / "new")
+    assert (found["cluster_id"], found["node_id"]) == (CLUSTER_ID, 3001)
+
+
+@pytest.mark.parametrize(
+    ("has_snapshot", "advice", "last_offset"),
+    [(True, "remove that segment and all earlier ones", 95), (False, "and remove the later segments", 4)],
+)
+def test_the_advice_for_a_corrupt_older_segment_works(has_snapshot, advice, last_offset, tmp_path, capsys):
+    directory = shutil.copytree(INCIDENT.parent / "replay/3.9.1", tmp_path / "copy")
+    log = pykraft.open_log(directory)
+    split, damaged = log.place_of(50), log.place_of(5)
+    data, later = bytearray(split.path.read_bytes()), directory / f"{split.offset:020}.log"
+    data[damaged.position + 70] ^= 1
+    split.path.write_bytes(data[: split.position])
+    later.write_bytes(data[split.position :])
+    if not has_snapshot:
+        log.checkpoints[0].path.unlink()
+    words = ["recover", "copy", "--to", "new", "--node-id", "3000", "--cluster-id", CLUSTER_ID]
+    assert main(["log", *words]) == 2
+    assert advice in capsys.readouterr().err
+    split.path.write_bytes(data[: damaged.position])
+    (split.path if has_snapshot else later).unlink()
+    [found] = objects(capsys, *words)
+    assert found["last_offset"] == last_offset

@@ -75,6 +75,8 @@ def run_recover(options: argparse.Namespace) -> int:
 def _losses(found: Recovery) -> Iterator[str]:
     when = clock(found.timestamp_ms, with_day=True)
     yield f"Changes after offset {found.last_offset} ({when} UTC) that only other nodes had."
+    if found.open_transaction is not None:
+        yield f"The unfinished transaction from offset {found.open_transaction} on, which the controller aborts."
     for copy in found.copies:
         if copy.state == "diverged":
             yield f"The records of {copy.log} from offset {copy.diverges_at} on, which a later leader replaced."
