@@ -9,6 +9,7 @@ import time
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass, field, fields
 from functools import partial
+from types import GeneratorType
 from typing import Any, Final, Generic, TypeAlias
 
 import trio
@@ -180,6 +181,16 @@ def check_function(name: str, function: object) -> None:
         raise FaultError(f"{name}={function!r}: give a plain function, without async or yield")
 
 
+def is_true(result: object) -> bool:
+    """Return the truth of a condition's result. Raises FaultError for a result that is true whatever it would yield."""
+    if inspect.iscoroutine(result):
+        result.close()
+        raise FaultError("the condition returns a coroutine, which is always true: give a plain function")
+    if type(result) in (GeneratorType, map, filter):
+        raise FaultError("the condition returns an iterator, which is always true: use all() or any()")
+    return bool(result)
+
+
 def match_requests(
     api: Api | None = None,
     *,
@@ -248,9 +259,20 @@ class RequestFaults:
         self._is_standby = is_standby
 
     async def __call__(self, message: Any, /, deliver: Deliver) -> Any:
-        if not len(self._rules) or not isinstance(message, KafkaRequest):
+        if not isinstance(message, KafkaRequest):
             return await deliver(message)
-        return await self._inject(message, partial(self._inject, deliver=deliver, standing=True), standing=False)
+        if len(self._rules):
+            answer = await self._inject(message, partial(self._inject, deliver=deliver, standing=True), standing=False)
+        else:
+            answer = await deliver(message)
+        if not message.is_incoming and self._is_cut(message):
+            raise NoResponseError(closes=True)
+        return answer
+
+    def _is_cut(self, message: KafkaRequest) -> bool:
+        """Whether a network partition has begun since the request was sent. A waiting Fetch would cross it."""
+        standing = (each for each in self._rules if isinstance(each, RequestRule) and each.is_standing)
+        return any(each.action.close and each.match(Request(message, 0, node_id=self._node_id)) for each in standing)
 
     async def _inject(self, message: KafkaRequest, deliver: Deliver, *, standing: bool) -> Any:
         rules = [each for each in self._rules if isinstance(each, RequestRule) and each.is_standing == standing]

@@ -51,6 +51,17 @@ if TYPE_CHECKING:
     from pykraft.testing.broker_properties import BrokerProperties
 
 LEADER_TIMEOUT_S: Final = 30.0
+ENDING_TIMEOUT_S: Final = 10.0
+_ALREADY_DONE: Final = frozenset(
+    {
+        ErrorCode.TOPIC_ALREADY_EXISTS,
+        ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
+        ErrorCode.INVALID_PARTITIONS,
+        ErrorCode.NO_REASSIGNMENT_IN_PROGRESS,
+        ErrorCode.ELECTION_NOT_NEEDED,
+    }
+)
+"""The errors of set-up operations that are repeated after they took effect."""
 
 T = TypeVar("T")
 
@@ -525,8 +536,22 @@ class Handle(ABC):
         return self.read(lambda image: image.topics_by_name[topic].partitions[partition].leader)
 
     def _set_up(self, subject: str, request: Message) -> None:
+        was_written = False
+
+        async def execute(node: Node) -> None:
+            nonlocal was_written
+            is_repeated, offset = was_written, node.writer.next_offset
+            try:
+                await admin.execute(node, request)
+            except ApiError as error:
+                # A leader that was lost after it had written the change may have passed it on to this one.
+                if not (is_repeated and error.code in _ALREADY_DONE):
+                    raise
+            finally:
+                was_written |= node.writer.next_offset > offset
+
         try:
-            self._call(partial(admin.execute, request=request))
+            self._call(execute)
         except ApiError as error:
             raise RejectedError(f"{subject}: {error}".removesuffix(": "), error.code) from None
         self._after_change()
@@ -678,13 +703,22 @@ class Handle(ABC):
         deadline_s = time.monotonic() + LEADER_TIMEOUT_S
         while True:
             thread = self._wait_available(deadline_s - time.monotonic())
+            epoch = thread.leader_epoch
             try:
                 return thread.call(function)
             except (ApiError, ControllerEndedError) as error:
                 is_lost = not isinstance(error, ApiError) or error.code is ErrorCode.NOT_CONTROLLER
-                is_replaced = self._serving() is not thread and (len(self._threads) > 1 or self._state.is_restarting)
-                if not (is_lost and is_replaced):
+                if not (is_lost and self._is_replaced(thread, epoch)):
                     raise
+
+    def _is_replaced(self, thread: ControllerThread, epoch: int) -> bool:
+        """Whether another leader can repeat a call that this one has failed in `epoch`."""
+        if len(self._threads) == 1:
+            return self._serving() is not thread and self._state.is_restarting
+        # A controller that crashes fails its calls before it has ended.
+        return self._state.history.changes.wait_for(
+            lambda: self._serving() is not thread or thread.leader_epoch != epoch, ENDING_TIMEOUT_S
+        )
 
     def _wait_for(self, found: Callable[[], T], timeout_s: float) -> T:
         """Call `found` after each event and request, and return its first true result; a false one at the timeout."""

@@ -7,13 +7,12 @@ import logging
 import threading
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
-from types import GeneratorType
 from typing import Any, Final, Generic, TypeVar
 
 from pykraft.faults.changes import Changes
 from pykraft.faults.errors import FaultError, check_broker_id, not_a_broker, unknown
 from pykraft.faults.migration import state_named
-from pykraft.faults.requests import Match, check_function, error_named
+from pykraft.faults.requests import Match, check_function, error_named, is_true
 from pykraft.image.detached import detached
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.journal.request import Request
@@ -228,9 +227,7 @@ class ImageCondition(Generic[T]):
             self._image, self._missing = repr(image), None
             try:
                 result: Any = self._condition(image)
-                if type(result) in (GeneratorType, map, filter):
-                    raise FaultError("the condition returns an iterator, which is always true: use all() or any()")
-                if not result:
+                if not is_true(result):
                     return
                 self._results.append(detached(result))
             except KeyError as error:

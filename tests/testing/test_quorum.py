@@ -80,3 +80,27 @@ def test_the_log_of_a_leader_without_a_high_watermark_is_not_taken_for_empty(rea
         c.on("DescribeQuorum", change=just_elected)
         with pytest.raises(NodeRequestError, match="does not know what is committed"):
             trio.run(read, [c.address])
+
+
+@pytest.mark.integration
+def test_a_change_at_an_isolated_leader_reaches_no_follower(kraft_quorum: Quorum) -> None:
+    q = kraft_quorum
+    with pykraft.testing.simulated_brokers(q, 1):
+        alone = q.leader
+        q.partition({alone.node_id})  # The followers' Fetch requests are waiting at the leader.
+        with pytest.raises(pykraft.testing.ControllerError):
+            alone.create_topic("lost")
+        q.wait_leader(other_than=alone)
+        assert q.read(lambda image: [*image.topics_by_name]) == []
+
+
+@pytest.mark.integration
+def test_set_up_succeeds_when_the_leader_crashes_after_the_commit(kraft_quorum: Quorum) -> None:
+    q = kraft_quorum
+    with pykraft.testing.simulated_brokers(q, 1):
+        crash = q.crash(at="commit")
+        q.create_topic("orders")
+        crash.wait()
+        assert q.read(lambda image: [*image.topics_by_name]) == ["orders"]
+        with pytest.raises(pykraft.testing.RejectedError, match="TOPIC_ALREADY_EXISTS"):
+            q.create_topic("orders")

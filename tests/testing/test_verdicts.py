@@ -276,3 +276,11 @@ def test_the_types_that_a_test_receives_can_be_imported():
     assert (pykraft.testing.UnmetRuleError, pykraft.testing.FaultError) == (UnmetRuleError, FaultError)
     assert (Request.__name__, RequestRule.__name__) == ("Request", "RequestRule")
     assert all(getattr(pykraft.testing, name) for name in pykraft.testing.__all__)
+
+
+def test_a_condition_that_returns_a_coroutine_is_rejected(kraft_controller):
+    async def never():
+        return False
+
+    with pytest.raises(FaultError, match="always true"):
+        kraft_controller.wait(lambda _: never())
