@@ -26,7 +26,8 @@ _WILDCARDS: Final = {"0.0.0.0": "127.0.0.1", "::": "::1"}
 """The addresses that stand for all interfaces, each with its loopback address."""
 
 SESSION_TIMEOUT_MS: Final = 2000
-HEARTBEATS_IN_SESSION: Final = 4
+HEARTBEATS_IN_SESSION: Final = 3
+"""Heartbeats are nearly all the work of an idle cluster."""
 DEFAULTS: Final = {
     "replica.lag.time.max.ms": "3000",
     "group.initial.rebalance.delay.ms": "0",
