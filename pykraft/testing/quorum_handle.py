@@ -9,15 +9,16 @@ from contextlib import ExitStack, contextmanager
 from functools import partial
 from itertools import permutations
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.faults.errors import FaultError, check_count
 from pykraft.faults.requests import standing_rule
-from pykraft.faults.rule import Rules
+from pykraft.faults.rule import Rule, Rules
 from pykraft.faults.scope import AMONG_VOTERS
 from pykraft.journal.journal import Journal
 from pykraft.journal.request import Request
+from pykraft.polling import poll
 from pykraft.protocol.uuids import random_uuid, uuid_to_text
 from pykraft.server.events import Emit
 from pykraft.server.node import Node
@@ -33,23 +34,37 @@ from pykraft.testing.state import QuorumState
 HOST: Final = "127.0.0.1"
 QUICK: Final = {"controller_quorum_election_timeout_ms": 150, "controller_quorum_fetch_timeout_ms": 1000}
 """Shorter than Kafka's 1 s and 2 s, so that tests get a leader, and notice a dead one, sooner."""
+_SHARED: Final = frozenset({"_state", "broker_session_timeout_ms", "rules", "journal", "events", "migration"})
+"""The attributes of `Handle` that a quorum of separately started controllers lacks."""
 
 
 class Quorum(Handle):
     """Several controllers that a test treats as one: rules, waits and set-up follow the active controller.
 
     `controllers` has each by its node id. `voters` is the value of `controller.quorum.voters` for brokers.
+    Controllers that were started separately share no rules and no history: their quorum finds, kills and partitions
+    the leader, and raises FaultError for the rest.
     """
 
     def __init__(self, controllers: Mapping[int, Controller], voters: str) -> None:
         threads = [each._thread for each in controllers.values()]
         state = threads[0].quorum
-        if state is None or any(each.quorum is not state for each in threads):
-            raise FaultError("these controllers were started separately: start them with pykraft.testing.quorum()")
-        super().__init__(threads, state)
         self.controllers = controllers
         self.voters = voters
-        self._cuts = state.cuts
+        self._cuts: list[Rule[Any]] = []
+        self._wait_until: Callable[[Callable[[], ControllerThread | None], float], ControllerThread | None] = poll
+        if state is None or any(each.quorum is not state for each in threads):
+            self._threads = threads
+        else:
+            super().__init__(threads, state)
+            self._cuts, self._wait_until = state.cuts, state.history.changes.wait_for
+
+    if not TYPE_CHECKING:  # Type checkers would accept every misspelt member.
+
+        def __getattr__(self, name: str) -> NoReturn:
+            if name in _SHARED:
+                raise FaultError("these controllers were started separately: start them with pykraft.testing.quorum()")
+            raise AttributeError(f"{type(self).__name__!r} object has no attribute {name!r}", name=name, obj=self)
 
     @staticmethod
     def of(
@@ -89,7 +104,7 @@ class Quorum(Handle):
             self.check()
             return _latest([each._thread for each in self.controllers.values() if each is not excluded])
 
-        thread = self._state.history.changes.wait_for(elected, timeout_s)
+        thread = self._wait_until(elected, timeout_s)
         if thread is None:
             other = "" if excluded is None else " other"
             raise WaitTimeoutError(f"no{other} controller became active within {timeout_s} s")
