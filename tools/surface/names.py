@@ -47,12 +47,21 @@ NOT_CONSTRUCTED: Final = frozenset({
 """Users get these from a function or a fixture. The constructors take internal objects."""
 
 DOCUMENTED: Final = {
-    "RecordedLog": ("image", "__iter__"),
+    "RecordedLog": ("image", "history", "diagnose", "stats", "compare", "__iter__"),
     "LogRecord": ("offset", "epoch", "timestamp_ms", "version", "message"),
-    "MetadataImage": ("offset", "epoch", "features", "brokers", "topics_by_name", "topic_configs"),
-    "Frame": ("header", "body"),
-}
-"""Classes of `pykraft` of which only the members in docs/library.md are public."""
+    "MetadataImage": ("offset", "epoch", "features", "brokers", "topics_by_name", "topic_configs", "metadata_version"),
+    "Frame": ("header", "body", "trailing_bytes"),
+    "Journal": ("__iter__", "on_change"),
+    "Rules": (
+        "__iter__", "__len__", "add", "check", "clear", "discard", "may_hold", "notify", "on_change", "rng", "see",
+        "seen", "wait_for",
+    ),
+    "Mark": (),
+}  # fmt: skip
+"""Classes of which only the members in docs/library.md and docs/stability.md are public."""
+
+FOR_COMMANDS: Final = (".broker_gate", "Quorum.of")
+"""Members without `_` that only pykraft's own commands use."""
 
 
 def listing() -> Listing:
@@ -70,7 +79,7 @@ def listing() -> Listing:
     for name, path in RETURNED.items():
         if (value := find(path)) is not None:
             found |= members(name, value)
-    return found | _plugin()
+    return {name: details for name, details in found.items() if not name.endswith(FOR_COMMANDS)} | _plugin()
 
 
 def _plugin() -> Listing:
