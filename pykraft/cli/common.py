@@ -39,7 +39,12 @@ def run(name: str, command: Callable[[], int]) -> int:
     """Run a command and return its exit code. An expected error is printed as one line; a closed pipe is no error."""
     _open_closed_streams()
     with guarded_output():
-        return _run(name, command)
+        if name != "log":
+            return _run(name, command)
+        from pykraft.cli.termination import terminated_as_interrupted
+
+        with terminated_as_interrupted():  # Its private copies of logs hold secrets.
+            return _run(name, command)
 
 
 def _run(name: str, command: Callable[[], int]) -> int:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import argparse
 import select
-import signal
 import sys
 import time
 from contextlib import ExitStack, suppress
@@ -50,7 +49,6 @@ def run_follow(options: argparse.Namespace) -> int:
     """Print the selected changes until SIGTERM or SIGINT."""
     selection = selection_of(options)
     with suppress(KeyboardInterrupt), ExitStack() as stack:
-        stack.callback(signal.signal, signal.SIGTERM, signal.signal(signal.SIGTERM, signal.default_int_handler))
         log, wait = _quorum(options, stack) if is_live(options) else _directory(options)
         end = end_of(log).offset
         window = Window(first=end + 1) if options.start is None else Window.of(log, options.start, None)
