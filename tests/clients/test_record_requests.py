@@ -214,6 +214,20 @@ def test_the_largest_timestamp_and_the_end_of_an_epoch(target, topic):
     assert [end_of(0), end_of(1)] == [(0, 0, 4), (0, -1, -1)]
 
 
+def test_searches_by_time_find_a_batch_whose_header_lacks_the_largest_timestamp(target, topic):
+    time_ms = time.time_ns() // 1_000_000
+    produce(target, topic, batch(b"a", timestamps_ms=[time_ms]))
+    as_of_sarama = patched(batch(b"b", b"c", timestamps_ms=[time_ms + 1, time_ms + 9]), 35, b"\xff" * 8)
+    assert produce(target, topic, as_of_sarama).base_offset == 1
+    assert [list_offset(target, topic, each).offset for each in (time_ms + 2, -3)] == [2, 2]
+
+
+def test_a_batch_whose_header_lacks_the_largest_timestamp_is_checked_against_the_limit(target):
+    topic = target.create_topic(assignment=[[1]], configs={"message.timestamp.after.max.ms": 600_000})
+    late = patched(batch(b"a", timestamps_ms=[time.time_ns() // 1_000_000 + 6_000_000]), 35, b"\xff" * 8)
+    assert produce(target, topic, late).error_code == ErrorCode.INVALID_TIMESTAMP
+
+
 def delete(target, topic, offset, via=1):
     wanted = deletion.DeleteRecordsTopic(topic, [deletion.DeleteRecordsPartition(0, offset)])
     return target.send(via, deletion.DeleteRecordsRequestData([wanted], LONG_MS), 2).topics[0].partitions[0]

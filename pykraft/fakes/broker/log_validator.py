@@ -110,8 +110,9 @@ def validate(batch: bytes, config: LogConfig, partition: str, now_ms: int) -> Ba
         )
     if (problem := _header_problem(header)) is not None:
         raise ApiError(ErrorCode.INVALID_RECORD, f"{problem} in topic partition {partition}")
+    latest_ms = header.max_timestamp_ms if header.max_timestamp_ms >= 0 else _UNLIMITED_MS  # Some producers send -1.
     may_be_untimely = not config.has_log_append_time and (
-        config.timestamp_before_max_ms < now_ms or header.max_timestamp_ms - now_ms > config.timestamp_after_max_ms
+        config.timestamp_before_max_ms < now_ms or latest_ms - now_ms > config.timestamp_after_max_ms
     )
     if (config.is_compacted or may_be_untimely) and can_decompress(Compression(header.attributes & COMPRESSION_MASK)):
         _validate_records(batch, config, partition, now_ms)

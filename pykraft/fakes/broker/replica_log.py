@@ -66,7 +66,7 @@ class SimulatedLog:
     def find_timestamp(self, timestamp_ms: int) -> Record | None:
         """Return the first record whose timestamp is at least `timestamp_ms`. Raises ApiError as `records` does."""
         for _, batch in self._batches:
-            if not 0 <= read_header(batch).max_timestamp_ms < timestamp_ms:  # Some producers leave it at -1.
+            if not 0 <= read_header(batch).max_timestamp_ms < timestamp_ms:  # See `_max_timestamp_ms`.
                 for record in decode_records(batch):
                     if record.timestamp_ms >= timestamp_ms and record.offset >= self.start_offset:
                         return record
@@ -74,7 +74,7 @@ class SimulatedLog:
 
     def find_max_timestamp(self) -> Record | None:
         """Return the first record with the largest timestamp. Raises ApiError as `records` does."""
-        largest = max((read_header(each.data).max_timestamp_ms for each in self._batches), default=-1)
+        largest = max((_max_timestamp_ms(each.data) for each in self._batches), default=-1)
         return self.find_timestamp(largest) if largest >= 0 else None
 
     def epoch_at(self, offset: int) -> int:
@@ -139,3 +139,9 @@ class SimulatedLog:
     def _grow(self, size: int) -> None:
         self.size_bytes += size
         self._storage.used_bytes += size
+
+
+def _max_timestamp_ms(batch: bytes) -> int:
+    """Return a batch's largest timestamp. Some producers, such as sarama 1.38, leave it at -1 for the broker to set."""
+    stated_ms = read_header(batch).max_timestamp_ms
+    return stated_ms if stated_ms >= 0 else max((each.timestamp_ms for each in decode_records(batch)), default=-1)
