@@ -29,6 +29,11 @@ def test_a_timeout_names_the_state_that_explains_it():
             broker.wait(lambda each: each.running, timeout_s=0)
 
 
+def test_a_condition_that_would_always_be_true_is_rejected():
+    with pytest.raises(FaultError, match="returns an iterator"):
+        SimulatedBroker(2, "cluster", ("127.0.0.1", 0)).wait(lambda broker: (each == 9 for each in broker.live_brokers))
+
+
 def test_a_second_broker_with_the_same_id_is_rejected():
     with controller(broker_session_timeout_ms=60_000) as c:
         first, second = broker_of(c), broker_of(c)

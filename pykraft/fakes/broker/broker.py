@@ -29,7 +29,7 @@ from pykraft.fakes.broker.listener import BrokerListener
 from pykraft.fakes.broker.metadata_fetcher import MetadataFetcher
 from pykraft.fakes.broker.state import BrokerState
 from pykraft.fakes.broker.state import SimulatedBrokerError as SimulatedBrokerError
-from pykraft.faults.requests import api_key
+from pykraft.faults.requests import api_key, is_true
 from pykraft.gate import Gate
 from pykraft.protocol.api import ApiKey, releases, response_class
 from pykraft.protocol.errors import error_name
@@ -236,14 +236,15 @@ class SimulatedBroker(BrokerState):
     def wait(self, condition: Callable[[SimulatedBroker], bool], timeout_s: float = WAIT_TIMEOUT_S) -> None:
         """Wait until `condition(broker)` is true; a KeyError counts as not yet.
 
-        Raises SimulatedBrokerError on a timeout or if the broker fails.
+        Raises SimulatedBrokerError on a timeout or if the broker fails, and FaultError for a condition that returns a
+        coroutine or an iterator.
         """
         is_met, missing = False, ""
 
         def is_over() -> bool:
             nonlocal is_met, missing
             try:
-                is_met, missing = bool(condition(self)), ""
+                is_met, missing = is_true(condition(self)), ""
             except KeyError as error:
                 missing = f"; the condition raised {error!r}"
             return is_met or self.failure is not None
