@@ -196,7 +196,7 @@ def _cluster_id(metas: Sequence[MetaProperties | None], names: Sequence[str], gi
         listed = ", ".join(f"{name} has {cluster_id}" for cluster_id, name in found.items())
         raise RecoveryError(f"the cluster ids differ: {listed}; name the copies of one cluster")
     if not found:
-        raise RecoveryError("no input has a meta.properties: give --cluster-id, as in the brokers' meta.properties")
+        raise RecoveryError("no input has a cluster.id: give --cluster-id, as in the brokers' meta.properties")
     return next(iter(found))
 
 
