@@ -69,7 +69,10 @@ class Fencing(OneBroker):
     hold: Annotated[bool, about("keep the broker fenced until `/unfence`, not only until its next heartbeat")] = False
 
 
-@SET_UP.add("POST /topics", example={"name": "orders", "partitions": 3, "configs": {"retention.ms": 60000}})
+@SET_UP.add(
+    "POST /topics",
+    example={"name": "orders", "partitions": 3, "replication_factor": 2, "configs": {"retention.ms": 60000}},
+)
 def create_topic(handle: Handle, arguments: NewTopic) -> None:
     """Create a topic."""
     handle.create_topic(
@@ -93,7 +96,7 @@ def alter_configs(handle: Handle, arguments: Configs) -> None:
     handle.alter_configs(arguments.configs, topic=arguments.topic, broker=arguments.broker)
 
 
-@SET_UP.add("POST /reassign", example={"topic": "orders", "partition": 0, "replicas": [2]})
+@SET_UP.add("POST /reassign", example={"topic": "orders", "partition": 0, "replicas": [3, 2]})
 def reassign(handle: Handle, arguments: Reassignment) -> None:
     """Start or cancel the reassignment of a partition."""
     handle.reassign(arguments.topic, arguments.partition, arguments.replicas)
