@@ -22,6 +22,7 @@ from pykraft.lab.ports import is_open
 from pykraft.protocol.frame import encode_response
 from pykraft.protocol.uuids import random_uuid
 from pykraft.server.proxy.relay import Route, run_proxy
+from tests.conformance.defects import Defect
 from tests.conformance.simulated_zk import ZkModeApis, zookeeper_session
 
 
@@ -51,6 +52,8 @@ class SimulatedProcess:
         self._mutant = _GivesUp(mutant) if mutant and "gives_up" in mutant else RequestFaults(self.rules)
         if mutant and "assumes" in mutant:
             self._mutant = _Assumes(mutant, nursery)
+        if mutant and "defect" in mutant:
+            self._mutant = Defect(mutant["defect"], quiet_s, self._exit)
         self._gate = Gate(self._mutant)
         self._broker: SimulatedBroker | None = None
         self._data = "", ""
@@ -67,7 +70,7 @@ class SimulatedProcess:
     @property
     def changes(self) -> int:
         """How often the mutant has changed something."""
-        if isinstance(self._mutant, _GivesUp | _Assumes):
+        if isinstance(self._mutant, _GivesUp | _Assumes | Defect):
             return self._mutant.changes
         return sum(each.applied for each in self.rules)
 
@@ -99,6 +102,8 @@ class SimulatedProcess:
             clients.forwarder.timeout_s = 10 * self._quiet_s
             more = values["data"].split(",")[1:]
             clients.lifecycle.more_directories = {random_uuid(self.rules.rng): Path(each) for each in more}
+        if isinstance(self._mutant, Defect):
+            self._mutant.begin_incarnation(self._broker, values["voters"])
         self.ended, self._scope, self._gone = None, trio.CancelScope(), trio.Event()
         self._nursery.start_soon(self._run, self._broker)
 
@@ -112,6 +117,10 @@ class SimulatedProcess:
         finally:
             self.ended = self.ended or "it ended"
             self._gone.set()
+
+    def _exit(self, reason: str) -> None:
+        self.ended = reason
+        self._scope.cancel()
 
     async def stop(self) -> None:
         assert self._broker is not None

@@ -6,7 +6,7 @@ from typing import Any, Final
 
 import trio
 
-from pykraft.conformance.broker.mutants import gives_up
+from pykraft.conformance.broker.mutants import defect, gives_up
 from pykraft.conformance.broker.replicas import catching_up
 from pykraft.conformance.broker.target import Broker
 from pykraft.conformance.case import Group, Level, on, own_check, require
@@ -189,11 +189,11 @@ async def later_controller(broker: Broker) -> None:
     rule="A broker must find the quorum leader and start when another voter in controller.quorum.voters refuses "
     "connections.",
     source="KafkaRaftClient.pollUnattachedAsObserver",
-    mutant=on("Fetch", drop=True), symptom="unfences the broker",
+    mutant=defect("needs_all_voters"), symptom="an exit after a voter refused",
 )  # fmt: skip
 async def voter_down(broker: Broker) -> None:
     voters = f"{OFFLINE_VOTER}@127.0.0.1:{free_port()},{broker.controller.node_id}@{broker.controller.address}"
-    await broker.restart(controller_quorum_voters=voters, log_dirs=broker.new_directory())
     with own_check():
+        await broker.restart(controller_quorum_voters=voters, log_dirs=broker.new_directory())
         await broker.serving()
     await broker.kill()  # The broker's quorum state names these voters.

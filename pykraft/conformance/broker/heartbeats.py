@@ -7,7 +7,7 @@ from typing import Any, Final
 
 import trio
 
-from pykraft.conformance.broker.mutants import gives_up
+from pykraft.conformance.broker.mutants import defect, gives_up
 from pykraft.conformance.broker.target import Broker
 from pykraft.conformance.broker.topic import Topic
 from pykraft.conformance.case import FailedError, Group, Level, expect, on, own_check, require
@@ -191,19 +191,18 @@ async def no_response(broker: Broker) -> None:
     rule="After delayed heartbeat responses, a broker should return to its usual interval, and not send the missed "
     "heartbeats in a burst.",
     source="BrokerLifecycleManager.CommunicationEvent",
-    mutant=on("BrokerHeartbeat", want_fence=False, nth=4, drop=True), symptom="BrokerHeartbeat",
+    mutant=defect("sends_missed_heartbeats"), symptom="heartbeats in one quiet period",
 )  # fmt: skip
 async def no_burst(broker: Broker) -> None:
-    async def count() -> int:
-        latest = broker.requests.latest
+    async def count(after: Request) -> int:
         await trio.sleep(broker.settings.quiet_s)
-        return len(broker.requests.sent("BrokerHeartbeat", latest))
+        return len(broker.requests.sent("BrokerHeartbeat", after))
 
     await broker.serving()
-    usual = await count()
+    usual = await count(broker.requests.latest)
     late = await broker.fired(broker.on("BrokerHeartbeat", delay_s=2 * broker.settings.quiet_s, times=2), 2)
-    await broker.next("BrokerHeartbeat", late)
-    found = await count()
+    # A burst can be over before the wait for its first heartbeat returns.
+    found = await count(await broker.next("BrokerHeartbeat", late))
     require(
         found < 2 * usual + BURST_MIN, "heartbeats in one quiet period", f"about {usual} heartbeats, as before", found
     )

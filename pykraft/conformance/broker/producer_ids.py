@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
+from pykraft.conformance.broker.mutants import defect
 from pykraft.conformance.broker.target import Broker
 from pykraft.conformance.case import Group, Level, expect, on, one_of, require
 from pykraft.conformance.wire import framed
@@ -87,7 +88,7 @@ async def unique(broker: Broker) -> None:
     "for another block.",
     apis="InitProducerId",
     source="ProducerIdManager.handleAllocateProducerIdsResponse",
-    mutant=on("AllocateProducerIds", nth=2, drop=True), symptom="InitProducerId",
+    mutant=defect("uses_any_block"), symptom="duplicates",
 )  # fmt: skip
 async def overlapping(broker: Broker) -> None:
     def overlap(_: Request, response: Any) -> None:

@@ -6,6 +6,7 @@ from typing import Any, Final
 
 import trio
 
+from pykraft.conformance.broker.mutants import defect
 from pykraft.conformance.broker.target import Broker
 from pykraft.conformance.broker.topic import Topic
 from pykraft.conformance.case import Group, Level, expect, on, require
@@ -30,7 +31,7 @@ async def stopped(broker: Broker) -> None:
     "at the same offsets.",
     apis="Fetch v9-12, Metadata v10+, Produce v3-12",
     source="LogManager.shutdown",
-    mutant=on("BrokerHeartbeat", change={"should_shut_down": False}), symptom="expected an exit",
+    mutant=defect("loses_records"), symptom="a record with b'kept', got 0 bytes",
 )  # fmt: skip
 async def keeps_records(broker: Broker) -> None:
     await broker.serving()

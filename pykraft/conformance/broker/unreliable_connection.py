@@ -10,10 +10,10 @@ import trio
 
 from pykraft.address import HostPort
 from pykraft.conformance.broker.forwarding import leader_of_quorum
-from pykraft.conformance.broker.mutants import gives_up
+from pykraft.conformance.broker.mutants import defect, gives_up
 from pykraft.conformance.broker.target import Broker
 from pykraft.conformance.broker.topic import Topic
-from pykraft.conformance.case import Group, Level, on, own_check
+from pykraft.conformance.case import Group, Level, own_check
 from pykraft.journal.request import Request
 
 GROUP: Final = Group[Broker]("B-FLT", "unreliable connection")
@@ -48,7 +48,7 @@ async def cut(broker: Broker) -> None:
     rule="A broker must keep running and sending heartbeats when the responses to Fetch and BrokerHeartbeat arrive "
     "late.",
     source="BrokerLifecycleManager.BrokerHeartbeatResponseEvent",
-    mutant=on("BrokerHeartbeat", want_fence=False, nth=4, drop=True), symptom="BrokerHeartbeat",
+    mutant=defect("exits_when_late"), symptom="an exit after late responses",
 )  # fmt: skip
 async def late(broker: Broker) -> None:
     await broker.serving()
@@ -77,7 +77,7 @@ async def unknown_error(broker: Broker) -> None:
     "B-FLT-07", Level.KAFKA, "the broker continues after a response with ThrottleTimeMs",
     rule="Kafka's broker continues to send Fetch and BrokerHeartbeat after responses that have a ThrottleTimeMs.",
     source="NetworkClient.maybeThrottle",
-    mutant=on("BrokerHeartbeat", want_fence=False, nth=3, drop=True), symptom="BrokerHeartbeat",
+    mutant=defect("exits_when_throttled"), symptom="an exit after a ThrottleTimeMs",
 )  # fmt: skip
 async def throttled(broker: Broker) -> None:
     def change(_: Request, response: Any) -> None:
@@ -121,7 +121,7 @@ async def in_pieces(address: str, *, task_status: trio.TaskStatus[str]) -> None:
     rule="A broker must assemble the controller's responses from any number of TCP segments, even single bytes.",
     apis="Metadata v10+",
     source="NetworkReceive.readFrom",
-    mutant=on("BrokerHeartbeat", want_fence=False, drop=True), symptom="unfences the broker",
+    mutant=defect("reads_once"), symptom="an exit after a partial read",
 )  # fmt: skip
 async def single_bytes(broker: Broker) -> None:
     def change(_: Request, response: Any) -> None:
@@ -129,8 +129,8 @@ async def single_bytes(broker: Broker) -> None:
 
     broker.on("Fetch", change=change, times=None)
     address = await broker.cluster.nursery.start(in_pieces, broker.controller.address)
-    await broker.restart(controller_quorum_voters=f"{broker.controller.node_id}@{address}")
     with own_check():
+        await broker.restart(controller_quorum_voters=f"{broker.controller.node_id}@{address}")
         await broker.serving()
     await (await Topic.create(broker)).shown(leader_id=broker.id)
     await broker.kill()  # The broker would keep using the relay.

@@ -1,0 +1,109 @@
+"""The defects that `pykraft.conformance.broker.mutants.defect` names. Each needs the stimulus of its case."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+import trio
+
+from pykraft.address import HostPort
+from pykraft.conformance.wire import framed
+from pykraft.fakes.broker.apis.init_producer_id import ProducerIds
+from pykraft.gate import NoResponseError
+from pykraft.journal.request import Request
+from pykraft.lab.ports import is_open
+
+
+class Defect:
+    """An interceptor for a simulated broker's requests, which applies its method `name`. `exits` ends the broker."""
+
+    def __init__(self, name, quiet_s, exits):
+        self.changes = 0
+        self._apply, self._quiet_s, self._exits = getattr(self, name), quiet_s, exits
+        self._wanted_shutdown = False
+
+    def begin_incarnation(self, broker, voters):
+        self._broker, self._clients = broker, broker.serve_clients()
+        self._voters = [HostPort.parse(each.partition("@")[2]) for each in voters.split(",")]
+        self._late_s = []
+        """The durations of the latest heartbeats, as long as each took a quiet period or more."""
+
+    async def __call__(self, message, /, deliver):
+        return await self._apply(Request(message, 0), deliver)
+
+    async def sends_missed_heartbeats(self, request, deliver):
+        late_s = self._late_s
+        response = await self._timed(request, deliver)
+        if len(late_s) > 1 and not self._late_s:
+            self.changes += 1
+            missed = round(sum(late_s) / self._broker.heartbeat_interval_s)
+            # Pipelined, so that it is a burst on a loaded machine too.
+            async with await trio.open_tcp_stream(*self._voters[-1]) as stream:
+                await stream.send_all(framed(request.sent.frame) * missed)
+                await stream.send_eof()
+                with suppress(trio.BrokenResourceError):
+                    async for _ in stream:
+                        pass
+        return response
+
+    async def exits_when_late(self, request, deliver):
+        response = await self._timed(request, deliver)
+        if len(self._late_s) > 1:
+            self._exit("an exit after late responses")
+        return response
+
+    async def exits_when_throttled(self, request, deliver):
+        request.answer = await deliver(request.sent)
+        if request.api == "BrokerHeartbeat" and request.response.throttle_time_ms:
+            self._exit("an exit after a ThrottleTimeMs")
+        return request.answer
+
+    async def reads_once(self, request, deliver):
+        if request.api != "ApiVersions":
+            return await deliver(request.sent)
+        try:
+            async with await trio.open_tcp_stream(*self._voters[-1]) as stream:
+                await stream.send_all(framed(request.sent.frame))
+                data = await stream.receive_some()
+        except (OSError, trio.BrokenResourceError):
+            data = b""
+        if not data:
+            raise NoResponseError(closes=True)
+        if data != framed(data[4:]):
+            self._exit("an exit after a partial read")
+        return data[4:]
+
+    async def needs_all_voters(self, request, deliver):
+        if len(self._voters) > 1 and not all(is_open(each.port) for each in self._voters):
+            self._exit("an exit after a voter refused the connection")
+        return await deliver(request.sent)
+
+    async def uses_any_block(self, request, deliver):
+        if request.api == "AllocateProducerIds":
+            self.changes += 1
+            self._clients.listener.dispatcher._services.part(ProducerIds)._block_end = 0
+        return await deliver(request.sent)
+
+    async def loses_records(self, request, deliver):
+        if request.api == "BrokerHeartbeat" and request.message.want_shut_down:
+            self._wanted_shutdown = True
+        elif request.api == "BrokerRegistration" and self._wanted_shutdown:
+            self.changes += 1
+            self._wanted_shutdown = False
+            for key in list(self._clients.replicas.partitions):
+                self._clients.replicas.remove(key)
+        return await deliver(request.sent)
+
+    async def _timed(self, request, deliver):
+        """Pass a request on, and note how late the response is if it is a heartbeat of a broker that has caught up."""
+        begun_s = trio.current_time()
+        response = await deliver(request.sent)
+        if request.api == "BrokerHeartbeat" and not request.message.want_fence:
+            duration_s = trio.current_time() - begun_s
+            self._late_s = [*self._late_s, duration_s] if duration_s >= self._quiet_s else []
+        return response
+
+    def _exit(self, reason):
+        self.changes += 1
+        self._exits(reason)
+        raise NoResponseError(closes=True)
