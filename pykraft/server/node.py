@@ -252,6 +252,9 @@ async def run_node(
             cluster_id = await zookeeper.cluster_id(settings.data_directory, cluster_id)
         membership = await open_membership(config, settings, cluster_id, rng)
         storage = membership.storage
+        if settings.seed is not None and storage.log.last_epoch > 0:
+            # Ids that an earlier start has drawn are in the log. A start that wrote any has also raised the epoch.
+            rng.seed(f"{settings.seed}/{storage.log.last_epoch}")
         storage.log.disk = gated_disk(gate)
         with closing(storage.log), ExitStack() as sockets:
             own = AdditionalListener(

@@ -1,0 +1,34 @@
+"""A seed repeats the random values of a whole test, but not those of an earlier start in the same test."""
+
+import pytest
+
+import pykraft.testing
+
+pytestmark = pytest.mark.integration
+
+
+def topic_ids(handle):
+    return handle.read(lambda image: [topic.id for _, topic in sorted(image.topics_by_name.items())])
+
+
+def test_topic_ids_are_new_after_each_restart_and_the_same_in_each_test():
+    def ids():
+        with pykraft.testing.controller(seed=1) as c, pykraft.testing.simulated_brokers(c, 1) as (broker,):
+            for name in "ab":
+                c.restart()
+                broker.create_topic(name)
+            return topic_ids(c)
+
+    first = ids()
+    assert len(set(first)) == 2
+    assert ids() == first
+
+
+def test_topic_ids_are_new_with_another_handle_on_the_same_data(tmp_path):
+    for number in range(3):
+        with (
+            pykraft.testing.controller(seed=1, data_directory=tmp_path) as c,
+            pykraft.testing.simulated_brokers(c, [10 + number]) as (broker,),
+        ):
+            broker.create_topic(f"topic-{number}")
+            assert len(set(topic_ids(c))) == number + 1
