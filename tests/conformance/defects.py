@@ -12,6 +12,10 @@ from pykraft.fakes.broker.apis.init_producer_id import ProducerIds
 from pykraft.gate import NoResponseError
 from pykraft.journal.request import Request
 from pykraft.lab.ports import is_open
+from pykraft.protocol.api import ApiKey
+from pykraft.protocol.frame import encode_request
+from pykraft.protocol.messages.describe_cluster_request import DescribeClusterRequestData
+from pykraft.protocol.messages.request_header import RequestHeaderData
 
 
 class Defect:
@@ -38,10 +42,10 @@ class Defect:
             self.changes += 1
             missed = round(sum(late_s) / self._broker.heartbeat_interval_s)
             # Pipelined, so that it is a burst on a loaded machine too.
-            async with await trio.open_tcp_stream(*self._voters[-1]) as stream:
-                await stream.send_all(framed(request.sent.frame) * missed)
-                await stream.send_eof()
-                with suppress(trio.BrokenResourceError):
+            with suppress(OSError, trio.BrokenResourceError):
+                async with await trio.open_tcp_stream(*self._voters[-1]) as stream:
+                    await stream.send_all(framed(request.sent.frame) * missed)
+                    await stream.send_eof()
                     async for _ in stream:
                         pass
         return response
@@ -59,19 +63,15 @@ class Defect:
         return request.answer
 
     async def reads_once(self, request, deliver):
-        if request.api != "ApiVersions":
-            return await deliver(request.sent)
-        try:
-            async with await trio.open_tcp_stream(*self._voters[-1]) as stream:
-                await stream.send_all(framed(request.sent.frame))
-                data = await stream.receive_some()
-        except (OSError, trio.BrokenResourceError):
-            data = b""
-        if not data:
-            raise NoResponseError(closes=True)
-        if data != framed(data[4:]):
-            self._exit("an exit after a partial read")
-        return data[4:]
+        # The proxy reassembles responses. So the read is on another connection, for a request that no case watches.
+        if request.api == "BrokerRegistration":
+            header = RequestHeaderData(request_api_key=ApiKey.DESCRIBE_CLUSTER)
+            with suppress(OSError, trio.BrokenResourceError):
+                async with await trio.open_tcp_stream(*self._voters[-1]) as stream:
+                    await stream.send_all(framed(encode_request(header, DescribeClusterRequestData())))
+                    if (data := await stream.receive_some()) and data != framed(data[4:]):
+                        self._exit("an exit after a partial read")
+        return await deliver(request.sent)
 
     async def needs_all_voters(self, request, deliver):
         if len(self._voters) > 1 and not all(is_open(each.port) for each in self._voters):
