@@ -305,9 +305,21 @@ def _find(rules: Iterable[RequestRule], request: Request) -> RequestRule | None:
         except Exception as error:
             rule.fail(error)
             continue
-        if matches and rule.meets(request):
+        if matches and _can_apply(rule.action, request.header) and rule.meets(request):
             return rule
     return None
+
+
+def _can_apply(action: Action, header: RequestHeaderData) -> bool:
+    """Whether the request's version has a schema for the message that the action makes, if it makes one.
+
+    Any version of ApiVersions can get a response, in version 0 (KIP-511).
+    """
+    key = header.request_api_key
+    if action.change_request is None and (action.respond is None or key == ApiKey.API_VERSIONS):
+        return True
+    schema = request_class(key)
+    return schema.MIN_VERSION <= header.request_api_version <= schema.MAX_VERSION
 
 
 async def _apply(rule: RequestRule, request: Request, deliver: Deliver) -> bytes:

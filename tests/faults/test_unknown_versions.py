@@ -1,0 +1,25 @@
+"""A rule that makes a message leaves a request to the controller if its version has no schema."""
+
+import pytest
+
+from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.messages.create_topics_response import CreateTopicsResponseData
+from pykraft.protocol.messages.envelope_response import EnvelopeResponseData
+from tests.faults.heartbeats import c, connect
+from tests.server.client import create, envelope
+
+__all__ = ["c"]
+
+
+@pytest.mark.parametrize(
+    "action", [{"respond": lambda _: CreateTopicsResponseData()}, {"change_request": lambda _: None}], ids="".join
+)
+def test_the_envelope_is_rejected_and_the_rule_waits_for_the_next_request(c, action):
+    rule = c.on("CreateTopics", **action)
+    known = envelope(create("orders"), 7)
+    unknown = envelope(create("orders"), 7, request_data=known.request_data[:2] + b"\0\x63" + known.request_data[4:])
+    with connect(c) as connection:
+        codes = [connection.ask(each, 0, EnvelopeResponseData).error_code for each in (unknown, known)]
+    assert codes == [ErrorCode.UNSUPPORTED_VERSION, ErrorCode.NONE]
+    rule.wait()
+    assert [each.version for each in rule.requests] == [7]
