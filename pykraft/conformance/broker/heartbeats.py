@@ -200,7 +200,9 @@ async def no_burst(broker: Broker) -> None:
 
     await broker.serving()
     usual = await count(broker.requests.latest)
-    late = await broker.fired(broker.on("BrokerHeartbeat", delay_s=2 * broker.settings.quiet_s, times=2), 2)
+    rule = broker.on("BrokerHeartbeat", delay_s=2 * broker.settings.quiet_s, times=2)
+    await broker.fired(rule)  # Each delay gets a timeout of its own.
+    late = await broker.fired(rule, 2)
     # A burst can be over before the wait for its first heartbeat returns.
     found = await count(await broker.next("BrokerHeartbeat", late))
     require(
