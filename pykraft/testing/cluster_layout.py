@@ -8,6 +8,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from fnmatch import fnmatchcase
 from typing import Final, NamedTuple
 
+from pykraft.address import PORT_MAX
 from pykraft.config.errors import ConfigError
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.controller.configs.controller_config import STANDARD_AUTHORIZER
@@ -19,13 +20,12 @@ BROKERS_MAX: Final = 100
 CONTROLLERS_MAX: Final = 9
 FIRST_CONTROLLER_ID: Final = 3000
 _HIGHEST_ID: Final = 2**31 - 1 - CONTROLLERS_MAX
-_HIGHEST_PORT: Final = 65_535
 _HOST: Final = re.compile(r"[\w.-]{1,255}|[0-9a-fA-F]*:[0-9a-fA-F]*:[\w:.%]*", re.ASCII)
 _RACK: Final = re.compile(r"\S(.{0,253}\S)?")
 _WILDCARDS: Final = {"0.0.0.0": "127.0.0.1", "::": "::1"}
 """The addresses that stand for all interfaces, each with its loopback address."""
 
-SESSION_TIMEOUT_MS: Final = 2000
+SESSION_TIMEOUT_MS: Final = 3000
 HEARTBEATS_IN_SESSION: Final = 3
 """Heartbeats are nearly all the work of an idle cluster."""
 DEFAULTS: Final = {
@@ -68,9 +68,9 @@ def broker_places(brokers: int | Iterable[int], port: int | Sequence[int], racks
     else:
         ids = list(range(1, check_number("the number of brokers", brokers, 1, BROKERS_MAX) + 1))
     if not isinstance(port, Sequence):
-        first = check_number("port", port, 0, _HIGHEST_PORT)
+        first = check_number("port", port, 0, PORT_MAX)
         port = range(first, first + len(ids)) if first else [0] * len(ids)
-    _distinct("port", [each for each in port if each != 0], _HIGHEST_PORT)
+    _distinct("port", [each for each in port if each != 0], PORT_MAX)
     if len(port) != len(ids):
         raise ConfigError(f"{len(port)} ports for {len(ids)} brokers: give the first port, or one for each broker")
     if isinstance(racks, str) or len(racks) > len(ids) or not all(_matches(_RACK, each) for each in racks):
