@@ -87,8 +87,9 @@ def _ignores_divergence(_: Request, response: Any) -> None:
 
 @GROUP.case(
     "B-LDR-04", Level.MUST, "the broker truncates its log at the DivergingEpoch, and never applies those records",
-    rule="When a Fetch response has a DivergingEpoch, a broker must truncate its metadata log to that end offset, "
-    "fetch from there, and not apply the truncated records.",
+    rule="When a Fetch response has a DivergingEpoch, a broker must truncate its metadata log to that end offset, or "
+    "to the end of that epoch in its own log if this is lower. It must fetch from there, and not apply the truncated "
+    "records.",
     apis="Metadata v10+",
     source="KafkaRaftClientTest.testFollowerLogReconciliation",
     mutant=on("Fetch", change=_ignores_divergence), symptom="fetchOffset",

@@ -27,7 +27,7 @@ INTERVAL_S_MAX: Final = 3.0
     "B-HB-01", Level.MUST, "the first heartbeat has the assigned BrokerEpoch and WantFence",
     rule="A broker's first heartbeat must have the BrokerEpoch of its registration and WantFence, and must not have "
     "WantShutDown.",
-    source="BrokerLifecycleManagerTest.testSuccessfulRegistration",
+    source="BrokerLifecycleManager.sendBrokerHeartbeat",
     mutant=on("BrokerHeartbeat", change_request={"want_fence": False}), symptom="wantFence",
 )  # fmt: skip
 async def first(broker: Broker) -> None:
@@ -78,8 +78,8 @@ async def not_unfenced(broker: Broker) -> None:
 
 @GROUP.case(
     "B-HB-03", Level.MUST, "the broker clears WantFence once it has caught up, and then serves clients",
-    rule="Once the controller has responded with IsCaughtUp, a broker must stop sending WantFence, and must accept "
-    "clients when it is unfenced.",
+    rule="Once the controller has responded with IsCaughtUp and the broker is ready to serve its partitions, the "
+    "broker must stop sending WantFence, and must accept clients when it is unfenced.",
     source="BrokerServer.startup",
     mutant=on("BrokerHeartbeat", change_request={"want_fence": True}), symptom="unfences the broker",
 )  # fmt: skip

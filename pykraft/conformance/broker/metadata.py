@@ -86,7 +86,7 @@ def _is_fetch_of(fetch: Request, topic: Topic, epoch: int) -> bool:
     rule="A broker that becomes the leader again must continue at the next offset, and reject a Fetch with "
     "FENCED_LEADER_EPOCH for an earlier leader epoch and UNKNOWN_LEADER_EPOCH for a later one.",
     apis="Fetch v9-12, Metadata v10+, Produce v3-12",
-    source="Partition.makeLeader; KIP-320",
+    source="Partition.makeLeader; Partition.checkCurrentLeaderEpoch; KIP-320",
     mutant=misreads("PartitionChangeRecord", leader=PEER_ID), symptom="leaderId: expected 101",
 )  # fmt: skip
 async def leader_again(broker: Broker) -> None:
@@ -133,7 +133,7 @@ async def deleted(broker: Broker) -> None:
     "B-APP-08", Level.SHOULD, "Metadata lists the unfenced brokers and no fenced broker",
     rule="A broker's Metadata responses should list exactly the brokers that are registered and unfenced.",
     apis="Metadata",
-    source="KRaftMetadataCache.getAliveBrokers",
+    source="KRaftMetadataCache.getAliveBrokerNodes",
     mutant=misreads("BrokerRegistrationChangeRecord", fenced=-1), symptom="got [101, 102]",
 )  # fmt: skip
 async def live_brokers(broker: Broker) -> None:

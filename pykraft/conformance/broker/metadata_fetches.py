@@ -60,7 +60,7 @@ async def first(broker: Broker) -> None:
     "B-FET-03", Level.MUST, "Fetch has the offset after the broker's last record, and its epoch as LastFetchedEpoch",
     rule="A broker must fetch from the offset after its last metadata record, with the leader epoch of that record as "
     "LastFetchedEpoch.",
-    source="KafkaRaftClientTest.testObserverReplication",
+    source="KafkaRaftClient.buildFetchRequest",
     mutant=on("Fetch", change_request={"topics": {"partitions": {"last_fetched_epoch": 0}}}),
     symptom="lastFetchedEpoch",
 )  # fmt: skip

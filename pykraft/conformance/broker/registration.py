@@ -30,7 +30,7 @@ def metadata_version_ranges(registration: BrokerRegistrationRequestData) -> list
     "B-REG-01", Level.MUST, "BrokerRegistration has ClusterId, BrokerId, IncarnationId and a metadata.version range",
     rule="A broker's registration must have its node id, the ClusterId of its storage, a random IncarnationId, and a "
     "range of metadata.version that includes the cluster's level.",
-    source="BrokerLifecycleManagerTest.testSuccessfulRegistration",
+    source="BrokerLifecycleManager.sendBrokerRegistration",
     mutant=on("BrokerRegistration", change_request={"cluster_id": "another"}), symptom="clusterId",
 )  # fmt: skip
 async def request(broker: Broker) -> None:

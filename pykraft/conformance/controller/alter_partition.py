@@ -214,8 +214,8 @@ async def unchanged(controller: Controller) -> None:
 @GROUP.case(
     "C-ISR-11", Level.MUST, "shrinking and expanding the ISR each bump PartitionEpoch",
     rule="For each accepted ISR change, a controller must increase the partition epoch by one, write the change to the "
-    "log and return the new state. A shrink also increases the leader epoch, but only below metadata.version "
-    "3.6-IV0.",
+    "log and return the new state. A shrink also increases the leader epoch, but only below metadata.version 3.6-IV0 "
+    "or during a migration from ZooKeeper.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, AlterPartition, Fetch v13+",
     source="PartitionChangeBuilder.triggerLeaderEpochBumpForIsrShrinkIfNeeded; KAFKA-15021",
     mutant=on("AlterPartition", change={"topics": {"partitions": {"leader_epoch": 9}}}),
@@ -253,7 +253,7 @@ async def repeated_request(controller: Controller) -> None:
 @GROUP.case(
     "C-ISR-13", Level.MUST, "completing a reassignment that removes the leader gets NEW_LEADER_ELECTED",
     rule="When an ISR change completes a reassignment that removes the leader, the controller must elect one of the "
-    "new replicas and respond with NEW_LEADER_ELECTED.",
+    "new replicas and, from AlterPartition v2 on, respond with NEW_LEADER_ELECTED.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, AlterPartitionReassignments, AlterPartition v2+, Fetch "
     "v13+",
     source="ReplicationControlManagerTest.testReassignPartitions",
@@ -344,7 +344,8 @@ async def errors_by_partition(controller: Controller) -> None:
 
 @GROUP.case(
     "C-ISR-18", Level.MUST, "adding a broker in controlled shutdown to the ISR gets INELIGIBLE_REPLICA",
-    rule="A controller must reject a new ISR that has a broker in controlled shutdown with INELIGIBLE_REPLICA.",
+    rule="From AlterPartition v2 on, a controller must reject a new ISR that has a broker in controlled shutdown with "
+    "INELIGIBLE_REPLICA.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, AlterPartition v2+, Fetch v13+",
     source="ReplicationControlManager.ineligibleReplicasForIsr; KIP-841",
     mutant=ACCEPTED,

@@ -136,7 +136,7 @@ async def unknown_version(controller: Controller) -> None:
     "C-AV-03", Level.KAFKA, "ApiVersions with version -1 gets UNSUPPORTED_VERSION",
     rule="Kafka's controller treats ApiVersions with version -1 like a version that is too new, and responds in "
     "version 0 with UNSUPPORTED_VERSION.",
-    source="ApiKeys.isVersionEnabled",
+    source="RequestContext.isUnsupportedApiVersionsRequest",
     mutant=on("ApiVersions", change={"error_code": "NONE"}),
 )  # fmt: skip
 async def negative_version(controller: Controller) -> None:

@@ -104,7 +104,8 @@ async def unclean_election_errors(controller: Controller) -> None:
     "target replicas that are empty, have a duplicate or have an unregistered broker with "
     "INVALID_REPLICA_ASSIGNMENT.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, AlterPartitionReassignments",
-    source="ReplicationControlManagerTest.testReassignPartitions",
+    source="ReplicationControlManager.alterPartitionReassignment; "
+    "ReplicationControlManager.validateManualPartitionAssignment",
     mutant=REASSIGNED,
 )  # fmt: skip
 async def invalid_reassignment(controller: Controller) -> None:

@@ -292,8 +292,8 @@ async def inside_a_batch(controller: Controller) -> None:
 
 @GROUP.case(
     "C-FET-12", Level.MUST, "a Fetch at the log end offset waits for new records for MaxWaitMs",
-    rule="The quorum leader must hold a Fetch at its log end offset until there are new records or MaxWaitMs has "
-    "passed, and then respond without an error.",
+    rule="The quorum leader must hold a Fetch at its log end offset while its log and its HighWatermark do not change, "
+    "and respond without an error when there are new records or MaxWaitMs has passed.",
     apis="Fetch v13+",
     source="KafkaRaftClientTest.testPurgatoryFetchTimeout",
     mutant=on("Fetch", drop=True),
@@ -354,7 +354,7 @@ async def wakes_parked_fetches(controller: Controller) -> None:
     rule="The HighWatermark in the quorum leader's Fetch responses must never decrease and never exceed its log end "
     "offset.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, Fetch v13+",
-    source="FollowerState.updateHighWatermark",
+    source="LeaderState.maybeUpdateHighWatermark",
     mutant=on("Fetch", nth=9, change={"responses": {"partitions": {"high_watermark": 1}}}),
 )  # fmt: skip
 async def high_watermark(controller: Controller) -> None:
@@ -439,8 +439,8 @@ async def observer(controller: Controller) -> None:
 
 @GROUP.case(
     "C-FET-19", Level.MUST, "a LastFetchedEpoch that the leader's log lacks gets a DivergingEpoch or SnapshotId",
-    rule="When the quorum leader's log has no records of a Fetch's LastFetchedEpoch, the leader must return no "
-    "records, but a DivergingEpoch or a SnapshotId.",
+    rule="When a Fetch above offset 0 has a LastFetchedEpoch that neither the quorum leader's log nor its snapshot "
+    "has, the leader must return no records, but a DivergingEpoch or a SnapshotId.",
     apis="Fetch v13+",
     source="ReplicatedLog.validateOffsetAndEpoch",
     mutant=on("Fetch", change={"responses": {"partitions": {"diverging_epoch": {"epoch": -1}}}}),

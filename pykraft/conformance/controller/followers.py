@@ -102,7 +102,7 @@ async def topics(controller: Controller) -> None:
     rule="A follower controller must reject a Fetch with NOT_LEADER_OR_FOLLOWER for the partition, and name the leader "
     "and its epoch in CurrentLeader.",
     apis="DescribeQuorum, Fetch v13+",
-    source="KafkaRaftClientTest.testDescribeQuorumNonLeader; KafkaRaftClient.validateLeaderOnlyRequest",
+    source="KafkaRaftClient.validateLeaderOnlyRequest",
     mutant=on("Fetch", change={"responses": {"partitions": {"error_code": "NONE"}}}),
 )  # fmt: skip
 async def fetch(controller: Controller) -> None:

@@ -212,7 +212,7 @@ async def reads_nothing(controller: Controller) -> None:
     "C-FRM-13", Level.SHOULD, "a client that half-closes its connection still gets its response",
     rule="When a client sends a whole request and then closes its side of the connection, the controller should still "
     "send the response.",
-    source="Selector.attemptRead",
+    source="SocketServer.processCompletedReceives",
     mutant=on("ApiVersions", close=True),
 )  # fmt: skip
 async def half_closed(controller: Controller) -> None:

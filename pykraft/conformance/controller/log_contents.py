@@ -167,8 +167,8 @@ async def begins_with_version(controller: Controller) -> None:
 
 @GROUP.case(
     "C-LOG-05", Level.MUST, "the current epoch gets a metadata record, which brokers wait for to catch up",
-    rule="A quorum leader must commit a metadata record in its epoch even when nothing happens, because a starting "
-    "broker waits for one before it publishes its metadata.",
+    rule="A quorum leader must commit a metadata record in its epoch even when nothing happens. A starting Kafka "
+    "broker publishes no metadata while the log has only control records.",
     apis="Fetch v13+",
     source="MetadataLoader.stillNeedToCatchUp",
     mutant=EMPTY,
@@ -210,7 +210,8 @@ def _record_versions(level: MetadataVersion) -> Mapping[str, tuple[int, int]]:
 @GROUP.case(
     "C-LOG-07", Level.MUST, "the topics of one CreateTopics are in one batch, each with its partitions in order",
     rule="The topics of one CreateTopics request must be written in one batch, each with its PartitionRecords in the "
-    "order of their indexes, with all replicas in the ISR and both epochs 0.",
+    "order of their indexes, with both epochs 0, and with every replica in the ISR whose broker is neither fenced nor "
+    "shutting down.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, Fetch v13+",
     source="ReplicationControlManager.createTopics",
     mutant=EMPTY,
@@ -278,7 +279,7 @@ async def transactions(controller: Controller) -> None:
     rule="After every PartitionRecord and PartitionChangeRecord, the partition's leader must be -1 or in the ISR, and "
     "every ISR member must be a replica.",
     apis="Fetch v13+",
-    source="PartitionRegistration.merge",
+    source="PartitionChangeBuilder.tryElection; ReplicationControlManager.validateAlterPartitionData",
     mutant=log_with(TopicRecord("t", bytes(16)), PartitionRecord(replicas=[1, 2], isr=[1], leader=2)),
 )  # fmt: skip
 async def leaders_in_sync(controller: Controller) -> None:
@@ -333,7 +334,7 @@ async def idle(controller: Controller) -> None:
     rule="A batch below the high watermark must have the same offset, leader epoch, timestamps and CRC whenever it is "
     "fetched.",
     apis="Fetch v13+",
-    source="KafkaMetadataLog.appendAsLeader",
+    source="KafkaMetadataLog.read",
     mutant=on("Fetch", nth=2, corrupt="epoch"),
 )  # fmt: skip
 async def read_again(controller: Controller) -> None:

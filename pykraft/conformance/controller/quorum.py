@@ -152,7 +152,7 @@ async def unknown_voter(controller: Controller) -> None:
     rule="From DescribeQuorum v1 on, the quorum leader should report a LastCaughtUpTimestamp for itself that is no "
     "earlier than that of any other voter.",
     apis="DescribeQuorum v1+",
-    source="LeaderState.getReplicaState; KIP-836",
+    source="RaftUtil.toReplicaState; KIP-836",
     mutant=on("DescribeQuorum", change={"topics": {"partitions": {"current_voters": {"last_caught_up_timestamp": 0}}}}),
 )  # fmt: skip
 async def leader_is_current(controller: Controller) -> None:
@@ -173,7 +173,7 @@ async def leader_is_current(controller: Controller) -> None:
     rule="From DescribeQuorum v2 on, Nodes should have listeners for exactly the voters, and the quorum leader's "
     "listeners should accept connections.",
     apis="DescribeQuorum v2+",
-    source="QuorumInfo.nodes; KIP-853", since="3.9",
+    source="RaftUtil.singletonDescribeQuorumResponse; KIP-853", since="3.9",
     mutant=on("DescribeQuorum", change={"nodes": []}),
 )  # fmt: skip
 async def addresses(controller: Controller) -> None:

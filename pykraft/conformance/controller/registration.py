@@ -134,7 +134,7 @@ async def feature_of_newer_brokers(controller: Controller) -> None:
     rule="While a broker has a valid session, a controller must reject a registration of the same BrokerId with "
     "another IncarnationId with DUPLICATE_BROKER_REGISTRATION, and keep the first incarnation unfenced.",
     apis="BrokerRegistration, BrokerHeartbeat",
-    source="BrokerHeartbeatManagerTest.testHasValidSession; KIP-631",
+    source="ClusterControlManager.registerBroker; KIP-631",
     mutant=on("BrokerRegistration", nth=2, change={"error_code": "NONE"}),
 )  # fmt: skip
 async def another_incarnation(controller: Controller) -> None:
@@ -375,7 +375,7 @@ async def at_the_same_time(controller: Controller) -> None:
     rule="A controller must accept the same registration a second time and then unfence the broker, because a broker "
     "retries when the response is lost.",
     apis="BrokerRegistration, BrokerHeartbeat",
-    source="BrokerLifecycleManager.BrokerRegistrationResponseHandler",
+    source="ClusterControlManager.registerBroker",
     mutant=REJECTED,
 )  # fmt: skip
 async def response_was_lost(controller: Controller) -> None:

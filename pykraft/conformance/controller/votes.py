@@ -192,7 +192,7 @@ async def pre_vote(controller: Controller) -> None:
     "C-VOT-08", Level.MUST, "a repeated BeginQuorumEpoch for the current leader and epoch is accepted",
     rule="A controller must accept a BeginQuorumEpoch that names the current leader and epoch, and change nothing.",
     apis="DescribeQuorum, BeginQuorumEpoch",
-    source="KafkaRaftClientTest.testBeginQuorumEpochHeartbeat",
+    source="KafkaRaftClient.handleBeginQuorumEpochRequest",
     mutant=on("BeginQuorumEpoch", error="NOT_CONTROLLER"),
 )  # fmt: skip
 async def announced_again(controller: Controller) -> None:
@@ -224,7 +224,7 @@ async def expect_new_leader(controller: Controller, **log: Any) -> None:
     rule="After a Vote for the next epoch from a node that is no voter, the quorum must have an active leader again, "
     "which still accepts the heartbeats of registered brokers.",
     apis="BrokerRegistration, BrokerHeartbeat, DescribeQuorum, Vote",
-    source="KafkaRaftClientTest.testLeaderAcceptVoteFromObserver", needs=Option.DISRUPTIVE,
+    source="KafkaRaftClient.handleVoteRequest", needs=Option.DISRUPTIVE,
     mutant=on("BrokerHeartbeat", nth=2, change={"error_code": "STALE_BROKER_EPOCH"}),
 )  # fmt: skip
 async def non_voter(controller: Controller) -> None:

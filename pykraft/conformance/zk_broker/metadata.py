@@ -70,7 +70,7 @@ GROUP.case(
     rule="When UpdateMetadata has leader -2 for a topic's partitions, a ZooKeeper-mode broker must treat the topic as "
     "unknown, and a new topic of the same name must begin at offset 0.",
     apis="Metadata v10+, Produce v3-12",
-    source="LeaderAndIsr.LeaderDuringDelete",
+    source="ZkMetadataCache.updateMetadata",
     mutant=on("UpdateMetadata", change_request=_ignores_deletions), symptom="expected 3 UNKNOWN_TOPIC",
 )(metadata.deleted)  # fmt: skip
 

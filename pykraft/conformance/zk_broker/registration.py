@@ -40,7 +40,7 @@ async def registration(broker: ZkBroker) -> None:
     "Z-REG-04", Level.KAFKA, "BrokerRegistration has LogDirs",
     rule="From 3.7 on, Kafka's ZooKeeper-mode broker has the ids of its log directories in the LogDirs of its "
     "registration.",
-    source="KafkaServer.startup; KAFKA-15450", since="3.7",
+    source="KafkaServer.startup; KIP-858", since="3.7",
     mutant=on("BrokerRegistration", change_request={"log_dirs": []}), symptom="logDirs",
 )  # fmt: skip
 async def log_directories(broker: ZkBroker) -> None:
