@@ -6,6 +6,7 @@ import sys
 import urllib.request
 from contextlib import suppress
 from functools import partial
+from itertools import dropwhile
 
 import msgspec
 
@@ -60,6 +61,14 @@ def require_only_cluster_action(address, capsys):
     until(lambda: main(command) == 0, "ClusterAction is enough")
 
 
+def after_first_elections(changes):
+    """Skip the elections before the first metadata record, which a leader with a snapshot does not pass on.
+
+    There are several if the first leader was replaced at once.
+    """
+    return [*dropwhile(lambda change: change["kind"] == "controller-election", changes)]
+
+
 class LiveReaders:
     """Both commands, given only `address`. The block's end kills them."""
 
@@ -97,8 +106,12 @@ class LiveReaders:
         """Check both against the directory of the leader that committed the last quota, and stop them."""
         first, last = self.wait_for(first_user), self.wait_for(last_user)
         log = pykraft.open_log(data)
-        expected = [json.loads(msgspec.json.encode(each)) for each in log.history(start=1, until=last)]
-        assert [each for each in self.follow.events if each["offset"] <= last] == expected
+        start = max(1, log.start_offset)  # A controller that joined late has begun with a snapshot.
+        assert start <= first
+        history = log.history(start=start, until=last)
+        expected = after_first_elections(json.loads(msgspec.json.encode(each)) for each in history)
+        followed = (each for each in self.follow.events if start <= each["offset"] <= last)
+        assert after_first_elections(followed) == expected
         steps = [step.offset for step in iter(History().read(log).__next__, None) if first <= step.offset <= last]
         number = self._shown(steps[0])[0]
         assert [self._shown(offset) for offset in steps] == [*enumerate(steps, number)]

@@ -53,8 +53,8 @@ def caught_up(live):
 def test_follow_and_view_miss_and_repeat_nothing_in_a_failover(tmp_path):
     with quorum(**SNAPSHOTS) as q:
         addresses = [each.address for each in q.controllers.values()]
-        set_quota(addresses, "first")
         until(lambda: len(q.leader.read(lambda image: image.controllers)) == 3, "all are registered")
+        set_quota(addresses, "first")
         with LiveReaders(q.leader.address, tmp_path) as readers:
             readers.wait_for("first")
             for number in range(6):
@@ -133,7 +133,8 @@ def test_fetch_saves_the_history_before_the_newest_snapshot(voters, tmp_path, ca
         set_quota([c.address], "early")
         c.restart()  # The records before the snapshot are of an older epoch.
         end = c.read(lambda image: image.offset)
-        write_until(c, lambda: snapshot_ends(c.data_directory)[-1:] > [end], "later")
+        # A snapshot's file exists before the controller serves it, but the next one is begun only after that.
+        write_until(c, lambda: snapshot_ends(c.data_directory)[-2:-1] > [end], "later")
         saved = json.loads(run(capsys, "fetch", "--bootstrap-controller", c.address, "--to", tmp_path, "--json").out)
         assert users(tmp_path) == users(c.data_directory) != []
         run(capsys, "compare", tmp_path, c.data_directory)

@@ -26,8 +26,8 @@ def test_follow_and_view_miss_and_repeat_nothing_in_failovers(version, tmp_path,
     with Lab(tmp_path, version) as lab:
         quorum = Quorum(lab, [version] * 3, extra=SNAPSHOTS).start(new_cluster_id())
         addresses = [node.address for node in quorum.nodes.values()]
-        set_quota(addresses, "first")
         facts_when(addresses, "all are registered", lambda facts: len(facts.image.controllers) == 3)
+        set_quota(addresses, "first")
         until(lambda: all(map(snapshots_of, quorum.nodes.values())), "each has a snapshot")
         with LiveReaders(quorum.nodes[quorum.wait_leader()].address, tmp_path) as readers:
             readers.wait_for("first")
