@@ -11,6 +11,7 @@ from urllib.parse import urlencode
 
 import pytest
 from hypothesis import HealthCheck, Phase, given, settings
+from hypothesis.internal.conjecture import providers
 from jsonschema import Draft202012Validator
 
 from pykraft.control.openapi import document
@@ -39,6 +40,13 @@ ONLY_IN_PYTHON = {"ui", "of", "broker_gate"}
 def q(tmp_path):
     with remote(tmp_path, "--controllers", "3") as q:
         yield q
+
+
+@pytest.fixture
+def same_examples(monkeypatch):
+    """Keep Hypothesis from drawing the literals of imported modules, which depend on the worker's earlier tests."""
+    monkeypatch.setattr(providers, "_get_local_constants", providers.Constants)
+    monkeypatch.setattr(providers, "CONSTANTS_CACHE", {})
 
 
 def validate(value, schema, described):
@@ -84,7 +92,7 @@ def test_the_examples_for_rules_and_set_up_succeed_in_their_order(tmp_path):
 
 @pytest.mark.integration
 @pytest.mark.timeout(3600 if IS_NIGHTLY else 300)
-def test_a_fuzzer_finds_nothing(q):
+def test_a_fuzzer_finds_nothing(q, same_examples):
     import schemathesis
     from schemathesis.specs.openapi.checks import (
         content_type_conformance,
