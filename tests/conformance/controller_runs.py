@@ -90,13 +90,13 @@ def shared_controllers() -> Iterator[Controllers]:
             return c
 
         @cache
-        def quorum(release: Release) -> Sequence[pykraft.testing.Controller]:
-            q = exits.enter_context(pykraft.testing.quorum(release=str(release), seed=1))
-            return sorted(q.controllers.values(), key=lambda each: each is not q.leader)
+        def quorum(release: Release) -> pykraft.testing.Quorum:
+            return exits.enter_context(pykraft.testing.quorum(release=str(release), seed=1))
 
         def chosen(release: Release, case: Case[Controller]) -> Sequence[pykraft.testing.Controller]:
             if case.id.startswith(FOLLOWERS):
-                return quorum(release)
+                leader = quorum(release).leader  # There may have been an election since the last case.
+                return sorted(quorum(release).controllers.values(), key=lambda each: each is not leader)
             return [controller(release, next(filter(case.id.startswith, OPTIONS), ""))]
 
         yield chosen

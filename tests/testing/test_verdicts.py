@@ -34,6 +34,7 @@ def test_simulated_brokers_join_the_quorum(kraft_quorum, simulated_brokers):
     assert {each.cluster_id for each in brokers} == {kraft_quorum.cluster_id}
 
 
+@pytest.mark.kraft_quorum(controller_quorum_fetch_timeout_ms=120_000)  # Broker 6 knows only the first leader.
 def test_the_fixture_takes_the_arguments_of_the_function(kraft_quorum, simulated_brokers):
     assert [each.broker_id for each in simulated_brokers(kraft_quorum, 2)] == [4, 5]
     assert [each.broker_id for each in simulated_brokers(kraft_quorum.leader, brokers=1)] == [6]
