@@ -6,6 +6,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from pykraft.cli.main import main
 from pykraft.conformance.abilities import ABILITIES, abilities
 from pykraft.conformance.case import FailedError, Level, expect, expect_errors, one_of, require
 from pykraft.conformance.catalog import all_groups
@@ -62,11 +63,23 @@ def test_a_stored_report_of_the_last_release_has_rows_and_causes():
     assert [each.cases for each in causes(report.cases)] == [[failure.id]]
 
 
-def test_a_report_with_a_frame_that_is_not_hex_is_refused(tmp_path):
+@pytest.fixture
+def not_hex(tmp_path):
     text = (Path(__file__).parents[1] / "data/released/9c3c5b1/report.json").read_text()
     (tmp_path / "report.json").write_text(re.sub(r'("hex": ?")', r"\1zz", text, count=1))
+    return tmp_path / "report.json"
+
+
+def test_a_report_with_a_frame_that_is_not_hex_is_refused(not_hex):
     with pytest.raises(UserFileError, match="hex"):
-        load(tmp_path / "report.json")
+        load(not_hex)
+
+
+def test_pages_of_such_a_report_are_an_error_without_a_traceback(not_hex, tmp_path, capsys):
+    assert main(["conformance", "matrix", str(not_hex), "--html", str(tmp_path / "pages")]) == 2
+    [error] = capsys.readouterr().err.splitlines()
+    assert re.search(r"report\.json.*\.hex", error)
+    assert not (tmp_path / "pages").exists()
 
 
 def test_one_wrong_error_is_one_cause_and_each_missing_validation_its_own():
