@@ -46,6 +46,22 @@ def pytest_generate_tests(metafunc):
     metafunc.parametrize("target", targets, indirect=True)
 
 
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_protocol(item):
+    """Collect the clients' leftovers after their case, or their warnings would fail a later test.
+
+    A fixture cannot do that: until the case has ended, its arguments and its log records refer to the clients.
+    """
+    result = yield
+    if "clients" in getattr(item, "fixturenames", ()):
+        with warnings.catch_warnings(action="ignore"):
+            if logs := item.config.pluginmanager.get_plugin("logging-plugin"):
+                logs.caplog_handler.reset()
+                logs.report_handler.reset()
+            gc.collect()
+    return result
+
+
 @pytest.fixture(scope="package")
 def shared_targets(tmp_path_factory):
     """A function that returns the cluster with some settings, and starts it on the first call."""
@@ -98,6 +114,3 @@ def clients(target, name):
     """Makes clients of the target: see `factories.Clients`."""
     with closing(Clients(target.bootstrap_servers, name)) as made:
         yield made
-    # Collected later, the clients' leftovers would fail another test with their warnings.
-    with warnings.catch_warnings(action="ignore"):
-        gc.collect()

@@ -168,10 +168,10 @@ def test_fault_rules_and_the_journal_cover_the_requests_of_clients(target, clien
 
 
 @pytest.mark.pykraft_only
-def test_a_transactional_producer_fails_with_a_clear_error(target):
-    from confluent_kafka import KafkaException, Producer
+def test_a_transactional_producer_fails_with_a_clear_error(clients):
+    from confluent_kafka import KafkaException
 
-    producer = Producer({"bootstrap.servers": target.bootstrap_servers, "transactional.id": "t"})
+    producer = clients.confluent_producer({"transactional.id": "t"})
     with pytest.raises(KafkaException, match="do not support transactions") as raised:
         producer.init_transactions(DEADLINE_S)
     assert raised.value.args[0].fatal()
