@@ -11,6 +11,7 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 
 import pytest
+from confluent_kafka import KafkaException
 from confluent_kafka.admin import AclBinding, AclOperation, AclPermissionType, ResourcePatternType, ResourceType
 
 from pykraft.cli.main import main
@@ -88,7 +89,7 @@ def test_the_options_reach_the_clients():
 
 
 def test_brokers_are_hurt_over_http():
-    settings = ["--override=replica.lag.time.max.ms=1000"]
+    settings = ["--override=replica.lag.time.max.ms=1000", "--override=broker.heartbeat.interval.ms=100"]
     with started("--json", "--control", "127.0.0.1:0", *settings) as process:
         ready = json.loads(process.stdout.readline())
 
@@ -99,7 +100,10 @@ def test_brokers_are_hurt_over_http():
 
         def wait_partition(leader, isr):
             def is_reached():
-                partition = admin.list_topics("orders", WAIT_S).topics["orders"].partitions.get(0)
+                try:
+                    partition = admin.list_topics("orders", 2).topics["orders"].partitions.get(0)
+                except KafkaException:  # The client has chosen a broker before it noticed that broker's end.
+                    return False
                 return partition and (partition.leader, sorted(partition.isrs)) == (leader, isr)
 
             until(is_reached, f"leader {leader} and ISR {isr}", deadline_s=WAIT_S, poll_s=0.02)

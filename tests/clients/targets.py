@@ -38,8 +38,10 @@ SETTINGS = {
     "offsets.topic.replication.factor": 3,
     "group.initial.rebalance.delay.ms": 0,
     "group.min.session.timeout.ms": 500,
+    "broker.session.timeout.ms": 9000,
+    "replica.lag.time.max.ms": 30_000,
 }
-"""The settings of both clusters."""
+"""The settings of both clusters. With Kafka's timeouts, a pause of the machine changes no leader and no ISR."""
 
 _topic_numbers = count(1)
 
@@ -47,7 +49,7 @@ _topic_numbers = count(1)
 def fault_settings(is_kafka):
     """Return short timeouts. JVMs pause for longer than pykraft does, so they get more time."""
     return {
-        "broker.session.timeout.ms": 3000 if is_kafka else 2000,
+        "broker.session.timeout.ms": 3000,
         "broker.heartbeat.interval.ms": 250 if is_kafka else 100,
         "replica.lag.time.max.ms": 3000 if is_kafka else 1000,
         "replica.fetch.wait.max.ms": 200,

@@ -123,7 +123,7 @@ def hurt(target, topic, draw, round_):
         leader.shut_down()
     if draw.random() < 0.5:
         reassign(target, topic, draw)
-    time.sleep(draw.choice((0, 0.3, 2.3)))
+    time.sleep(draw.choice((0, 0.3, 3.3)))
     leader.start()
 
 
