@@ -5,7 +5,8 @@ import time
 import pytest
 
 from pykraft.protocol.errors import ErrorCode
-from tests.clients.raw_records import stored_headers
+from tests.clients.outcomes import eventually
+from tests.clients.raw_records import list_offset, stored_headers
 from tests.clients.record_clients import RECORD_CLIENTS, RejectedError
 
 CODECS = {None: 0, "gzip": 1, "snappy": 2, "lz4": 3, "zstd": 4}
@@ -51,6 +52,8 @@ def test_records_arrive_in_order_without_full_acknowledgement(target, client, ac
     topic = target.create_topic()
     offsets = client.produce(topic, numbered(20), acks=acks)
     assert not acks or offsets == list(range(20))
+    # Until the leader has appended the records, the consumer's offset is out of range.
+    eventually(lambda: list_offset(target, topic, -1, via=target.partition(topic).leader_id).offset, 20)
     assert [each.value for each in client.consume(topic, 15, offset=5)] == [b"%d" % each for each in range(5, 20)]
 
 
