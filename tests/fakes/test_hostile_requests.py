@@ -6,7 +6,7 @@ import socket
 import types
 import typing
 from contextlib import suppress
-from functools import cache
+from functools import cache, partial
 
 import pytest
 from msgspec import Struct
@@ -39,6 +39,9 @@ CHANGES_THE_CLUSTER = (
 HAS_NO_PLACE = [("DESCRIBE_LOG_DIRS", version) for version in range(3)]
 """Responses in which Kafka has no place for an error either."""
 
+fixed_batch = partial(batch, timestamps_ms=[1_700_000_000_000] * 2)
+"""The clock would change the bytes and the size of a batch, and with the size all later random numbers."""
+
 
 @cache
 def field_types(cls):
@@ -61,7 +64,9 @@ def arbitrary(rng, kind, name, topic_id):
         bool: (False, True),
         float: (0.0, -1.0, 1e308),
         str: TEXTS,
-        bytes: (topic_id,) if name.endswith(("_id", "_ids")) else (b"", rng.randbytes(70), batch(b"a"), batch(b"b")),
+        bytes: (topic_id,)
+        if name.endswith(("_id", "_ids"))
+        else (b"", rng.randbytes(70), fixed_batch(b"a"), fixed_batch(b"b")),
         type(None): (None,),
     }
     return rng.choice(choices[kind])
@@ -142,7 +147,8 @@ def test_damaged_batches_with_a_valid_crc_are_rejected_or_stored(caplog):
         for topic, policy in ("plain", "delete"), ("read", "compact"):
             cluster.create_topic(topic, (1, 2), configs={"cleanup.policy": policy})
             for codec in [0, 1, 2, 3, 4] * 20:
-                data = damaged(rng, batch(b"a" * 200, b"b", codec=codec, key=b"k", producer=(rng.randrange(999), 0, 0)))
+                intact = fixed_batch(b"a" * 200, b"b", codec=codec, key=b"k", producer=(rng.randrange(999), 0, 0))
+                data = damaged(rng, intact)
                 stored += not produce(cluster, topic, data[:17] + crc32c(data[21:]).to_bytes(4) + data[21:]).error_code
                 list_offset(cluster, topic, rng.choice((-3, 0, 2**62)))
             end_offset = produce(cluster, topic, batch(b"last", key=b"k")).base_offset
