@@ -176,10 +176,10 @@ class WireConnection:
         self.is_usable, self.has_timed_out = False, waiting.cancelled_caught
         raise FailedError("a response", got, "connection")
 
-    async def closes(self) -> None:
+    async def closes(self, within_s: float = CLOSED_WITHIN_S) -> None:
         """Wait until the target closes the connection. Raises FailedError when it responds or keeps it open."""
         self.is_usable = False
-        within_s = min(CLOSED_WITHIN_S, self._timeout_s)
+        within_s = min(within_s, self._timeout_s)
         got: object = f"an open connection after {within_s:g} s"
         with trio.move_on_after(within_s):
             try:

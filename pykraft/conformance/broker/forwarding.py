@@ -100,7 +100,7 @@ async def unsupported(broker: Broker) -> None:
     wanted = CreateTopicsRequestData(topics=[CreatableTopic(name=Topic.new_name(), num_partitions=1)])
     connection = await broker.client.connect()
     await connection.send_bytes(framed(connection.encode(wanted, broker.client.version(wanted))))
-    await connection.closes()
+    await connection.closes(broker.settings.timeout_s)  # The broker first waits for the controller's response.
 
 
 @GROUP.case(
