@@ -4,6 +4,7 @@ import random
 import re
 import shlex
 import shutil
+import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
@@ -21,7 +22,7 @@ from tests.kafka.quorum_cluster import DEADLINE_S, create_topic, facts_when, unt
 
 pytestmark = pytest.mark.skipif(not NIGHTLY, reason="runs with PYKRAFT_PROFILE=nightly")
 PAGE = (Path(__file__).parents[2] / "docs/lost-quorum.md").read_text()
-RECOVER, SET_ASIDE, STATIC, DYNAMIC = (
+RECOVER, REPLACE_COPIES, STATIC, DYNAMIC = (
     block.splitlines()[1:] for block in re.findall(r"```sh\n(.*?)```", PAGE, re.DOTALL)
 )
 CONTROLLERS, BROKERS = (1, 2, 3), (4, 5)
@@ -168,8 +169,8 @@ def test_the_page_leads_back_to_three_controllers(
 
         assert main(shlex.split(*RECOVER)[1:]) == 0
         assert f"Wrote recovered from {source[0]}" in capsys.readouterr().out
-        for line in SET_ASIDE:
-            shutil.move(*line.split()[1:])
+        for line in REPLACE_COPIES:
+            subprocess.run(shlex.split(line), check=True)
         cluster.configure(1, [1], "recovered").process.start()
         cluster.start_brokers([1])
         cluster.require_all_messages()

@@ -94,7 +94,10 @@ def _losses(found: Recovery) -> Iterator[str]:
 def _steps(found: Recovery) -> Iterator[str]:
     yield "Stop all controllers and brokers."
     yield "Never start a controller on its old directory again: old controllers can elect a second leader."
-    yield "On every broker, move __cluster_metadata-0 out of its data directory. The broker fetches the log again."
+    yield (
+        f"Move each broker's __cluster_metadata-0 out of its data directory, and copy that of {found.directory} there."
+        " A broker without a copy can start on an old snapshot, and then sets the partitions of newer topics aside."
+    )
     if found.kraft_version:
         setting = f"controller.quorum.bootstrap.servers={found.endpoint},… with the addresses of all future controllers"
         last = "Format new controllers with --no-initial-controllers, and add each with kafka-metadata-quorum.sh."
