@@ -50,7 +50,7 @@ def filters(item: type) -> type[Waiting]:
     for name, annotated in get_type_hints(item, include_extras=True).items():
         is_scalar = isinstance(msgspec.inspect.type_info(get_type_hints(item)[name]), _SCALARS)
         fields.append((name, annotated if is_scalar else Annotated[str, about("a value as in TOML")], UNSET))
-    return msgspec.defstruct(f"{item.__name__}Filters", fields, bases=(Waiting,))  # type: ignore[return-value]
+    return msgspec.defstruct(f"{item.__name__}Filters", fields, bases=(Waiting,))  # type: ignore[return-value]  # mypy does not see the base
 
 
 def selector(arguments: Waiting, given: Given) -> Callable[[Iterable[Item]], list[Item]]:

@@ -59,7 +59,7 @@ def _add_kind(kind: Kind) -> None:
     fields: list[Any] = []
     for name, (form, meaning) in kind.words.items():
         if form is not Form.FUNCTION:
-            annotated = Annotated[_TYPES[form], about(meaning, words=_WORDS.get((kind.name, name), ()))]  # type: ignore[valid-type]
+            annotated = Annotated[_TYPES[form], about(meaning, words=_WORDS.get((kind.name, name), ()))]  # type: ignore[valid-type]  # built at run time
             is_required = name in parameters and parameters[name].default is inspect.Parameter.empty
             fields.append((name, annotated) if is_required else (name, annotated, UNSET))
     arguments: Any = msgspec.defstruct(f"Options_{kind.name}", fields, bases=(Arguments,), kw_only=True)

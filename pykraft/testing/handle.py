@@ -315,7 +315,7 @@ class Handle(ABC):
         **fields: object,
     ) -> list[Request[RequestT, ResponseT]]: ...
     @overload  # For Jedi, which does not infer type parameters through a union.
-    def requests(  # type: ignore[overload-cannot-match]
+    def requests(  # type: ignore[overload-cannot-match]  # only Jedi reads this overload
         self, /, api: type[RequestMessage[RequestT, ResponseT]], **options: Never
     ) -> list[Request[RequestT, ResponseT]]: ...
     def requests(
@@ -356,7 +356,7 @@ class Handle(ABC):
         **fields: object,
     ) -> Request[RequestT, ResponseT]: ...
     @overload  # For Jedi, which does not infer type parameters through a union.
-    def wait_request(  # type: ignore[overload-cannot-match]
+    def wait_request(  # type: ignore[overload-cannot-match]  # only Jedi reads this overload
         self, /, api: type[RequestMessage[RequestT, ResponseT]], **options: Never
     ) -> Request[RequestT, ResponseT]: ...
     def wait_request(
