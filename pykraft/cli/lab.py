@@ -12,6 +12,7 @@ import tempfile
 from pathlib import Path
 from typing import Final
 
+from pykraft.broker.mode import BROKER_MODES, is_zookeeper_mode
 from pykraft.cli.common import (
     CANNOT_RUN,
     CHECK_FAILED,
@@ -24,7 +25,6 @@ from pykraft.cli.common import (
     say,
     table,
 )  # fmt: skip
-from pykraft.fakes.broker.mode import BROKER_MODES, is_zookeeper_mode
 from pykraft.lab import jars, releases, state, up
 from pykraft.lab.cluster import Lab
 from pykraft.lab.errors import LabError

@@ -5,9 +5,9 @@ from __future__ import annotations
 from http import HTTPStatus
 from typing import Annotated, Final, TypedDict
 
+from pykraft.broker.broker import SimulatedBroker
 from pykraft.control import responses
 from pykraft.control.routes import Arguments, Int32, Routes, Seconds, about
-from pykraft.fakes.broker.broker import SimulatedBroker
 from pykraft.faults.errors import FaultError
 from pykraft.server.http import HttpError
 from pykraft.testing.cluster_handle import Cluster

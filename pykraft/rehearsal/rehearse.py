@@ -14,7 +14,6 @@ from typing import Final
 import msgspec
 import trio
 
-from pykraft.fakes.zookeeper.fake import FakeZooKeeper
 from pykraft.faults.plan import load_plan
 from pykraft.lab.cluster import Lab
 from pykraft.migration.preconditions import RESTART_BROKERS
@@ -35,6 +34,7 @@ from pykraft.testing.real_kafka import require_kafka
 from pykraft.testing.zookeeper_access import ZooKeeper, connected
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.dump import TreeDump, ZnodeDump, load_tree
+from pykraft.zookeeper.fake.server import FakeZooKeeper
 from pykraft.zookeeper.port import ZooKeeperPort
 
 NOT_COMPARED: Final = (

@@ -17,7 +17,6 @@ from pykraft.client.quorum import NodeRequestError
 from pykraft.client.zk_reader import read_contents
 from pykraft.config.values import parse_value
 from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS
-from pykraft.fakes.zookeeper.fake import FakeZooKeeper
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import Acl, ResourceType
 from pykraft.migration.client_entities import SCRAM_CODES, path_entity, quota_value, scram_credential
@@ -29,6 +28,7 @@ from pykraft.protocol.uuids import uuid_to_text
 from pykraft.rehearsal.simulated_nodes import SimulatedNodes
 from pykraft.testing.zookeeper_access import connected
 from pykraft.zookeeper import paths
+from pykraft.zookeeper.fake.server import FakeZooKeeper
 
 _DEFAULTS: Final = {
     key: definition.default or ""

@@ -15,13 +15,12 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final, Self
 
+from pykraft.broker.broker import running
+from pykraft.broker.replication.isr import expand_isrs
 from pykraft.config.errors import ConfigError
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.config.properties import LATIN_1
 from pykraft.controller.known_keys import KNOWN
-from pykraft.fakes.broker.broker import running
-from pykraft.fakes.broker.isr import expand_isrs
-from pykraft.fakes.zookeeper.fake import FakeZooKeeper
 from pykraft.image.metadata_version import LATEST_PRODUCTION
 from pykraft.lab.cluster import HOST
 from pykraft.ops.orchestrator.node_properties import Kind, Mode, mode_of, parse
@@ -33,6 +32,7 @@ from pykraft.rehearsal.ports import Ports
 from pykraft.testing import Controller, SimulatedBroker, controller
 from pykraft.zookeeper import paths, znodes
 from pykraft.zookeeper.acls import WORLD_ALL
+from pykraft.zookeeper.fake.server import FakeZooKeeper
 from pykraft.zookeeper.port import ANY_VERSION, Create, Delete, Op, SetData, failed_index
 
 ZOOKEEPER: Final = "in-memory:2181"

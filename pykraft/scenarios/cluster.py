@@ -10,7 +10,6 @@ from typing import Final
 import trio
 
 from pykraft.controller.releases import Release
-from pykraft.fakes.zookeeper.small_cluster import BROKERS, small_zookeeper
 from pykraft.lab import jars
 from pykraft.lab.cluster import Lab
 from pykraft.lab.errors import LabError
@@ -18,6 +17,7 @@ from pykraft.testing import Controller, SimulatedBroker, simulated_brokers
 from pykraft.testing.real_kafka import require_kafka
 from pykraft.testing.zookeeper_access import ZooKeeper, connected, copy_tree
 from pykraft.zookeeper import paths
+from pykraft.zookeeper.fake.small_cluster import BROKERS, small_zookeeper
 from pykraft.zookeeper.ops import get_children
 
 HEARTBEAT_INTERVAL_MS: Final = 200

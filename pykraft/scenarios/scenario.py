@@ -16,7 +16,6 @@ import pykraft.scenarios
 import pykraft.testing
 from pykraft.address import HostPort
 from pykraft.errors import PykraftError
-from pykraft.fakes.zookeeper.small_cluster import BROKERS, TOPICS
 from pykraft.protocol.messages.delete_topics_request import DeleteTopicsRequestData, DeleteTopicState
 from pykraft.protocol.messages.delete_topics_response import DeleteTopicsResponseData
 from pykraft.scenarios.cluster import RealCluster, SimulatedCluster
@@ -24,6 +23,7 @@ from pykraft.testing import Controller
 from pykraft.testing.zookeeper_access import connected, differences
 from pykraft.transport import BlockingConnection
 from pykraft.zookeeper import paths
+from pykraft.zookeeper.fake.small_cluster import BROKERS, TOPICS
 from pykraft.zookeeper.ops import get_children, get_data
 from pykraft.zookeeper.port import ANY_VERSION, Delete, Op, ZooKeeperPort, failed_index
 

@@ -10,13 +10,13 @@ from typing import Any, Final, Protocol, TypeVar
 
 import trio
 
+from pykraft.broker.controller_client.identity import BrokerIdentity
+from pykraft.broker.metadata.zk_replicas import SimulatedReplicas
 from pykraft.controller.errors import ApiError
 from pykraft.controller.fencing import process_broker_heartbeat
 from pykraft.controller.registration import register_broker
 from pykraft.controller.result import ControllerResult, OperationContext
 from pykraft.controller.topics import create_topics, delete_topics
-from pykraft.fakes.broker.identity import BrokerIdentity
-from pykraft.fakes.broker.zk_replicas import SimulatedReplicas
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.metadata_version import FEATURE_NAME, MetadataVersion
 from pykraft.migration.propagator import ControlRequest, RequestType

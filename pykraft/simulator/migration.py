@@ -18,8 +18,6 @@ from pykraft.client.zk_reader import read_contents
 from pykraft.controller.controller_registration import register_controller
 from pykraft.controller.errors import ApiError
 from pykraft.errors import root_causes
-from pykraft.fakes.zookeeper.fake import Fault, FaultKind
-from pykraft.fakes.zookeeper.small_cluster import BROKERS, TOPICS, small_zookeeper
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.log.batch import Batch
 from pykraft.migration.states import MigrationDriverState
@@ -35,6 +33,8 @@ from pykraft.simulator.invariants import InvariantError
 from pykraft.simulator.process import Process
 from pykraft.simulator.simulation import Faults, Node, Simulation
 from pykraft.simulator.zookeeper import Session
+from pykraft.zookeeper.fake.server import Fault, FaultKind
+from pykraft.zookeeper.fake.small_cluster import BROKERS, TOPICS, small_zookeeper
 
 FAULTS_MS: Final = 12_000
 START_MS: Final = 1_700_000_000_000

@@ -7,10 +7,10 @@ from typing import Any, Final, Protocol
 
 import trio
 
-from pykraft.fakes.zookeeper.fake import FakeZooKeeper, FakeZooKeeperPort, On
-from pykraft.fakes.zookeeper.tree import Tree
 from pykraft.simulator.invariants import InvariantError
 from pykraft.zookeeper import paths, znodes
+from pykraft.zookeeper.fake.server import FakeZooKeeper, FakeZooKeeperPort, On
+from pykraft.zookeeper.fake.tree import Tree
 from pykraft.zookeeper.port import (
     JUTE_MAXBUFFER_BYTES,
     MAX_IN_FLIGHT_REQUESTS,

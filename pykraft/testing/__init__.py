@@ -57,10 +57,8 @@ __all__ = [
 ]
 
 if TYPE_CHECKING:
+    from pykraft.broker.broker import SimulatedBroker, SimulatedBrokerError
     from pykraft.config.errors import ConfigError
-    from pykraft.fakes.broker.broker import SimulatedBroker, SimulatedBrokerError
-    from pykraft.fakes.zookeeper.fake import FakeZooKeeper
-    from pykraft.fakes.zookeeper.small_cluster import small_zookeeper
     from pykraft.faults.crash import CrashRule
     from pykraft.faults.disk import DiskRule
     from pykraft.faults.errors import FaultError, UnmetRuleError
@@ -94,6 +92,8 @@ if TYPE_CHECKING:
     from pykraft.testing.real_kafka import KafkaCluster, NoKafkaError, kafka_cluster
     from pykraft.testing.simulated_group import StartBrokers, simulated_brokers
     from pykraft.testing.start import controller, serve_controller
+    from pykraft.zookeeper.fake.server import FakeZooKeeper
+    from pykraft.zookeeper.fake.small_cluster import small_zookeeper
 else:
     _MODULES = {
         "AsyncBroker": "pykraft.testing.async_cluster_handle",
@@ -111,7 +111,7 @@ else:
         "CrashRule": "pykraft.faults.crash",
         "DiskRule": "pykraft.faults.disk",
         "ErrorCode": "pykraft.protocol.errors",
-        "FakeZooKeeper": "pykraft.fakes.zookeeper.fake",
+        "FakeZooKeeper": "pykraft.zookeeper.fake.server",
         "FaultError": "pykraft.faults.errors",
         "Handle": "pykraft.testing.handle",
         "Journal": "pykraft.journal.journal",
@@ -126,8 +126,8 @@ else:
         "RequestRule": "pykraft.faults.requests",
         "Rule": "pykraft.faults.rule",
         "Rules": "pykraft.faults.rule",
-        "SimulatedBroker": "pykraft.fakes.broker.broker",
-        "SimulatedBrokerError": "pykraft.fakes.broker.broker",
+        "SimulatedBroker": "pykraft.broker.broker",
+        "SimulatedBrokerError": "pykraft.broker.broker",
         "StartBrokers": "pykraft.testing.simulated_group",
         "UnmetRuleError": "pykraft.faults.errors",
         "WaitTimeoutError": "pykraft.testing.errors",
@@ -143,7 +143,7 @@ else:
         "quorum": "pykraft.testing.quorum_handle",
         "serve_controller": "pykraft.testing.start",
         "simulated_brokers": "pykraft.testing.simulated_group",
-        "small_zookeeper": "pykraft.fakes.zookeeper.small_cluster",
+        "small_zookeeper": "pykraft.zookeeper.fake.small_cluster",
     }
 
     def __getattr__(name):

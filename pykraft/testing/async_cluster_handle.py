@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from functools import cached_property
 from typing import Final
 
-from pykraft.fakes.broker.broker import SimulatedBroker
+from pykraft.broker.broker import SimulatedBroker
 from pykraft.testing.async_handle import AsyncQuorum, Attribute, _Calls, _Front, asynchronous, awaitable
 from pykraft.testing.cluster_handle import Cluster, cluster
 

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Concatenate, Final, Generic, ParamSpec, T
 
 import trio
 
-from pykraft.fakes.broker.broker import SimulatedBroker
+from pykraft.broker.broker import SimulatedBroker
 from pykraft.faults.rule import Rule, Rules
 from pykraft.journal.journal import Journal
 from pykraft.journal.request import Request, RequestT, ResponseT

@@ -7,8 +7,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from pykraft.address import HostPort
+from pykraft.broker.mode import BrokerMode, is_zookeeper_mode
 from pykraft.config.properties import properties_text
-from pykraft.fakes.broker.mode import BrokerMode, is_zookeeper_mode
 
 if TYPE_CHECKING:
     from pykraft.server.services import Services

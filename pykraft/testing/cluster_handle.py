@@ -12,10 +12,10 @@ from pathlib import Path
 from typing import Final
 
 from pykraft.address import HostPort
+from pykraft.broker import broker as fake_broker
+from pykraft.broker.broker import SimulatedBroker, SimulatedBrokerError
+from pykraft.broker.settings import STORED_BYTES_MAX
 from pykraft.controller.known_keys import check_keys
-from pykraft.fakes.broker import broker as fake_broker
-from pykraft.fakes.broker.broker import SimulatedBroker, SimulatedBrokerError
-from pykraft.fakes.broker.settings import STORED_BYTES_MAX
 from pykraft.faults.errors import FaultError
 from pykraft.journal.journal import Journal
 from pykraft.protocol.api import release_apis

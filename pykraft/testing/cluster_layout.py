@@ -9,11 +9,11 @@ from fnmatch import fnmatchcase
 from typing import Final, NamedTuple
 
 from pykraft.address import PORT_MAX
+from pykraft.broker.settings import check_settings
 from pykraft.config.errors import ConfigError
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.controller.configs.controller_config import STANDARD_AUTHORIZER
 from pykraft.controller.releases import Release
-from pykraft.fakes.broker.settings import check_settings
 from pykraft.image.metadata_version import UnknownMetadataVersionError
 
 BROKERS_MAX: Final = 100

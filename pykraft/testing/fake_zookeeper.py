@@ -1,5 +1,5 @@
 """The public home of `FakeZooKeeper`, an in-memory ZooKeeper for tests of migrations."""
 
-from pykraft.fakes.zookeeper.fake import FakeZooKeeper
+from pykraft.zookeeper.fake.server import FakeZooKeeper
 
 __all__ = ["FakeZooKeeper"]

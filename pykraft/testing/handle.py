@@ -45,7 +45,7 @@ from pykraft.testing.searches import EventSearch, ImageCondition, RequestSearch
 from pykraft.testing.state import HandleState
 
 if TYPE_CHECKING:
-    from pykraft.fakes.broker.mode import BrokerMode
+    from pykraft.broker.mode import BrokerMode
     from pykraft.protocol.message import Message, RequestMessage
     from pykraft.server.events import EventName
     from pykraft.testing.broker_properties import BrokerProperties

@@ -28,7 +28,7 @@ from typing import TYPE_CHECKING, Any, Final
 import pytest
 
 if TYPE_CHECKING:
-    from pykraft.fakes.broker.broker import SimulatedBroker
+    from pykraft.broker.broker import SimulatedBroker
     from pykraft.lab.cluster import Node, ZooKeeperNode
     from pykraft.testing.cluster_handle import Cluster
     from pykraft.testing.controller_handle import Controller

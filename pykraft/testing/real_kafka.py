@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import Any, Final, Literal, TypeAlias, TypeVar, cast
 from weakref import WeakSet
 
+from pykraft.broker.mode import BrokerMode, is_zookeeper_mode
 from pykraft.errors import PykraftError
-from pykraft.fakes.broker.mode import BrokerMode, is_zookeeper_mode
 from pykraft.lab import jars
 from pykraft.lab.cluster import Lab, Node, ZooKeeperNode, new_cluster_id
 from pykraft.lab.errors import LabError

@@ -10,9 +10,9 @@ from itertools import count, islice
 from typing import Any, Final, Protocol
 
 from pykraft.address import HostPort
+from pykraft.broker.broker import SimulatedBroker, running
+from pykraft.broker.mode import BrokerMode, is_zookeeper_mode
 from pykraft.controller.releases import Release
-from pykraft.fakes.broker.broker import SimulatedBroker, running
-from pykraft.fakes.broker.mode import BrokerMode, is_zookeeper_mode
 from pykraft.faults.errors import FaultError, check_broker_id, not_a_broker, unknown
 from pykraft.testing.handle import Handle
 from pykraft.testing.quorum_handle import Quorum

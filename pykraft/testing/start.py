@@ -22,7 +22,7 @@ from pykraft.testing.controller_handle import Controller
 from pykraft.testing.handle import Handle
 
 if TYPE_CHECKING:
-    from pykraft.fakes.zookeeper.fake import FakeZooKeeper
+    from pykraft.zookeeper.fake.server import FakeZooKeeper
 
 _SET_BY_ARGUMENT: Final = {
     **dict.fromkeys(("log.dir", "log.dirs", "metadata.log.dir"), "data_directory"),

@@ -8,12 +8,12 @@ from typing import Final, TypeAlias
 
 import trio
 
-from pykraft.fakes.zookeeper.fake import FakeZooKeeper
 from pykraft.migration.operations import ZkOperation
 from pykraft.migration.zk_contents import PlainPasswords
 from pykraft.ops import zk_survey as survey
 from pykraft.testing.controller_handle import Controller
 from pykraft.zookeeper.acls import WORLD_ALL
+from pykraft.zookeeper.fake.server import FakeZooKeeper
 from pykraft.zookeeper.kazoo_port import ZooKeeperConfig, open_zookeeper
 from pykraft.zookeeper.ops import require_applied
 from pykraft.zookeeper.port import Create, ZooKeeperPort

@@ -3,7 +3,7 @@
 Three calls carry almost all the traffic: `read_many` (reads, in transactions where the server can),
 `multi` (one write transaction) and `multi_pipelined` (many of them, in order, several in flight).
 `Session` is the state of the connection. `pykraft.zookeeper.kazoo_port` speaks to a real ZooKeeper,
-`pykraft.fakes.zookeeper.fake` keeps one in memory; both pass the same tests.
+`pykraft.zookeeper.fake.server` keeps one in memory; both pass the same tests.
 """
 
 import enum

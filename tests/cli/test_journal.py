@@ -15,8 +15,8 @@ from typing import Any, Final
 import pytest
 
 import pykraft.testing
+from pykraft.broker.broker import SimulatedBroker, running
 from pykraft.cli.main import main
-from pykraft.fakes.broker.broker import SimulatedBroker, running
 from tests.replay.samples import DATA
 from tests.waiting import until
 

@@ -18,7 +18,6 @@ import pykraft.testing
 from pykraft.cli.main import main
 from pykraft.client.metadata_log import LogReader
 from pykraft.client.quorum import connected_to_leader
-from pykraft.fakes.zookeeper.fake import FakeZooKeeper, FakeZooKeeperPort
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ZkMigrationState
 from pykraft.image.snapshot import snapshot_records
@@ -43,6 +42,7 @@ from pykraft.protocol.records.zk_migration_state_record import ZkMigrationStateR
 from pykraft.replay.image_json import image_to_json
 from pykraft.replay.recorded import RecordedLog
 from pykraft.testing import ControllerError
+from pykraft.zookeeper.fake.server import FakeZooKeeper, FakeZooKeeperPort
 from pykraft.zookeeper.port import ANY_VERSION, SetData
 from tests.migration.migrating_controller import load, make
 from tests.zookeeper.fixture_trees import tree

@@ -24,8 +24,6 @@ import trio
 import pykraft.testing
 from pykraft.cli.main import main
 from pykraft.cli.migration.run import prompt
-from pykraft.fakes.zookeeper.fake import FakeZooKeeper, FakeZooKeeperPort
-from pykraft.fakes.zookeeper.small_cluster import small_zookeeper
 from pykraft.ops import zk_survey as survey
 from pykraft.ops.orchestrator import node_files
 from pykraft.ops.orchestrator.cluster import PlannedCluster
@@ -38,6 +36,8 @@ from pykraft.ops.orchestrator.znodes import LOCK, REPORTS, ROOT, SharedState
 from pykraft.testing import simulated_brokers
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.errors import ZooKeeperError
+from pykraft.zookeeper.fake.server import FakeZooKeeper, FakeZooKeeperPort
+from pykraft.zookeeper.fake.small_cluster import small_zookeeper
 from pykraft.zookeeper.ops import get_data
 from pykraft.zookeeper.port import ANY_VERSION, Create, Delete, SetData
 from pykraft.zookeeper.znodes import BrokerRegistration, encode_broker_registration

@@ -2,7 +2,7 @@
 
 import pytest
 
-from pykraft.fakes.broker import metadata_barrier, topic_creation
+from pykraft.broker import metadata_barrier, topic_creation
 from pykraft.protocol.errors import ErrorCode as E
 from pykraft.protocol.messages.create_topics_request import CreatableTopic, CreateTopicsRequestData
 from pykraft.protocol.messages.describe_cluster_request import DescribeClusterRequestData

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import trio
 
+from pykraft.broker.broker import SimulatedBroker
 from pykraft.config.kafka_config import KafkaConfig
-from pykraft.fakes.broker.broker import SimulatedBroker
 from pykraft.log.meta_properties import read_meta_properties
 
 

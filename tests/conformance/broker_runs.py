@@ -16,7 +16,7 @@ from pykraft.conformance.report import Result
 from pykraft.conformance.runner import ATTEMPTS, Selection, run
 from pykraft.conformance.zk_broker.target import ZkBroker
 from pykraft.controller.releases import Release
-from pykraft.fakes.zookeeper.fake import FakeZooKeeper
+from pykraft.zookeeper.fake.server import FakeZooKeeper
 from tests.conformance.blame import Changes
 from tests.conformance.simulated import SimulatedProcess
 

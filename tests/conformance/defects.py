@@ -7,8 +7,8 @@ from contextlib import suppress
 import trio
 
 from pykraft.address import HostPort
+from pykraft.broker.apis.init_producer_id import ProducerIds
 from pykraft.conformance.wire import framed
-from pykraft.fakes.broker.apis.init_producer_id import ProducerIds
 from pykraft.gate import NoResponseError
 from pykraft.journal.request import Request
 from pykraft.lab.ports import is_open

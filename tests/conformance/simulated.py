@@ -9,10 +9,9 @@ from typing import Any
 
 import trio
 
+from pykraft.broker.broker import SimulatedBroker
 from pykraft.conformance.case import Mutant
 from pykraft.errors import root_causes
-from pykraft.fakes.broker.broker import SimulatedBroker
-from pykraft.fakes.zookeeper.fake import FakeZooKeeper
 from pykraft.faults.kinds import ON
 from pykraft.faults.requests import RequestFaults, request_rule
 from pykraft.faults.rule import Rules
@@ -22,6 +21,7 @@ from pykraft.lab.ports import is_open
 from pykraft.protocol.frame import encode_response
 from pykraft.protocol.uuids import random_uuid
 from pykraft.server.proxy.relay import Route, run_proxy
+from pykraft.zookeeper.fake.server import FakeZooKeeper
 from tests.conformance.defects import Defect
 from tests.conformance.simulated_zk import ZkModeApis, zookeeper_session
 

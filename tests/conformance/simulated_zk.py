@@ -8,9 +8,8 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Any, Final
 
-from pykraft.fakes.broker.broker import SimulatedBroker
-from pykraft.fakes.broker.clients import ClientService
-from pykraft.fakes.zookeeper.fake import FakeZooKeeper
+from pykraft.broker.broker import SimulatedBroker
+from pykraft.broker.clients import ClientService
 from pykraft.image.model import TopicPartition
 from pykraft.migration.propagator import LEADER_DURING_DELETE, RequestType
 from pykraft.protocol.api import ApiKey
@@ -40,6 +39,7 @@ from pykraft.protocol.messages.update_metadata_request import (
 from pykraft.protocol.messages.update_metadata_response import UpdateMetadataResponseData
 from pykraft.protocol.uuids import Uuid, random_uuid
 from pykraft.zookeeper import paths
+from pykraft.zookeeper.fake.server import FakeZooKeeper
 from pykraft.zookeeper.ops import ensure_paths, get_data
 from pykraft.zookeeper.port import Create
 

@@ -18,9 +18,9 @@ from pykraft.conformance.report import Result, Verdict
 from pykraft.conformance.runner import Selection, run
 from pykraft.conformance.terminal import details
 from pykraft.controller.releases import Release
-from pykraft.fakes.zookeeper.fake import FakeZooKeeper
 from pykraft.faults.kinds import ON
 from pykraft.protocol.api import ApiKey
+from pykraft.zookeeper.fake.server import FakeZooKeeper
 from pykraft.zookeeper.port import Create, ZooKeeperPort
 from tests.conformance.blame import unrelated_to
 from tests.conformance.controller_runs import declared_versions, listing

@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from http.client import HTTPConnection
 
 from pykraft.address import HostPort
-from pykraft.fakes.broker.broker import SimulatedBroker, running
+from pykraft.broker.broker import SimulatedBroker, running
 
 TIMEOUT_S = 60
 

@@ -8,14 +8,14 @@ from typing import Any
 import pytest
 import trio
 
+from pykraft.broker.broker import SimulatedBroker
 from pykraft.client.control import ControlRequestError, send
 from pykraft.control.serve import ControlSettings, serve_handle
 from pykraft.controller.configs.controller_config import ControllerConfig
-from pykraft.fakes.broker.broker import SimulatedBroker
-from pykraft.fakes.zookeeper.fake import FakeZooKeeper
 from pykraft.server.http import HttpServer
 from pykraft.server.settings import NodeSettings
 from pykraft.testing.controller_handle import Controller
+from pykraft.zookeeper.fake.server import FakeZooKeeper
 from tests.faults.migrating_cluster import fake_zookeeper
 
 HOST = "127.0.0.1"

@@ -30,9 +30,9 @@ from typing import Final
 import pytest
 
 import pykraft.testing
+from pykraft.broker.broker import SimulatedBroker, running
 from pykraft.cli import main
 from pykraft.cli.completion import subparsers
-from pykraft.fakes.broker.broker import SimulatedBroker, running
 from pykraft.faults.plan import load_plan
 from pykraft.faults.rule import Rules
 

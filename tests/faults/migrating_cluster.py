@@ -12,7 +12,6 @@ from typing import Any, Final, TypeVar
 from uuid import uuid4
 
 import pykraft.testing
-from pykraft.fakes.zookeeper.fake import FakeZooKeeper
 from pykraft.faults.crash import CrashPoint
 from pykraft.faults.rule import Rule
 from pykraft.protocol.errors import ErrorCode
@@ -25,6 +24,7 @@ from pykraft.testing import Controller, ControllerError
 from pykraft.testing.simulated_group import simulated_brokers
 from pykraft.testing.zookeeper_access import ZooKeeper, copy_tree, differences
 from pykraft.transport import BlockingConnection
+from pykraft.zookeeper.fake.server import FakeZooKeeper
 from tests.migration.migrating_controller import make
 from tests.migration.small_tree import zookeeper as tree
 

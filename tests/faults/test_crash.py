@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 import pykraft.testing
-from pykraft.fakes.broker.broker import SimulatedBroker
+from pykraft.broker.broker import SimulatedBroker
 from pykraft.faults.crash import crash_rule
 from pykraft.faults.errors import FaultError
 from pykraft.faults.rule import Rules

@@ -6,12 +6,12 @@ from typing import Any
 
 import pytest
 
-from pykraft.fakes.zookeeper.fake import FakeZooKeeper
 from pykraft.faults.errors import FaultError, UnmetRuleError
 from pykraft.faults.rule import Rules
 from pykraft.faults.zookeeper import ZooKeeperFaults, zookeeper_rule
 from pykraft.gate import Gate
 from pykraft.zookeeper.errors import ConnectionLossError, SessionExpiredError, ZkCode, ZooKeeperError
+from pykraft.zookeeper.fake.server import FakeZooKeeper
 from pykraft.zookeeper.gated_port import GatedPort
 from pykraft.zookeeper.ops import get_data
 from pykraft.zookeeper.port import (

@@ -18,7 +18,6 @@ from pykraft.client.zk_reader import read_contents
 from pykraft.controller.activation import activation_records
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.controller.result import ControllerResult, OperationContext
-from pykraft.fakes.zookeeper.fake import FakeZooKeeper
 from pykraft.image.delta import MetadataDelta
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.metadata_version import MetadataVersion
@@ -33,6 +32,7 @@ from pykraft.protocol.records.register_controller_record import RegisterControll
 from pykraft.server.migration.runner import MigrationRunner
 from pykraft.server.writer import Writer
 from pykraft.zookeeper.acls import WORLD_ALL
+from pykraft.zookeeper.fake.server import FakeZooKeeper
 from pykraft.zookeeper.paths import ancestors
 from pykraft.zookeeper.port import Create, SetData, ZooKeeperPort, failed_index
 

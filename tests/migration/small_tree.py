@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import json
 
-from pykraft.fakes.zookeeper.fake import FakeZooKeeper
 from pykraft.protocol.records.partition_record import PartitionRecord
 from pykraft.protocol.uuids import uuid_to_text
 from pykraft.zookeeper import paths
+from pykraft.zookeeper.fake.server import FakeZooKeeper
 
 from .migrating_controller import make
 

@@ -12,11 +12,11 @@ from typing import Any, Final
 import pytest
 import trio
 
-from pykraft.fakes.zookeeper.fake import FakeZooKeeper
 from pykraft.image.model import ZkMigrationState
 from pykraft.migration.states import MigrationDriverState as S
 from pykraft.protocol.uuids import uuid_to_text
 from pykraft.zookeeper import paths
+from pykraft.zookeeper.fake.server import FakeZooKeeper
 from pykraft.zookeeper.port import ANY_VERSION, Delete, SetData
 
 from .migrating_controller import MigratingController, make, migrating_controller

@@ -8,13 +8,13 @@ import pytest
 import trio
 import trio.testing
 
-from pykraft.fakes.zookeeper.fake import Fault, FaultKind, On
 from pykraft.protocol.records.access_control_entry_record import AccessControlEntryRecord
 from pykraft.protocol.records.config_record import ConfigRecord
 from pykraft.protocol.records.remove_access_control_entry_record import RemoveAccessControlEntryRecord
 from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
 from pykraft.protocol.records.topic_record import TopicRecord
 from pykraft.zookeeper import paths
+from pykraft.zookeeper.fake.server import Fault, FaultKind, On
 from tests.migration.small_tree import NEW, partition, zookeeper
 
 from .migrating_controller import DUAL_WRITE, content, migrating_controller

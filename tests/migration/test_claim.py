@@ -7,7 +7,6 @@ from collections.abc import Sequence
 
 import pytest
 
-from pykraft.fakes.zookeeper.fake import FakeZooKeeper, Fault, FaultKind, On
 from pykraft.migration.claim import AlreadyClaimed, ClaimAttempt, ClaimRefusal, claim_result, plan_claim
 from pykraft.migration.operations import (
     Applied,
@@ -28,6 +27,7 @@ from pykraft.migration.states import EMPTY, ZkMigrationLeadershipState
 from pykraft.server.migration.fenced_writes import FencedError, MigrationChangedError, MigrationZooKeeper
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.errors import ConnectionLossError, RequestFailedError, RequestTooLargeError, ZkCode
+from pykraft.zookeeper.fake.server import FakeZooKeeper, Fault, FaultKind, On
 from pykraft.zookeeper.port import ANY_VERSION, Check, Create, DataResult, Delete, Op, OpResult, SetData, Stat
 from pykraft.zookeeper.znodes import ZnodeError
 

@@ -12,7 +12,6 @@ import trio
 
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.controller.errors import ApiError
-from pykraft.fakes.zookeeper.fake import FakeZooKeeper, Fault, FaultKind, On
 from pykraft.image.metadata_version import MetadataVersion
 from pykraft.image.model import ConfigResource, ZkMigrationState
 from pykraft.image.model import ResourceType as ImageResourceType
@@ -33,6 +32,7 @@ from pykraft.protocol.uuids import uuid_to_text
 from pykraft.server.migration.jobs import copy_metadata, read_ahead
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.acl_znodes import AclEntry, AclResource, Operation, PermissionType, ResourceType
+from pykraft.zookeeper.fake.server import FakeZooKeeper, Fault, FaultKind, On
 from pykraft.zookeeper.paths import PatternType
 from pykraft.zookeeper.port import ANY_VERSION, Create, Delete, SetData
 from pykraft.zookeeper.znodes import PartitionState, ProducerIdBlock, TopicAssignment, ZnodeError

@@ -10,7 +10,6 @@ from typing import Any, Final
 import pytest
 import trio
 
-from pykraft.fakes.zookeeper.fake import FakeZooKeeper, FakeZooKeeperPort, Fault, FaultKind
 from pykraft.migration.states import EMPTY
 from pykraft.migration.states import MigrationDriverState as S
 from pykraft.protocol.records.access_control_entry_record import AccessControlEntryRecord
@@ -25,6 +24,7 @@ from pykraft.protocol.uuids import uuid_to_text
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.acls import ZkAcls
 from pykraft.zookeeper.errors import ZooKeeperError
+from pykraft.zookeeper.fake.server import FakeZooKeeper, FakeZooKeeperPort, Fault, FaultKind
 from pykraft.zookeeper.port import (
     ANY_VERSION,
     Create,

@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import Any
 
 from pykraft.client.zk_reader import read_contents
-from pykraft.fakes.zookeeper.fake import FakeZooKeeper
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.migration.operations import ZkOperation, count_by_type
 from pykraft.migration.states import EMPTY, ZkMigrationLeadershipState
@@ -19,6 +18,7 @@ from pykraft.protocol.records.topic_record import TopicRecord
 from pykraft.protocol.records.user_scram_credential_record import UserScramCredentialRecord
 from pykraft.server.migration.fenced_writes import MigrationZooKeeper
 from pykraft.zookeeper import paths
+from pykraft.zookeeper.fake.server import FakeZooKeeper
 from pykraft.zookeeper.port import ANY_VERSION, Delete, SetData
 
 from .migrating_controller import children, content, make

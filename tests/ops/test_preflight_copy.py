@@ -6,12 +6,12 @@ from random import Random
 import pytest
 
 from pykraft.config.kafka_config import KafkaConfig
-from pykraft.fakes.zookeeper.fake import Fault, FaultKind, On
 from pykraft.migration.passwords import EncryptingPasswordEncoder
 from pykraft.ops.findings import blockers
 from pykraft.ops.preflight import SurveyedCluster, check_zookeeper, stalled_topics
 from pykraft.ops.zk_survey import survey
 from pykraft.testing import small_zookeeper
+from pykraft.zookeeper.fake.server import Fault, FaultKind, On
 from pykraft.zookeeper.port import ANY_VERSION, SetData
 from tests.migration.migrating_controller import make
 

@@ -4,10 +4,10 @@ two disks, a config provider, plugins and dynamic configs."""
 import json
 from random import Random
 
-from pykraft.fakes.zookeeper.small_cluster import cluster_znodes
 from pykraft.migration.passwords import EncryptingPasswordEncoder
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.dump import ZnodeDump, tree_to_json
+from pykraft.zookeeper.fake.small_cluster import cluster_znodes
 
 BROKERS = (1001, 1002)
 LOGIN = 'org.apache.kafka.common.security.plain.PlainLoginModule required username="node" password="pw" user_node="pw";'

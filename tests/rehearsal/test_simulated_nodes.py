@@ -16,8 +16,6 @@ import trio
 import trio.testing
 from msgspec.structs import replace
 
-from pykraft.fakes.zookeeper.fake import Fault, FaultKind, On
-from pykraft.fakes.zookeeper.small_cluster import small_zookeeper
 from pykraft.log.files import replace_file
 from pykraft.ops.orchestrator import agents, node_files, runner
 from pykraft.ops.orchestrator.agents import Agent, AgentsCluster, AgentsExecutor
@@ -36,6 +34,8 @@ from pykraft.polling import async_poll
 from pykraft.rehearsal import commands
 from pykraft.rehearsal.simulated_nodes import SimulatedNodes
 from pykraft.zookeeper import paths, znodes
+from pykraft.zookeeper.fake.server import Fault, FaultKind, On
+from pykraft.zookeeper.fake.small_cluster import small_zookeeper
 from pykraft.zookeeper.port import ANY_VERSION, Create, Delete, Op, OpResult, SessionState, ZooKeeperPort
 
 pytestmark = pytest.mark.integration

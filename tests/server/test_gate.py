@@ -8,8 +8,7 @@ from typing import Any
 import pytest
 import trio
 
-from pykraft.fakes.broker.broker import SimulatedBroker
-from pykraft.fakes.zookeeper.fake import FakeZooKeeper
+from pykraft.broker.broker import SimulatedBroker
 from pykraft.gate import Gate, KilledError
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.log.disk import DiskOperation, DiskStep
@@ -26,6 +25,7 @@ from pykraft.server.recorded_log import RecordedMetadata
 from pykraft.testing import serve_controller
 from pykraft.transport import KafkaRequest
 from pykraft.zookeeper.errors import ConnectionLossError, NotConnectedError, ZooKeeperError
+from pykraft.zookeeper.fake.server import FakeZooKeeper
 from pykraft.zookeeper.gated_port import GatedPort, ZooKeeperAclReads, ZooKeeperReads, ZooKeeperTransaction
 from pykraft.zookeeper.ops import get_data
 from pykraft.zookeeper.port import Create, failed_index

@@ -15,13 +15,13 @@ import trio
 from prometheus_client.parser import text_string_to_metric_families
 
 from pykraft.controller.configs.controller_config import ControllerConfig
-from pykraft.fakes.zookeeper.fake import FakeZooKeeper
 from pykraft.lab.ports import free_port
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData
 from pykraft.server.node import Node, run_node
 from pykraft.server.quorum.statistics import Window
 from pykraft.server.settings import NodeSettings
+from pykraft.zookeeper.fake.server import FakeZooKeeper
 from tests.server.client import connected, register
 
 DASHBOARD: Final = Path(__file__).parents[2] / "docs/examples/grafana-dashboard.json"

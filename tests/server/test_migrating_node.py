@@ -12,9 +12,8 @@ import pytest
 import trio
 import trio.testing
 
+from pykraft.broker.broker import SimulatedBroker
 from pykraft.controller.activation import ActivationError
-from pykraft.fakes.broker.broker import SimulatedBroker
-from pykraft.fakes.zookeeper.fake import FakeZooKeeper, FakeZooKeeperPort, Fault, FaultKind, On
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData
 from pykraft.protocol.messages.broker_registration_request import Feature
@@ -33,6 +32,7 @@ from pykraft.server.node import Node
 from pykraft.server.storage import StorageError
 from pykraft.testing import serve_controller
 from pykraft.zookeeper.errors import ConnectTimeoutError
+from pykraft.zookeeper.fake.server import FakeZooKeeper, FakeZooKeeperPort, Fault, FaultKind, On
 from pykraft.zookeeper.kazoo_port import ZooKeeperConfig
 from pykraft.zookeeper.ops import ensure_paths, get_data
 from pykraft.zookeeper.port import ANY_VERSION, Create, SetData

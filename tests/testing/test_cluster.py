@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
+from pykraft.broker.broker import SimulatedBrokerError
 from pykraft.config.errors import ConfigError
-from pykraft.fakes.broker.broker import SimulatedBrokerError
 from pykraft.faults.errors import FaultError, UnmetRuleError
 from pykraft.lab.ports import free_port
 from pykraft.protocol.api import response_class

@@ -12,8 +12,8 @@ import pytest
 import trio
 
 import pykraft.testing
+from pykraft.broker.broker import SimulatedBroker, running
 from pykraft.controller.configs.controller_config import ConfigError
-from pykraft.fakes.broker.broker import SimulatedBroker, running
 from pykraft.faults.errors import FaultError
 from pykraft.image.metadata_version import MetadataVersion
 from pykraft.protocol.uuids import uuid_from_text

@@ -6,7 +6,7 @@ from functools import partial
 
 import pytest
 
-from pykraft.fakes.broker.broker import SimulatedBrokerError
+from pykraft.broker.broker import SimulatedBrokerError
 from pykraft.server import snapshots
 from pykraft.testing import controller, simulated_brokers
 from tests import waiting

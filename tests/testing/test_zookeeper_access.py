@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from pykraft.fakes.zookeeper.fake import FakeZooKeeper
 from pykraft.testing.zookeeper_access import connected
+from pykraft.zookeeper.fake.server import FakeZooKeeper
 from pykraft.zookeeper.port import SessionState
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from pykraft.fakes.zookeeper.fake import FakeZooKeeper
+from pykraft.zookeeper.fake.server import FakeZooKeeper
 from pykraft.zookeeper.port import ANY_VERSION, SetData, failed_index
 from tests.faults.migrating_cluster import MigratingCluster, migrating_cluster
 from tests.zookeeper.fixture_trees import texts

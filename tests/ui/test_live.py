@@ -15,7 +15,7 @@ import pytest
 from playwright.sync_api import expect
 
 import pykraft.testing
-from pykraft.fakes.broker.broker import SimulatedBroker, SimulatedBrokerError, running
+from pykraft.broker.broker import SimulatedBroker, SimulatedBrokerError, running
 from pykraft.testing import Quorum
 from pykraft.ui import beside
 from tests.ui.conftest import Open

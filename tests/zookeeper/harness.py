@@ -8,8 +8,8 @@ from typing import Protocol
 
 import trio
 
-from pykraft.fakes.zookeeper.fake import FakeZooKeeper, FakeZooKeeperPort
 from pykraft.lab.cluster import Node
+from pykraft.zookeeper.fake.server import FakeZooKeeper, FakeZooKeeperPort
 from pykraft.zookeeper.kazoo_port import KazooPort, ZooKeeperConfig, open_zookeeper
 from pykraft.zookeeper.ops import require_applied
 from pykraft.zookeeper.port import Create, ZooKeeperPort

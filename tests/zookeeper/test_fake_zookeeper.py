@@ -3,9 +3,9 @@
 import pytest
 import trio
 
-from pykraft.fakes.zookeeper.fake import FakeZooKeeper, Fault, FaultKind, On
-from pykraft.fakes.zookeeper.tree import valid_path
 from pykraft.zookeeper.errors import ConnectionLossError, NotConnectedError, SessionExpiredError, ZkCode
+from pykraft.zookeeper.fake.server import FakeZooKeeper, Fault, FaultKind, On
+from pykraft.zookeeper.fake.tree import valid_path
 from pykraft.zookeeper.ops import get_data
 from pykraft.zookeeper.port import Create, GetData, Op, ReadError, SessionState, SetData, ZooKeeperPort
 

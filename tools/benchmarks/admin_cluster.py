@@ -17,7 +17,7 @@ from typing import Any, Final
 
 from kazoo.client import KazooClient
 
-from pykraft.fakes.broker.broker import SimulatedBroker, running
+from pykraft.broker.broker import SimulatedBroker, running
 from pykraft.lab.cluster import HOST, Lab, Node, new_cluster_id
 from pykraft.lab.errors import LabError
 from pykraft.lab.facts import zookeeper_client

@@ -25,8 +25,8 @@ from typing import Final
 
 import trio
 
+from pykraft.broker.broker import SimulatedBroker, running
 from pykraft.client.metadata_log import FETCH_BYTES
-from pykraft.fakes.broker.broker import SimulatedBroker, running
 from pykraft.image.model import ResourceType
 from pykraft.lab import jars
 from pykraft.lab.cluster import HOST, Lab, Node, new_cluster_id

@@ -12,7 +12,7 @@ import sys
 import time
 from pathlib import Path
 
-from pykraft.fakes.broker.broker import SimulatedBroker, running
+from pykraft.broker.broker import SimulatedBroker, running
 from pykraft.lab import jars
 from pykraft.lab.cluster import HOST, Lab, Node
 from pykraft.lab.errors import LabError

@@ -12,6 +12,7 @@ from typing import TypeVar
 
 import trio
 
+from pykraft.broker.mode import BROKER_MODES, is_zookeeper_mode
 from pykraft.cli.common import UsageError, alias, in_trio, say
 from pykraft.cli.conformance.common import EXIT_CODES, add_run_options, given, output, selection
 from pykraft.conformance import broker, zk_broker
@@ -20,7 +21,6 @@ from pykraft.conformance.broker.target import QUIET_PERIOD_S, RESPONSE_TIMEOUT_S
 from pykraft.conformance.case import Group
 from pykraft.conformance.suite import run_suite
 from pykraft.conformance.zk_broker.target import ZkBroker
-from pykraft.fakes.broker.mode import BROKER_MODES, is_zookeeper_mode
 
 B = TypeVar("B", bound=Broker)
 

@@ -8,10 +8,10 @@ from typing import Any, Final
 import trio
 
 from pykraft.address import HostPort
+from pykraft.broker.broker import SimulatedBroker
+from pykraft.broker.clients import ClientService
 from pykraft.conformance.wire import CLIENT_ID
 from pykraft.controller.releases import Release
-from pykraft.fakes.broker.broker import SimulatedBroker
-from pykraft.fakes.broker.clients import ClientService
 from pykraft.gate import Gate
 from pykraft.journal.journal import Journal
 from pykraft.protocol.api import ApiKey, response_class

@@ -11,9 +11,9 @@ from collections.abc import Callable, Iterator
 from enum import Enum
 from typing import Final, TypeAlias
 
+from pykraft.broker.storage.compression import Compression, decompress
 from pykraft.conformance.case import SkippedError
 from pykraft.controller.errors import ApiError
-from pykraft.fakes.broker.compression import Compression, decompress
 from pykraft.log.batch import (
     COMPRESSION_MASK,
     CONTROL_ATTRIBUTE,

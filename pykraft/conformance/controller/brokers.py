@@ -6,8 +6,8 @@ import random
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Final
 
+from pykraft.broker.controller_client.identity import BrokerIdentity
 from pykraft.conformance.case import expect
-from pykraft.fakes.broker.identity import BrokerIdentity
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.broker_heartbeat_response import BrokerHeartbeatResponseData
 from pykraft.protocol.messages.broker_registration_request import Feature

@@ -15,12 +15,11 @@ from typing import Any, Final, TypeAlias
 import trio
 
 from pykraft.address import HostPort
+from pykraft.broker.broker import SimulatedBroker, SimulatedBrokerError
 from pykraft.conformance.case import Case, FailedError, Group, Level, Option, SkippedError, expect, on, only, require
 from pykraft.conformance.controller.observation import Failures, Observation
 from pykraft.conformance.controller.target import BROKER_IDS, Controller
 from pykraft.conformance.controller.topics import create, topic
-from pykraft.fakes.broker.broker import SimulatedBroker, SimulatedBrokerError
-from pykraft.fakes.zookeeper.small_cluster import CONTROLLER_EPOCH, cluster_znodes
 from pykraft.image.metadata_version import FEATURE_NAME
 from pykraft.migration.propagator import EPOCH_DURING_DELETE
 from pykraft.polling import async_poll
@@ -32,6 +31,7 @@ from pykraft.protocol.messages.stop_replica_request import StopReplicaRequestDat
 from pykraft.protocol.messages.update_metadata_request import UpdateMetadataRequestData
 from pykraft.transport import FrameError
 from pykraft.zookeeper import paths
+from pykraft.zookeeper.fake.small_cluster import CONTROLLER_EPOCH, cluster_znodes
 from pykraft.zookeeper.ops import get_data, require_applied
 from pykraft.zookeeper.port import Create, ZooKeeperPort
 

@@ -11,7 +11,6 @@ from pykraft.conformance.broker.target import Broker, Settings
 from pykraft.conformance.broker.topic import Topic
 from pykraft.conformance.case import expect_errors, setting_up
 from pykraft.controller.releases import RELEASES, Release
-from pykraft.fakes.zookeeper.fake import FakeZooKeeper
 from pykraft.lab.cluster import new_cluster_id
 from pykraft.migration.propagator import RequestType
 from pykraft.protocol.errors import ErrorCode
@@ -23,6 +22,7 @@ from pykraft.protocol.messages.leader_and_isr_request import (
 )
 from pykraft.testing.zookeeper_access import ZooKeeper, connected
 from pykraft.zookeeper import paths
+from pykraft.zookeeper.fake.server import FakeZooKeeper
 from pykraft.zookeeper.kazoo_port import ZooKeeperConfig, open_zookeeper
 from pykraft.zookeeper.ops import get_data, make_path, require_applied
 from pykraft.zookeeper.port import ANY_VERSION, Delete, ZooKeeperPort

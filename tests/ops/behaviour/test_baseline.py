@@ -8,12 +8,12 @@ import zlib
 
 import pytest
 
-from pykraft.fakes.zookeeper.fake import FakeZooKeeper
 from pykraft.formats import FormatVersionError
 from pykraft.ops.behaviour.baseline import ROOT, Baseline, delete_baseline, read_baseline, write_baseline
 from pykraft.ops.behaviour.comparison import differences
 from pykraft.ops.behaviour.observation import EndOffsets, Observation
 from pykraft.zookeeper.errors import ZooKeeperError
+from pykraft.zookeeper.fake.server import FakeZooKeeper
 from pykraft.zookeeper.ops import make_path
 from pykraft.zookeeper.znodes import ZnodeError
 

@@ -8,7 +8,6 @@ import pytest
 
 from pykraft.client.quorum import NodeRequestError
 from pykraft.config.kafka_config import KafkaConfig
-from pykraft.fakes.zookeeper.fake import FakeZooKeeper
 from pykraft.ops.behaviour.baseline import ROOT
 from pykraft.ops.behaviour.observation import Observation
 from pykraft.ops.behaviour.observer import Logins
@@ -16,6 +15,7 @@ from pykraft.ops.findings import Acceptances
 from pykraft.ops.orchestrator.behaviour_check import BehaviourCheck, Nodes
 from pykraft.ops.orchestrator.runner import Outcome, Runner, approve_all, dry_run
 from pykraft.ops.orchestrator.steps import FORWARD, ROLLBACK
+from pykraft.zookeeper.fake.server import FakeZooKeeper
 from pykraft.zookeeper.ops import set_data
 from pykraft.zookeeper.port import ANY_VERSION
 from tests.ops.behaviour.observations import observation

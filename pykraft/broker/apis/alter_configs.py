@@ -1,0 +1,107 @@
+"""AlterConfigs (33) and IncrementalAlterConfigs (44): the broker checks each resource, and forwards the valid ones.
+
+The controller trusts a broker with the values of broker configs. Source: ConfigAdminManager.scala.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from pykraft.broker.context import ClientContext
+from pykraft.broker.metadata_barrier import MetadataBarrier
+from pykraft.broker.registry import handles
+from pykraft.config.kafka_config import KafkaConfig
+from pykraft.config.values import parse_integer
+from pykraft.controller.alter_configs import OpType, altered_loggers
+from pykraft.controller.authorizer import AclOperation
+from pykraft.controller.configs.broker_definitions import dynamic_config_problem
+from pykraft.controller.configs.controller_config import ControllerConfig
+from pykraft.controller.configs.kafka_checks import invalid_values
+from pykraft.controller.errors import ApiError
+from pykraft.image.model import ResourceType
+from pykraft.protocol.api import ApiKey
+from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.messages import alter_configs_response as legacy
+from pykraft.protocol.messages import incremental_alter_configs_response as incremental
+from pykraft.protocol.messages.alter_configs_request import AlterConfigsRequestData
+from pykraft.protocol.messages.incremental_alter_configs_request import IncrementalAlterConfigsRequestData
+
+_RESPONSES: Final[dict[ApiKey, tuple[Any, Any]]] = {
+    ApiKey.ALTER_CONFIGS: (legacy.AlterConfigsResponseData, legacy.AlterConfigsResourceResponse),
+    ApiKey.INCREMENTAL_ALTER_CONFIGS: (
+        incremental.IncrementalAlterConfigsResponseData,
+        incremental.AlterConfigsResourceResponse,
+    ),
+}
+
+
+@handles(*_RESPONSES)
+async def handle(context: ClientContext, request: AlterConfigsRequestData | IncrementalAlterConfigsRequestData) -> Any:
+    response, result = _RESPONSES[context.api_key]
+    keys = [(resource.resource_type, resource.resource_name) for resource in request.resources]
+    counts, results, valid = Counter(keys), {}, []
+    resource: Any
+    for key, resource in zip(keys, request.resources, strict=True):
+        try:
+            _check_entries(resource, is_repeated=counts[key] > 1)
+            if (
+                resource.resource_type == ResourceType.BROKER_LOGGER
+                and result is not legacy.AlterConfigsResourceResponse
+            ):
+                results[key] = _alter_loggers(context, resource)
+            else:
+                _check_values(context.services.config, resource)
+                valid.append(resource)
+        except ApiError as error:
+            results[key] = result(error.code, error.message, *key)
+    if valid:
+        forwarded = await context.forward(replace(request, resources=valid))
+        await context.part(MetadataBarrier).wait()
+        results |= {(each.resource_type, each.resource_name): each for each in forwarded.responses}
+    return response(responses=[results[key] for key in keys])
+
+
+def _operation(entry: Any) -> int:
+    return getattr(entry, "config_operation", OpType.SET)
+
+
+def _check_entries(resource: Any, *, is_repeated: bool) -> None:
+    if is_repeated:
+        raise ApiError(ErrorCode.INVALID_REQUEST, "Each resource must appear at most once.")
+    if len({entry.name for entry in resource.configs}) < len(resource.configs):
+        raise ApiError(ErrorCode.INVALID_REQUEST, "Error due to duplicate config keys")
+    if nulls := [each.name for each in resource.configs if each.value is None and _operation(each) != OpType.DELETE]:
+        raise ApiError(ErrorCode.INVALID_REQUEST, f"Null value not supported for : {', '.join(nulls)}")
+
+
+def _alter_loggers(context: ClientContext, resource: Any) -> incremental.AlterConfigsResourceResponse:
+    is_allowed = context.may_on_cluster(AclOperation.ALTER_CONFIGS)
+    return altered_loggers(context.services.config, resource.resource_name, resource.configs, is_allowed=is_allowed)
+
+
+def _check_values(config: ControllerConfig, resource: Any) -> None:
+    kind, name = resource.resource_type, resource.resource_name
+    if kind in (ResourceType.TOPIC, ResourceType.CLIENT_METRICS):
+        return
+    if kind == ResourceType.GROUP and config.release.has_group_configs:
+        return
+    if kind != ResourceType.BROKER:
+        raise ApiError(ErrorCode.INVALID_REQUEST, f"Unknown resource type {kind}")
+    if name:
+        _check_own_id(config.node_id, name)
+    values = {entry.name: entry.value for entry in resource.configs if _operation(entry) == OpType.SET}
+    problem = dynamic_config_problem(values, per_broker=bool(name))
+    if problem := problem or next(invalid_values(KafkaConfig.of(values), values, config.release), None):
+        raise ApiError(ErrorCode.INVALID_REQUEST, problem)
+
+
+def _check_own_id(own_id: int, name: str) -> None:
+    try:
+        node_id = parse_integer(name, 32)
+    except ValueError as error:
+        raise ApiError(ErrorCode.INVALID_REQUEST, f"Node id must be an integer, but it is: {name}") from error
+    if node_id != own_id:
+        raise ApiError(ErrorCode.INVALID_REQUEST, f"Unexpected broker id, expected {own_id}, but received {name}")

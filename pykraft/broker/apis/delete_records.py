@@ -1,0 +1,69 @@
+"""DeleteRecords (21): advances the log start offset, and waits until the live followers have done so too.
+
+Sources: ReplicaManager.deleteRecords, DelayedDeleteRecords.scala.
+"""
+
+from __future__ import annotations
+
+from pykraft.broker.context import ClientContext
+from pykraft.broker.registry import handles
+from pykraft.broker.replication.partition import SimulatedPartition
+from pykraft.broker.replication.replica_manager import INTERNAL_TOPICS, wait_for
+from pykraft.controller.authorizer import AclOperation
+from pykraft.controller.errors import ApiError
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.protocol.api import ApiKey
+from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.messages import delete_records_response as m
+from pykraft.protocol.messages.delete_records_request import DeleteRecordsRequestData
+from pykraft.server.services import RequestError
+
+
+def _place_error(
+    context: ClientContext, request: DeleteRecordsRequestData, error: RequestError
+) -> m.DeleteRecordsResponseData:
+    return m.DeleteRecordsResponseData(
+        topics=[
+            m.DeleteRecordsTopicResult(
+                topic.name,
+                [m.DeleteRecordsPartitionResult(each.partition_index, -1, error.code) for each in topic.partitions],
+            )
+            for topic in request.topics
+        ]
+    )
+
+
+@handles(ApiKey.DELETE_RECORDS, place_error=_place_error)
+async def handle(context: ClientContext, request: DeleteRecordsRequestData) -> m.DeleteRecordsResponseData:
+    response = _place_error(context, request, RequestError(ErrorCode.REQUEST_TIMED_OUT, None))
+    deleted: list[tuple[SimulatedPartition, int, m.DeleteRecordsPartitionResult]] = []
+    for topic, results in zip(request.topics, response.topics, strict=True):
+        for wanted, result in zip(topic.partitions, results.partitions, strict=True):
+            try:
+                context.check_topic_operation(AclOperation.DELETE, topic.name)
+                replica = context.services.replicas.find(topic.name, wanted.partition_index)
+                if topic.name in INTERNAL_TOPICS:
+                    raise ApiError(ErrorCode.INVALID_TOPIC_EXCEPTION, f"{topic.name} is an internal topic.")
+                deleted.append((replica, replica.delete_records(wanted.offset), result))
+            except ApiError as error:
+                result.error_code = error.code
+
+    def is_complete() -> bool:
+        for replica, offset, result in deleted:
+            if result.error_code != ErrorCode.REQUEST_TIMED_OUT:
+                continue
+            if not replica.is_leader:
+                result.error_code = ErrorCode.NOT_LEADER_OR_FOLLOWER
+            elif (low_watermark := _low_watermark(replica, context.image)) >= offset:
+                result.error_code, result.low_watermark = ErrorCode.NONE, low_watermark
+        return all(result.error_code != ErrorCode.REQUEST_TIMED_OUT for _, _, result in deleted)
+
+    await wait_for([replica for replica, _, _ in deleted], is_complete, request.timeout_ms / 1000)
+    is_complete()
+    return response
+
+
+def _low_watermark(replica: SimulatedPartition, image: MetadataImage) -> int:
+    """Return the lowest log start offset of the replicas on unfenced brokers."""
+    live = [each for each in replica.followers if each in image.brokers and not image.brokers[each].fenced]
+    return min([replica.log.start_offset, *(replica.followers[each].start_offset for each in live)])

@@ -1,0 +1,28 @@
+"""DescribeCluster (60): the brokers of this broker's image. Source: AuthHelper.scala."""
+
+from __future__ import annotations
+
+from pykraft.broker.context import ClientContext
+from pykraft.broker.metadata.metadata_cache import controller_id, nodes
+from pykraft.broker.registry import handles
+from pykraft.controller.describe_cluster import EndpointType, cluster_operations, endpoint_mismatch
+from pykraft.protocol.api import ApiKey
+from pykraft.protocol.messages.describe_cluster_request import DescribeClusterRequestData
+from pykraft.protocol.messages.describe_cluster_response import DescribeClusterBroker, DescribeClusterResponseData
+from pykraft.server.registry import top_level_error
+
+
+@handles(ApiKey.DESCRIBE_CLUSTER, place_error=top_level_error)
+async def handle(context: ClientContext, request: DescribeClusterRequestData) -> DescribeClusterResponseData:
+    if request.endpoint_type != EndpointType.BROKER:
+        return endpoint_mismatch(EndpointType.BROKER, request.endpoint_type, context.api_version)
+    broker = context.services.broker
+    listed = nodes(context.image, context.requester.listener, with_fenced=request.include_fenced_brokers).values()
+    response = DescribeClusterResponseData(
+        cluster_id=broker.cluster_id,
+        controller_id=controller_id([node.id for node in listed if not node.is_fenced], broker.broker_id),
+        brokers=[DescribeClusterBroker(*node) for node in listed],
+    )
+    if request.include_cluster_authorized_operations:
+        response.cluster_authorized_operations = cluster_operations(context.authorize)
+    return response

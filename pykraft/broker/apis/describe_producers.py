@@ -1,0 +1,46 @@
+"""DescribeProducers (61): the idempotent producers of a replica. Source: ReplicaManager.activeProducerState."""
+
+from __future__ import annotations
+
+from pykraft.broker.context import ClientContext
+from pykraft.broker.registry import handles
+from pykraft.broker.storage.producer_state import last_sequence
+from pykraft.controller.authorizer import AclOperation
+from pykraft.controller.errors import ApiError
+from pykraft.protocol.api import ApiKey
+from pykraft.protocol.messages import describe_producers_response as m
+from pykraft.protocol.messages.describe_producers_request import DescribeProducersRequestData
+from pykraft.server.services import RequestError
+
+
+def _place_error(
+    context: ClientContext, request: DescribeProducersRequestData, error: RequestError
+) -> m.DescribeProducersResponseData:
+    return m.DescribeProducersResponseData(
+        topics=[
+            m.TopicResponse(topic.name, [m.PartitionResponse(each, *error) for each in topic.partition_indexes])
+            for topic in request.topics
+        ]
+    )
+
+
+@handles(ApiKey.DESCRIBE_PRODUCERS, place_error=_place_error)
+async def handle(context: ClientContext, request: DescribeProducersRequestData) -> m.DescribeProducersResponseData:
+    def result(topic: str, index: int) -> m.PartitionResponse:
+        try:
+            context.check_topic_operation(AclOperation.READ, topic)
+            batches = context.services.replicas.find(topic, index).log.producers.latest
+        except ApiError as error:
+            return m.PartitionResponse(index, error.code)
+        producers = [
+            m.ProducerState(each.producer_id, each.producer_epoch, last_sequence(each), each.max_timestamp_ms, -1)
+            for each in batches
+        ]
+        return m.PartitionResponse(index, active_producers=producers)
+
+    return m.DescribeProducersResponseData(
+        topics=[
+            m.TopicResponse(topic.name, [result(topic.name, each) for each in topic.partition_indexes])
+            for topic in request.topics
+        ]
+    )

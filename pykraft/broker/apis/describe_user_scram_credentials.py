@@ -1,0 +1,43 @@
+"""DescribeUserScramCredentials (50): users' mechanisms and iterations. Needs DESCRIBE on the cluster.
+
+Source: ScramImage.java.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+
+from pykraft.broker.context import ClientContext
+from pykraft.broker.registry import handles
+from pykraft.controller.authorizer import AclOperation
+from pykraft.protocol.api import ApiKey
+from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.messages.describe_user_scram_credentials_request import DescribeUserScramCredentialsRequestData
+from pykraft.protocol.messages.describe_user_scram_credentials_response import (
+    CredentialInfo,
+    DescribeUserScramCredentialsResponseData,
+)
+from pykraft.protocol.messages.describe_user_scram_credentials_response import (
+    DescribeUserScramCredentialsResult as Result,
+)
+from pykraft.server.handlers.not_handled import place_scram_error
+
+
+@handles(ApiKey.DESCRIBE_USER_SCRAM_CREDENTIALS, place_error=place_scram_error, needs=AclOperation.DESCRIBE)
+async def handle(
+    context: ClientContext, request: DescribeUserScramCredentialsRequestData
+) -> DescribeUserScramCredentialsResponseData:
+    credentials: dict[str, list[CredentialInfo]] = {}
+    for (mechanism, user), credential in sorted(context.image.scram.items()):
+        credentials.setdefault(user, []).append(CredentialInfo(mechanism, credential.iterations))
+    response = DescribeUserScramCredentialsResponseData()
+    for user, count in Counter([each.name for each in request.users or ()] or [*credentials]).items():
+        if count > 1:
+            message = f"Cannot describe SCRAM credentials for the same user twice in a single request: {user}"
+            response.results.append(Result(user, ErrorCode.DUPLICATE_RESOURCE, message))
+        elif user not in credentials:
+            message = f"Attempt to describe a user credential that does not exist: {user}"
+            response.results.append(Result(user, ErrorCode.RESOURCE_NOT_FOUND, message))
+        else:
+            response.results.append(Result(user, credential_infos=credentials[user]))
+    return response

@@ -1,0 +1,50 @@
+"""JoinGroup (11): the response comes when the rebalance has all members. Needs READ on the group."""
+
+from __future__ import annotations
+
+from typing import Final
+from uuid import uuid4
+
+from pykraft.broker.context import ClientContext
+from pykraft.broker.groups.coordinator import authorized_shard
+from pykraft.broker.groups.group import Group, Join, join_error
+from pykraft.broker.registry import handles
+from pykraft.broker.settings import number
+from pykraft.controller.authorizer import AclOperation
+from pykraft.controller.errors import ApiError
+from pykraft.protocol.api import ApiKey
+from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.messages.join_group_request import JoinGroupRequestData
+from pykraft.protocol.messages.join_group_response import JoinGroupResponseData
+from pykraft.server.services import RequestError
+
+NULL_PROTOCOL_SINCE: Final = 7
+SESSION_TIMEOUTS: Final = ("group.min.session.timeout.ms", "group.max.session.timeout.ms")
+
+
+def _for_version(response: JoinGroupResponseData, version: int) -> JoinGroupResponseData:
+    if version < NULL_PROTOCOL_SINCE:
+        response.protocol_name = response.protocol_name or ""
+    return response
+
+
+def _place_error(context: ClientContext, request: JoinGroupRequestData, error: RequestError) -> JoinGroupResponseData:
+    return _for_version(join_error(error.code, request.member_id), context.api_version)
+
+
+@handles(ApiKey.JOIN_GROUP, place_error=_place_error, settings=SESSION_TIMEOUTS)
+async def handle(context: ClientContext, request: JoinGroupRequestData) -> JoinGroupResponseData:
+    shard = authorized_shard(context, AclOperation.READ, request.group_id)
+    lowest_ms, highest_ms = (number(context.services.config, key) for key in SESSION_TIMEOUTS)
+    if not lowest_ms <= request.session_timeout_ms <= highest_ms:
+        raise ApiError(ErrorCode.INVALID_SESSION_TIMEOUT, f"The session timeout is not {lowest_ms} to {highest_ms} ms.")
+    if request.member_id and not shard.has_group(request.group_id):
+        raise ApiError(ErrorCode.UNKNOWN_MEMBER_ID, "The group does not exist.")
+    client, version = context.requester, context.api_version
+
+    def join(group: Group, waiter: object, now_s: float) -> None:
+        group.join(
+            Join(request, version, client.client_id or "", f"/{client.client_host}", str(uuid4()), waiter), now_s
+        )
+
+    return _for_version(await shard.respond(request.group_id, join), version)

@@ -1,0 +1,24 @@
+"""LeaveGroup (13): a member leaves, or an admin client removes static members. Needs READ on the group."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from pykraft.broker.context import ClientContext
+from pykraft.broker.groups.coordinator import authorized_shard
+from pykraft.broker.registry import handles
+from pykraft.controller.authorizer import AclOperation
+from pykraft.protocol.api import ApiKey
+from pykraft.protocol.messages.leave_group_request import LeaveGroupRequestData
+from pykraft.protocol.messages.leave_group_response import LeaveGroupResponseData, MemberResponse
+
+BATCHES_SINCE: Final = 3
+
+
+@handles(ApiKey.LEAVE_GROUP)
+async def handle(context: ClientContext, request: LeaveGroupRequestData) -> LeaveGroupResponseData:
+    with authorized_shard(context, AclOperation.READ, request.group_id).changing(request.group_id) as (group, now_s):
+        if context.api_version < BATCHES_SINCE:
+            return LeaveGroupResponseData(error_code=group.leave(request.member_id, None, now_s))
+        identities = [(member.member_id, member.group_instance_id) for member in request.members]
+        return LeaveGroupResponseData(members=[MemberResponse(*each, group.leave(*each, now_s)) for each in identities])

@@ -1,0 +1,29 @@
+"""ListGroups (16): the groups that this broker coordinates. Needs DESCRIBE on the cluster or on the group."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from pykraft.broker.context import ClientContext
+from pykraft.broker.groups.coordinator import GroupCoordinator
+from pykraft.broker.registry import handles
+from pykraft.controller.authorizer import AclOperation, AclResourceType
+from pykraft.protocol.api import ApiKey
+from pykraft.protocol.messages.list_groups_request import ListGroupsRequestData
+from pykraft.protocol.messages.list_groups_response import ListedGroup, ListGroupsResponseData
+
+GROUP_TYPE: Final = "classic"
+
+
+@handles(ApiKey.LIST_GROUPS)
+async def handle(context: ClientContext, request: ListGroupsRequestData) -> ListGroupsResponseData:
+    states, types = ({each.lower() for each in names} for names in (request.states_filter, request.types_filter))
+    sees_all = context.may_on_cluster(AclOperation.DESCRIBE)
+    groups = [
+        ListedGroup(group.id, group.protocol_type or "", group.state.value, GROUP_TYPE)
+        for group in context.part(GroupCoordinator).groups()
+        if (not states or group.state.lower() in states)
+        and (not types or GROUP_TYPE in types)
+        and (sees_all or context.authorize(AclOperation.DESCRIBE, AclResourceType.GROUP, group.id))
+    ]
+    return ListGroupsResponseData(groups=groups)

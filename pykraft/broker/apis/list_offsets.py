@@ -1,0 +1,89 @@
+"""ListOffsets (2), from v1: the earliest and the latest offset, and offsets by time.
+
+- A search by time reads the records of one batch; for snappy, lz4 and zstd it needs the extra `compression`.
+Sources: Partition.fetchOffsetForTimestamp, UnifiedLog.fetchOffsetByTimestamp.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections import Counter
+from typing import Final
+
+from pykraft.broker.context import ClientContext
+from pykraft.broker.registry import handles
+from pykraft.broker.replication.partition import SimulatedPartition
+from pykraft.controller.authorizer import AclOperation
+from pykraft.controller.errors import ApiError
+from pykraft.protocol.api import ApiKey
+from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.messages import list_offsets_response as m
+from pykraft.protocol.messages.list_offsets_request import ListOffsetsPartition, ListOffsetsRequestData
+from pykraft.server.services import RequestError
+
+_LATEST, _EARLIEST, _MAX_TIMESTAMP, _EARLIEST_LOCAL = -1, -2, -3, -4
+_CONSUMER_ID: Final = -1
+_LEADER_EPOCH_SINCE: Final = 4
+_OFFSET_NOT_AVAILABLE_SINCE: Final = 5
+_NOT_FOUND: Final = -1, -1, -1
+
+log = logging.getLogger(__name__)
+
+
+def _place_error(
+    context: ClientContext, request: ListOffsetsRequestData, error: RequestError
+) -> m.ListOffsetsResponseData:
+    return m.ListOffsetsResponseData(
+        topics=[
+            m.ListOffsetsTopicResponse(
+                topic.name,
+                [m.ListOffsetsPartitionResponse(each.partition_index, error.code) for each in topic.partitions],
+            )
+            for topic in request.topics
+        ]
+    )
+
+
+@handles(ApiKey.LIST_OFFSETS, place_error=_place_error, min_version=1)
+async def handle(context: ClientContext, request: ListOffsetsRequestData) -> m.ListOffsetsResponseData:
+    counts = Counter((topic.name, each.partition_index) for topic in request.topics for each in topic.partitions)
+
+    def result(topic: str, wanted: ListOffsetsPartition) -> m.ListOffsetsPartitionResponse:
+        index = wanted.partition_index
+        try:
+            context.check_topic_operation(AclOperation.DESCRIBE, topic)
+            if counts[topic, index] > 1:
+                raise ApiError(ErrorCode.INVALID_REQUEST, f"{topic}-{index} is in the request twice.")
+            replica = context.services.replicas.leader(topic, index, wanted.current_leader_epoch)
+            timestamp_ms, offset, epoch = _find(replica, wanted.timestamp, request.replica_id == _CONSUMER_ID)
+        except ApiError as error:
+            code = error.code
+            if code is ErrorCode.UNSUPPORTED_COMPRESSION_TYPE:
+                log.warning("ListOffsets by time fails for %s-%d: %s", topic, index, error.message)
+            elif code is ErrorCode.OFFSET_NOT_AVAILABLE and context.api_version < _OFFSET_NOT_AVAILABLE_SINCE:
+                code = ErrorCode.LEADER_NOT_AVAILABLE
+            return m.ListOffsetsPartitionResponse(index, code)
+        epoch = epoch if context.api_version >= _LEADER_EPOCH_SINCE else -1
+        return m.ListOffsetsPartitionResponse(index, timestamp=timestamp_ms, offset=offset, leader_epoch=epoch)
+
+    return m.ListOffsetsResponseData(
+        topics=[
+            m.ListOffsetsTopicResponse(topic.name, [result(topic.name, each) for each in topic.partitions])
+            for topic in request.topics
+        ]
+    )
+
+
+def _find(replica: SimulatedPartition, timestamp: int, is_consumer: bool) -> tuple[int, int, int]:
+    """Return a timestamp, an offset and its leader epoch. Raises ApiError."""
+    records = replica.log
+    end_offset = records.high_watermark if is_consumer else records.end_offset
+    if timestamp in (_EARLIEST, _EARLIEST_LOCAL):
+        return -1, records.start_offset, records.epoch_at(records.start_offset)
+    if timestamp >= 0 or timestamp == _MAX_TIMESTAMP:
+        found = records.find_timestamp(timestamp) if timestamp >= 0 else records.find_max_timestamp()
+        if found is not None and found.offset < end_offset:
+            return found.timestamp_ms, found.offset, records.epoch_at(found.offset)
+    if is_consumer and replica.is_committing:
+        raise ApiError(ErrorCode.OFFSET_NOT_AVAILABLE, f"The high watermark of {replica} is behind its leader epoch.")
+    return (-1, end_offset, replica.state.leader_epoch) if timestamp == _LATEST else _NOT_FOUND

@@ -1,0 +1,129 @@
+"""Metadata (3): the brokers and topics of this broker's image. Source: KafkaApis.scala, KRaftMetadataCache.scala.
+
+- A missing topic is created if the request and auto.create.topics.enable allow it. As in Kafka, the response that
+  causes the creation has UNKNOWN_TOPIC_OR_PARTITION.
+- Needs DESCRIBE on a topic; to create it, CREATE on the cluster or the topic.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import Final
+
+from pykraft.broker.context import ClientContext
+from pykraft.broker.metadata.metadata_cache import (
+    controller_id,
+    missing_topic_error,
+    nodes,
+    offline_replicas,
+)
+from pykraft.broker.registry import handles
+from pykraft.broker.replication.replica_manager import INTERNAL_TOPICS
+from pykraft.broker.topic_creation import TopicCreator
+from pykraft.controller.authorizer import AclOperation, AclResourceType, authorized_operations
+from pykraft.controller.describe_cluster import cluster_operations
+from pykraft.controller.errors import ApiError
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.image.model import NO_LEADER, PartitionRegistration
+from pykraft.protocol.api import ApiKey
+from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.messages import metadata_response as m
+from pykraft.protocol.messages.metadata_request import MetadataRequestData, MetadataRequestTopic
+from pykraft.protocol.uuids import ZERO_UUID
+from pykraft.server.services import RequestError
+
+AUTO_CREATE: Final = "auto.create.topics.enable"
+LISTENER_NOT_FOUND_SINCE: Final = 6
+TOPIC_IDS_SINCE: Final = 12
+
+
+def _place_error(context: object, request: MetadataRequestData, error: RequestError) -> m.MetadataResponseData:
+    topics = [m.MetadataResponseTopic(error.code, each.name or "", each.topic_id) for each in request.topics or ()]
+    return m.MetadataResponseData(topics=topics, error_code=error.code)
+
+
+@handles(ApiKey.METADATA, place_error=_place_error, settings=(AUTO_CREATE,))
+async def handle(context: ClientContext, request: MetadataRequestData) -> m.MetadataResponseData:
+    image, broker, version = context.image, context.services.broker, context.api_version
+    alive = nodes(image, context.requester.listener)
+    response = m.MetadataResponseData(
+        brokers=[m.MetadataResponseBroker(node.id, node.host, node.port, node.rack) for node in alive.values()],
+        cluster_id=broker.cluster_id,
+        controller_id=controller_id(alive, broker.broker_id),
+    )
+    if request.include_cluster_authorized_operations:
+        response.cluster_authorized_operations = cluster_operations(context.authorize)
+    if request.topics is None or (version == 0 and not request.topics):
+        names = [name for name in image.topics_by_name if _may(context, AclOperation.DESCRIBE, name)]
+    else:
+        names = _allowed_names(context, request.topics, response.topics)
+    creates = request.allow_auto_topic_creation and context.services.config.properties.boolean(
+        AUTO_CREATE, default=True
+    )
+    missing = []
+    for name in names:
+        topic = _describe(image, alive, name, version)
+        if topic.error_code and creates and not _may_create(context, name):
+            topic.error_code = ErrorCode.TOPIC_AUTHORIZATION_FAILED
+        elif request.include_topic_authorized_operations:
+            topic.topic_authorized_operations = authorized_operations(context.authorize, AclResourceType.TOPIC, name)
+        if creates and topic.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+            missing.append(name)
+        response.topics.append(topic)
+    if missing:
+        await context.part(TopicCreator).create(context, missing)
+    return response
+
+
+def _may(context: ClientContext, operation: AclOperation, topic: str) -> bool:
+    return context.authorize(operation, AclResourceType.TOPIC, topic)
+
+
+def _may_create(context: ClientContext, topic: str) -> bool:
+    return context.may_on_cluster(AclOperation.CREATE) or _may(context, AclOperation.CREATE, topic)
+
+
+def _allowed_names(
+    context: ClientContext, wanted: list[MetadataRequestTopic], rejected: list[m.MetadataResponseTopic]
+) -> list[str]:
+    """Return the topics that the client may describe, and add the others to `rejected`. Ids go before names."""
+    version, names = context.api_version, []
+    topic_ids = dict.fromkeys(each.topic_id for each in wanted if each.topic_id != ZERO_UUID)
+    if version < TOPIC_IDS_SINCE and (topic_ids or any(each.name is None for each in wanted)):
+        raise ApiError(ErrorCode.INVALID_REQUEST, f"Topic IDs are not supported in requests for version {version}")
+    for topic_id in topic_ids:
+        topic = context.image.topics_by_id.get(topic_id)
+        if topic is not None and _may(context, AclOperation.DESCRIBE, topic.name):
+            names.append(topic.name)
+        else:
+            error = ErrorCode.UNKNOWN_TOPIC_ID if topic is None else ErrorCode.TOPIC_AUTHORIZATION_FAILED
+            rejected.append(m.MetadataResponseTopic(error, None, topic_id))
+    for name in () if topic_ids else dict.fromkeys(each.name or "" for each in wanted):
+        if _may(context, AclOperation.DESCRIBE, name):
+            names.append(name)
+        else:
+            rejected.append(m.MetadataResponseTopic(ErrorCode.TOPIC_AUTHORIZATION_FAILED, name))
+    return names
+
+
+def _describe(image: MetadataImage, alive: Collection[int], name: str, version: int) -> m.MetadataResponseTopic:
+    topic = image.topics_by_name.get(name)
+    if topic is None:
+        return m.MetadataResponseTopic(missing_topic_error(name), name, is_internal=name in INTERNAL_TOPICS)
+    partitions = [_partition(image, alive, index, state, version) for index, state in topic.partitions.items()]
+    return m.MetadataResponseTopic(ErrorCode.NONE, name, topic.id, name in INTERNAL_TOPICS, partitions)
+
+
+def _partition(
+    image: MetadataImage, alive: Collection[int], index: int, state: PartitionRegistration, version: int
+) -> m.MetadataResponsePartition:
+    replicas, isr = ([each for each in ids if version or each in alive] for ids in (state.replicas, state.isr))
+    if state.leader in alive:
+        error = ErrorCode.NONE if len(replicas) == len(state.replicas) else ErrorCode.REPLICA_NOT_AVAILABLE
+    elif state.leader in image.brokers and version >= LISTENER_NOT_FOUND_SINCE:
+        error = ErrorCode.LISTENER_NOT_FOUND
+    else:
+        error = ErrorCode.LEADER_NOT_AVAILABLE
+    leader = state.leader if state.leader in alive else NO_LEADER
+    offline = offline_replicas(image, alive, state)
+    return m.MetadataResponsePartition(error, index, leader, state.leader_epoch, replicas, isr, offline)

@@ -1,0 +1,47 @@
+"""OffsetDelete (47): deletes the offsets of topics that no member subscribes to.
+
+Needs DELETE on the group and READ on the topic.
+"""
+
+from __future__ import annotations
+
+from pykraft.broker.context import ClientContext
+from pykraft.broker.groups.coordinator import authorized_shard
+from pykraft.broker.groups.members import CONSUMER_PROTOCOL_TYPE, subscribed_topics
+from pykraft.broker.groups.topics import partition_error
+from pykraft.broker.registry import handles
+from pykraft.controller.authorizer import AclOperation
+from pykraft.controller.errors import ApiError
+from pykraft.protocol.api import ApiKey
+from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.messages.offset_delete_request import OffsetDeleteRequestData
+from pykraft.protocol.messages.offset_delete_response import (
+    OffsetDeleteResponseData,
+    OffsetDeleteResponsePartition,
+    OffsetDeleteResponseTopic,
+)
+
+
+@handles(ApiKey.OFFSET_DELETE)
+async def handle(context: ClientContext, request: OffsetDeleteRequestData) -> OffsetDeleteResponseData:
+    shard = authorized_shard(context, AclOperation.DELETE, request.group_id)
+    if not shard.has_group(request.group_id):
+        raise ApiError(ErrorCode.GROUP_ID_NOT_FOUND, "The group does not exist.")
+    group = shard.group(request.group_id)
+    if group.members and group.protocol_type != CONSUMER_PROTOCOL_TYPE:
+        raise ApiError(ErrorCode.NON_EMPTY_GROUP, "The group has members that are not consumers.")
+    subscribed = subscribed_topics(group.members.values(), group.protocol)
+    response, deleted = OffsetDeleteResponseData(), set()
+    for topic in request.topics:
+        is_consumed = subscribed is None or topic.name in subscribed
+        response.topics.append(OffsetDeleteResponseTopic(topic.name))
+        for index in (each.partition_index for each in topic.partitions):
+            error = partition_error(context, topic.name, index)
+            if not error and is_consumed:
+                error = ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC
+            elif not error:
+                deleted.add((topic.name, index))
+            response.topics[-1].partitions.append(OffsetDeleteResponsePartition(index, error))
+    if deleted:
+        await shard.delete(group.id, deleted)
+    return response

@@ -1,0 +1,108 @@
+"""OffsetFetch (9): committed offsets, -1 where there is none. Needs DESCRIBE on the group and on the topic.
+
+Version 0 read them from ZooKeeper. The versions before 8 have one group, in fields of their own.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import Final
+
+from pykraft.broker.context import ClientContext
+from pykraft.broker.groups.coordinator import authorized_shard
+from pykraft.broker.groups.shard import PartitionName
+from pykraft.broker.groups.topics import topic_error, topic_name
+from pykraft.broker.registry import handles
+from pykraft.controller.authorizer import AclOperation
+from pykraft.controller.errors import ApiError
+from pykraft.protocol.api import ApiKey
+from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.messages import offset_fetch_response as r
+from pykraft.protocol.messages.offset_commit_value import OffsetCommitValue
+from pykraft.protocol.messages.offset_fetch_request import (
+    OffsetFetchRequestData,
+    OffsetFetchRequestGroup,
+    OffsetFetchRequestTopics,
+)
+from pykraft.server.services import RequestError
+
+GROUP_ERROR_SINCE: Final = 2
+BATCHES_SINCE: Final = 8
+TOPIC_IDS_SINCE: Final = 10
+_NO_OFFSET: Final = OffsetCommitValue(offset=-1)
+
+
+def _groups(context: ClientContext, request: OffsetFetchRequestData) -> list[OffsetFetchRequestGroup]:
+    if context.api_version >= BATCHES_SINCE:
+        return request.groups
+    topics = [
+        OffsetFetchRequestTopics(name=each.name, partition_indexes=each.partition_indexes)
+        for each in request.topics or ()
+    ]
+    return [OffsetFetchRequestGroup(request.group_id, topics=None if request.topics is None else topics)]
+
+
+def _response(context: ClientContext, groups: list[r.OffsetFetchResponseGroup]) -> r.OffsetFetchResponseData:
+    if context.api_version >= BATCHES_SINCE:
+        return r.OffsetFetchResponseData(groups=groups)
+    response = r.OffsetFetchResponseData(error_code=groups[0].error_code)
+    for topic in groups[0].topics:
+        partitions = [
+            r.OffsetFetchResponsePartition(
+                each.partition_index, each.committed_offset, each.committed_leader_epoch, each.metadata, each.error_code
+            )
+            for each in topic.partitions
+        ]
+        response.topics.append(r.OffsetFetchResponseTopic(topic.name, partitions))
+    return response
+
+
+def _failed(context: ClientContext, group: OffsetFetchRequestGroup, error: ErrorCode) -> r.OffsetFetchResponseGroup:
+    topics = group.topics or [] if context.api_version < GROUP_ERROR_SINCE else []
+    return r.OffsetFetchResponseGroup(group.group_id, [_topic(each, "", {}, error) for each in topics], error)
+
+
+def _place_error(
+    context: ClientContext, request: OffsetFetchRequestData, error: RequestError
+) -> r.OffsetFetchResponseData:
+    return _response(context, [_failed(context, group, error.code) for group in _groups(context, request)])
+
+
+@handles(ApiKey.OFFSET_FETCH, place_error=_place_error, min_version=1)
+async def handle(context: ClientContext, request: OffsetFetchRequestData) -> r.OffsetFetchResponseData:
+    return _response(context, [_fetch(context, group) for group in _groups(context, request)])
+
+
+def _fetch(context: ClientContext, group: OffsetFetchRequestGroup) -> r.OffsetFetchResponseGroup:
+    try:
+        shard = authorized_shard(context, AclOperation.DESCRIBE, group.group_id, needs_id=False)
+    except ApiError as failure:
+        return _failed(context, group, failure.code)
+    offsets, response = shard.offsets(group.group_id), r.OffsetFetchResponseGroup(group.group_id)
+    for topic in _all_topics(context, offsets) if group.topics is None else group.topics:
+        name = topic_name(context, topic.name, topic.topic_id)
+        error = topic_error(context, AclOperation.DESCRIBE, name)
+        if not error or group.topics is not None:
+            response.topics.append(_topic(topic, name or "", {} if error else offsets, error))
+    return response
+
+
+def _all_topics(context: ClientContext, names: Iterable[PartitionName]) -> Iterable[OffsetFetchRequestTopics]:
+    topics: dict[str, OffsetFetchRequestTopics] = {}
+    for name, index in sorted(names):
+        if (topic := context.image.topics_by_name.get(name)) is not None:
+            shown = name if context.api_version < TOPIC_IDS_SINCE else ""
+            wanted = topics.setdefault(name, OffsetFetchRequestTopics(name=shown, topic_id=topic.id))
+            wanted.partition_indexes.append(index)
+    return topics.values()
+
+
+def _topic(
+    topic: OffsetFetchRequestTopics, name: str, offsets: Mapping[PartitionName, OffsetCommitValue], error: ErrorCode
+) -> r.OffsetFetchResponseTopics:
+    values = ((index, offsets.get((name, index), _NO_OFFSET)) for index in topic.partition_indexes)
+    partitions = [
+        r.OffsetFetchResponsePartitions(index, value.offset, value.leader_epoch, value.metadata, error)
+        for index, value in values
+    ]
+    return r.OffsetFetchResponseTopics(name=topic.name, topic_id=topic.topic_id, partitions=partitions)

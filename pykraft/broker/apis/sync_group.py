@@ -1,0 +1,28 @@
+"""SyncGroup (14): the response comes when the leader's assignment is replicated. Needs READ on the group."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from pykraft.broker.context import ClientContext
+from pykraft.broker.groups.coordinator import authorized_shard
+from pykraft.broker.registry import handles
+from pykraft.controller.authorizer import AclOperation
+from pykraft.controller.errors import ApiError
+from pykraft.protocol.api import ApiKey
+from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.messages.sync_group_request import SyncGroupRequestData
+from pykraft.protocol.messages.sync_group_response import SyncGroupResponseData
+
+PROTOCOL_REQUIRED_SINCE: Final = 5
+
+
+@handles(ApiKey.SYNC_GROUP)
+async def handle(context: ClientContext, request: SyncGroupRequestData) -> SyncGroupResponseData:
+    if context.api_version >= PROTOCOL_REQUIRED_SINCE and None in (request.protocol_type, request.protocol_name):
+        raise ApiError(ErrorCode.INCONSISTENT_GROUP_PROTOCOL, "The request lacks the protocol's type or name.")
+    shard = authorized_shard(context, AclOperation.READ, request.group_id)
+    response: SyncGroupResponseData = await shard.respond(
+        request.group_id, lambda group, waiter, now_s: group.sync(request, waiter, now_s)
+    )
+    return response

@@ -1,0 +1,99 @@
+"""The part of a fake broker that serves clients: assembles replicas, replication and the handlers in `apis`."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from functools import partial
+from typing import Final
+
+import trio
+
+from pykraft.broker.context import BrokerServices
+from pykraft.broker.controller_client.channel import ControllerChannel
+from pykraft.broker.controller_client.forwarder import Forwarder
+from pykraft.broker.controller_client.lifecycle import BrokerLifecycle
+from pykraft.broker.controller_client.metadata_fetcher import MetadataFetcher
+from pykraft.broker.network.dispatch import Dispatcher
+from pykraft.broker.network.listener import BrokerListener
+from pykraft.broker.registry import registry
+from pykraft.broker.replication.replica_fetcher import ReplicaFetcher
+from pykraft.broker.replication.replica_manager import ReplicaManager
+from pykraft.broker.replication.replica_reports import alter_isrs, assign_directory
+from pykraft.broker.settings import broker_config, with_listener
+from pykraft.broker.state import BrokerState
+from pykraft.image.metadata_version import KRAFT_VERSION
+from pykraft.protocol.api import ApiKey
+from pykraft.protocol.message import Message
+from pykraft.protocol.messages.api_versions_response import FinalizedFeatureKey, SupportedFeatureKey
+
+IDLE_METADATA_WAIT_MS: Final = 5_000
+"""The longer wait of a metadata Fetch in a cluster without NoOp records, which would otherwise never rest."""
+_FEATURES_FROM_LEVEL_0_SINCE: Final = 4
+"""The version of ApiVersions; older clients reject such features. Source: ApiVersionsResponse.json."""
+
+
+class ClientService:
+    """Adds the client APIs to a broker's listener, keeps records in memory, and replicates them."""
+
+    def __init__(
+        self,
+        broker: BrokerState,
+        channel: ControllerChannel,
+        lifecycle: BrokerLifecycle,
+        metadata_fetcher: MetadataFetcher,
+        listener: BrokerListener,
+        properties: Mapping[str, str],
+    ) -> None:
+        """Raises ConfigError."""
+        self.channel, self.lifecycle, self.listener = channel, lifecycle, listener
+        self.metadata_fetcher = metadata_fetcher
+        self.config = config = broker_config(broker, properties)
+        self.replicas = ReplicaManager(broker, config)
+        self.replica_fetcher = ReplicaFetcher(broker, config, self.replicas)
+        self.forwarder = Forwarder(channel, broker.release)
+        self._broker = broker
+        broker.rack = config.properties.get("broker.rack", broker.rack)
+        if "broker.heartbeat.interval.ms" in config.properties:
+            broker.heartbeat_interval_s = config.broker_heartbeat_interval_ms / 1000
+        # Clients wait for this broker, so it has to notice soon that the active controller has changed.
+        channel.request_timeout_s = config.controller_quorum_request_timeout_ms / 1000
+        metadata_fetcher.voters = {}
+        if config.metadata_max_idle_interval_ms == 0:
+            metadata_fetcher.extra_wait_ms = IDLE_METADATA_WAIT_MS
+        listener.request_bytes_max = config.socket_request_max_bytes
+        if not broker.is_zk_broker:
+            listener.wait_ready = lifecycle.wait_unfenced
+            listener.handlers.clear()
+        listener.handlers[ApiKey.API_VERSIONS] = self._api_versions
+
+    def start(self, nursery: trio.Nursery) -> None:
+        """Start one incarnation of the broker, before it fetches metadata or accepts connections."""
+        broker, replicas, directory = self._broker, self.replicas, self.lifecycle.directory
+        if not broker.is_zk_broker:
+            replicas.stop()
+        services = BrokerServices(
+            broker, with_listener(self.config, broker), replicas, self.forwarder, directory, nursery
+        )
+        for part in registry().parts:
+            services.part(part)
+        broker.metadata_log.subscriber = services.publish
+        self.lifecycle.on_registered = broker.metadata_log.publish
+        self.listener.dispatcher = Dispatcher(services)
+        nursery.start_soon(self.replica_fetcher.run)
+        nursery.start_soon(self.channel.keep_connected, partial(alter_isrs, broker, self.channel, replicas))
+        if self.lifecycle.more_directories:
+            assign = partial(assign_directory, broker, self.channel, replicas, directory)
+            nursery.start_soon(self.channel.keep_connected, assign)
+
+    async def _api_versions(self, request: Message, version: int) -> Message:
+        """Handle ApiVersions, with the features that admin clients describe."""
+        response, log = await self.listener.api_versions(request, version), self._broker.metadata_log
+        response.supported_features = [
+            SupportedFeatureKey(each.name, each.min_version, each.max_version)
+            for each in self.config.release.features
+            if each.min_version > 0 or version >= _FEATURES_FROM_LEVEL_0_SINCE
+        ]
+        levels = {**log.image.features, KRAFT_VERSION: log.kraft_version}
+        response.finalized_features = [FinalizedFeatureKey(name, each, each) for name, each in levels.items() if each]
+        response.finalized_features_epoch = log.image.offset
+        return response

@@ -1,0 +1,149 @@
+"""What the handlers of the client APIs work with: the services of a broker, and the context of a request."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from typing import Any, TypeVar, cast
+
+import trio
+
+from pykraft.broker.controller_client.forwarder import Forwarder
+from pykraft.broker.metadata.followed_log import Subscriber
+from pykraft.broker.replication.replica_manager import ReplicaManager
+from pykraft.broker.state import BrokerState
+from pykraft.broker.wakeup import Wakeup
+from pykraft.controller.authorizer import CLUSTER_NAME, AclOperation, AclResourceType, Authorizer
+from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS
+from pykraft.controller.configs.controller_config import ControllerConfig
+from pykraft.controller.configs.effective import broker_configs
+from pykraft.controller.errors import default_error
+from pykraft.controller.result import Requester
+from pykraft.image.delta import MetadataDelta
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.protocol.api import ApiKey
+from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.frame import decode_request_header, decode_response, encode_request
+from pykraft.protocol.message import Message
+from pykraft.protocol.messages.request_header import RequestHeaderData
+from pykraft.protocol.uuids import Uuid
+
+PartT = TypeVar("PartT")
+
+
+class BrokerServices:
+    """One incarnation of a broker that serves clients. Tasks in `nursery` end with it.
+
+    `config` has the broker's id and settings; `directory` is the id of its log directory. `metadata_changed` is
+    notified after each change of the image.
+    """
+
+    def __init__(
+        self,
+        broker: BrokerState,
+        config: ControllerConfig,
+        replicas: ReplicaManager,
+        forwarder: Forwarder,
+        directory: Uuid,
+        nursery: trio.Nursery,
+    ) -> None:
+        self.broker, self.config, self.replicas, self.forwarder = broker, config, replicas, forwarder
+        self.directory, self.nursery = directory, nursery
+        self.authorizer = Authorizer(config)
+        self.metadata_changed = Wakeup()
+        self._subscribers: list[Subscriber] = []
+        self._parts: dict[type, object] = {}
+        self._has_caught_up = False
+
+    @property
+    def image(self) -> MetadataImage:
+        """The broker's current metadata. A snapshot replaces the object."""
+        return self.broker.metadata_log.image
+
+    def setting(self, key: str) -> str | None:
+        """Return the value of a broker config: the dynamic one, else the static one, else Kafka's default."""
+        value = broker_configs(self.image, self.config).merged().get(key, BROKER_CONFIGS[key].default)
+        return None if value is None else value.strip()
+
+    def part(self, cls: type[PartT]) -> PartT:
+        """Return this incarnation's instance of a class that is registered with `registry.part`."""
+        if cls not in self._parts:
+            self._parts[cls] = cast("Callable[[BrokerServices], PartT]", cls)(self)
+        return cast("PartT", self._parts[cls])
+
+    def subscribe(self, subscriber: Subscriber) -> None:
+        """Call `subscriber` after each change of the image, once the replicas have followed it."""
+        self._subscribers.append(subscriber)
+
+    def publish(self, image: MetadataImage, delta: MetadataDelta | None) -> None:
+        """Apply a change of the metadata. As in Kafka, nothing is applied before the broker's own registration."""
+        if not self._has_caught_up:
+            if not 0 <= self.broker.epoch <= image.offset:
+                return
+            self._has_caught_up, delta = True, None
+        if delta is None:
+            self.authorizer.load(image)
+        else:
+            self.authorizer.update(image, delta)
+        if delta is None or not delta.is_empty:
+            if not self.broker.is_zk_broker:
+                self.replicas.on_metadata(image, delta)
+            for subscriber in self._subscribers:
+                subscriber(image, delta)
+        self.metadata_changed.notify()
+
+
+@dataclass(slots=True)
+class ClientContext:
+    """A request as a handler sees it. `wait_disconnected` returns when the client closes its connection."""
+
+    services: BrokerServices
+    api_key: ApiKey
+    api_version: int
+    requester: Requester
+    frame: bytes
+    wait_disconnected: Callable[[], Awaitable[None]] = trio.sleep_forever
+
+    @property
+    def image(self) -> MetadataImage:
+        """The broker's current metadata."""
+        return self.services.image
+
+    def part(self, cls: type[PartT]) -> PartT:
+        """Return the broker's instance of a registered part."""
+        return self.services.part(cls)
+
+    def authorize(self, operation: AclOperation, resource_type: AclResourceType, name: str) -> bool:
+        """Return whether the client may do the operation on a resource."""
+        requester = self.requester
+        return self.services.authorizer.authorize(
+            requester.principal, requester.client_host, operation, resource_type, name
+        )
+
+    def may_on_cluster(self, operation: AclOperation) -> bool:
+        """Return whether the client may do the operation on the cluster."""
+        return self.authorize(operation, AclResourceType.CLUSTER, CLUSTER_NAME)
+
+    def check_cluster_operation(self, needed: AclOperation) -> None:
+        """Raise ApiError CLUSTER_AUTHORIZATION_FAILED unless the client may do the operation on the cluster."""
+        if not self.may_on_cluster(needed):
+            raise default_error(ErrorCode.CLUSTER_AUTHORIZATION_FAILED)
+
+    def check_topic_operation(self, needed: AclOperation, topic: str) -> None:
+        """Raise ApiError TOPIC_AUTHORIZATION_FAILED unless the client may do the operation on a topic."""
+        if not self.authorize(needed, AclResourceType.TOPIC, topic):
+            raise default_error(ErrorCode.TOPIC_AUTHORIZATION_FAILED)
+
+    async def forward(self, request: Message | None = None) -> Any:
+        """Return the controller's response to the client's request, or to `request` on the client's behalf.
+
+        A request of another API is sent in its highest version. Raises ApiError.
+        """
+        forwarder, frame, key, version = self.services.forwarder, self.frame, self.api_key, self.api_version
+        if request is not None:
+            if key != request.API_KEY:
+                key = ApiKey(request.API_KEY)
+                version = forwarder.version(key) or 0
+            correlation_id = decode_request_header(frame)[0].correlation_id
+            frame = encode_request(RequestHeaderData(key, version, correlation_id, self.requester.client_id), request)
+        return decode_response(await forwarder.forward(frame, self.requester), key, version).body

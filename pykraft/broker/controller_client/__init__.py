@@ -1,0 +1,1 @@
+"""A broker as the controller's client: registration, heartbeats, the metadata log and forwarded requests."""

@@ -1,0 +1,155 @@
+"""A fake broker's registration, heartbeats and controlled shutdown. Source: BrokerLifecycleManager.scala."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Final
+
+import trio
+
+from pykraft.broker.controller_client.channel import BACKOFF_S_MAX, BACKOFF_S_MIN, ControllerChannel
+from pykraft.broker.controller_client.identity import CAUGHT_UP_OFFSET, BrokerIdentity
+from pykraft.broker.state import BrokerState, SimulatedBrokerError
+from pykraft.controller.releases import Release
+from pykraft.image.metadata_version import FEATURE_NAME
+from pykraft.protocol.errors import ErrorCode, error_name
+from pykraft.protocol.messages.broker_heartbeat_response import BrokerHeartbeatResponseData
+from pykraft.protocol.messages.broker_registration_request import Feature
+from pykraft.protocol.uuids import Uuid, random_uuid
+from pykraft.transport import Connection
+
+_FATAL: Final = {ErrorCode.INCONSISTENT_CLUSTER_ID, ErrorCode.UNSUPPORTED_VERSION, ErrorCode.INVALID_REGISTRATION}
+"""Registration errors that no retry can fix. A real broker retries all the same, for a minute."""
+
+
+class BrokerLifecycle:
+    """Registers a broker and sends its heartbeats.
+
+    All replicas are in the log directory with the id `directory`. `more_directories` are registered too, and are
+    reported offline when their path is gone. `peers` are the lifecycles of the brokers in the same thread.
+    """
+
+    _identity: BrokerIdentity
+
+    def __init__(self, broker: BrokerState, channel: ControllerChannel) -> None:
+        self._broker, self._channel = broker, channel
+        self._random = random.Random(f"{broker.seed}/{broker.broker_id}")
+        self.directory = random_uuid(self._random)
+        if not broker.seed:
+            self._random = random.Random()  # Two brokers with one id are two incarnations.
+        self.on_registered: Callable[[], None] = lambda: None
+        self.more_directories: dict[Uuid, Path] = {}
+        self.peers: Sequence[BrokerLifecycle] = ()
+        self._previous_epoch = -1
+        self._is_shutting_down = self._has_caught_up = False
+        self._heartbeat_due, self._unfenced = trio.Event(), trio.Event()
+
+    def reset(self) -> None:
+        """Forget the previous incarnation, before a start."""
+        broker = self._broker
+        # After a clean shutdown the registration names the previous epoch (KIP-966).
+        self._previous_epoch = broker.epoch if self._is_shutting_down else -1
+        broker.epoch, broker.fenced = -1, True
+        self._is_shutting_down = self._has_caught_up = False
+        self._unfenced = trio.Event()
+
+    async def run(self) -> None:
+        """Run one incarnation until its controlled shutdown ends. Raises SimulatedBrokerError if it cannot register."""
+        broker = self._broker
+        features = [
+            Feature(each.name, each.min_version, each.max_version)
+            for each in Release.from_text(broker.release).features
+        ]
+        for each in features:
+            if broker.is_zk_broker and each.name == FEATURE_NAME:  # Only its inter.broker.protocol.version.
+                level = broker.inter_broker_protocol_level or each.max_supported_version
+                each.min_supported_version = each.max_supported_version = level
+        self._identity = BrokerIdentity(
+            broker.broker_id, broker.cluster_id, features, random_uuid(self._random), self.directory,
+            (broker.advertised_host or broker.host, broker.port), broker.rack, broker.is_zk_broker,
+            listener_name=broker.listener_name,
+        )  # fmt: skip
+        await self._channel.keep_connected(self._register_and_heartbeat)
+
+    async def wait_unfenced(self) -> None:
+        """Wait until this incarnation has been unfenced for the first time."""
+        await self._unfenced.wait()
+
+    def begin_shutdown(self) -> None:
+        """Request a controlled shutdown with the next heartbeat, which is sent at once."""
+        self._is_shutting_down = True
+        self._heartbeat_due.set()
+
+    def on_metadata(self) -> None:
+        """Send a heartbeat at once if a starting broker has now fetched its own registration."""
+        if not self._has_caught_up and 0 <= self._broker.epoch <= self._broker.metadata_log.committed_offset:
+            self._heartbeat_due.set()
+
+    async def _register_and_heartbeat(self, connection: Connection) -> None:
+        """Return after the shutdown. As in Kafka, only a restart registers again, even if heartbeats are rejected."""
+        broker, backoff_s = self._broker, BACKOFF_S_MIN
+        while True:
+            self._heartbeat_due = trio.Event()
+            wait_s = broker.heartbeat_interval_s
+            if broker.epoch < 0:
+                if self._is_shutting_down:
+                    return
+                if await self._register(connection):
+                    continue
+                wait_s = backoff_s
+            elif not broker.silent or self._is_shutting_down:
+                had_caught_up = self._has_caught_up
+                response = await self._heartbeat(connection)
+                if response.should_shut_down and self._is_shutting_down:
+                    return
+                if self._has_caught_up and not had_caught_up:
+                    continue  # The next heartbeat requests unfencing.
+                if response.error_code or self._is_shutting_down:
+                    wait_s = backoff_s
+                elif broker.fenced and self._has_caught_up:
+                    wait_s = min(wait_s, BACKOFF_S_MAX)  # A test keeps the broker fenced, and may stop that soon.
+            with trio.move_on_after(wait_s):
+                await self._heartbeat_due.wait()
+            backoff_s = min(2 * backoff_s, BACKOFF_S_MAX) if wait_s == backoff_s else BACKOFF_S_MIN
+
+    async def _register(self, connection: Connection) -> bool:
+        broker, directories = self._broker, [self.directory, *self.more_directories]
+        request = self._identity.registration(log_dirs=directories, previous_broker_epoch=self._previous_epoch)
+        response = await self._channel.send(connection, request)
+        self._channel.require_leader(response.error_code)
+        error = response.error_code
+        if error:
+            broker.refusals[error_name(error)] += 1
+        else:
+            broker.epoch = response.broker_epoch
+            self.on_registered()
+        broker.notify()
+        if error in _FATAL:
+            broker.failure = f"broker {broker.broker_id}: the controller rejected the registration: {error_name(error)}"
+            raise SimulatedBrokerError(broker.failure)
+        return not error
+
+    async def _heartbeat(self, connection: Connection) -> BrokerHeartbeatResponseData:
+        broker = self._broker
+        request = self._identity.heartbeat_request(
+            broker_epoch=broker.epoch,
+            current_metadata_offset=broker.metadata_log.committed_offset if broker.fetches else CAUGHT_UP_OFFSET,
+            want_fence=broker.fetches and not self._has_caught_up,
+            want_shut_down=self._is_shutting_down,
+            offline_log_dirs=[each for each, path in self.more_directories.items() if not path.is_dir()],
+        )
+        response: BrokerHeartbeatResponseData = await self._channel.send(connection, request)
+        self._channel.require_leader(response.error_code)
+        if not response.error_code:
+            broker.fenced = response.is_fenced
+            self._has_caught_up |= response.is_caught_up
+            if not response.is_fenced:
+                self._unfenced.set()
+            broker.notify()
+            if self._is_shutting_down:
+                # The shutdown ends once all other brokers have reported that they have fetched its records.
+                for peer in self.peers:
+                    peer._heartbeat_due.set()
+        return response

@@ -1,0 +1,104 @@
+"""A fake broker's Raft observer, which fetches the metadata log. Source: KafkaRaftClient.java."""
+
+from __future__ import annotations
+
+import time
+from typing import Final
+
+import trio
+
+from pykraft.broker.controller_client.channel import BACKOFF_S_MIN, CONNECTION_ERRORS, ControllerChannel
+from pykraft.broker.controller_client.lifecycle import BrokerLifecycle
+from pykraft.broker.state import BrokerState, SimulatedBrokerError
+from pykraft.client import metadata_log
+from pykraft.protocol.api import ApiKey
+from pykraft.protocol.messages.fetch_response import FetchResponseData, PartitionData, SnapshotId
+from pykraft.protocol.messages.fetch_snapshot_response import PartitionSnapshot
+from pykraft.transport import Connection
+
+WAITS_IN_TIMEOUT: Final = 4
+"""The ratio of Kafka's request timeout to its fetch wait."""
+
+
+class MetadataFetcher:
+    """Keeps a broker's copy of the metadata log up to date.
+
+    With `voters`, the addresses of the controllers by id, the broker moves to the leader that a Fetch response names.
+    The mapping may be empty where responses have the endpoints. `extra_wait_ms` extends the wait and the timeout
+    of each Fetch.
+    """
+
+    def __init__(self, broker: BrokerState, channel: ControllerChannel, lifecycle: BrokerLifecycle) -> None:
+        self.extra_wait_ms = 0
+        self.voters: dict[int, tuple[str, int]] | None = None
+        self._broker, self._channel, self._lifecycle = broker, channel, lifecycle
+        self._followed_epoch = -1
+
+    async def run(self) -> None:
+        """Fetch until cancelled."""
+        await self._channel.keep_connected(self._fetch, f"raft-client-{self._broker.broker_id}")
+
+    async def _fetch(self, connection: Connection) -> None:
+        broker, log = self._broker, self._broker.metadata_log
+        # A controller rejects a request whose leader epoch is below its last fetched epoch as invalid.
+        leader_epoch, version = log.last_epoch, self._channel.version(ApiKey.FETCH)
+        wait_ms = min(metadata_log.FETCH_WAIT_MS, int(self._channel.request_timeout_s * 1000) // WAITS_IN_TIMEOUT)
+        wait_ms += self.extra_wait_ms
+        while True:
+            request = metadata_log.fetch_request(
+                leader_epoch, log.end_offset, log.last_epoch, max_wait_ms=wait_ms, partition_max_bytes=0,
+                replica_directory_id=self._lifecycle.directory, high_watermark=log.high_watermark or -1,
+            )  # fmt: skip
+            request.cluster_id = broker.cluster_id
+            metadata_log.set_replica(request, version, broker.broker_id)
+            response = await self._channel.send(connection, request, version, wait_s=self.extra_wait_ms / 1000)
+            partition = metadata_log.fetched_partition(response)
+            self._follow_leader(response, partition)
+            self._channel.require_leader(partition.error_code)
+            sent_epoch, leader_epoch = leader_epoch, max(leader_epoch, partition.current_leader.leader_epoch)
+            if 0 <= partition.current_leader.leader_epoch < sent_epoch:
+                continue  # The response of a former leader.
+            if not partition.error_code:
+                await self._append(connection, partition, leader_epoch)
+            elif leader_epoch == sent_epoch:
+                await trio.sleep(BACKOFF_S_MIN)
+
+    def _follow_leader(self, response: FetchResponseData, partition: PartitionData) -> None:
+        """Raise ConnectionError after changing the broker's controller to a new leader that the response names."""
+        broker, leader = self._broker, partition.current_leader
+        if self.voters is not None and leader.leader_epoch > self._followed_epoch:
+            self._followed_epoch = leader.leader_epoch
+            addresses = {each.node_id: (each.host, each.port) for each in response.node_endpoints} or self.voters
+            if addresses.get(leader.leader_id, broker.controller) != broker.controller:
+                broker.controller = addresses[leader.leader_id]
+                raise ConnectionError(f"node {leader.leader_id} is the new leader")
+
+    async def _append(self, connection: Connection, partition: PartitionData, leader_epoch: int) -> None:
+        broker, log = self._broker, self._broker.metadata_log
+        before = log.end_offset, log.high_watermark
+        if (snapshot := partition.snapshot_id).epoch >= 0:
+            log.load(snapshot.end_offset, snapshot.epoch, await self._download(connection, snapshot, leader_epoch))
+        elif partition.diverging_epoch.epoch >= 0:
+            log.truncate(partition.diverging_epoch.end_offset, partition.diverging_epoch.epoch)
+        elif partition.records:
+            if broker.tap is not None:
+                broker.tap(broker.broker_id, time.monotonic(), ApiKey.FETCH, partition.records)
+            log.append(partition.records, keep=broker.tap is None)
+        log.high_watermark = max(log.high_watermark, partition.high_watermark)
+        if (log.end_offset, log.high_watermark) != before:
+            try:
+                log.publish()
+            except CONNECTION_ERRORS as error:  # Fetching again would skip the records.
+                raise SimulatedBrokerError(f"the metadata log cannot be replayed: {error}") from error
+            broker.notify()
+            self._lifecycle.on_metadata()
+
+    async def _download(self, connection: Connection, snapshot: SnapshotId, leader_epoch: int) -> bytes:
+        async def fetch_chunk(position: int) -> PartitionSnapshot:
+            request = metadata_log.fetch_snapshot_request(leader_epoch, snapshot, position)
+            request.cluster_id, request.replica_id = self._broker.cluster_id, self._broker.broker_id
+            return metadata_log.snapshot_chunk(await self._channel.send(connection, request))
+
+        chunks: list[bytes] = []
+        await metadata_log.download_snapshot(fetch_chunk, chunks.append)
+        return b"".join(chunks)

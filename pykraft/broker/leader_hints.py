@@ -1,0 +1,29 @@
+"""The current leaders that Produce and Fetch responses name, so that clients need no Metadata request (KIP-951)."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from pykraft.broker.context import BrokerServices
+from pykraft.protocol.errors import ErrorCode
+
+_LEADER_ERRORS: Final = (ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.FENCED_LEADER_EPOCH)
+
+
+class LeaderHints:
+    """Collects the leaders for one response. `endpoints` has the id, host, port and rack of each."""
+
+    def __init__(self, services: BrokerServices) -> None:
+        self.endpoints: set[tuple[int, str, int, str | None]] = set()
+        self._services = services
+
+    def leader(self, topic: str, index: int, error: int) -> tuple[int, int]:
+        """Return the id and epoch of a partition's leader if the error calls for them, and otherwise (-1, -1)."""
+        services = self._services
+        state = services.replicas.state_of(topic, index) if error in _LEADER_ERRORS else None
+        if state is None:
+            return -1, -1
+        leader = services.image.brokers.get(state.leader)
+        if leader and not leader.fenced and (endpoint := leader.listener(services.broker.listener_name)):
+            self.endpoints.add((leader.id, endpoint.host, endpoint.port, leader.rack))
+        return state.leader, state.leader_epoch

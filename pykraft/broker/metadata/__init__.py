@@ -1,0 +1,1 @@
+"""A broker's view of the cluster's metadata, in KRaft mode and in ZooKeeper mode."""

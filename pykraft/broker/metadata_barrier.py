@@ -1,0 +1,62 @@
+"""Holds back the response to a change until all brokers of the cluster have the change.
+
+Kafka does not, and tests that describe a topic right after they create it fail now and then. Waiting is one of the
+orders that Kafka allows, so clients see nothing that they could not see there.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Final
+
+import trio
+
+from pykraft.broker.context import BrokerServices
+from pykraft.broker.registry import part
+from pykraft.client.metadata_log import FetchError, fetch_request, fetched_partition
+
+BARRIER_WAIT_S: Final = 5.0
+"""How long a response waits for a broker that lags, as under a fault rule for its metadata fetches."""
+
+_INCARNATIONS: Final[trio.lowlevel.RunVar[set[BrokerServices]]] = trio.lowlevel.RunVar("incarnations")
+
+
+@part()
+class MetadataBarrier:
+    """Knows the running brokers of the same event loop, and waits for those of them that reach the controller."""
+
+    def __init__(self, services: BrokerServices) -> None:
+        self._services = services
+        self._running = _INCARNATIONS.get(set())
+        _INCARNATIONS.set(self._running)
+        services.nursery.start_soon(self._take_part)
+
+    async def _take_part(self) -> None:
+        self._running.add(self._services)
+        try:
+            await trio.sleep_forever()
+        finally:
+            self._running.discard(self._services)
+            self._services.metadata_changed.notify()
+
+    async def wait(self) -> None:
+        """Wait up to BARRIER_WAIT_S until the brokers have all that the controller has committed."""
+        own = self._services.broker
+        if own.is_zk_broker:
+            return
+        with trio.move_on_after(BARRIER_WAIT_S), suppress(FetchError, trio.TooSlowError):
+            last_offset = await self._high_watermark() - 1
+            for peer in [each for each in self._running if each.broker.cluster_id == own.cluster_id]:
+                while peer in self._running and not peer.broker.is_cut_off and peer.image.offset < last_offset:
+                    await peer.metadata_changed.wait()
+
+    async def _high_watermark(self) -> int:
+        """Fetch once, anonymously; a second time if the controller has an epoch that the broker has not seen."""
+        log = self._services.broker.metadata_log
+        leader_epoch = log.last_epoch
+        while True:
+            request = fetch_request(leader_epoch, log.end_offset, log.last_epoch, partition_max_bytes=0)
+            partition = fetched_partition(await self._services.forwarder.send(request))
+            if partition.current_leader.leader_epoch <= leader_epoch:
+                return partition.high_watermark
+            leader_epoch = partition.current_leader.leader_epoch

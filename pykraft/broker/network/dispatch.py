@@ -1,0 +1,105 @@
+"""Passes a client's request to its handler or to the controller, and places errors. Source: KafkaApis.scala."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+from pykraft.address import HostPort
+from pykraft.broker.context import BrokerServices, ClientContext
+from pykraft.broker.registry import registry
+from pykraft.controller.errors import ApiError
+from pykraft.controller.result import Requester
+from pykraft.gate import NoResponseError, OneWayRequestError
+from pykraft.protocol.api import ApiKey, ApiSpec, api_name, response_class
+from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.frame import Frame
+from pykraft.protocol.message import Message
+from pykraft.protocol.messages.request_header import RequestHeaderData
+from pykraft.server import registry as controller_registry
+from pykraft.server.services import PlaceError, RequestError
+from pykraft.transport import KafkaRequest
+
+log = logging.getLogger(__name__)
+
+
+class Dispatcher:
+    """Serves the registered APIs and the forwarded ones, for one incarnation of a broker."""
+
+    def __init__(self, services: BrokerServices) -> None:
+        self._services = services
+        self._handlers = registry().handlers
+
+    def versions(self, api: ApiSpec) -> range:
+        """Return the versions that are served: the release's stable ones, within the handler's and the controller's."""
+        broker, forwarder = self._services.broker, self._services.forwarder
+        handler = self._handlers.get(api.key)
+        lowest, highest = api.min_version, api.max_version - api.latest_version_unstable
+        if ("zkBroker" if broker.is_zk_broker else "broker") not in api.listeners:
+            return range(0)
+        if handler is not None and handler.versions is not None:
+            return handler.versions
+        if handler is not None:
+            lowest, highest = max(lowest, handler.min_version), min(highest, handler.max_version)
+        if handler is None or api.key in forwarder.forwardable:
+            forwarded = forwarder.version(api.key)
+            highest = -1 if forwarded is None else min(highest, forwarded)
+        return range(lowest, highest + 1)
+
+    async def respond(
+        self, request: KafkaRequest, decoded: Frame[RequestHeaderData], wait_disconnected: Callable[[], Awaitable[None]]
+    ) -> Message | bytes:
+        """Return the response, or the controller's frame. Raises NoResponseError, OneWayRequestError."""
+        header, _, body = decoded
+        services, key = self._services, ApiKey(header.request_api_key)
+        requester = Requester(
+            client_host=HostPort.parse(request.peer).host,
+            client_id=header.client_id,
+            listener=services.broker.listener_name,
+        )
+        context = ClientContext(services, key, header.request_api_version, requester, request.frame, wait_disconnected)
+        handler = self._handlers.get(key)
+        try:
+            if request.error:
+                raise ApiError(request.error, f"{request.error.name} was injected by a fault rule.")
+            if handler is None:
+                return await services.forwarder.forward(request.frame, requester)
+            if handler.needs is not None:
+                context.check_cluster_operation(handler.needs)
+            response: Message = await handler.handle(context, body)
+        except ApiError as error:
+            response = self._reject(context, body, RequestError(error.code, error.message))
+        except (NoResponseError, OneWayRequestError):
+            raise
+        except Exception:
+            log.exception("Broker %d: unexpected error in %s", services.broker.broker_id, api_name(key))
+            response = self._reject(context, body, RequestError(ErrorCode.UNKNOWN_SERVER_ERROR, None))
+        return response
+
+    def _reject(self, context: ClientContext, request: Message, error: RequestError) -> Message:
+        """Return the response with an error of the whole request. Raises NoResponseError if there is none."""
+        try:
+            response: Message = self._placement(context.api_key)(context, request, error)
+        except NoResponseError:
+            raise
+        except Exception as cause:
+            log.exception("Unexpected error while rejecting %s", api_name(context.api_key))
+            raise NoResponseError(closes=True) from cause
+        return response
+
+    def _placement(self, key: ApiKey) -> PlaceError:
+        handler = self._handlers.get(key)
+        if handler is not None and handler.place_error is not None:
+            return handler.place_error
+        if key in self._services.forwarder.forwardable:
+            return controller_registry.handler(key).place_error
+        return _at_the_top
+
+
+def _at_the_top(context: ClientContext, request: Message, error: RequestError) -> Any:
+    response: Any = response_class(context.api_key)()
+    if not hasattr(response, "error_code"):
+        raise NoResponseError(closes=True)
+    response.error_code = error.code
+    return response

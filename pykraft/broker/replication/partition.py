@@ -1,0 +1,336 @@
+"""A partition's replica on a fake broker, as the leader or as a follower; no IO.
+
+Sources: Partition.scala, Replica.scala, AbstractFetcherThread.scala.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Final, NamedTuple, Protocol
+
+from msgspec.structs import replace
+
+from pykraft.broker.storage.log_validator import LogConfig, validate
+from pykraft.broker.storage.record_batch import split_batches, stamped
+from pykraft.broker.storage.replica_log import SimulatedLog, Storage
+from pykraft.controller.errors import ApiError
+from pykraft.controller.releases import Release
+from pykraft.image.model import NO_LEADER, PartitionRegistration
+from pykraft.log.batch import check_crc, read_header
+from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.messages import alter_partition_response
+from pykraft.protocol.messages.fetch_request import FetchPartition
+from pykraft.protocol.messages.fetch_response import EpochEndOffset, PartitionData
+
+_NOT_ATTEMPTED: Final = (ErrorCode.OPERATION_NOT_ATTEMPTED, ErrorCode.INELIGIBLE_REPLICA)
+"""AlterPartition errors after which the ISR is known to be unchanged."""
+_OUTDATED: Final = (
+    ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.UNKNOWN_TOPIC_ID, ErrorCode.FENCED_LEADER_EPOCH,
+    ErrorCode.INVALID_UPDATE_VERSION, ErrorCode.INVALID_REQUEST, ErrorCode.NEW_LEADER_ELECTED,
+)  # fmt: skip
+"""AlterPartition errors after which the leader waits for new metadata. Every other error is retried."""
+
+
+class ReplicaHost(Protocol):
+    """The broker of a replica."""
+
+    broker_id: int
+    release: Release
+    lag_time_max_s: float
+    storage: Storage
+
+    def now_s(self) -> float:
+        """Return the monotonic time."""
+
+    def wall_time_ms(self) -> int:
+        """Return the time since 1970."""
+
+    def check_room(self, topic: str, size: int) -> None:
+        """Raise ApiError if the broker has no room for that many bytes of a topic."""
+
+    def is_isr_eligible(self, broker_id: int, broker_epoch: int) -> bool:
+        """Return whether a broker that fetches with this broker epoch may join ISRs."""
+
+    def check_isrs_by(self, deadline_s: float) -> None:
+        """Have `check_isr` of the leaders called, and their proposals sent, no later than that time."""
+
+
+@dataclass(slots=True)
+class Follower:
+    """A follower as its leader sees it. `waiting` counts its Fetch requests that wait for records."""
+
+    caught_up_s: float
+    end_offset: int = -1
+    start_offset: int = -1
+    broker_epoch: int = -1
+    fetched_s: float = -math.inf
+    leader_end_offset: int = -1
+    """The leader's end offset at `fetched_s`."""
+    waiting: int = 0
+
+
+class Appended(NamedTuple):
+    """The offsets of a producer's batch, and its log append time or -1."""
+
+    base_offset: int
+    end_offset: int
+    append_time_ms: int
+
+
+class SimulatedPartition:
+    """A replica. `state` is from the metadata, or from a later AlterPartition response.
+
+    `proposed` is the ISR that the leader requests from the controller. `watchers` are called after each change of the
+    log or the state.
+    """
+
+    def __init__(self, host: ReplicaHost, topic: str, index: int, state: PartitionRegistration) -> None:
+        self.topic, self.index, self.state = topic, index, state
+        self.config = LogConfig()
+        self.log = SimulatedLog(host.storage)
+        self.followers: dict[int, Follower] = {}
+        self.proposed: tuple[int, ...] | None = None
+        self.awaits_metadata = False
+        """Whether the controller has rejected `proposed` as outdated; the request may still have had its effect."""
+        self.watchers: set[Callable[[], None]] = set()
+        self._host = host
+        self._epoch_start_offset = 0
+        self.stop()
+
+    def __str__(self) -> str:
+        return f"{self.topic}-{self.index}"
+
+    @property
+    def is_leader(self) -> bool:
+        """Whether this replica is the leader."""
+        return self.state.leader == self._host.broker_id
+
+    @property
+    def is_committing(self) -> bool:
+        """Whether the leader's high watermark is still behind the start of its epoch, and so may be outdated."""
+        return self.log.high_watermark < self._epoch_start_offset
+
+    def update(self, state: PartitionRegistration) -> None:
+        """Apply the partition's state from the metadata, unless a later one is known."""
+        is_new_epoch, was_leader = state.leader_epoch > self.state.leader_epoch, self.is_leader
+        if not is_new_epoch and state.partition_epoch <= self.state.partition_epoch:
+            return
+        self.state, self.proposed, self.awaits_metadata = state, None, False
+        known = self.followers if was_leader else {}
+        others = [each for each in state.replicas if each != self._host.broker_id] if self.is_leader else []
+        self.followers = {each: known.get(each) or Follower(-math.inf) for each in others}
+        if self.is_leader and is_new_epoch:
+            self._epoch_start_offset = self.log.end_offset
+            self.log.begin_epoch(state.leader_epoch, self.log.end_offset)
+            for broker_id, follower in self.followers.items():
+                follower.caught_up_s = self._host.now_s() if broker_id in state.isr else -math.inf
+        self._host.check_isrs_by(-math.inf)
+        self.advance()
+        self._notify()
+
+    def stop(self) -> None:
+        """Neither lead nor follow until the next `update`; the log stays."""
+        self.state = replace(self.state, leader=NO_LEADER, leader_epoch=-1, partition_epoch=-1)
+        self.followers, self.proposed = {}, None
+        self._notify()
+
+    def check_epoch(self, leader_epoch: int) -> None:
+        """Raise ApiError unless a request's current leader epoch is this replica's, or -1."""
+        if 0 <= leader_epoch < self.state.leader_epoch:
+            raise ApiError(ErrorCode.FENCED_LEADER_EPOCH, f"{self} has a later leader epoch than {leader_epoch}.")
+        if leader_epoch > self.state.leader_epoch:
+            raise ApiError(ErrorCode.UNKNOWN_LEADER_EPOCH, f"{self} has not reached leader epoch {leader_epoch}.")
+
+    def check_leader(self, leader_epoch: int = -1) -> None:
+        """Raise ApiError unless this replica leads, in `leader_epoch` if that is not -1."""
+        self.check_epoch(leader_epoch)
+        if not self.is_leader:
+            raise ApiError(
+                ErrorCode.NOT_LEADER_OR_FOLLOWER,
+                f"Leader not local for partition {self} on broker {self._host.broker_id}",
+            )
+
+    def _notify(self) -> None:
+        for watcher in self.watchers:
+            watcher()
+
+    # -- the leader's log ----------------------------------------------------------------------------------------
+
+    def append(self, batch: bytes, *, needs_min_isr: bool) -> Appended:
+        """Append a producer's batch; a repeated batch gets its first offsets. Raises ApiError."""
+        self.check_leader()
+        if needs_min_isr and len(self.state.isr) < self._min_isr:
+            raise ApiError(
+                ErrorCode.NOT_ENOUGH_REPLICAS,
+                f"The size of the current ISR {list(self.state.isr)} is insufficient to satisfy the min.isr requirement"
+                f" of {self._min_isr} for partition {self}",
+            )
+        now_ms = self._host.wall_time_ms()
+        log, append_time_ms = self.log, now_ms if self.config.has_log_append_time else -1
+        stored = log.producers.check(validate(batch, self.config, str(self), now_ms), str(self))
+        if stored is not None:
+            return Appended(stored.base_offset, stored.next_offset, stored.max_timestamp_ms)
+        self._host.check_room(self.topic, len(batch))
+        base_offset = log.end_offset
+        for follower in self.followers.values():
+            if follower.waiting:
+                self.note_caught_up(follower)
+        log.append(stamped(batch, base_offset, self.state.leader_epoch, append_time_ms))
+        if self.followers:
+            self._host.check_isrs_by(self._host.now_s() + self._host.lag_time_max_s / 2)
+        self.advance()
+        self._notify()
+        return Appended(base_offset, log.end_offset, append_time_ms)
+
+    def commit_result(self, end_offset: int) -> ErrorCode | None:
+        """Return the result of an append with acks=all, or None while it is not replicated."""
+        if not self.is_leader:
+            return ErrorCode.NOT_LEADER_OR_FOLLOWER
+        if self.log.high_watermark < end_offset:
+            return None
+        return ErrorCode.NONE if len(self._maximal_isr) >= self._min_isr else ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND
+
+    def delete_records(self, offset: int) -> int:
+        """Delete the records before an offset, -1 for the high watermark, and return that offset. Raises ApiError."""
+        self.check_leader()
+        if not self.config.allows_deletion:
+            raise ApiError(ErrorCode.POLICY_VIOLATION, f"Records of partition {self} can not be deleted.")
+        offset = self.log.high_watermark if offset == -1 else offset
+        if not 0 <= offset <= self.log.high_watermark:
+            raise ApiError(ErrorCode.OFFSET_OUT_OF_RANGE, f"The offset {offset} for partition {self} is not valid")
+        self.log.delete_before(offset)
+        self._notify()
+        return offset
+
+    def divergence(self, wanted: FetchPartition) -> EpochEndOffset | None:
+        """Return where the fetcher's log has to be truncated, if it differs. Raises ApiError OFFSET_OUT_OF_RANGE."""
+        log = self.log
+        if wanted.last_fetched_epoch >= 0 and wanted.fetch_offset >= log.start_offset:
+            epoch, end_offset = log.end_of_epoch(wanted.last_fetched_epoch)
+            if epoch < 0:
+                raise ApiError(ErrorCode.OFFSET_OUT_OF_RANGE, f"{self} has no epoch {wanted.last_fetched_epoch}.")
+            if epoch < wanted.last_fetched_epoch or end_offset < wanted.fetch_offset:
+                return EpochEndOffset(epoch, end_offset)
+        if not log.start_offset <= wanted.fetch_offset <= log.end_offset:
+            raise ApiError(ErrorCode.OFFSET_OUT_OF_RANGE, f"{self} has no offset {wanted.fetch_offset}.")
+        return None
+
+    # -- the leader's followers ----------------------------------------------------------------------------------
+
+    @property
+    def _min_isr(self) -> int:
+        configured = self.config.min_insync_replicas
+        return min(configured, len(self.state.replicas)) if self._host.release.commits_only_with_min_isr else configured
+
+    @property
+    def _maximal_isr(self) -> set[int]:
+        return {*self.state.isr, *(self.proposed or ())}
+
+    def on_follower_fetch(self, broker_id: int, broker_epoch: int, wanted: FetchPartition) -> None:
+        """Note the position of a follower whose log matches, and propose it for the ISR if it has caught up."""
+        follower, now_s = self.followers[broker_id], self._host.now_s()
+        if wanted.fetch_offset >= follower.leader_end_offset:
+            follower.caught_up_s = max(follower.caught_up_s, follower.fetched_s)
+        has_deleted = wanted.log_start_offset > follower.start_offset
+        follower.end_offset, follower.start_offset = wanted.fetch_offset, wanted.log_start_offset
+        follower.broker_epoch, follower.fetched_s, follower.leader_end_offset = broker_epoch, now_s, self.log.end_offset
+        self.note_caught_up(follower)
+        if broker_id not in self.state.isr:
+            self._expand_isr(broker_id)
+            self._host.check_isrs_by(now_s + self._host.lag_time_max_s / 2)
+        if self.advance() or has_deleted:
+            self._notify()
+
+    def note_caught_up(self, follower: Follower) -> None:
+        """Note the time if a follower that is fetching right now has the whole log."""
+        if follower.end_offset == self.log.end_offset:
+            follower.caught_up_s = self._host.now_s()
+
+    def _expand_isr(self, broker_id: int) -> None:
+        follower = self.followers[broker_id]
+        if (
+            self.proposed is None
+            and follower.end_offset >= max(self.log.high_watermark, self._epoch_start_offset)
+            and self._host.is_isr_eligible(broker_id, follower.broker_epoch)
+        ):
+            self.proposed = (*self.state.isr, broker_id)
+            self._host.check_isrs_by(-math.inf)
+
+    def check_isr(self) -> float:
+        """Propose an ISR without the lagging followers. Returns the time when another follower could be lagging."""
+        now_s, lag_s = self._host.now_s(), self._host.lag_time_max_s
+        deadlines = {
+            broker_id: follower.caught_up_s + lag_s
+            for broker_id, follower in self.followers.items()
+            if follower.end_offset != self.log.end_offset
+        }
+        in_sync = tuple(each for each in self.state.isr if deadlines.get(each, math.inf) > now_s)
+        if self.proposed is None and len(in_sync) < len(self.state.isr):
+            self.proposed = in_sync
+        if self.advance():
+            self._notify()
+        return min((each for each in deadlines.values() if each > now_s), default=math.inf)
+
+    def expand_isr(self) -> None:
+        """Propose a follower for the ISR that waits at the end of the log, and may have become eligible."""
+        for broker_id, follower in self.followers.items():
+            if follower.waiting and broker_id not in self.state.isr:
+                self._expand_isr(broker_id)
+
+    def complete_isr_change(self, sent: PartitionRegistration, result: alter_partition_response.PartitionData) -> None:
+        """Apply the controller's response to the proposal that was made in the state `sent`."""
+        if sent is not self.state:
+            return
+        if result.error_code in _NOT_ATTEMPTED:
+            self.proposed = None
+        elif result.error_code in _OUTDATED:
+            self.awaits_metadata = True
+        elif not result.error_code:
+            self.awaits_metadata = True  # Stays so only if the response has no later state.
+            if result.leader_epoch == sent.leader_epoch:
+                self.update(replace(sent, isr=tuple(result.isr), partition_epoch=result.partition_epoch))
+                self.expand_isr()
+
+    def advance(self) -> bool:
+        """Advance the leader's high watermark, and return whether it has moved.
+
+        The high watermark also waits for followers that are about to join the ISR, or they might never reach it.
+        """
+        host, log = self._host, self.log
+        if not self.is_leader or (len(self.state.isr) < self._min_isr and host.release.commits_only_with_min_isr):
+            return False
+        isr, recent_s, offset = self._maximal_isr, host.now_s() - host.lag_time_max_s, log.end_offset
+        for broker_id, follower in self.followers.items():
+            if broker_id in isr or (
+                follower.caught_up_s > recent_s and host.is_isr_eligible(broker_id, follower.broker_epoch)
+            ):
+                offset = min(offset, follower.end_offset)
+        has_moved = offset > log.high_watermark
+        log.high_watermark = max(log.high_watermark, offset)
+        return has_moved
+
+    # -- as a follower -------------------------------------------------------------------------------------------
+
+    def next_fetch(self, max_bytes: int) -> FetchPartition:
+        """Build this follower's part of the next Fetch."""
+        log = self.log
+        return FetchPartition(
+            self.index, self.state.leader_epoch, log.end_offset, log.last_epoch, log.start_offset, max_bytes
+        )
+
+    def append_fetched(self, response: PartitionData) -> None:
+        """Apply the leader's Fetch response, which has no error. Raises CorruptBatchError."""
+        log, diverging = self.log, response.diverging_epoch
+        if diverging.end_offset >= 0:
+            own_end_offset = log.end_of_epoch(diverging.epoch)[1]
+            log.truncate(diverging.end_offset if own_end_offset < 0 else min(diverging.end_offset, own_end_offset))
+        else:
+            for batch in split_batches(response.records or b""):
+                check_crc(batch, header := read_header(batch), 0)
+                if header.next_offset > log.end_offset:
+                    log.append(batch)
+            log.high_watermark = max(log.start_offset, min(response.high_watermark, log.end_offset))
+            log.delete_before(response.log_start_offset)
+        self._notify()

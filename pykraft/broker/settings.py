@@ -1,0 +1,119 @@
+"""The Kafka settings of a broker that serves clients: each is obeyed, accepted with a warning, or refused."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Mapping
+from fnmatch import fnmatchcase
+from typing import Final
+
+from msgspec.structs import replace
+
+from pykraft.address import HostPort
+from pykraft.broker.registry import registry
+from pykraft.broker.state import BrokerState
+from pykraft.config.errors import ConfigError
+from pykraft.config.kafka_config import KafkaConfig
+from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS
+from pykraft.controller.configs.controller_config import SETTINGS, ControllerConfig
+from pykraft.controller.configs.kafka_checks import invalid_values
+from pykraft.controller.releases import DEFAULT_RELEASE, Release
+from pykraft.spelling import nearest
+
+STORED_BYTES_MAX: Final = 512 * 1024 * 1024
+"""The default limit of the record batches on one broker."""
+
+_POSITIVE: Final = (
+    "broker.heartbeat.interval.ms", "fetch.max.bytes", "message.max.bytes", "min.insync.replicas",
+    "replica.fetch.backoff.ms", "replica.fetch.max.bytes", "replica.fetch.response.max.bytes",
+    "replica.fetch.wait.max.ms", "replica.lag.time.max.ms",
+)  # fmt: skip
+_CHOICES: Final = {
+    "log.message.timestamp.type": {"CreateTime", "LogAppendTime"},
+    "log.cleanup.policy": {"compact", "delete"},
+}
+OBEYED: Final = frozenset({
+    *_POSITIVE, *_CHOICES, "broker.rack", "log.message.timestamp.after.max.ms", "log.message.timestamp.before.max.ms",
+    "log.message.timestamp.difference.max.ms",
+})  # fmt: skip
+"""The settings of the broker's core. The controller obeys its own, and handlers and parts register theirs."""
+
+WITHOUT_EFFECT: Final[Mapping[str, tuple[str, ...]]] = {
+    "records stay until they are deleted or their topic is": (
+        "log.retention.*", "log.local.retention.*", "log.cleaner.*", "producer.id.expiration.*",
+    ),
+    "committed offsets stay until they, their group or their topic are deleted": ("offsets.retention.*",),
+    "records are kept in memory, not in segment files": (
+        "log.segment.*", "log.roll.*", "log.index.*", "log.flush.*", "log.preallocate", "offsets.topic.segment.bytes",
+        "replica.high.watermark.checkpoint.interval.ms",
+    ),
+    "batches are stored as producers send them": (
+        "compression.*", "log.message.downconversion.enable", "offsets.topic.compression.codec",
+    ),
+    "there are no transactions": ("transaction.*", "transactional.*"),
+    "the brokers have no thread pools and no buffers to tune": (
+        "num.*.threads*", "num.replica.fetchers", "background.threads", "queued.max.*", "*socket.*.buffer.bytes",
+        "*.purgatory.purge.interval.requests", "offsets.load.buffer.size",
+    ),
+    "only the controller limits its connections": ("max.connections*", "connections.max.idle.ms"),
+}  # fmt: skip
+"""Patterns of the settings that are accepted with a warning, by its reason."""
+
+log = logging.getLogger(__name__)
+
+
+def reason_without_effect(key: str) -> str | None:
+    """Return why a setting of Kafka's has no effect on the brokers, if it is accepted all the same."""
+    if key not in BROKER_CONFIGS or key in registry().settings:
+        return None
+    found = (reason for reason, patterns in WITHOUT_EFFECT.items() if any(fnmatchcase(key, each) for each in patterns))
+    return next(found, None)
+
+
+def check_settings(properties: Mapping[str, str], release: Release = DEFAULT_RELEASE, *, warn: bool = True) -> None:
+    """Raise ConfigError for an invalid value, and for a setting that neither the brokers nor the controller obey."""
+    config = KafkaConfig.of(properties)
+    obeyed = {*OBEYED, *SETTINGS, *registry().settings, "config.providers"}
+    for key in config:
+        if (reason := reason_without_effect(key)) is not None:
+            if warn:
+                log.warning("%s has no effect on the brokers: %s", key, reason)
+        elif key in BROKER_CONFIGS and key not in obeyed:
+            raise ConfigError(f"pykraft's brokers do not support the setting {key}: remove it")
+        elif key not in obeyed and not key.startswith("config.providers."):
+            meant = nearest(key, [*obeyed, *BROKER_CONFIGS])
+            hint = f"did you mean {meant}?" if meant else "remove it"
+            raise ConfigError(f"{key!r} is not a setting that pykraft's brokers know: {hint}")
+    for reason in invalid_values(config, config, release):
+        raise ConfigError(reason)
+    for key in _POSITIVE:
+        if config.integer(key, 1) < 1:
+            raise ConfigError(f"{config.shown(key)}: give at least 1")
+    for key, choices in _CHOICES.items():
+        if key in config and not (config.is_set(key) and choices.issuperset(config.names(key))):
+            raise ConfigError(f"{config.shown(key)}: give {' or '.join(sorted(choices))}")
+
+
+def broker_config(broker: BrokerState, properties: Mapping[str, str]) -> ControllerConfig:
+    """Return a broker's configuration, in the type that the controller's checks take. Raises ConfigError."""
+    release = Release.from_text(broker.release)
+    check_settings(properties, release, warn=False)
+    rack = {} if broker.rack is None else {"broker.rack": broker.rack}
+    given = rack | KafkaConfig.of(properties) | {"node.id": str(broker.broker_id)}
+    version = {"inter.broker.protocol.version": release.metadata_versions[-1].text}
+    config = ControllerConfig.from_properties(version | given, str(release))
+    return replace(config, properties=given | ({} if broker.is_zk_broker else {"process.roles": "broker"}))
+
+
+def with_listener(config: ControllerConfig, broker: BrokerState) -> ControllerConfig:
+    """Return the configuration with the addresses of a broker that has bound its port."""
+    listeners = {
+        "listeners": f"{broker.listener_name}://{HostPort(broker.host, broker.port)}",
+        "advertised.listeners": f"{broker.listener_name}://{broker.address}",
+    }
+    return replace(config, properties=config.properties | listeners)
+
+
+def number(config: ControllerConfig, key: str) -> int:
+    """Return the value that a numeric setting had at the start, or Kafka's default."""
+    return config.properties.integer(key, int(BROKER_CONFIGS[key].default or 0))

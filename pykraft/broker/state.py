@@ -1,0 +1,147 @@
+"""The settings and the state of a fake broker: plain data that its parts share, and that tests read and change."""
+
+from __future__ import annotations
+
+import threading
+from collections import Counter
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import KW_ONLY, dataclass, field
+from typing import Any, Final, TypeAlias, TypeVar
+
+from pykraft.address import HostPort
+from pykraft.broker.metadata.followed_log import FollowedLog
+from pykraft.broker.metadata.zk_replicas import SimulatedReplicas
+from pykraft.broker.mode import BrokerMode, is_zookeeper_mode
+from pykraft.errors import PykraftError
+from pykraft.faults.requests import api_key
+from pykraft.image.detached import detached
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.image.model import PartitionRegistration
+from pykraft.protocol.api import ApiKey
+from pykraft.protocol.message import Message
+from pykraft.protocol.messages.leader_and_isr_request import LeaderAndIsrPartitionState
+
+HOST: Final = "127.0.0.1"
+
+T = TypeVar("T")
+Partition: TypeAlias = LeaderAndIsrPartitionState | PartitionRegistration
+"""Both have `leader`, `leader_epoch`, `isr`, `replicas` and `partition_epoch`."""
+Tap: TypeAlias = Callable[[int, float, ApiKey, bytes], None]
+"""Called with the broker id, the monotonic time of arrival in seconds, the API, and either the frame of a controller's
+request or the record batches of a metadata Fetch response."""
+
+
+class SimulatedBrokerError(PykraftError):
+    """A simulated broker has failed, or a wait for it has timed out."""
+
+
+class Answers(dict[str, Callable[[Any, Any], Message]]):
+    """Functions by the name of an API. An unknown name raises FaultError, with the closest known one."""
+
+    def __setitem__(self, api: str, change: Callable[[Any, Any], Message]) -> None:
+        api_key(api)
+        super().__setitem__(api, change)
+
+    def update(self, *arguments: Any, **named: Any) -> None:
+        for api, change in dict(*arguments, **named).items():
+            self[api] = change
+
+
+@dataclass(slots=True, eq=False)
+class BrokerState:
+    """The fields of `SimulatedBroker`, which documents them, and its view of the cluster metadata."""
+
+    broker_id: int
+    cluster_id: str
+    controller: tuple[str, int]
+    _: KW_ONLY
+    controllers: Sequence[tuple[str, int]] = ()
+    release: str = "3.9.1"
+    kind: BrokerMode = "kraft"
+    rack: str | None = None
+    seed: int = 0
+    heartbeat_interval_s: float = 0.5
+    fetches: bool = True
+    tap: Tap | None = None
+    silent: bool = False
+    answers: dict[str, Callable[[Any, Any], Message]] = field(default_factory=Answers)
+    epoch: int = -1
+    fenced: bool = True
+    port: int = 0
+    running: bool = False
+    failure: str | None = None
+    refusals: Counter[str] = field(default_factory=Counter)
+    requests: Counter[str] = field(default_factory=Counter)
+    changed: threading.Condition = field(default_factory=threading.Condition, repr=False)
+    """Notified after each change of the state; several brokers may share one."""
+    listener_name: str = "PLAINTEXT"
+    """The name under which the broker registers its listener."""
+    inter_broker_protocol_level: int | None = None
+    """The metadata.version level of a broker in ZooKeeper mode; by default the highest of its release."""
+    host: str = HOST
+    """The address that the listener binds."""
+    advertised_host: str | None = None
+    """The host that the broker registers for clients and other brokers; by default `host`."""
+    peer_host: str | None = None
+    """The host at which this broker reaches the other brokers; by default the one that each advertises."""
+    is_cut_off: bool = field(init=False, default=False)
+    is_replication_paused: bool = field(init=False, default=False)
+    metadata_log: FollowedLog = field(init=False, default_factory=FollowedLog, repr=False)
+    zk_replicas: SimulatedReplicas = field(init=False, default_factory=SimulatedReplicas, repr=False)
+
+    @property
+    def is_zk_broker(self) -> bool:
+        """Whether the broker is in ZooKeeper mode."""
+        return is_zookeeper_mode(self.kind)
+
+    @property
+    def address(self) -> str:
+        """The advertised listener as `host:port`."""
+        return str(HostPort(self.advertised_host or self.host, self.port))
+
+    def read(self, fn: Callable[[MetadataImage], T]) -> T:
+        """Call `fn` with the metadata image that this broker has replayed from the log, and return its result.
+
+        The result does not change when the broker replays more records.
+        """
+        return self.metadata_log.read(lambda image: detached(fn(image)))
+
+    @property
+    def partitions(self) -> Mapping[tuple[str, int], Partition]:
+        """The state of this broker's replicas by (topic, partition), according to its own metadata."""
+        if self.is_zk_broker:
+            return self.zk_replicas.partitions
+        return {
+            key: state for key, state in self.metadata_log.read(_partitions).items() if self.broker_id in state.replicas
+        }
+
+    @property
+    def leaders(self) -> Mapping[tuple[str, int], int]:
+        """The leader of every partition in the cluster, according to this broker's metadata; -1 for no leader."""
+        if self.is_zk_broker:
+            return self.zk_replicas.leaders
+        return {key: state.leader for key, state in self.metadata_log.read(_partitions).items()}
+
+    @property
+    def live_brokers(self) -> frozenset[int]:
+        """The ids of the unfenced brokers, according to this broker's metadata."""
+        if self.is_zk_broker:
+            return self.zk_replicas.live_brokers
+        return self.metadata_log.read(
+            lambda image: frozenset(each.id for each in image.brokers.values() if not each.fenced)
+        )
+
+    @property
+    def fetched_offset(self) -> int:
+        """The offset after the last committed metadata record that this broker has fetched."""
+        return self.metadata_log.committed_offset + 1
+
+    def notify(self) -> None:
+        """Wake the threads that wait for a change of the state."""
+        with self.changed:
+            self.changed.notify_all()
+
+
+def _partitions(image: MetadataImage) -> dict[tuple[str, int], PartitionRegistration]:
+    topics = image.topics_by_name.values()
+    return {(topic.name, number): state for topic in topics for number, state in topic.partitions.items()}

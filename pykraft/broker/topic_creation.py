@@ -1,0 +1,89 @@
+"""Automatic topic creation, for Metadata and FindCoordinator. Source: AutoTopicCreationManager.scala."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Collection
+from functools import partial
+from typing import Final
+
+import trio
+
+from pykraft.broker.context import BrokerServices, ClientContext
+from pykraft.broker.groups.offsets_topic import OFFSETS_TOPIC
+from pykraft.broker.metadata_barrier import MetadataBarrier
+from pykraft.broker.registry import part
+from pykraft.broker.settings import number
+from pykraft.controller.errors import ApiError
+from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.messages.create_topics_request import (
+    CreatableTopic,
+    CreatableTopicConfig,
+    CreateTopicsRequestData,
+)
+
+CREATION_WAIT_S: Final = 1.0
+"""How long the request that causes a creation waits for it; without a controller the creation goes on after that."""
+
+log = logging.getLogger(__name__)
+
+
+@part(
+    settings=(
+        "default.replication.factor", "num.partitions", "offsets.topic.num.partitions",
+        "offsets.topic.replication.factor", "request.timeout.ms",
+    )
+)  # fmt: skip
+class TopicCreator:
+    """Sends CreateTopics for missing topics, with at most one request in flight for each."""
+
+    def __init__(self, services: BrokerServices) -> None:
+        self._services = services
+        self._in_flight: dict[str, trio.Event] = {}
+        self._last_failure = ""
+
+    async def create(self, context: ClientContext, names: Collection[str]) -> None:
+        """Create topics for a client, and wait up to CREATION_WAIT_S. A failure is only logged, as in Kafka."""
+        if new := [name for name in names if name not in self._in_flight]:
+            done = trio.Event()
+            self._in_flight |= dict.fromkeys(new, done)
+            self._services.nursery.start_soon(self._create, context, new, done)
+        with trio.move_on_after(CREATION_WAIT_S):
+            for each in {self._in_flight[name] for name in names}:
+                await each.wait()
+
+    async def _create(self, context: ClientContext, names: list[str], done: trio.Event) -> None:
+        timeout_ms = number(self._services.config, "request.timeout.ms")
+        try:
+            response = await context.forward(CreateTopicsRequestData([self._topic(name) for name in names], timeout_ms))
+            for result in response.topics:
+                if result.error_code not in (ErrorCode.NONE, ErrorCode.TOPIC_ALREADY_EXISTS):
+                    self._report(f"{result.name!r}: {result.error_message}")
+            await self._services.part(MetadataBarrier).wait()
+        except Exception as error:
+            self._report(f"{names[0]!r}: {error if isinstance(error, ApiError) else repr(error)}")
+        finally:
+            for name in names:
+                del self._in_flight[name]
+            done.set()
+
+    def _report(self, failure: str) -> None:
+        if failure != self._last_failure:  # Clients retry many times a second.
+            self._last_failure = failure
+            log.warning("Auto topic creation failed for %s", failure)
+
+    def _topic(self, name: str) -> CreatableTopic:
+        setting = partial(number, self._services.config)
+        if name != OFFSETS_TOPIC:
+            return CreatableTopic(name, setting("num.partitions"), setting("default.replication.factor"))
+        configs = {
+            "cleanup.policy": "compact",
+            "compression.type": "producer",
+            "segment.bytes": str(setting("offsets.topic.segment.bytes")),
+        }
+        return CreatableTopic(
+            name,
+            setting("offsets.topic.num.partitions"),
+            setting("offsets.topic.replication.factor"),
+            configs=[CreatableTopicConfig(*each) for each in configs.items()],
+        )

@@ -1,0 +1,373 @@
+"""A ZooKeeper in memory, with the same port as the real one, with fault injection.
+
+It passes the tests that the adapter to a real ZooKeeper passes: versions, transactions with ZooKeeper's own
+result codes, counters of sequential znodes, ephemeral znodes, access lists, sessions. In addition it has
+faults: a lost connection before or after a request was applied, an expired session, NO_AUTH for a znode, delays.
+"""
+
+import enum
+import threading
+import time
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass, field
+from functools import partial
+from typing import TypeVar
+
+import trio
+from msgspec import structs
+
+from pykraft.polling import poll
+from pykraft.zookeeper.acls import ZkAcls, default_acls
+from pykraft.zookeeper.errors import (
+    ConnectionLossError,
+    NotConnectedError,
+    RequestTooLargeError,
+    SessionExpiredError,
+    ZkCode,
+    ZooKeeperError,
+)
+from pykraft.zookeeper.fake.tree import Tree
+from pykraft.zookeeper.port import (
+    JUTE_MAXBUFFER_BYTES,
+    MAX_IN_FLIGHT_REQUESTS,
+    Create,
+    Op,
+    OpResult,
+    ReadError,
+    ReadRequest,
+    ReadResult,
+    Session,
+    SessionState,
+    SessionStatus,
+    largest_path,
+    request_bytes,
+)
+
+_T = TypeVar("_T")
+
+
+class FaultKind(enum.Enum):
+    """What goes wrong with a request."""
+
+    LOSE_BEFORE_APPLY = "the connection is lost, the request was not applied"
+    LOSE_AFTER_APPLY = "the connection is lost, the request was applied"
+    EXPIRE = "the session expires, the request was not applied"
+    NO_AUTH = "the znode rejects the operation"
+    SLOW = "the response is delayed"
+
+
+class On(enum.Enum):
+    """Which requests a fault hits."""
+
+    ANY = "any"
+    READ = "read"
+    WRITE = "write"
+
+
+@dataclass
+class Fault:
+    """One fault.
+
+    It hits requests of kind `on` for paths that start with `path`: `skip` of them pass, then it hits `times`
+    requests. `delay_s`, in seconds, is for SLOW.
+    """
+
+    kind: FaultKind
+    on: On = On.ANY
+    path: str = "/"
+    skip: int = 0
+    times: int = 1
+    delay_s: float = 0.0
+
+    def takes(self, on: On, touched: Iterable[str]) -> bool:
+        """Whether the fault hits this request; counts it."""
+        if self.times == 0 or (self.on is not On.ANY and self.on is not on):
+            return False
+        if not any(path.startswith(self.path) for path in touched):
+            return False
+        if self.skip:
+            self.skip -= 1
+            return False
+        self.times -= 1
+        return True
+
+
+@dataclass
+class FakeZooKeeper:
+    """An in-memory ZooKeeper server: one tree and any number of sessions, also from several threads.
+
+    Pass it to `pykraft.testing.controller(zookeeper=...)`; `small_zookeeper()` creates one with a cluster in it.
+    `now_ms` is the server's wall clock. `latency_s` is added to each request and to each response.
+    """
+
+    now_ms: Callable[[], int] = lambda: int(time.time() * 1000)
+    latency_s: float = 0.0
+    faults: list[Fault] = field(default_factory=list)
+    tree: Tree = field(init=False)
+    running: bool = field(default=True, init=False)
+    lock: threading.Lock = field(default_factory=threading.Lock, init=False, repr=False)
+    """Held while the tree is read or changed."""
+    _ports: "list[FakeZooKeeperPort]" = field(default_factory=list, init=False)
+    _last_session_id: int = field(default=0x1000, init=False)
+
+    def __post_init__(self) -> None:
+        self.tree = Tree(self.now_ms)
+
+    def connect(
+        self,
+        *,
+        set_acl: bool = False,
+        identities: Iterable[tuple[str, str]] = (),
+        request_bytes_max: int = JUTE_MAXBUFFER_BYTES,
+        in_flight_max: int = MAX_IN_FLIGHT_REQUESTS,
+    ) -> "FakeZooKeeperPort":
+        """Open a session. `identities` are the (scheme, id) pairs the connection authenticated as."""
+        port = FakeZooKeeperPort(self, set_acl, frozenset(identities), request_bytes_max, in_flight_max)
+        self.open(port)
+        return port
+
+    def client(self) -> "FakeZooKeeperClient":
+        """Open the session of a migrating controller."""
+        port = FakeZooKeeperClient(self, False, frozenset(), JUTE_MAXBUFFER_BYTES, MAX_IN_FLIGHT_REQUESTS)
+        self.open(port)
+        return port
+
+    def open(self, port: "FakeZooKeeperPort") -> None:
+        """Open the session of a port, and keep it open."""
+        self._ports.append(port)
+        if self.running:
+            self._open_session(port)
+
+    def get(self, path: str) -> bytes | None:
+        """Return the data of a znode, from any thread. Raises KeyError if the znode does not exist."""
+        with self.lock:
+            return self.tree.nodes[path].data
+
+    def get_children(self, path: str) -> list[str]:
+        """Return the sorted names of a znode's children, from any thread. Raises KeyError if it does not exist."""
+        with self.lock:
+            return sorted(self.tree.nodes[path].children)
+
+    def wait(self, condition: "Callable[[FakeZooKeeper], object]", timeout_s: float = 10.0) -> None:
+        """Block until `condition(zookeeper)` is true; dual writes are asynchronous. Raises TimeoutError."""
+        if not poll(lambda: condition(self), timeout_s):
+            raise TimeoutError(f"timed out after {timeout_s} s waiting for a change in ZooKeeper")
+
+    def inject(self, fault: Fault) -> Fault:
+        """Add a fault; see `unused_faults`."""
+        self.faults.append(fault)
+        return fault
+
+    @property
+    def unused_faults(self) -> list[Fault]:
+        """Faults that did not hit as often as they should; a test should end with none."""
+        return [fault for fault in self.faults if fault.times]
+
+    def stop(self) -> None:
+        """Stop the server: every connection is lost, sessions stay."""
+        self.running = False
+        for port in self._ports:
+            port.session.update(SessionState.SUSPENDED)
+
+    def start(self, *, expire_sessions: bool = False) -> None:
+        """Restart the server; the ports reconnect, with new sessions if the old ones expired meanwhile."""
+        self.running = True
+        for port in self._ports:
+            if expire_sessions:
+                self.expire(port)
+            elif not port.session_id:
+                self._open_session(port)
+            else:
+                port.session.update(SessionState.CONNECTED)
+
+    def expire(self, port: "FakeZooKeeperPort") -> None:
+        """End the port's session; the port opens a new one."""
+        self.tree.delete_ephemerals(port.session_id)
+        port.session.update(SessionState.EXPIRED)
+        if self.running:
+            self._open_session(port)
+
+    def lose_connection(self, port: "FakeZooKeeperPort") -> None:
+        """Cut the port's connection; what is in flight is lost, then the port reconnects."""
+        port.session.update(SessionState.SUSPENDED)
+        port.session.update(SessionState.CONNECTED)
+
+    def close(self, port: "FakeZooKeeperPort") -> None:
+        """End the port's session for good."""
+        self._ports.remove(port)
+        self.tree.delete_ephemerals(port.session_id)
+        port.session.update(SessionState.CLOSED)
+
+    def _open_session(self, port: "FakeZooKeeperPort") -> None:
+        self._last_session_id += 1
+        port.session_id = self._last_session_id
+        port.session.update(SessionState.CONNECTED)
+
+    def take_faults(self, on: On, touched: Sequence[str]) -> list[Fault]:
+        """Return the faults that hit a request for these paths, and count the hits."""
+        return [fault for fault in self.faults if fault.takes(on, touched)]
+
+
+class FakeZooKeeperPort:
+    """A session on a FakeZooKeeper; a ZooKeeperPort."""
+
+    def __init__(
+        self,
+        server: FakeZooKeeper,
+        set_acl: bool,
+        identities: frozenset[tuple[str, str]],
+        request_bytes_max: int,
+        in_flight_max: int,
+    ) -> None:
+        self.session = Session()
+        self.session_id = 0
+        self._server = server
+        self._set_acl = set_acl
+        self._identities = identities
+        self.request_bytes_max = request_bytes_max
+        self._in_flight_max = in_flight_max
+
+    def close(self) -> None:
+        """End the session."""
+        self._server.close(self)
+
+    async def break_connection(self, *, expires: bool) -> None:
+        """Break the connection or, with `expires`, end the session."""
+        await trio.lowlevel.checkpoint()
+        if expires:
+            self._server.expire(self)
+        else:
+            self._server.lose_connection(self)
+
+    async def read_many(self, requests: Sequence[ReadRequest]) -> list[ReadResult]:
+        def read(refused: tuple[str, ...]) -> list[ReadResult]:
+            tree = self._server.tree
+            return [
+                ReadError(ZkCode.NO_AUTH) if request.path.startswith(refused) else tree.read(request, self._identities)
+                for request in requests
+            ]
+
+        return _settled(await self._request(On.READ, [request.path for request in requests], read))
+
+    async def read_acls(self, paths: Sequence[str]) -> list[ZkAcls | ReadError]:
+        def read(refused: tuple[str, ...]) -> list[ZkAcls | ReadError]:
+            tree = self._server.tree
+            return [
+                ReadError(ZkCode.NO_AUTH) if path.startswith(refused) else tree.read_acls(path, self._identities)
+                for path in paths
+            ]
+
+        return _settled(await self._request(On.READ, paths, read))
+
+    async def multi(self, ops: Sequence[Op]) -> list[OpResult]:
+        (result,) = await self.multi_pipelined([ops])
+        if isinstance(result, ZooKeeperError):
+            raise result
+        return result
+
+    async def multi_pipelined(self, multis: Sequence[Sequence[Op]]) -> list[list[OpResult] | ZooKeeperError]:
+        for ops in multis:
+            size = request_bytes(ops)
+            if ops and size > self.request_bytes_max:
+                raise RequestTooLargeError(size, self.request_bytes_max, largest_path(ops))
+        results: list[list[OpResult] | ZooKeeperError] = []
+        for ops in multis:
+            apply = partial(self._apply, ops)
+            outcome = await self._request(On.WRITE, [op.path for op in ops], apply)
+            if not isinstance(outcome, _Lost):
+                results.append(outcome)
+                continue
+            results.append(outcome.error)
+            if not isinstance(outcome.error, NotConnectedError):
+                self._lose_in_flight(multis, results, outcome)
+            break
+        unsent = NotConnectedError("a transaction before this one was lost: this one was not sent")
+        results.extend([unsent] * (len(multis) - len(results)))
+        return results
+
+    def _lose_in_flight(
+        self,
+        multis: Sequence[Sequence[Op]],
+        results: list[list[OpResult] | ZooKeeperError],
+        lost: "_Lost",
+    ) -> None:
+        """Lose the transactions that were sent after a lost one; like that one, all are applied or none."""
+        in_flight = multis[len(results) : len(results) + self._in_flight_max - 1]
+        for ops in in_flight:
+            if lost.applied:
+                self._apply(ops, ())
+            results.append(lost.error)
+
+    def _apply(self, ops: Sequence[Op], refused: tuple[str, ...]) -> list[OpResult]:
+        with_acls = [
+            structs.replace(op, acls=default_acls(op.path, set_acl=self._set_acl))
+            if isinstance(op, Create) and op.acls is None
+            else op
+            for op in ops
+        ]
+        return self._server.tree.multi(with_acls, self.session_id, self._identities, refused)
+
+    async def _request(self, on: On, touched: Sequence[str], apply: Callable[[tuple[str, ...]], _T]) -> "_T | _Lost":
+        """Send the request, apply it, and respond; each step may fail."""
+        server, status = self._server, self.session.status
+        if status.state is not SessionState.CONNECTED:
+            await trio.lowlevel.checkpoint()
+            return _Lost(NotConnectedError("no connection to ZooKeeper: nothing was sent"), applied=False)
+        faults = server.take_faults(on, touched)
+        kinds = {fault.kind for fault in faults}
+        await trio.sleep(server.latency_s + sum(fault.delay_s for fault in faults))
+        if self.session.status != status:
+            return self._lost(status, applied=False)
+        if FaultKind.EXPIRE in kinds:
+            server.expire(self)
+            return self._lost(status, applied=False)
+        if FaultKind.LOSE_BEFORE_APPLY in kinds:
+            server.lose_connection(self)
+            return self._lost(status, applied=False)
+        with server.lock:
+            result = apply(tuple(fault.path for fault in faults if fault.kind is FaultKind.NO_AUTH))
+        await trio.sleep(server.latency_s)
+        if FaultKind.LOSE_AFTER_APPLY in kinds:
+            server.lose_connection(self)
+        if self.session.status != status:
+            return self._lost(status, applied=True)
+        return result
+
+    def _lost(self, sent_on: SessionStatus, *, applied: bool) -> "_Lost":
+        now = self.session.status
+        if now.state is SessionState.EXPIRED or now.sessions != sent_on.sessions:
+            return _Lost(SessionExpiredError("the ZooKeeper session expired with requests in flight"), applied)
+        return _Lost(ConnectionLossError("the connection to ZooKeeper was lost with requests in flight"), applied)
+
+
+class FakeZooKeeperClient(FakeZooKeeperPort):
+    """A port with the other methods of `KazooPort` that a node calls."""
+
+    _is_abandoned = False
+
+    async def run(self) -> None:
+        """Keep the session until cancelled."""
+        try:
+            await trio.sleep_forever()
+        finally:
+            if not self._is_abandoned:
+                self.close()
+
+    async def first_connect(self) -> None:
+        await self.session.wait_connected()
+
+    def abandon(self) -> None:
+        """The server keeps the session."""
+        self._is_abandoned = True
+
+
+@dataclass(frozen=True)
+class _Lost:
+    error: ZooKeeperError
+    applied: bool
+
+
+def _settled(outcome: "_T | _Lost") -> "_T":
+    if isinstance(outcome, _Lost):
+        raise outcome.error
+    return outcome

@@ -1,0 +1,47 @@
+"""Brokers that serve clients, for the tests of the fake broker itself."""
+
+from contextlib import contextmanager
+
+from pykraft.address import HostPort
+from pykraft.broker.broker import SimulatedBroker, running
+from pykraft.faults.requests import RequestFaults
+from pykraft.gate import Gate
+from pykraft.protocol.api import response_class
+from pykraft.testing import controller
+from pykraft.transport import BlockingConnection
+
+DEADLINE_S = 30
+
+
+class Serving:
+    """A controller `c` and its `brokers` by id. `send` fits the helpers in tests/clients/raw_records.py."""
+
+    def __init__(self, c, brokers):
+        self.c, self.brokers = c, brokers
+
+    def connect(self, broker_id=1):
+        return BlockingConnection(*HostPort.parse(self.brokers[broker_id].address), "test", DEADLINE_S)
+
+    def send(self, broker_id, request, version):
+        with self.connect(broker_id) as connection:
+            return connection.ask(request, version, response_class(request.API_KEY))
+
+    def create_topic(self, name, replicas=(1,), **options):
+        self.brokers[1].create_topic(name, assignments=[replicas], **options)
+        for broker in self.brokers.values():
+            broker.wait(lambda each: each.leaders[name, 0] >= 0, DEADLINE_S)
+
+
+@contextmanager
+def serving(count=1, *, release="3.9", properties=None, **options):
+    """Run brokers 1 to `count` behind the controller's rules. `options` go to `serve_clients`."""
+    settings = {key.replace(".", "_"): value for key, value in (properties or {}).items()}
+    with controller(node_id=3000, release=release, broker_session_timeout_ms=60_000, **settings) as c:
+        address = HostPort.parse(c.address)
+        brokers = {each: SimulatedBroker(each, c.cluster_id, address, release=release) for each in range(1, count + 1)}
+        for broker in brokers.values():
+            broker.serve_clients(properties, gate=Gate(RequestFaults(c.rules)), **options)
+        with running(brokers.values()):
+            for broker in brokers.values():
+                broker.wait(lambda each: not each.fenced and len(each.live_brokers) == count, DEADLINE_S)
+            yield Serving(c, brokers)

@@ -1,0 +1,25 @@
+"""The metadata log as simulated brokers have it."""
+
+from __future__ import annotations
+
+from pykraft.broker.metadata.followed_log import FollowedLog
+from pykraft.log.batch import encode_batch
+from pykraft.protocol.message import Message
+from pykraft.protocol.record_frame import encode_record
+from pykraft.protocol.records.begin_transaction_record import BeginTransactionRecord
+from pykraft.protocol.records.topic_record import TopicRecord
+
+
+def batch(offset: int, record: Message) -> bytes:
+    return encode_batch([encode_record(record, 0)], base_offset=offset, leader_epoch=1, timestamp_ms=0)
+
+
+def test_a_transaction_that_ends_in_a_snapshot_has_ended() -> None:
+    log = FollowedLog()
+    log.append(batch(0, BeginTransactionRecord("copy")))
+    log.high_watermark = 1
+    log.read(lambda image: None)
+    log.load(10, 1, b"")
+    log.append(batch(10, TopicRecord("orders", bytes(15) + b"\7")))
+    log.high_watermark = 11
+    assert log.read(lambda image: list(image.topics_by_name)) == ["orders"]

@@ -1,0 +1,76 @@
+"""Simulated brokers send what real brokers of their release sent, as recorded in tests/data/wire."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any, Final
+
+import pytest
+
+from pykraft.broker.broker import SimulatedBroker, running
+from pykraft.protocol.api import ApiKey, api_name
+from pykraft.protocol.frame import decode_request
+from pykraft.protocol.jsonconv import to_json
+from pykraft.testing import controller
+
+WIRE: Final = Path(__file__).parents[1] / "data/wire"
+COMPARED: Final = tuple(
+    map(api_name, (ApiKey.API_VERSIONS, ApiKey.BROKER_REGISTRATION, ApiKey.BROKER_HEARTBEAT, ApiKey.FETCH))
+)
+OWN: Final = {
+    "clusterId",
+    "incarnationId",
+    "port",
+    "logDirs",
+    "replicaDirectoryId",
+    "brokerEpoch",
+    "currentMetadataOffset",
+}
+"""Fields that differ from cluster to cluster."""
+DIFFERENT: Final = {"maxBytes", "cordonedLogDirs"}
+"""4.4 fetches less at once, and lists its cordoned directories from its second heartbeat on."""
+
+
+def without_own(value: Any) -> Any:
+    if isinstance(value, dict):
+        return {name: without_own(each) for name, each in value.items() if name not in OWN | DIFFERENT}
+    if isinstance(value, list):
+        # Features come in the order of a Java map.
+        return sorted(map(without_own, value), key=json.dumps)
+    return value
+
+
+def said(frame: bytes) -> str:
+    """A request as text, with its version and client id."""
+    request = decode_request(frame)
+    header = request.header
+    body = to_json(request.body, header.request_api_version)
+    return json.dumps([header.request_api_version, header.client_id, without_own(body)])
+
+
+def recorded(path: Path) -> dict[tuple[str, str], str]:
+    """The first request of each (API, client id) that the real broker sent."""
+    found: dict[tuple[str, str], str] = {}
+    for line in path.read_text().splitlines():
+        each = json.loads(line)
+        if each["link"] == "broker-to-controller" and each["direction"] == "request" and each["api"] in COMPARED:
+            found.setdefault((each["api"], each["header"]["clientId"]), said(bytes.fromhex(each["frame"])))
+    return found
+
+
+@pytest.mark.parametrize("path", sorted(WIRE.glob("*-broker-*.jsonl")), ids=lambda path: path.stem)
+def test_the_first_requests_are_those_of_a_real_broker(path: Path) -> None:
+    mode, _, release = path.stem.split("-")
+    real = recorded(path)
+    with controller(release=release.rpartition(".")[0], node_id=3000) as c:
+        host, _, port = c.address.rpartition(":")
+        broker = SimulatedBroker(
+            1, c.cluster_id, (host, int(port)), release=release, kind="kraft" if mode == "kraft" else "zookeeper"
+        )
+        if mode == "zk":
+            # No migration is under way here: the registration is refused, and no heartbeat follows.
+            del real["BrokerHeartbeat", "1"]
+        with running([broker]):
+            sent = {(api, client): c.wait_request(api, client_id=client) for api, client in real}
+    assert {key: said(request.sent.frame) for key, request in sent.items()} == real
