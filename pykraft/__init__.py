@@ -20,22 +20,22 @@ __all__ = [
 ]
 
 if TYPE_CHECKING:
-    from pykraft.answers.log import RecordedLog, open_log
     from pykraft.image.metadata_image import MetadataImage
     from pykraft.log.errors import LogError
+    from pykraft.log_tools.log import RecordedLog, open_log
+    from pykraft.log_tools.recorded import LogRecord
     from pykraft.protocol.errors import ProtocolError
     from pykraft.protocol.frame import Frame, decode_frame
-    from pykraft.replay.recorded import LogRecord
 else:
     _MODULES = {
         "Frame": "pykraft.protocol.frame",
         "LogError": "pykraft.log.errors",
-        "LogRecord": "pykraft.replay.recorded",
+        "LogRecord": "pykraft.log_tools.recorded",
         "MetadataImage": "pykraft.image.metadata_image",
         "ProtocolError": "pykraft.protocol.errors",
-        "RecordedLog": "pykraft.answers.log",
+        "RecordedLog": "pykraft.log_tools.log",
         "decode_frame": "pykraft.protocol.frame",
-        "open_log": "pykraft.answers.log",
+        "open_log": "pykraft.log_tools.log",
     }
 
     def __getattr__(name):

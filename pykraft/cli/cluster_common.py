@@ -7,10 +7,10 @@ from contextlib import AbstractAsyncContextManager
 from functools import partial
 from pathlib import Path
 
-from pykraft.answers.log import open_log
 from pykraft.cli.common import alias, client_security, command_config_option, host_port, say
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.image.metadata_image import MetadataImage
+from pykraft.log_tools.log import open_log
 from pykraft.ops import zk_survey as survey
 from pykraft.ops.status_facts import leaders_image
 from pykraft.security.zookeeper import ZooKeeperSecurity

@@ -21,8 +21,8 @@ from pykraft.image.model import ConfigResource, ResourceType
 from pykraft.journal.request import Request
 from pykraft.journal.selection import ANY_ERROR
 from pykraft.journal.text import as_json
-from pykraft.replay.image_json import broker_to_json, image_to_json, topic_to_json
-from pykraft.replay.secrets import json_without_secrets
+from pykraft.log_tools.image_json import broker_to_json, image_to_json, topic_to_json
+from pykraft.log_tools.secrets import json_without_secrets
 from pykraft.server.events import EVENTS
 from pykraft.testing.errors import WaitTimeoutError
 from pykraft.testing.handle import Handle

@@ -13,11 +13,11 @@ from typing import Any, Final
 import msgspec
 
 from pykraft.journal.request import Request, decode_response_to_with_version
+from pykraft.log_tools.anonymise import HARMLESS, Names
 from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.frame import decode_request, encode_request, encode_response
 from pykraft.protocol.layout import layout
 from pykraft.protocol.message import AnyStruct
-from pykraft.replay.anonymise import HARMLESS, Names
 from pykraft.transport import broker_of
 
 _KAFKAS_WORDS: Final = frozenset({

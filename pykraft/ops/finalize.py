@@ -10,7 +10,6 @@ from typing import Final, NamedTuple
 
 import trio
 
-from pykraft.answers.log import open_log
 from pykraft.controller.activation import FINALIZE_FORCE
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.errors import PykraftError
@@ -18,6 +17,7 @@ from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ZkMigrationState
 from pykraft.log.meta_properties import read_meta_properties
 from pykraft.log.quorum_state import read_quorum_state
+from pykraft.log_tools.log import open_log
 from pykraft.ops.status import finalize_gates
 from pykraft.ops.tasks import background_tasks
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY

@@ -22,6 +22,8 @@ from pykraft.gate import Gate
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import Endpoint
 from pykraft.log.epochs import EpochCache, OffsetAndEpoch
+from pykraft.log_tools.edit import Editor, Edits
+from pykraft.log_tools.recorded import RecordedLog
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.broker_heartbeat_request import BrokerHeartbeatRequestData
@@ -34,8 +36,6 @@ from pykraft.raft import responses, voter_set
 from pykraft.raft.divergence import Valid, Verdict, fetch_verdict
 from pykraft.raft.events import RaftRequest, RaftResponse
 from pykraft.raft.requests import FETCH_BYTES_MAX
-from pykraft.replay.edit import Editor, Edits
-from pykraft.replay.recorded import RecordedLog
 from pykraft.security.settings import SecurityProtocol
 from pykraft.server.clock import wall_clock
 from pykraft.server.events import Emit

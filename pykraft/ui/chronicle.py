@@ -16,8 +16,8 @@ from typing import Final
 
 import msgspec
 
-from pykraft.answers.changes import Change, changes, consequences, partition_change
-from pykraft.replay.history import Series, Step
+from pykraft.log_tools.changes import Change, changes, consequences, partition_change
+from pykraft.log_tools.keyframes import Series, Step
 from pykraft.ui.elements import shortened
 
 TEXT_MAX: Final = 300

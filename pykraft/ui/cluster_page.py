@@ -12,16 +12,16 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from pykraft.answers.diagnosis import problems
-from pykraft.answers.witness import Witness
-from pykraft.answers.words import BAD, WARN
 from pykraft.image.delta import MetadataDelta
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import NO_LEADER, ZkMigrationState
 from pykraft.log.errors import LogError
-from pykraft.replay.history import History, Series, Step
-from pykraft.replay.points import end_of
-from pykraft.replay.recorded import Progress, RecordedLog
+from pykraft.log_tools.diagnosis import problems
+from pykraft.log_tools.keyframes import History, Series, Step
+from pykraft.log_tools.points import end_of
+from pykraft.log_tools.recorded import Progress, RecordedLog
+from pykraft.log_tools.witness import Witness
+from pykraft.log_tools.words import BAD, WARN
 from pykraft.ui.address import ClusterAddress
 from pykraft.ui.chronicle import Chronicle
 from pykraft.ui.comparison import comparison, end, start

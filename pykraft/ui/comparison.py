@@ -6,9 +6,9 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import Final
 
-from pykraft.answers.changes import SUBJECTS, Subject
-from pykraft.answers.words import clock
-from pykraft.replay.history import Step
+from pykraft.log_tools.changes import SUBJECTS, Subject
+from pykraft.log_tools.keyframes import Step
+from pykraft.log_tools.words import clock
 from pykraft.ui.address import ClusterAddress
 from pykraft.ui.elements import Element, Node, e, shortened
 

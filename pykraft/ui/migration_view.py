@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from pykraft.answers.words import clock
 from pykraft.image.metadata_image import MetadataImage
+from pykraft.log_tools.words import clock
 from pykraft.ops.status import StageName, StageState, StageStatus, StatusFacts, stages, verdict
 from pykraft.ui.elements import Element, Node, e, shortened
 from pykraft.ui.present import Lag, Present, ZooKeeperView

@@ -9,9 +9,9 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from types import MappingProxyType
 from typing import Final, NamedTuple, Protocol
 
-from pykraft.answers.words import clock
 from pykraft.journal.file import JournalError
 from pykraft.log.errors import LogError
+from pykraft.log_tools.words import clock
 from pykraft.ui.address import Address
 from pykraft.ui.elements import Element, Node, e
 from pykraft.ui.lanes import percent

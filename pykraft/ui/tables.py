@@ -7,7 +7,11 @@ from functools import lru_cache
 from itertools import islice
 from typing import Final, NamedTuple
 
-from pykraft.answers.words import (
+from pykraft.controller.authorizer import AclOperation, AclPermission, AclResourceType, PatternType
+from pykraft.controller.secrets import is_secret_config
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.image.model import Endpoint
+from pykraft.log_tools.words import (
     broker_state,
     clock,
     code_text,
@@ -17,10 +21,6 @@ from pykraft.answers.words import (
     quota_text,
     resource_text,
 )
-from pykraft.controller.authorizer import AclOperation, AclPermission, AclResourceType, PatternType
-from pykraft.controller.secrets import is_secret_config
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import Endpoint
 from pykraft.ui.elements import Element, e
 from pykraft.ui.tracks import Election
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from pykraft.replay.history import History
+from pykraft.log_tools.keyframes import History
 from pykraft.ui.elements import Element, e
 from pykraft.ui.lanes import Span, axis, lane, percent
 from pykraft.ui.tracks import STARTING, Tracks, peaks

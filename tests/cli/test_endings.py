@@ -11,7 +11,7 @@ from typing import Final
 
 import pytest
 
-from tests.replay.samples import CONTROLLER_DATA
+from tests.log_tools.samples import CONTROLLER_DATA
 
 pytestmark = pytest.mark.integration
 

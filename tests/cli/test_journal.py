@@ -17,7 +17,7 @@ import pytest
 import pykraft.testing
 from pykraft.broker.broker import SimulatedBroker, running
 from pykraft.cli.main import main
-from tests.replay.samples import DATA
+from tests.log_tools.samples import DATA
 from tests.waiting import until
 
 PYKRAFT: Final = (sys.executable, "-m", "pykraft")

@@ -13,9 +13,9 @@ import pytest
 from pykraft.cli.log import SUBCOMMANDS
 from pykraft.cli.main import main
 from pykraft.cli.progress import Bar
-from pykraft.replay.recorded import RecordedLog
-from pykraft.replay.verify import UNFINISHED
-from tests.replay.samples import (
+from pykraft.log_tools.recorded import RecordedLog
+from pykraft.log_tools.verify import UNFINISHED
+from tests.log_tools.samples import (
     CONTROLLER_DATA,
     CONTROLLER_LOG,
     RELEASES,

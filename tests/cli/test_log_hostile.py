@@ -23,7 +23,7 @@ from hypothesis import strategies as st
 
 from pykraft.cli.main import main
 from pykraft.log.batch import HEADER_SIZE, LENGTH_OVERHEAD, batch_crc, iter_headers
-from tests.replay.samples import CONTROLLER_DATA, CONTROLLER_LOG, RELEASES, SEGMENT, recorded
+from tests.log_tools.samples import CONTROLLER_DATA, CONTROLLER_LOG, RELEASES, SEGMENT, recorded
 
 EXAMPLES: Final = 2_000 if os.environ.get("PYKRAFT_PROFILE") == "nightly" else 40
 BATCHES_MAX: Final = 30

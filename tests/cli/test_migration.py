@@ -26,6 +26,8 @@ from pykraft.log.checkpoint import CheckpointWriter
 from pykraft.log.epochs import OffsetAndEpoch
 from pykraft.log.meta_properties import MetaProperties, write_meta_properties
 from pykraft.log.metadata_log import MetadataLog
+from pykraft.log_tools.image_json import image_to_json
+from pykraft.log_tools.recorded import RecordedLog
 from pykraft.migration.states import ZkMigrationLeadershipState
 from pykraft.ops import zk_survey as survey
 from pykraft.ops.status import StatusFacts, ZooKeeperFacts, metrics
@@ -39,8 +41,6 @@ from pykraft.protocol.records.register_broker_record import BrokerEndpoint, Regi
 from pykraft.protocol.records.topic_record import TopicRecord
 from pykraft.protocol.records.unregister_broker_record import UnregisterBrokerRecord
 from pykraft.protocol.records.zk_migration_state_record import ZkMigrationStateRecord
-from pykraft.replay.image_json import image_to_json
-from pykraft.replay.recorded import RecordedLog
 from pykraft.testing import ControllerError
 from pykraft.zookeeper.fake.server import FakeZooKeeper, FakeZooKeeperPort
 from pykraft.zookeeper.port import ANY_VERSION, SetData

@@ -20,7 +20,7 @@ from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
 from pykraft.protocol.records.user_scram_credential_record import UserScramCredentialRecord
 from pykraft.transport import KafkaRequest
 from pykraft.zookeeper.znodes import ZnodeError, decode_config, encode_config
-from tests.replay.samples import SEGMENT, batches, leader_change
+from tests.log_tools.samples import SEGMENT, batches, leader_change
 from tools.surface.samples import in_memory_zookeeper
 
 SECRETS = {"listener.name.x.ssl.truststore.password": "918273", "plugin.basic.auth.user.info": "564738"}

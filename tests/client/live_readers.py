@@ -15,11 +15,11 @@ from pykraft.address import HostPort
 from pykraft.cli.main import main
 from pykraft.controller.authorizer import AclOperation
 from pykraft.lab.process import EventProcess
+from pykraft.log_tools.keyframes import History
 from pykraft.protocol.messages import alter_client_quotas_request as quotas
 from pykraft.protocol.messages.alter_client_quotas_response import AlterClientQuotasResponseData
 from pykraft.protocol.messages.create_acls_request import AclCreation, CreateAclsRequestData
 from pykraft.protocol.messages.create_acls_response import CreateAclsResponseData
-from pykraft.replay.history import History
 from pykraft.transport import BlockingConnection, FrameError
 from tests import waiting
 

@@ -14,6 +14,8 @@ from pykraft.image.delta import KEYED
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.metadata_version import ELR_VERSION, FEATURE_NAME, MetadataVersion
 from pykraft.image.snapshot import snapshot_records
+from pykraft.log_tools.anonymise import Names
+from pykraft.log_tools.image_json import image_to_json
 from pykraft.protocol.api import message_class, record_versions, releases
 from pykraft.protocol.api_tables import RECORDS
 from pykraft.protocol.message import Message
@@ -44,8 +46,6 @@ from pykraft.protocol.records.unregister_broker_record import UnregisterBrokerRe
 from pykraft.protocol.records.unregister_controller_record import UnregisterControllerRecord
 from pykraft.protocol.records.user_scram_credential_record import UserScramCredentialRecord
 from pykraft.protocol.records.zk_migration_state_record import ZkMigrationStateRecord
-from pykraft.replay.anonymise import Names
-from pykraft.replay.image_json import image_to_json
 
 PRIVATE = "private"
 ID = b"\x11" * 16
@@ -154,7 +154,7 @@ def test_a_record_changes_what_is_shown_and_is_in_the_delta(position: int) -> No
     delta = image.take_delta()
     assert delta is not None, "image/delta.py: is_empty or KEYED leaves it out"
     if not isinstance(record, BrokerRegistrationChangeRecord):  # this sample asks for no change
-        assert shown(image) != before, "replay/image_json.py does not show it"
+        assert shown(image) != before, "log_tools/image_json.py does not show it"
 
 
 @each_change
@@ -181,7 +181,7 @@ def test_an_anonymised_record_names_nobody(record: Message) -> None:
     version = record_versions(releases()[-1]).get(type(record).__name__, (0, 0))[1]
     copied = message_class(type(record).__name__).decode(record.encode(version), version)
     Names().rewrite(copied)
-    assert PRIVATE.encode() not in copied.encode(version), "replay/anonymise.py leaves it as it is"
+    assert PRIVATE.encode() not in copied.encode(version), "log_tools/anonymise.py leaves it as it is"
 
 
 @pytest.mark.parametrize("part", KEYED)

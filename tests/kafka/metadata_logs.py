@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.log.batch import iter_batches
+from pykraft.log_tools.image_json import image_to_json
 from pykraft.protocol.jsonconv import to_json
 from pykraft.protocol.record_frame import ApiMessageAndVersion, decode_record
 from pykraft.protocol.records.access_control_entry_record import AccessControlEntryRecord
@@ -22,7 +23,6 @@ from pykraft.protocol.records.register_broker_record import RegisterBrokerRecord
 from pykraft.protocol.records.register_controller_record import RegisterControllerRecord
 from pykraft.protocol.records.topic_record import TopicRecord
 from pykraft.protocol.uuids import uuid_to_text
-from pykraft.replay.image_json import image_to_json
 from tests.kafka.comparison import comparable, key_text
 
 SEGMENT: Final = Path("data", "__cluster_metadata-0", "00000000000000000000.log")

@@ -25,8 +25,8 @@ from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
 from pykraft.testing import Controller
 from tests import waiting
 from tests.kafka.own_process import LEVELS, chosen, start_broker
-from tests.replay.recorder import kafkas_text
-from tests.replay.samples import dump_text
+from tests.log_tools.recorder import kafkas_text
+from tests.log_tools.samples import dump_text
 
 V = MetadataVersion
 DEADLINE_S: Final = 90.0

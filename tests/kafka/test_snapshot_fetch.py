@@ -11,9 +11,9 @@ import pykraft.testing
 from pykraft.lab.admin import AdminShell
 from pykraft.lab.clients import Workload, require_whole
 from pykraft.lab.cluster import Lab
+from pykraft.log_tools.recorded import RecordedLog
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages import incremental_alter_configs_request as configs
-from pykraft.replay.recorded import RecordedLog
 from pykraft.server import snapshots
 from tests.kafka.admin_sides import Connection
 from tests.kafka.own_process import CONTROLLER_ID, DEADLINE_S, LEVELS, TOPIC, chosen, partitions, start_broker, until

@@ -8,7 +8,7 @@ from typing import Final
 import pytest
 
 from pykraft.protocol.fields import request_fields, response_fields
-from tests.replay.samples import DATA
+from tests.log_tools.samples import DATA
 
 GAP_MAX: Final = 5
 """Bytes between two fields: how many tagged ones follow, the tag and the size of the next."""

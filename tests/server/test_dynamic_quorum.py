@@ -30,7 +30,7 @@ from pykraft.server.node import Node
 from pykraft.server.recorded_log import RecordedMetadata
 from pykraft.server.storage import StorageError
 from pykraft.testing import serve_controller
-from tests.replay.samples import CONTROLLER_DATA
+from tests.log_tools.samples import CONTROLLER_DATA
 from tests.server.client import Client, connected, create, fetch, register
 
 DEADLINE_S = 10

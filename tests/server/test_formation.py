@@ -21,7 +21,7 @@ from pykraft.server.quorum import leader_watch, own_address
 from pykraft.server.quorum.formation import Origin, open_membership
 from pykraft.server.settings import NodeSettings, parse_initial_controllers
 from pykraft.server.storage import StorageError
-from tests.replay.samples import CONTROLLER_DATA
+from tests.log_tools.samples import CONTROLLER_DATA
 from tests.server.client import connected, register
 
 CLUSTER_ID = "MkU3OEVBNTcwNTJENDM2Qg"

@@ -22,7 +22,7 @@ from pykraft.ui.conversation_page import ConversationPage
 from pykraft.ui.elements import to_html
 from pykraft.ui.page import Reading
 from tests.journal.frames import exchange
-from tests.replay.samples import DATA
+from tests.log_tools.samples import DATA
 
 JOURNAL = DATA / "journal/kafka-3.9.1.journal"
 

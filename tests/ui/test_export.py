@@ -10,7 +10,7 @@ from playwright.sync_api import expect
 
 from pykraft.cli.main import main
 from pykraft.ui import export
-from tests.replay.samples import CONTROLLER_DATA, DATA
+from tests.log_tools.samples import CONTROLLER_DATA, DATA
 from tests.ui.conftest import Open
 
 

@@ -6,19 +6,19 @@ import re
 import pytest
 from playwright.sync_api import expect
 
-from pykraft.answers.words import DAY_MS, clock
 from pykraft.log import segment
+from pykraft.log_tools import keyframes as history
+from pykraft.log_tools.recorded import RecordedLog
+from pykraft.log_tools.words import DAY_MS, clock
 from pykraft.protocol.record_frame import encode_record
 from pykraft.protocol.records.partition_change_record import PartitionChangeRecord
-from pykraft.replay import history
-from pykraft.replay.recorded import RecordedLog
 from pykraft.ui import chronicle, cluster_page, export, grid, happened
 from pykraft.ui.cluster_page import ClusterPage
 from pykraft.ui.elements import to_html
 from pykraft.ui.page import Reading
-from tests.answers.logs import INCIDENT, Log, broker, change, topic
-from tests.replay.partition_logs import TOPIC_ID, random_batches, with_topic
-from tests.replay.samples import DATA, SEGMENT, TIMESTAMP_MS
+from tests.log_tools.logs import INCIDENT, Log, broker, change, topic
+from tests.log_tools.partition_logs import TOPIC_ID, random_batches, with_topic
+from tests.log_tools.samples import DATA, SEGMENT, TIMESTAMP_MS
 from tests.ui.readable import check_readable
 
 LAPTOP = {"width": 1280, "height": 720}

@@ -16,7 +16,7 @@ from pykraft.protocol.messages.create_topics_request import CreatableTopic, Crea
 from pykraft.protocol.messages.create_topics_response import CreatableTopicResult, CreateTopicsResponseData
 from pykraft.protocol.messages.request_header import RequestHeaderData
 from pykraft.transport import KafkaRequest
-from tests.replay.samples import DATA
+from tests.log_tools.samples import DATA
 from tests.ui.conftest import Open, Serve
 from tests.ui.readable import check_readable
 from tools.screenshots import serving

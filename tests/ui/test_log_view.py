@@ -13,7 +13,7 @@ from playwright.sync_api import Page, expect
 from pykraft.protocol.records.config_record import ConfigRecord
 from pykraft.protocol.records.partition_record import PartitionRecord
 from pykraft.protocol.records.topic_record import TopicRecord
-from tests.replay.samples import CONTROLLER_DATA, DATA, SEGMENT, batches, recorded
+from tests.log_tools.samples import CONTROLLER_DATA, DATA, SEGMENT, batches, recorded
 from tests.ui.conftest import Open, Serve
 from tests.ui.readable import check_readable
 from tools.screenshots import serving

@@ -13,7 +13,7 @@ import trio
 from pykraft.faults.requests import request_rule
 from pykraft.faults.rule import Rules
 from pykraft.journal.file import read_journal
-from pykraft.replay.recorded import RecordedLog
+from pykraft.log_tools.recorded import RecordedLog
 from pykraft.server.http import HttpError, HttpRequest
 from pykraft.ui.changes import Changes
 from pykraft.ui.cluster_page import ClusterPage
@@ -21,7 +21,7 @@ from pykraft.ui.conversation_page import rule_text
 from pykraft.ui.page import Reading
 from pykraft.ui.request_list import LineReader
 from pykraft.ui.site import MORE_WAIT_S_MAX, Site
-from tests.replay.samples import DATA, SEGMENT, recorded
+from tests.log_tools.samples import DATA, SEGMENT, recorded
 
 
 @pytest.fixture

@@ -39,7 +39,7 @@ _REPLAY = """
 import json, sys
 from pathlib import Path
 from pykraft.cli.progress import Bar
-from pykraft.replay.recorded import RecordedLog
+from pykraft.log_tools.recorded import RecordedLog
 from tools.benchmarks.start import resident_mb
 import os, time
 before, begun = resident_mb(os.getpid()), time.perf_counter()

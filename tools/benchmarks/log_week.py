@@ -20,12 +20,12 @@ from pykraft.log.batch import BATCH_RECORDS_MAX, encode_batch
 from pykraft.log.checkpoint import CheckpointWriter
 from pykraft.log.epochs import OffsetAndEpoch
 from pykraft.log.no_ops import NO_OP_VALUE
+from pykraft.log_tools.recorded import RecordedLog
 from pykraft.protocol.message import Message
 from pykraft.protocol.record_frame import encode_record
 from pykraft.protocol.records.broker_registration_change_record import BrokerRegistrationChangeRecord
 from pykraft.protocol.records.partition_change_record import PartitionChangeRecord
 from pykraft.protocol.uuids import Uuid
-from pykraft.replay.recorded import RecordedLog
 from tools.benchmarks.log_sample import EPOCH, TIMESTAMP_MS, Cluster, write_log
 
 CLUSTER: Final = Cluster(partitions=20_000, partitions_per_topic=50, brokers=30)

@@ -22,9 +22,9 @@ from pykraft.log.batch import (
     read_header,
 )
 from pykraft.log.crc import crc32c
+from pykraft.log_tools import batch_walk
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.varint import varint
-from pykraft.replay import batch_walk
 
 RECORDS_READ_MAX: Final = 250_000
 """The number of records in a batch that is looked into; 1 MB holds at most 150,000 without compression."""

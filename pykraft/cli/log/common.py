@@ -11,8 +11,8 @@ from pathlib import Path
 
 from pykraft.cli.common import UsageError, command_config_option
 from pykraft.cli.log.points import points_in
-from pykraft.replay.archives import private_directory
-from pykraft.replay.recorded import RecordedLog
+from pykraft.log_tools.archives import private_directory
+from pykraft.log_tools.recorded import RecordedLog
 
 LOG_HELP = (
     "a segment, a snapshot, a directory with one metadata log in or below it, or an archive of these; - for stdin"

@@ -8,13 +8,13 @@ from typing import Final
 
 import msgspec
 
-from pykraft.answers.copies import Copy, compare
-from pykraft.answers.words import BAD, WARN, clock
 from pykraft.cli.colour import Painter
 from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, json_option, say, table
 from pykraft.cli.log.common import is_live, log_argument, log_path, paths, quorum_options
 from pykraft.cli.progress import Bar
-from pykraft.replay.recorded import RecordedLog
+from pykraft.log_tools.copies import Copy, compare
+from pykraft.log_tools.recorded import RecordedLog
+from pykraft.log_tools.words import BAD, WARN, clock
 
 _TONES: Final = {"most-advanced": "good", "behind": "", "unknown": WARN, "diverged": BAD}
 

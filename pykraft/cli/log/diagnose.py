@@ -7,13 +7,13 @@ from typing import Final
 
 import msgspec
 
-from pykraft.answers.diagnosis import KINDS, Diagnosis, Problem, diagnose
-from pykraft.answers.words import clock, counted
 from pykraft.cli.colour import Painter
 from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, json_option, say
 from pykraft.cli.log.common import log_argument, opened, skip_unknown_option
 from pykraft.cli.log.points import window_of, window_options
 from pykraft.cli.progress import Bar
+from pykraft.log_tools.diagnosis import KINDS, Diagnosis, Problem, diagnose
+from pykraft.log_tools.words import clock, counted
 
 TOPICS_SHOWN_MAX: Final = 10
 PARTITIONS_SHOWN_MAX: Final = 12

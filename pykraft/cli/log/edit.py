@@ -14,7 +14,7 @@ from pykraft.address import HostPort
 from pykraft.cli.common import DONE, UsageError, json_option, say
 from pykraft.cli.log.common import log_argument, opened, skip_unknown_option
 from pykraft.cli.progress import Bar
-from pykraft.replay.edit import Edits, edit
+from pykraft.log_tools.edit import Edits, edit
 
 NODE_ID_MAX: Final = 2**31 - 1
 

@@ -9,9 +9,9 @@ from typing import Final
 
 from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, json_option
 from pykraft.cli.log.common import log_argument, log_path
-from pykraft.replay.explain import batch_bytes, explain
-from pykraft.replay.json_text import json_text
-from pykraft.replay.recorded import RecordedLog
+from pykraft.log_tools.explain import batch_bytes, explain
+from pykraft.log_tools.json_text import json_text
+from pykraft.log_tools.recorded import RecordedLog
 
 _OFFSET: Final = re.compile(r"[-+]?[0-9]{1,30}")
 

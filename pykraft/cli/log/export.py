@@ -9,7 +9,7 @@ from pathlib import Path
 from pykraft.cli.common import DONE, json_option, table
 from pykraft.cli.log.common import log_argument, opened, skip_unknown_option
 from pykraft.cli.progress import Bar
-from pykraft.replay.export import export_parquet
+from pykraft.log_tools.export import export_parquet
 
 
 def add_export(parser: argparse.ArgumentParser) -> None:

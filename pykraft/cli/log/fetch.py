@@ -13,7 +13,7 @@ from pykraft.cli.log.live import fetched
 from pykraft.cli.progress import Bar
 from pykraft.log.meta_properties import MetaProperties, write_meta_properties
 from pykraft.log.new_directory import new_log_directory
-from pykraft.replay.recorded import DamagedLogError, RecordedLog
+from pykraft.log_tools.recorded import DamagedLogError, RecordedLog
 
 
 def add_fetch(parser: argparse.ArgumentParser) -> None:

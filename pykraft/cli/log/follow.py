@@ -10,14 +10,14 @@ from contextlib import ExitStack, suppress
 from functools import partial
 from typing import Final
 
-from pykraft.answers.follow import Wait, follow
-from pykraft.answers.history import Selection
 from pykraft.cli.common import DONE, UsageError, json_option, say
 from pykraft.cli.log.common import is_live, log_argument, opened, skip_unknown_option
 from pykraft.cli.log.history import print_entry, selection_of, selection_options
 from pykraft.cli.log.points import points_in
-from pykraft.replay.points import Window, end_of
-from pykraft.replay.recorded import Place, RecordedLog
+from pykraft.log_tools.follow import Wait, follow
+from pykraft.log_tools.history import Selection
+from pykraft.log_tools.points import Window, end_of
+from pykraft.log_tools.recorded import Place, RecordedLog
 from pykraft.spelling import nearest
 
 LOOK_INTERVAL_S: Final = 0.1

@@ -8,15 +8,15 @@ from typing import Final
 
 import msgspec
 
-from pykraft.answers.changes import Change, changes_of, line_of
-from pykraft.answers.history import Selection, entries
-from pykraft.answers.words import clock
 from pykraft.cli.colour import Painter
 from pykraft.cli.common import DONE, json_option, say
 from pykraft.cli.log.common import log_argument, opened, skip_unknown_option
 from pykraft.cli.log.points import window_of, window_options
 from pykraft.cli.progress import Bar
 from pykraft.image.fast_forward import PartitionStep
+from pykraft.log_tools.changes import Change, changes_of, line_of
+from pykraft.log_tools.history import Selection, entries
+from pykraft.log_tools.words import clock
 
 _ENCODER: Final = msgspec.json.Encoder()
 

@@ -14,11 +14,11 @@ from pykraft.cli.common import CHECK_FAILED, DONE, alias, json_option
 from pykraft.cli.log.common import log_argument, log_path, opened, skip_unknown_option, until_option
 from pykraft.cli.progress import Bar
 from pykraft.documents import read_json
-from pykraft.replay.difference import ABSENT, Difference, differences
-from pykraft.replay.image_json import image_to_json
-from pykraft.replay.json_text import json_text
-from pykraft.replay.points import resolve
-from pykraft.replay.secrets import json_without_secrets
+from pykraft.log_tools.difference import ABSENT, Difference, differences
+from pykraft.log_tools.image_json import image_to_json
+from pykraft.log_tools.json_text import json_text
+from pykraft.log_tools.points import resolve
+from pykraft.log_tools.secrets import json_without_secrets
 
 # Every record changes these, so they do not count as a difference.
 _MOVES_ALWAYS: Final = (("offset",), ("epoch",))

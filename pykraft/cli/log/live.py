@@ -12,7 +12,7 @@ from pykraft.cli.common import client_security, say
 from pykraft.cli.progress import Bar
 from pykraft.client.live_log import LiveLog
 from pykraft.client.log_copy import LogCopy
-from pykraft.replay.archives import private_directory
+from pykraft.log_tools.archives import private_directory
 from pykraft.terminal import one_line
 
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import argparse
 import re
 
-from pykraft.replay.points import BEFORE_END, Window
-from pykraft.replay.recorded import RecordedLog
+from pykraft.log_tools.points import BEFORE_END, Window
+from pykraft.log_tools.recorded import RecordedLog
 
 
 def points_in(parser: argparse.ArgumentParser) -> None:

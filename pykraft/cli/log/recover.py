@@ -8,14 +8,14 @@ from pathlib import Path
 
 import msgspec
 
-from pykraft.answers.words import clock
 from pykraft.cli.colour import Painter
 from pykraft.cli.common import DONE, UsageError, host_port, json_option
 from pykraft.cli.log.common import log_path, opened, skip_unknown_option
 from pykraft.cli.log.compare import print_copies
 from pykraft.cli.log.edit import NODE_ID_MAX
 from pykraft.cli.progress import Bar
-from pykraft.ops.recovery import Identity, Recovery, recover
+from pykraft.log_tools.recovery import Identity, Recovery, recover
+from pykraft.log_tools.words import clock
 from pykraft.protocol.uuids import uuid_from_text
 
 

@@ -13,9 +13,9 @@ from pykraft.cli.common import DONE, UsageError, in_trio, set_up_logging
 from pykraft.cli.log.common import log_argument, until_option
 from pykraft.cli.log.edit import mapping_options, mappings
 from pykraft.cli.signals import until_signal
-from pykraft.replay import lookup
-from pykraft.replay.edit import Edits, edit
-from pykraft.replay.recorded import RecordedLog
+from pykraft.log_tools import lookup
+from pykraft.log_tools.edit import Edits, edit
+from pykraft.log_tools.recorded import RecordedLog
 from pykraft.server.events import EventWriter
 from pykraft.server.recorded_log import ReplayServer, ReplaySettings
 

@@ -7,8 +7,8 @@ import argparse
 from pykraft.cli.common import CHECK_FAILED, DONE, json_option, say
 from pykraft.cli.log.common import log_argument, opened
 from pykraft.cli.progress import Bar
-from pykraft.replay.json_text import json_text
-from pykraft.replay.verify import Verifier
+from pykraft.log_tools.json_text import json_text
+from pykraft.log_tools.verify import Verifier
 
 
 def add_verify(parser: argparse.ArgumentParser) -> None:

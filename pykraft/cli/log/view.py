@@ -14,8 +14,8 @@ import trio
 from pykraft.cli.log.common import is_live, log_argument, opened, skip_unknown_option
 from pykraft.cli.progress import Bar
 from pykraft.cli.view import export_page, show_page, view_options
-from pykraft.replay.edit import Edits, edit
-from pykraft.replay.recorded import RecordedLog
+from pykraft.log_tools.edit import Edits, edit
+from pykraft.log_tools.recorded import RecordedLog
 from pykraft.ui.cluster_page import ClusterPage
 from pykraft.ui.page import Reading
 

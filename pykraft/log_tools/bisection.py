@@ -1,0 +1,178 @@
+"""Finds the record of a log at which a condition on the cluster stops being true, by binary search."""
+
+from __future__ import annotations
+
+from array import array
+from bisect import bisect_left
+from collections.abc import Callable, Iterator, Sequence
+from itertools import islice
+from typing import Final, NamedTuple
+
+from pykraft.controller.secrets import HIDDEN
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.log_tools.compiled_json import base64_text
+from pykraft.log_tools.json_text import json_text
+from pykraft.log_tools.keyframes import copied_image
+from pykraft.log_tools.record_text import type_name
+from pykraft.log_tools.recorded import NotALogError, Progress, RecordedLog, decoded
+from pykraft.log_tools.secrets import record_without_secrets
+from pykraft.protocol.jsonconv import to_json
+from pykraft.protocol.record_frame import decode_record
+from pykraft.protocol.records.abort_transaction_record import AbortTransactionRecord
+from pykraft.protocol.records.begin_transaction_record import BeginTransactionRecord
+from pykraft.protocol.records.end_transaction_record import EndTransactionRecord
+from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
+from pykraft.protocol.records.topic_record import TopicRecord
+from pykraft.protocol.uuids import Uuid
+
+PROBES_MAX: Final = 64
+"""The number of offsets, of each of two kinds, that are tried in search of one at which the condition holds."""
+KEPT_IMAGES_MAX: Final = 8
+"""The number of images from which a replay can go on."""
+
+_NOTED: Final = frozenset(
+    cls.API_KEY
+    for cls in (BeginTransactionRecord, EndTransactionRecord, AbortTransactionRecord, TopicRecord, RemoveTopicRecord)
+)
+
+Fails = Callable[[MetadataImage], bool]
+
+
+class Images:
+    """The images of a log at any offsets. A replay goes on from the nearest recent image, so that a whole search costs
+    about as much as one replay of the log."""
+
+    def __init__(self, log: RecordedLog) -> None:
+        self.log = log
+        self._kept: dict[int, MetadataImage] = {}
+        """By offset, the most recently used last."""
+
+    def at(self, offset: int) -> MetadataImage:
+        """Return the image after a record; it must not be changed. Raises as the log's `image` does."""
+        nearest = max((each for each in self._kept if each <= offset), default=-1)
+        snapshots = self.log.starting_points(offset)
+        if nearest < 0 or (snapshots and snapshots[0].end.offset - 1 > nearest):
+            image = self.log.image(offset)
+        else:
+            image = self._kept[nearest] = self._kept.pop(nearest)
+            if nearest < offset:
+                self.log.advance(image := copied_image(image), offset)
+        if not image.in_transaction:
+            self._kept[offset] = image
+            if len(self._kept) > KEPT_IMAGES_MAX:
+                del self._kept[next(iter(self._kept))]
+        return image
+
+
+class Candidates(NamedTuple):
+    """`points` are the offsets, ascending, at which brokers may see the cluster: the ends of batches outside of
+    transactions. `before_deletion` has, by the name of each deleted topic, the last point at which it existed."""
+
+    points: Sequence[int]
+    before_deletion: dict[str, int]
+
+
+class Found(NamedTuple):
+    """The record after which the condition fails, as text without secrets, and the topic that it is about, if any."""
+
+    offset: int
+    timestamp_ms: int
+    topic: str | None
+    record: str
+
+
+def candidates(
+    log: RecordedLog, first: int | None = None, last: int | None = None, progress: Progress | None = None
+) -> Candidates:
+    """Return the points between `first` and `last`, both included.
+
+    Raises NotALogError when there is none or the log has no `last`, and as `batches` does.
+    """
+    found = Candidates(points := array("q"), {})
+    names: dict[Uuid, str] = {}
+    if log.start_offset > 0:  # The cluster is known from the oldest snapshot on.
+        oldest = next((each.end.offset - 1 for each in reversed(log.starting_points())), None)
+        image = log.image(oldest)
+        names = {topic.id: topic.name for topic in image.topics_by_id.values()}
+        if first is None or first <= image.offset:
+            first = image.offset
+            points.append(first)
+    is_open, offset = False, log.start_offset - 1
+    for logged in log.batches(progress, no_ops="last"):
+        path, position, (header, values, control_types) = logged
+        if last is not None and logged.skipped and header.base_offset > last and not is_open:
+            points.append(last)
+        for at, value in enumerate(() if control_types else values, header.base_offset):
+            if len(value) > 1 and value[1] in _NOTED:  # The frame tells the type: other records need no decoding.
+                match decoded(value, path, at, position):
+                    case TopicRecord(name=name, topic_id=topic_id):
+                        names[topic_id] = name
+                    case RemoveTopicRecord(topic_id=topic_id):
+                        if topic_id in names and points:
+                            found.before_deletion[names.pop(topic_id)] = points[-1]
+                    case boundary:
+                        is_open = isinstance(boundary, BeginTransactionRecord)
+        offset = header.next_offset - 1
+        if not is_open and first is not None and logged.begin.offset <= first < header.base_offset:
+            points.insert(0, first)
+        is_new = not points or offset > points[-1]
+        if not is_open and is_new and (first is None or offset >= first) and (last is None or offset <= last):
+            points.append(offset)
+        if last is not None and offset >= last:
+            break
+    else:
+        if last is not None:
+            raise NotALogError(f"{log.root} has no offset {last}: it ends with {offset}")
+    if not points or (first is not None and last is not None and first > last):
+        raise NotALogError(f"{log.root} has no batch that ends between offsets {first} and {last}")
+    return found
+
+
+def good_point(images: Images, found: Candidates, fails: Fails, hint: str = "") -> int | None:
+    """Return a point before the last at which the condition holds, or None if it fails at all that were tried.
+
+    The first point is tried first. Every topic is missing there, so next are the points before the deletions of
+    topics, beginning with those whose names are in `hint`, and then points that are spread over the log.
+    """
+    deleted = sorted(found.before_deletion.items(), key=lambda each: (each[0] not in hint, -each[1]))
+    probes = [
+        found.points[0],
+        *(point for _, point in deleted[:PROBES_MAX]),
+        *islice(_spread(found.points), PROBES_MAX),
+    ]
+    return next((at for at in dict.fromkeys(probes) if at < found.points[-1] and not fails(images.at(at))), None)
+
+
+def _spread(points: Sequence[int]) -> Iterator[int]:
+    """Yield the middle point, then those at the quarters, the eighths, and so on."""
+    parts = 2
+    while parts <= 2 * len(points):
+        yield from (points[part * len(points) // parts] for part in range(1, parts, 2))
+        parts *= 2
+
+
+def bisect(images: Images, points: Sequence[int], good: int, fails: Fails) -> Found:
+    """Return the record after which the condition fails, given that it holds at `good` and fails at the last point.
+
+    The batch is found first, because a condition may fail inside any batch, where no broker sees the cluster.
+    """
+
+    def first_failing(offsets: Sequence[int], start: int) -> int:
+        return bisect_left(offsets, True, start, len(offsets) - 1, key=lambda offset: fails(images.at(offset)))
+
+    bad = first_failing(points, bisect_left(points, good) + 1)
+    offsets = range(points[bad - 1] + 1, points[bad] + 1)
+    return _describe(images, offsets[first_failing(offsets, 0)])
+
+
+def _describe(images: Images, offset: int) -> Found:
+    log = images.log
+    logged = next(log.batches(start=log.place_of(offset)))
+    header, values, control_types = logged.batch
+    if control_types:
+        return Found(offset, header.max_timestamp_ms, None, "a control record")
+    message, version = decode_record(values[offset - header.base_offset])
+    topic = images.at(offset - 1).topics_by_id.get(getattr(message, "topic_id", b""))
+    name = message.name if isinstance(message, TopicRecord) else None if topic is None else topic.name
+    data = json_text(to_json(record_without_secrets(message), version)).replace(base64_text(HIDDEN.encode()), HIDDEN)
+    return Found(offset, header.max_timestamp_ms, name, f"{type_name(type(message).__name__)} {data}")

@@ -1,0 +1,363 @@
+"""What a step changed, in words: the most important first."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator
+from itertools import compress
+from operator import attrgetter
+from typing import Any, Final, NamedTuple
+
+import msgspec
+
+from pykraft.controller.secrets import HIDDEN, is_secret_config
+from pykraft.image.delta import MetadataDelta
+from pykraft.image.fast_forward import PartitionStep
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.image.model import NO_LEADER, ConfigResource, LeaderRecoveryState, PartitionRegistration, ResourceType
+from pykraft.log_tools.compiled_json import Cached
+from pykraft.log_tools.keyframes import Step
+from pykraft.log_tools.words import (
+    BAD,
+    TONES,
+    acl_text,
+    broker_state,
+    changed,
+    clock,
+    counted,
+    entity_text,
+    feature_text,
+    mechanism_text,
+    quota_text,
+    resource_text,
+)
+from pykraft.terminal import one_line
+
+
+class Change(msgspec.Struct, gc=False, omit_defaults=True):
+    """One change of the metadata.
+
+    `tone` is BAD or WARN if the change keeps the cluster from serving clients. `topic`, `partition`, `broker` and
+    `config` name the subject where they apply. `old` and `new` are its values; a secret is HIDDEN. `offset` and
+    `timestamp_ms` are set in the history of a log.
+    """
+
+    kind: str
+    text: str
+    tone: str = ""
+    topic: str | None = None
+    partition: int | None = None
+    broker: int | None = None
+    config: str | None = None
+    old: Any = None
+    new: Any = None
+    offset: int = -1
+    timestamp_ms: int = -(2**63)
+
+
+def changes(step: Step) -> Iterator[Change]:
+    """Yield all changes of a step."""
+    if step.election is not None:
+        leader = step.election.leader_id
+        yield Change("controller-election", f"Controller {leader} leads, epoch {step.image.epoch}", new=leader)
+    for subject in _changed_subjects(step.delta):
+        yield from subject.find(step.delta, step.image)
+
+
+def _changed_subjects(delta: MetadataDelta) -> Iterable[Subject]:
+    # The migration state NONE is false, although a delta with it has a change.
+    return compress(SUBJECTS, _VALUES(delta)) if delta.zk_migration_state is None else SUBJECTS
+
+
+def count(step: Step) -> int:
+    """Count the changes without naming them; the configs of a resource are one."""
+    numbers = [subject.number(step.delta, step.image) for subject in _changed_subjects(step.delta)]
+    return (step.election is not None) + sum(numbers)
+
+
+def consequences(step: Step) -> Iterator[Change]:
+    """Yield the number of partitions that a step took offline, brought back, or gave an unclean leader."""
+    found = Counter[str]()
+    for key, change in step.delta.topics.items():
+        if change.removed is None:
+            partitions = step.image.topics_by_id[key].partitions
+            found.update(_outcome(before, partitions[number]) for number, before in change.partitions.items() if before)
+    for kind, (text, tone) in _OUTCOMES.items():
+        if found[kind]:
+            yield Change(kind, f"{counted(found[kind], 'partition')} {text}", tone)
+
+
+_OUTCOMES: Final = {
+    "unclean-election": ("had an unclean election", BAD),
+    "partition-offline": ("went offline", BAD),
+    "partition-online": ("came back online", ""),
+}
+
+
+def _outcome(before: PartitionRegistration, after: PartitionRegistration) -> str:
+    if before.leader == after.leader:
+        return "partition-changed"
+    if after.leader == NO_LEADER:
+        return "partition-offline"
+    if is_unclean(before, after):
+        return "unclean-election"
+    return "partition-online" if before.leader == NO_LEADER else "partition-changed"
+
+
+def is_unclean(before: PartitionRegistration, after: PartitionRegistration) -> bool:
+    """Return whether a partition got a leader that may lack committed messages.
+
+    A leader from outside the ISR does not prove it: one record can add a replica to the ISR, complete a reassignment
+    and elect the replica. Kafka marks the leader of an unclean election as RECOVERING (KIP-704).
+    """
+    if after.leader in (before.leader, NO_LEADER) or after.leader in before.isr or after.leader in before.elr:
+        return False
+    is_one_record = after.partition_epoch == before.partition_epoch + 1
+    return after.leader_recovery_state == LeaderRecoveryState.RECOVERING or (
+        is_one_record and not before.is_reassigning
+    )
+
+
+def _brokers(delta: MetadataDelta, image: MetadataImage) -> Iterator[Change]:
+    for key, before in delta.brokers.items():
+        after = image.brokers.get(key)
+        old, new = broker_state(before), broker_state(after)
+        if after is None:
+            kind, text, tone = "unregistered", "unregistered", BAD
+        elif before is None or before.epoch != after.epoch:
+            kind, text, tone = "registered", f"registered{'' if after.fenced else ', unfenced'}", ""
+        elif old != new:
+            kind, text, tone = new.replace(" ", "-"), new if " " not in new else f"in {new}", TONES.get(new, "")
+        else:
+            kind, text, tone = "directories", "changed its log directories", ""
+        yield Change(f"broker-{kind}", f"Broker {key} {text}", tone, broker=key, old=old, new=new)
+
+
+def _controllers(delta: MetadataDelta, image: MetadataImage) -> Iterator[Change]:
+    for key in delta.controllers:
+        what = "registered" if key in image.controllers else "unregistered"
+        yield Change(f"controller-{what}", f"Controller {key} {what}")
+
+
+def _migration(delta: MetadataDelta, image: MetadataImage) -> Iterator[Change]:
+    before = delta.zk_migration_state
+    if before is not None and before is not image.zk_migration_state:
+        old, new = before.name, image.zk_migration_state.name
+        yield Change("migration", f"Migration from ZooKeeper: {old} → {new}", old=old, new=new)
+
+
+def _features(delta: MetadataDelta, image: MetadataImage) -> Iterator[Change]:
+    for name, before in delta.features.items():
+        old, new = feature_text(name, before), feature_text(name, image.features.get(name))
+        yield Change("feature", f"{name}: {changed(old, new)}", old=old, new=new)
+
+
+def _topics(delta: MetadataDelta, image: MetadataImage) -> Iterator[Change]:
+    for key, change in delta.topics.items():
+        name = change.name
+        if change.removed is not None:
+            yield Change("topic-deleted", f"Topic {name} deleted", topic=name)
+            continue
+        partitions = image.topics_by_id[key].partitions
+        if not change.existed:
+            yield Change("topic-created", f"Topic {name} created, {counted(len(partitions), 'partition')}", topic=name)
+            continue
+        for number, before in change.partitions.items():
+            yield partition_change(name, number, before, partitions[number])
+
+
+def partition_change(
+    topic: str, number: int, before: PartitionRegistration | None, after: PartitionRegistration
+) -> Change:
+    """Describe the change of a partition. `old` and `new` have the fields that differ."""
+    tone = BAD if after.leader == NO_LEADER else ""
+    old: dict[str, Any] = {}
+    new: dict[str, Any] = {}
+    if before is None:
+        new = {"leader": after.leader, "isr": after.isr, "replicas": after.replicas}
+        text = f"created, leader {_ids(after.leader)}, in sync {_ids(after.isr)}, replicas {_ids(after.replicas)}"
+        return Change("partition-created", f"{topic}-{number}: {text}", tone, topic, number, new=new)
+    if _OTHER_FIELDS(before) == _OTHER_FIELDS(after) and (text := _leader_and_isr(before, after)):
+        if before.leader != after.leader:
+            old["leader"], new["leader"] = before.leader, after.leader
+        if before.isr != after.isr:
+            old["isr"], new["isr"] = before.isr, after.isr
+        return Change(_outcome(before, after), f"{topic}-{number}: {text}", tone, topic, number, None, None, old, new)
+    parts: list[str] = []
+    for field, word in _PARTITION_FIELDS:
+        was, now = getattr(before, field), getattr(after, field)
+        if was != now:
+            old[field], new[field] = was, now
+            if word and not (parts and field == "elr"):  # The ELR follows from the other fields.
+                parts.append(f"{word} {_ids(was)} → {_ids(now)}")
+    kind = _outcome(before, after)
+    if "adding_replicas" in new or "removing_replicas" in new:
+        parts.insert(0, _reassignment(before, after))
+    if kind == "unclean-election":
+        tone = BAD
+        parts.insert(0, "unclean election")
+    elif before.leader_recovery_state > after.leader_recovery_state:
+        parts.append("the leader has recovered")
+    text = ", ".join(parts) or ("log directories changed" if before.directories != after.directories else _NEW_EPOCH)
+    return Change(kind, f"{topic}-{number}: {text}", tone, topic, number, None, None, old, new)
+
+
+def line_of(change: Change) -> str:
+    """Return the time, offset and text of a change of a history as a line."""
+    return f"{clock(change.timestamp_ms, with_day=True, with_ms=True)} {change.offset:>8}  {one_line(change.text)}\n"
+
+
+def changes_of(entry: Change | list[PartitionStep]) -> list[Change]:
+    """Return the changes in an entry of a history, with their offsets and times."""
+    if isinstance(entry, Change):
+        return [entry]
+    found = []
+    for offset, time_ms, topic, number, before, after in entry:
+        change = partition_change(topic.name, number, before, after)
+        change.offset, change.timestamp_ms = offset, time_ms
+        found.append(change)
+    return found
+
+
+def _leader_and_isr(before: PartitionRegistration, after: PartitionRegistration) -> str:
+    """Describe an election from the ISR or a change of the ISR, as nearly all changes of a real log are; else ""."""
+    was, isr, leader = before.isr, after.isr, after.leader
+    if before.leader == leader:
+        return "" if was == isr else f"in sync {IDS[was]} → {IDS[isr]}"
+    if leader not in was and leader != NO_LEADER:
+        return ""
+    text = f"leader {IDS[before.leader]} → {IDS[leader]}"
+    return text if was == isr else f"{text}, in sync {IDS[was]} → {IDS[isr]}"
+
+
+_OTHER_FIELDS: Final = attrgetter("replicas", "elr", "adding_replicas", "removing_replicas", "leader_recovery_state")
+_NEW_EPOCH: Final = "same leader, new epoch"
+_PARTITION_FIELDS: Final = (
+    ("leader", "leader"), ("isr", "in sync"), ("replicas", "replicas"), ("elr", "ELR"), ("adding_replicas", ""),
+    ("removing_replicas", ""),
+)  # fmt: skip
+
+
+def _reassignment(before: PartitionRegistration, after: PartitionRegistration) -> str:
+    if after.is_reassigning:
+        return f"reassignment to {_ids(target_replicas(after))} started"
+    return f"reassignment {'completed' if {*after.replicas} == {*target_replicas(before)} else 'cancelled'}"
+
+
+def target_replicas(state: PartitionRegistration) -> tuple[int, ...]:
+    """Return the replicas that a partition has after its reassignment."""
+    return tuple(each for each in state.replicas if each not in state.removing_replicas)
+
+
+def _ids(found: int | tuple[int, ...]) -> str:
+    if isinstance(found, tuple):
+        return " ".join(map(str, found)) or "none"
+    return "none" if found == NO_LEADER else str(found)
+
+
+IDS: Final = Cached(_ids)
+"""The text of a broker id or of a list of them."""
+
+
+def _configs(delta: MetadataDelta, image: MetadataImage) -> Iterator[Change]:
+    for resource, before in delta.configs.items():
+        if _went_with_topic(resource, image):
+            continue
+        after = image.configs.get(resource, {})
+        topic = resource.name if resource.type == ResourceType.TOPIC else None
+        for name in sorted(before.keys() | after.keys()):
+            old, new = before.get(name), after.get(name)
+            if old == new:
+                continue
+            text = changed(old, new)
+            if is_secret_config(resource.type, name):
+                text, old, new = "changed", None if old is None else HIDDEN, None if new is None else HIDDEN
+            text = f"Config of {resource_text(resource)}, {name}: {text}"
+            yield Change("config", text, topic=topic, broker=broker_of(resource), config=name, old=old, new=new)
+
+
+def broker_of(resource: ConfigResource) -> int | None:
+    """Return the id of the broker that a config belongs to, if it belongs to one."""
+    is_id = resource.name.isascii() and resource.name.isdecimal() and len(resource.name) <= len(str(2**31))
+    return int(resource.name) if is_id and resource.type == ResourceType.BROKER else None
+
+
+def _went_with_topic(resource: ConfigResource, image: MetadataImage) -> bool:
+    return resource.type == ResourceType.TOPIC and resource.name not in image.topics_by_name
+
+
+def _quotas(delta: MetadataDelta, image: MetadataImage) -> Iterator[Change]:
+    for entity, before in delta.client_quotas.items():
+        after = image.client_quotas.get(entity, {})
+        for name in sorted(before.keys() | after.keys()):
+            if before.get(name) != after.get(name):
+                old, new = before.get(name), after.get(name)
+                text = f"Quota of {entity_text(entity)}, {name}: {changed(quota_text(old), quota_text(new))}"
+                yield Change("quota", text, config=name, old=old, new=new)
+
+
+def _acls(delta: MetadataDelta, image: MetadataImage) -> Iterator[Change]:
+    for key, before in delta.acls.items():
+        after = image.acls.get(key)
+        found = after or before
+        assert found is not None
+        yield Change("acl", f"ACL {'removed' if after is None else 'added'}: {acl_text(found)}")
+
+
+def _credentials(delta: MetadataDelta, image: MetadataImage) -> Iterator[Change]:
+    for key in delta.scram:
+        what = "set" if key in image.scram else "removed"
+        yield Change("credential", f"{mechanism_text(key.mechanism)} credential of {key.user} {what}")
+
+
+def _tokens(delta: MetadataDelta, image: MetadataImage) -> Iterator[Change]:
+    for token, before in delta.delegation_tokens.items():
+        after = image.delegation_tokens.get(token)
+        what = "removed" if after is None else "created" if before is None else "changed"
+        owner = after or before
+        yield Change("delegation-token", f"Delegation token of {'' if owner is None else owner.owner} {what}")
+
+
+def _producer_ids(delta: MetadataDelta, image: MetadataImage) -> Iterator[Change]:
+    if delta.producer_ids is not None:
+        found = image.producer_ids
+        text = f"Broker {found.broker_id} got producer ids up to {found.next_producer_id - 1}"
+        yield Change("producer-ids", text, broker=found.broker_id)
+
+
+class Subject(NamedTuple):
+    """A kind of metadata. `field` of a delta holds it, `find` names its changes, `number` says quickly how many."""
+
+    title: str
+    field: str
+    find: Callable[[MetadataDelta, MetadataImage], Iterator[Change]]
+    number: Callable[[MetadataDelta, MetadataImage], int]
+
+
+def _count_migration(delta: MetadataDelta, image: MetadataImage) -> int:
+    return delta.zk_migration_state not in (None, image.zk_migration_state)
+
+
+def _count_topics(delta: MetadataDelta, image: MetadataImage) -> int:
+    return sum(len(each.partitions) if each.existed and each.removed is None else 1 for each in delta.topics.values())
+
+
+def _count_configs(delta: MetadataDelta, image: MetadataImage) -> int:
+    return sum(not _went_with_topic(resource, image) for resource in delta.configs)
+
+
+SUBJECTS: Final = (
+    Subject("Migration", "zk_migration_state", _migration, _count_migration),
+    Subject("Brokers", "brokers", _brokers, lambda delta, image: len(delta.brokers)),
+    Subject("Features", "features", _features, lambda delta, image: len(delta.features)),
+    Subject("Topics and partitions", "topics", _topics, _count_topics),
+    Subject("Configs", "configs", _configs, _count_configs),
+    Subject("Quotas", "client_quotas", _quotas, lambda delta, image: len(delta.client_quotas)),
+    Subject("ACLs", "acls", _acls, lambda delta, image: len(delta.acls)),
+    Subject("Credentials", "scram", _credentials, lambda delta, image: len(delta.scram)),
+    Subject("Delegation tokens", "delegation_tokens", _tokens, lambda delta, image: len(delta.delegation_tokens)),
+    Subject("Producer ids", "producer_ids", _producer_ids, lambda delta, image: delta.producer_ids is not None),
+    Subject("Controllers", "controllers", _controllers, lambda delta, image: len(delta.controllers)),
+)
+"""The most important first."""
+_VALUES: Final = attrgetter(*(subject.field for subject in SUBJECTS))

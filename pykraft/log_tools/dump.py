@@ -1,0 +1,196 @@
+"""What every print of a recorded file has in common: batch by batch, like records in rows, the others one by one."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterable, Iterator
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+from pykraft.log.batch import HEADER_SIZE, LENGTH_OVERHEAD, BatchHeader, batch_crc, check_header, decode_body
+from pykraft.log.errors import CorruptBatchError
+from pykraft.log.joined import Joined, join
+from pykraft.log.no_ops import NO_OP_BATCH_BYTES, NO_OP_VALUE, run_length, run_rows
+from pykraft.log_tools.batch_walk import Buffer, RawRecord, UnreadableError, file_bytes, header_at, records, release
+from pykraft.log_tools.record_runs import RUN_MIN, Finder, RecordShape, Run
+from pykraft.log_tools.record_text import Payloads, is_partition_change
+
+LEARN_EVERY: Final = 16
+"""Of so many records in no run one is looked at, to know more like it."""
+MAPPED_BYTES_KEPT: Final = 4 << 20
+_NOT_FOR_RUNS: Final = 0x0F  # compressed, or stamped by the log
+_NO_PRODUCER: Final = -1, -1, -1
+
+Progress = Callable[[int, int], None]
+"""Called with (bytes done, bytes in all)."""
+
+
+class Gap(NamedTuple):
+    """A record whose offset does not follow on the one before it."""
+
+    offset: int
+    next_offset: int
+
+
+class RunFrame(NamedTuple):
+    """What stands around the JSON of each record of a run; the offset between head and middle, if at all."""
+
+    head: str
+    middle: str
+    tail: str
+    offsets: bool = True
+
+
+class Dump(ABC):
+    """One file, printed; the public attributes describe what was read, and `progress` is told the bytes done."""
+
+    def __init__(self, path: Path, release: str, *, progress: Progress | None = None) -> None:
+        self.path = path
+        self.release = release
+        self.gaps: list[Gap] = []
+        self.damaged_batches = self.trailing_bytes = 0
+        self.ends_with_control = False
+        self._finder = Finder(release)
+        self._payloads = Payloads(release)
+        self._progress = progress
+        self._last_offset = -1
+        self._one_by_one_until = 0
+
+    @abstractmethod
+    def begin(self) -> str:
+        """What stands before the batches. Raises NotALogError, OSError."""
+
+    @abstractmethod
+    def batch(self, header: BatchHeader, position: int, batch: bytes) -> str:
+        """What stands before the records of a batch."""
+
+    @abstractmethod
+    def record(self, record: RawRecord, header: BatchHeader) -> Iterator[str]:
+        """A record."""
+
+    @abstractmethod
+    def run_frame(self, shape: RecordShape, header: BatchHeader) -> RunFrame:
+        """What stands around the JSON of the records of a run."""
+
+    @abstractmethod
+    def plain_batch(self, header: BatchHeader, position: int, values: list[bytes], payloads: list[str]) -> str:
+        """An intact data batch as a controller writes it, with the JSON of each record after its opening brace."""
+
+    @abstractmethod
+    def no_ops(self, epoch: int, position: int, rows: Iterable[tuple[int, int, int]], payload: str) -> str:
+        """A run of NoOp batches, each given as (offset, CRC, time in ms)."""
+
+    @abstractmethod
+    def joined(self, series: Joined, payloads: list[str]) -> str:
+        """A series of batches of one record, with the JSON of each record after its opening brace."""
+
+    @abstractmethod
+    def end(self, position: int, trailing: int) -> str:
+        """What is said of `trailing` bytes at the end that are no batch."""
+
+    def lines(self) -> Iterator[str]:
+        """The text, in pieces. Raises UnreadableError, after all the text there is, where Kafka's reader gives up;
+        NotALogError, OSError."""
+        yield self.begin()
+        with file_bytes(self.path) as data:
+            valid, released, name, last = 0, 0, str(self.path), None
+            while (header := header_at(data, valid, name)) is not None:
+                size = header.batch_length + LENGTH_OVERHEAD
+                if header.record_count == 1 and (run := self._joined(data, valid) or self._no_ops(data, valid, header)):
+                    text, size = run
+                    yield text
+                elif (plain := self._plain_batch(data[valid : valid + size], valid, header)) is not None:
+                    yield plain
+                else:
+                    yield from self._batch(data, valid, header)
+                valid += size
+                last = header
+                if valid - released > MAPPED_BYTES_KEPT:
+                    released = release(data, valid)
+                if self._progress is not None:
+                    self._progress(valid, len(data))
+            self.ends_with_control = last is not None and last.is_control and valid > last.size
+            self.trailing_bytes = len(data) - valid
+            if valid < len(data):
+                yield self.end(valid, len(data) - valid)
+
+    def _joined(self, data: Buffer, position: int) -> tuple[str, int] | None:
+        """The text and the size in bytes of the series of batches of one record at `position`, if there is one."""
+        series = join(data, position) if position >= self._one_by_one_until else None
+        if series is None:
+            return None
+        payloads: list[Any] = [*map(self._payloads.of, series.values)]
+        if None in payloads:
+            self._one_by_one_until = position + series.size
+            return None
+        self._follow(series.base_offset, series.next_offset - 1)
+        return self.joined(series, payloads), series.size
+
+    def _no_ops(self, data: Buffer, position: int, header: BatchHeader) -> tuple[str, int] | None:
+        """The text and the size in bytes of the run of NoOp batches at `position`, if there is one."""
+        count = run_length(data, position)
+        payload = self._payloads.of(NO_OP_VALUE)
+        if not count or payload is None:
+            return None
+        size = count * NO_OP_BATCH_BYTES
+        self._follow(header.base_offset, header.base_offset + count - 1)
+        return self.no_ops(header.leader_epoch, position, run_rows(data[position : position + size]), payload), size
+
+    def _plain_batch(self, batch: bytes, position: int, header: BatchHeader) -> str | None:
+        """The text of a batch that a controller would accept; None for any other, and where runs are faster."""
+        if header.attributes or header[9:12] != _NO_PRODUCER:
+            return None
+        try:
+            check_header(header)
+            if header.record_count >= RUN_MIN and not any(
+                is_partition_change(record.value or b"") for record, _ in records(batch, header, count=2)
+            ):
+                return None
+            values = decode_body(batch, 0, header, position).values
+        except (CorruptBatchError, UnreadableError):
+            return None
+        payloads: list[Any] = [*map(self._payloads.of, values)]
+        if None in payloads:
+            return None
+        self._follow(header.base_offset, header.base_offset + header.last_offset_delta)
+        return self.plain_batch(header, position, values, payloads)
+
+    def _batch(self, data: Buffer, position: int, header: BatchHeader) -> Iterator[str]:
+        batch = data[position : position + header.size]
+        self.damaged_batches += batch_crc(batch, 0, header.size) != header.crc
+        yield self.batch(header, position, batch)
+        at, done, count = HEADER_SIZE, 0, header.record_count
+        may_run = not header.is_control and not header.attributes & _NOT_FOR_RUNS
+        while done < count or count < 0:
+            run = self._finder.find(batch, at, done, count - done) if may_run else None
+            text = None if run is None else self._run(run, batch, at, header, done)
+            if run is not None and text is not None:
+                yield text
+                at, done = at + run.records * run.shape.size, done + run.records
+                continue
+            for record, behind in records(batch, header, at, done, 1):
+                self._follow(record.offset, record.offset)
+                yield from self.record(record, header)
+                if may_run and not done % LEARN_EVERY:
+                    self._finder.learn(batch, at, done, record.value or b"")
+                at = behind
+            done += 1
+
+    def _run(self, run: Run, batch: bytes, at: int, header: BatchHeader, done: int) -> str | None:
+        """The text of a run; None where only the way of one by one tells what is wrong."""
+        end = at + run.records * run.shape.size
+        if done + run.records == header.record_count and end != len(batch):
+            return None
+        offset = header.base_offset + done
+        head, middle, tail, offsets = self.run_frame(run.shape, header)
+        try:
+            text = "".join(run.shape.lines(offsets=offsets)(batch[at:end], offset, head, middle, tail))
+        except UnicodeDecodeError:
+            return None
+        self._follow(offset, offset + run.records - 1)
+        return text
+
+    def _follow(self, first: int, last: int) -> None:
+        if self._last_offset not in (-1, first - 1):
+            self.gaps.append(Gap(self._last_offset, first))
+        self._last_offset = last

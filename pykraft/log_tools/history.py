@@ -1,0 +1,162 @@
+"""The changes of a log in order, for all subjects or for one topic, partition, broker or config."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Collection, Iterator
+from typing import NamedTuple
+
+from pykraft.image.fast_forward import PartitionStep
+from pykraft.image.model import PartitionRegistration
+from pykraft.log.errors import LogError
+from pykraft.log_tools.changes import Change, changes, changes_of, partition_change
+from pykraft.log_tools.keyframes import Step
+from pykraft.log_tools.playback import Batches, Playback
+from pykraft.log_tools.points import Window
+from pykraft.log_tools.recorded import Progress, RecordedLog
+from pykraft.spelling import nearest
+
+log = logging.getLogger(__name__)
+
+
+class SubjectError(LogError, LookupError):
+    """A question names a topic, partition or broker that the log does not have."""
+
+
+def unknown_topic(name: str, known: Collection[str]) -> SubjectError:
+    """Return the error for a topic that is not among the known ones."""
+    hint = f"; did you mean {meant!r}?" if (meant := nearest(name, known)) else ""
+    return SubjectError(f"there is no topic {name!r} in this part of the log{hint}")
+
+
+class Selection(NamedTuple):
+    """The subjects that a change must all concern. None stands for any."""
+
+    topic: str | None = None
+    partition: int | None = None
+    broker: int | None = None
+    config: str | None = None
+
+    def has(self, change: Change) -> bool:
+        """Return whether a change of something other than a partition is selected.
+
+        The creation, deletion and configs of a topic concern each of its partitions, and the cluster's default configs
+        concern each broker.
+        """
+        is_default = change.kind == "config" and change.text.startswith("Config of all brokers,")
+        return (
+            self.topic in (None, change.topic)
+            and (self.broker in (None, change.broker) or is_default)
+            and self.config in (None, change.config)
+        )
+
+
+def history(
+    source: RecordedLog,
+    selection: Selection,
+    window: Window,
+    progress: Progress | None = None,
+    *,
+    batches: Batches | None = None,
+) -> Iterator[Change]:
+    """Yield the selected changes in a window, oldest first; `batches` replaces the reading of the log.
+
+    Raises SubjectError, LogError, OSError.
+    """
+    for entry in entries(source, selection, window, progress, batches=batches):
+        assert not isinstance(entry, str)
+        yield from changes_of(entry)
+
+
+def entries(
+    source: RecordedLog,
+    selection: Selection,
+    window: Window,
+    progress: Progress | None = None,
+    *,
+    batches: Batches | None = None,
+    as_lines: bool = False,
+) -> Iterator[Change | list[PartitionStep] | str]:
+    """Yield what `history` does, but consecutive PartitionChangeRecords as a list that is not yet put into words.
+
+    With `as_lines` they may come as their lines of text instead, which is faster.
+    """
+    topic, partition, broker, _ = selection
+    if partition is not None and topic is None:
+        raise SubjectError(f"partition {partition} of which topic? Name the topic too")
+    playback = Playback(source, window, progress, is_whole=False)
+    image = playback.image
+    if not image.is_blank and image.offset >= window.first and playback.time_ms >= window.first_ms:
+        log.warning("the history begins after offset %d: the log has only a snapshot of earlier changes", image.offset)
+    has_broker = broker is None or broker in image.brokers
+    found = image.topics_by_name.get(topic or "")
+    partitions = None if found is None else found.partitions
+    first, _, first_ms, _ = window
+    is_all = selection == Selection() and first == 0 and first_ms == Window().first_ms
+    for step in playback.steps(batches, as_lines=as_lines and is_all):
+        if isinstance(step, str):
+            yield step
+            continue
+        if isinstance(step, list):
+            chosen = step if is_all else _selected_steps(step, selection, first, first_ms)
+            if chosen:
+                yield chosen
+            continue
+        if topic is not None and (found := image.topics_by_name.get(topic)) is not None:
+            partitions = found.partitions if partitions is None or partition not in partitions else partitions
+        has_broker = has_broker or broker in step.delta.brokers
+        if step.time_ms >= window.first_ms and image.offset >= window.first:
+            for change in _selected(step, selection, playback):
+                if change.offset >= window.first:
+                    change.timestamp_ms = step.time_ms
+                    yield change
+    if topic is not None and partitions is None:
+        raise unknown_topic(topic, image.topics_by_name)
+    if partition is not None and partition not in (partitions or ()):
+        raise SubjectError(f"topic {topic!r} has no partition {partition}: it has {len(partitions or ())} partitions")
+    if not has_broker and broker not in image.isr_counts:
+        known = ", ".join(map(str, sorted(image.brokers))) or "none"
+        raise SubjectError(f"there is no broker {broker} in this part of the log; the brokers are {known}")
+
+
+def _selected_steps(steps: list[PartitionStep], selection: Selection, first: int, first_ms: int) -> list[PartitionStep]:
+    topic, partition, broker, config = selection
+    if config is not None:
+        return []
+    return [
+        step
+        for step in (steps if topic is None else [each for each in steps if each[2].name == topic])
+        for offset, time_ms, _, number, before, after in [step]
+        if offset >= first and time_ms >= first_ms and partition in (None, number)
+        if broker is None or _concerns(broker, before, after)
+    ]
+
+
+def _selected(step: Step, selection: Selection, playback: Playback) -> Iterator[Change]:
+    for change in changes(step):
+        if change.partition is None and selection.has(change):
+            change.offset = step.offset
+            yield change
+    topic, partition, broker, config = selection
+    if config is not None:
+        return
+    for key, delta in step.delta.topics.items():
+        # The partitions of a new topic are listed only on request.
+        is_listed = delta.existed or partition is not None or broker is not None
+        if delta.removed is not None or not is_listed or (topic is not None and topic != delta.name):
+            continue
+        states = step.image.topics_by_id[key].partitions
+        for number, before in delta.partitions.items():
+            if partition in (None, number) and (broker is None or _concerns(broker, before, states[number])):
+                change = partition_change(delta.name, number, before, states[number])
+                change.offset = playback.offset_of(key, number)
+                yield change
+
+
+def _concerns(broker: int, before: PartitionRegistration | None, after: PartitionRegistration) -> bool:
+    """Return whether a change gives a broker a role in a partition, or takes one away."""
+    return broker in after.replicas if before is None else _roles(broker, before) != _roles(broker, after)
+
+
+def _roles(broker: int, state: PartitionRegistration) -> tuple[bool, ...]:
+    return broker == state.leader, broker in state.isr, broker in state.replicas, broker in state.elr

@@ -1,0 +1,225 @@
+"""Finds the segments and snapshots of a metadata log in a path: a file, a directory above them, or an archive."""
+
+from __future__ import annotations
+
+import os
+import re
+from pathlib import Path, PurePosixPath
+from typing import Final, NamedTuple
+
+from pykraft.log.batch import HEADER_SIZE, check_header, read_header
+from pykraft.log.checkpoint import BOOTSTRAP_NAME, DAMAGED_SUFFIX
+from pykraft.log.epochs import OffsetAndEpoch
+from pykraft.log.errors import CorruptBatchError
+from pykraft.log_tools.archives import HEAD_BYTES, is_archive, unpacked
+from pykraft.log_tools.errors import NotALogError, warn_once
+from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
+
+SEGMENT_NAME: Final = re.compile(r"(\d{20})\.log")
+CHECKPOINT_NAME: Final = re.compile(r"(\d{20})-(\d{10})\.checkpoint")
+SEARCHED_DIRECTORIES_MAX: Final = 20_000
+LOGS_SHOWN_MAX: Final = 10
+
+_SNAPSHOT_ID: Final = re.compile(r"(\d{20})-(\d{10})")
+_STATE_FILES: Final = frozenset(
+    {"meta.properties", "partition.metadata", "quorum-state", "leader-epoch-checkpoint", BOOTSTRAP_NAME}
+)
+_SET_ASIDE: Final = ".deleted", ".part", ".swap", ".cleaned", DAMAGED_SUFFIX
+_MACOS_PREFIX: Final = "._"
+_MACOS_MAGIC: Final = b"\x00\x05\x16\x07"
+# After the length of a batch's first record: attributes, two deltas, and the key of a SnapshotHeaderRecord.
+_SNAPSHOT_HEADER: Final = b"\0\0\0\x08\0\0\0\x03"
+_DUMP_TEXT: Final = re.compile(
+    rb"^(Dumping |Log starting offset: |Starting offset: |baseOffset: |\| offset: )", re.MULTILINE
+)
+_WHAT_TO_NAME: Final = f"name the data directory of a controller or broker, or a file of its {METADATA_DIRECTORY}"
+
+
+class Checkpoint(NamedTuple):
+    """A snapshot of everything before `end.offset`."""
+
+    end: OffsetAndEpoch
+    path: Path
+
+
+class LogFiles(NamedTuple):
+    """The directory or single file of a log, and its segments and checkpoints, oldest first."""
+
+    root: Path
+    segments: tuple[Path, ...]
+    checkpoints: tuple[Checkpoint, ...]
+
+
+def log_files(path: Path) -> LogFiles:
+    """Return the files of the one log at `path`. Raises NotALogError, OSError."""
+    root = log_root(path)
+    if root.is_dir():
+        return _of_directory(root)
+    checkpoint = checkpoint_of(root)
+    if checkpoint is None:
+        base_offset(root)
+        return LogFiles(root, (root,), ())
+    if root.name != BOOTSTRAP_NAME and not _SNAPSHOT_ID.search(root.name):
+        warn_once(
+            f"{root} is a snapshot, and only its original name (OFFSET-EPOCH.checkpoint) tells its offset:"
+            " the offset is shown as -1"
+        )
+    return LogFiles(root, (), (checkpoint,))
+
+
+def log_root(path: Path) -> Path:
+    """Return the file or the directory with segments that `path` stands for.
+
+    An archive is unpacked, and `ARCHIVE/DIRECTORY` selects a part of one. Raises NotALogError, OSError.
+    """
+    archive = next((each for each in (path, *path.parents) if each.is_file()), None)
+    if archive is not None and not SEGMENT_NAME.fullmatch(archive.name) and is_archive(_head(archive)):
+        inner = path.relative_to(archive)
+        found = unpacked(archive, _is_wanted) / inner
+        if ".." in inner.parts or not found.exists():
+            raise NotALogError(f"{archive} has no metadata log in {inner}")
+    elif not path.exists():
+        raise NotALogError(f"{path} does not exist")
+    else:
+        found = path
+    if found.is_dir():
+        return _search(found, path, is_unpacked=found != path)
+    head = _head(found)
+    if head.startswith(_MACOS_MAGIC):
+        raise NotALogError(f"{path} holds macOS's attributes of another file: name the file without {_MACOS_PREFIX}")
+    if not _is_batch(head) and _DUMP_TEXT.search(head.translate(None, b"\0\xff\xfe\xef\xbb\xbf")):  # any Unicode
+        raise NotALogError(
+            f"{path} is the text that kafka-dump-log prints, and the binary file is needed: {_WHAT_TO_NAME}"
+        )
+    return found
+
+
+def checkpoint_of(path: Path) -> Checkpoint | None:
+    """Return the snapshot in a file of any name, or None. Its end is 0 if the name does not tell it. Raises OSError."""
+    if path.name == BOOTSTRAP_NAME:
+        return Checkpoint(OffsetAndEpoch(0, 0), path)
+    match = CHECKPOINT_NAME.fullmatch(path.name)
+    if match is None:
+        head = _head(path)
+        if not (
+            _is_batch(head) and read_header(head).is_control and head.startswith(_SNAPSHOT_HEADER, HEADER_SIZE + 1)
+        ):
+            return None
+        match = _SNAPSHOT_ID.search(path.name)
+        if match is None:
+            return Checkpoint(OffsetAndEpoch(0, read_header(head).leader_epoch), path)
+    return Checkpoint(OffsetAndEpoch(int(match[1]), int(match[2])), path)
+
+
+def base_offset(segment: Path) -> int:
+    """The offset with which a segment begins, as its name says, or its first batch where the name is another.
+
+    Raises NotALogError for a file of another name that does not begin with a batch, OSError.
+    """
+    match = SEGMENT_NAME.fullmatch(segment.name)
+    if match is not None:
+        return int(match[1])
+    head = _head(segment)
+    reason = f"it has only {len(head)} bytes"
+    if len(head) >= HEADER_SIZE:
+        header = read_header(head)
+        try:
+            check_header(header)
+        except CorruptBatchError as bad:
+            reason = f"it begins with {bad.reason}"
+        else:
+            return header.base_offset
+    raise NotALogError(f"{segment} is not a metadata log: {reason}; {_WHAT_TO_NAME}")
+
+
+def _head(path: Path) -> bytes:
+    with path.open("rb") as file:
+        return file.read(HEAD_BYTES)
+
+
+def _is_batch(head: bytes) -> bool:
+    if len(head) < HEADER_SIZE:
+        return False
+    try:
+        check_header(read_header(head))
+    except CorruptBatchError:
+        return False
+    return True
+
+
+def _is_left_out(name: str) -> bool:
+    return name.startswith(_MACOS_PREFIX) or name.endswith(_SET_ASIDE)
+
+
+def _is_log_name(name: str) -> bool:
+    return bool(SEGMENT_NAME.fullmatch(name) or _SNAPSHOT_ID.search(name)) and not _is_left_out(name)
+
+
+def _is_wanted(name: PurePosixPath, head: bytes) -> bool:
+    return name.name in _STATE_FILES or _is_log_name(name.name) or (_is_batch(head) and not _is_left_out(name.name))
+
+
+def _search(top: Path, shown: Path, *, is_unpacked: bool) -> Path:
+    """Return the only log in or below a directory, which the user knows as `shown`.
+
+    A broker's partitions have segments too, so a directory below needs Kafka's name. Only in an archive without one
+    does any directory with segments count, or else its only file.
+    """
+    if (top / METADATA_DIRECTORY).is_dir():
+        return top / METADATA_DIRECTORY
+    if any(_is_log_name(entry.name) for entry in top.iterdir()):
+        return top
+    named: list[Path] = []
+    others: list[Path] = []
+    files: list[Path] = []
+    for count, (directory, below, names) in enumerate(os.walk(top, onerror=_report_unreadable), 1):
+        if count > SEARCHED_DIRECTORIES_MAX:
+            raise NotALogError(f"{shown} has more than {SEARCHED_DIRECTORIES_MAX:,} directories: {_WHAT_TO_NAME}")
+        if METADATA_DIRECTORY in below:
+            below.clear()  # The others are the partitions of a broker.
+            if any(map(_is_log_name, os.listdir(Path(directory, METADATA_DIRECTORY)))):
+                named.append(Path(directory, METADATA_DIRECTORY))
+        elif is_unpacked and any(map(_is_log_name, names)):
+            others.append(Path(directory))
+        elif is_unpacked:
+            files += [Path(directory, name) for name in names if name not in _STATE_FILES]
+    found = sorted(named or others or files)
+    if not found:
+        raise _no_log(shown)
+    if len(found) > 1:
+        listed = ", ".join(str(shown / each.relative_to(top)) for each in found[:LOGS_SHOWN_MAX])
+        raise NotALogError(f"{shown} holds {len(found)} metadata logs; name one of them: {listed}")
+    return found[0]
+
+
+def _report_unreadable(error: OSError) -> None:
+    warn_once(f"{error.filename} is not searched for a metadata log: {error.strerror}")
+
+
+def _no_log(path: Path) -> NotALogError:
+    return NotALogError(
+        f"{path} holds neither segments nor checkpoints of a metadata log: name the {METADATA_DIRECTORY} of a"
+        " controller or broker, or a directory that holds it"
+    )
+
+
+def _of_directory(directory: Path) -> LogFiles:
+    segments: list[Path] = []
+    checkpoints: dict[OffsetAndEpoch, Checkpoint] = {}
+    for entry in sorted(directory.iterdir()):
+        name = entry.name
+        if SEGMENT_NAME.fullmatch(name):
+            segments.append(entry)
+        elif name in _STATE_FILES or _is_left_out(name):
+            continue
+        elif CHECKPOINT_NAME.fullmatch(name) and (found := checkpoint_of(entry)):
+            checkpoints[found.end] = found
+        elif not entry.is_file() or not os.access(entry, os.R_OK):
+            continue
+        elif _SNAPSHOT_ID.search(name) and (found := checkpoint_of(entry)):
+            checkpoints.setdefault(found.end, found)
+        elif _is_batch(head := _head(entry)) or (name[:20].isdecimal() and is_archive(head)):
+            warn_once(f"{entry} is left out: unpack it or restore its original name, or read it by itself")
+    if not segments and not checkpoints:
+        raise _no_log(directory)
+    return LogFiles(directory, tuple(segments), tuple(sorted(checkpoints.values())))

@@ -1,0 +1,181 @@
+"""Records of a batch that follow each other and have the same lengths in them, turned into lines of JSON in one go.
+
+A log of many partitions is mostly such runs. Their records have the same bytes in the same places, so that a regular
+expression finds where a run ends, and one `struct.Struct` reads it, without an object for each record.
+"""
+
+from __future__ import annotations
+
+import functools
+import re
+import struct
+from bisect import bisect_right
+from collections.abc import Callable
+from typing import Any, Final, NamedTuple
+
+from pykraft.log.batch import BATCH_RECORDS_MAX
+from pykraft.log_tools.batch_walk import varint
+from pykraft.log_tools.compiled_json import BOOLEANS, TEXTS, UUIDS, Cached, base64_text
+from pykraft.log_tools.record_text import UnreadableRecordError, parse
+from pykraft.protocol.java_double import java_double
+from pykraft.protocol.layout import FIXED
+from pykraft.protocol.record_frame import FRAME_BYTES
+from pykraft.protocol.shapes import Part, Shaped, pattern, shape_of, sized
+
+RUN_MIN: Final = 4
+"""Fewer records are printed one by one."""
+SHAPES_MAX: Final = 256
+"""How many shapes are known at a time."""
+ITEMS_MAX: Final = 32
+"""Records with a longer array are printed one by one: the code for a run has a variable for each item."""
+_DELTAS: Final = (64, 8192, BATCH_RECORDS_MAX)
+"""The first offset deltas that take two bytes and three, and the end of those that are looked at."""
+
+Lines = Callable[[bytes, int, str, str, str], list[str]]
+
+
+class RecordShape:
+    """Records of `size` bytes, of which `value_size` are the value, with the same lengths in them and no tagged fields.
+
+    `record` is one of them, in which the offset delta takes `delta_size` bytes from `delta_at` on.
+    """
+
+    def __init__(self, record: bytes, value_size: int, body: Shaped, delta_at: int, delta_size: int) -> None:
+        self.cls, self.version = body.cls, body.version
+        self.size, self.value_size = len(record), value_size
+        self._body, self._body_at = body, self.size - 1 - value_size + FRAME_BYTES
+        self._delta_at, self._delta_size = delta_at, delta_size
+        frame = [*range(delta_at), *range(delta_at + delta_size, self._body_at), self.size - 1]
+        marks = [*((at, record[at]) for at in frame), *((self._body_at + at, byte) for at, byte in body.marks())]
+        self._match = re.compile(pattern(sorted(marks), self.size), re.DOTALL).match
+        self._lines: dict[bool, Lines] = {}
+
+    def count(self, batch: bytes, position: int, delta: int, left: int) -> int:
+        """How many of the next `left` records, the first of which has this offset delta, have this shape."""
+        run = self._match(batch, position)
+        if run is None:
+            return 0
+        count = min((run.end() - position) // self.size, left, _DELTAS[self._delta_size - 1] - delta)
+        stop = position + count * self.size
+        for at, expected in enumerate(_delta_columns(self._delta_size), position + self._delta_at):
+            if batch[at : stop : self.size] != expected[delta : delta + count]:
+                return 0
+        return count
+
+    def lines(self, *, offsets: bool) -> Lines:
+        """The function `(records, first offset, head, middle, tail) -> lines`.
+
+        A line is head, offset, middle, the record's JSON, tail; without `offsets` middle, JSON, tail.
+        """
+        found = self._lines.get(offsets)
+        if found is None:
+            found = self._lines[offsets] = _compiled(self._body, self._body_at, offsets)
+        return found
+
+
+def _compiled(body: Shaped, body_at: int, offsets: bool) -> Lines:
+    fmt, variables, fields = f"{body_at}x", "", []
+    for number, part in enumerate(body.parts):
+        fmt += "x" * len(part.prefix) + part.fmt
+        names = [f"v{number}_{item}" for item in range(part.length if part.field.is_array else bool(part.fmt))]
+        variables += "".join(f"{name}, " for name in names)
+        fields.append(f'"{part.field.name}":{_json(part, names)}')
+    space: dict[str, Any] = {
+        "BOOL": BOOLEANS, "TEXT": TEXTS, "UUID": UUIDS, "BASE64": base64_text, "FLOAT": java_double, "NUMBER": _NUMBERS,
+        "known_number": _NUMBERS.get, "known_uuid": UUIDS.get, "rows": struct.Struct(f">{fmt}2x").iter_unpack,
+    }  # fmt: skip
+    line = "{head}{offset}{middle}" if offsets else "{middle}"
+    source = f"""
+def lines(records, offset, head, middle, tail):
+    return [
+        f'''{line}{{{{{",".join(fields)}}}}}{{tail}}'''
+        for offset, ({variables}) in enumerate(rows(records), offset)
+    ]
+"""
+    exec(compile(source, f"<lines of {body.cls.__name__}>", "exec"), space)
+    lines: Lines = space["lines"]
+    return lines
+
+
+def _json(part: Part, names: list[str]) -> str:
+    """The source, inside an f-string, of the JSON of a field that was read into variables, one for each item."""
+    if part.length < 0:
+        return "null"
+    items = ",".join(map(_SCALARS.get(part.field.kind, "{{{}}}").format, names))
+    return f"[{items}]" if part.field.is_array else items
+
+
+_NUMBERS: Final = Cached[int](str)
+"""Ids of brokers and partitions, and epochs: a log has few, and looking one up takes half the time of writing it."""
+_SCALARS: Final = {
+    "bool": "{{BOOL[{}]}}", "float64": "{{FLOAT({})}}", "string": "{{TEXT[{}.decode()]}}", "bytes": '"{{BASE64({})}}"',
+    # `get` is faster than the brackets of a class that has `__missing__`.
+    "int32": "{{known_number({0}) or NUMBER[{0}]}}", "uuid": '"{{known_uuid({0}) or UUID[{0}]}}"',
+}  # fmt: skip
+
+
+@functools.cache
+def _delta_columns(size: int) -> tuple[bytes, ...]:
+    """The offset deltas that take so many bytes: what each of those is, by the delta."""
+    return tuple(
+        bytes(2 * delta >> 7 * number & 127 | (number + 1 < size) << 7 for delta in range(BATCH_RECORDS_MAX))
+        for number in range(size)
+    )
+
+
+class Run(NamedTuple):
+    """So many records of one shape."""
+
+    shape: RecordShape
+    records: int
+
+
+class Finder:
+    """Finds runs of the shapes it has learned, in records as a release reads them."""
+
+    def __init__(self, release: str) -> None:
+        self._release = release
+        self._shapes: dict[bytes, list[RecordShape]] = {}  # by the first two bytes of a record
+        self._count = 0
+
+    def find(self, batch: bytes, position: int, delta: int, left: int) -> Run | None:
+        """The run that begins at `position` with the offset delta `delta`, of at most `left` records; None for none."""
+        for shape in self._shapes.get(batch[position : position + 2], ()):
+            count = shape.count(batch, position, delta, left)
+            if count >= RUN_MIN:
+                return Run(shape, count)
+        return None
+
+    def learn(self, batch: bytes, position: int, delta: int, value: bytes) -> None:
+        """Learn the shape of the record at `position`, with this offset delta and value, if others follow that are as
+        long."""
+        size, delta_at = varint(batch, position)
+        record = batch[position : delta_at + size]
+        if batch[position : position + RUN_MIN * len(record) : len(record)] != record[:1] * RUN_MIN:
+            return
+        delta_at += 2 - position
+        delta_size = bisect_right(_DELTAS, delta) + 1
+        is_plain = record[delta_at - 2 : delta_at] == b"\0\0" and record.endswith(b"%s\0" % value)
+        body = _body(value, self._release)
+        if is_plain and body is not None and delta_size <= len(_DELTAS):
+            if self._count == SHAPES_MAX:
+                self._shapes, self._count = {}, 0
+            self._count += 1
+            shape = RecordShape(record, len(value), body, delta_at, delta_size)
+            self._shapes.setdefault(record[:2], []).append(shape)
+
+
+def _body(value: bytes, release: str) -> Shaped | None:
+    """Where everything is in the fields of a record; None for one that is printed by itself."""
+    try:
+        message, version, read_as = parse(value, release)
+    except UnreadableRecordError:
+        return None
+    if message.FLEXIBLE_FROM != 0 or read_as != version:
+        return None
+    if any(field.is_array and field.kind not in FIXED for field in sized(type(message), version)):
+        return None
+    body = Shaped(type(message), version, shape_of(message, version), flexible=True)
+    if any(part.field.is_array and part.length > ITEMS_MAX for part in body.parts):
+        return None
+    return body if FRAME_BYTES + body.size == len(value) else None  # else it has tagged fields

@@ -1,0 +1,287 @@
+"""Makes a new data directory from what is left of a quorum that has lost its majority.
+
+The most advanced copy is taken byte for byte, and one batch in a higher epoch is appended. For a dynamic quorum that
+batch makes the new node the only voter. For a static quorum it is the same for every node, so that directories that are
+recovered from one input can form a quorum together.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import random
+import shutil
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from pykraft.address import HostPort
+from pykraft.errors import PykraftError
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.image.model import ZkMigrationState
+from pykraft.log.batch import Batch, ControlRecordType, encode_batch, encode_control_batch
+from pykraft.log.checkpoint import checkpoint_name, iter_checkpoint, verify_checkpoint
+from pykraft.log.epochs import LEADER_EPOCH_MAX, EpochCache
+from pykraft.log.errors import CorruptLogError, LogStateError
+from pykraft.log.files import LOCK_NAME, open_private
+from pykraft.log.meta_properties import MetaProperties, read_meta_properties, write_meta_properties
+from pykraft.log.new_directory import new_log_directory, require_new
+from pykraft.log.partition_metadata import check_topic
+from pykraft.log.quorum_state import read_quorum_state, write_quorum_state
+from pykraft.log.segment import segment_name
+from pykraft.log_tools.copies import OTHER_CLUSTER, Copy, compare
+from pykraft.log_tools.errors import DamagedLogError, RecordError, warn_once
+from pykraft.log_tools.locate import Checkpoint, base_offset
+from pykraft.log_tools.recorded import Place, Progress, RecordedLog
+from pykraft.protocol.messages.leader_change_message import LeaderChangeMessage
+from pykraft.protocol.messages.leader_change_message import Voter as ElectingVoter
+from pykraft.protocol.messages.quorum_state_data import QuorumStateData
+from pykraft.protocol.record_frame import encode_record
+from pykraft.protocol.records.no_op_record import NoOpRecord
+from pykraft.protocol.uuids import random_uuid, uuid_to_text
+from pykraft.raft.voter_set import ReplicaKey, VoterNode, VoterSet
+
+EPOCH_STEP: Final = 1000
+"""Added to the highest epoch of the inputs, since the lost controllers may have had higher ones."""
+
+
+class RecoveryError(PykraftError):
+    """The inputs or options do not allow a recovery. The message says what to do."""
+
+
+class Identity(msgspec.Struct, frozen=True):
+    """The new controller. What is None is taken from the inputs."""
+
+    node_id: int | None = None
+    cluster_id: str | None = None
+    endpoint: HostPort | None = None
+
+
+class Recovery(msgspec.Struct, frozen=True):
+    """A recovered directory. `last_offset` and `timestamp_ms` are those of the last record of `source`.
+
+    `endpoint` is the voter's address in the log, or None for a static quorum. `open_transaction` is the offset at which
+    a transaction begins that the log does not end.
+    """
+
+    directory: str
+    source: str
+    cluster_id: str
+    node_id: int
+    directory_id: str
+    kraft_version: int
+    endpoint: str | None
+    epoch: int
+    last_offset: int
+    timestamp_ms: int
+    old_voters: list[int]
+    is_migrating: bool
+    copies: list[Copy]
+    open_transaction: int | None
+
+
+class _Content:
+    """The intact files of a copy, and what its control records say. Raises LogError, OSError."""
+
+    def __init__(self, log: RecordedLog, progress: Progress | None) -> None:
+        self.image = log.image(progress=progress)
+        self.checkpoints = [each for each in reversed(log.starting_points()) if _is_intact(each)]
+        self.voters: VoterSet | None = None
+        self.voter_ids: Sequence[int] = ()
+        self.epochs = EpochCache()
+        self.end: Place | None = None
+        """Where the last whole batch ends; None if a snapshot is the newest state."""
+        if self.checkpoints:
+            for batch in iter_checkpoint(self.checkpoints[-1].path):
+                self._take_control(batch)
+        if self.checkpoints and (not log.segments or log.gap_before(self.checkpoints[-1])):
+            del self.checkpoints[:-1]
+            return
+        for logged in log.batches(progress, no_ops="last"):
+            self.epochs.assign(logged.batch.header.leader_epoch, logged.begin.offset)
+            self._take_control(logged.batch)
+            self.end = logged.end
+
+    def _take_control(self, batch: Batch) -> None:
+        for kind, value in zip(batch.control_types, batch.values, strict=False):
+            if kind == ControlRecordType.KRAFT_VOTERS:
+                self.voters = VoterSet.decode(value)
+                self.voter_ids = self.voters.ids
+            elif kind == ControlRecordType.LEADER_CHANGE and self.voters is None:
+                election = LeaderChangeMessage.decode(value, int.from_bytes(value[:2], "big"))
+                self.voter_ids = [each.voter_id for each in election.voters]
+
+
+def recover(
+    logs: Sequence[RecordedLog], names: Sequence[str], target: Path, wanted: Identity, progress: Progress | None = None
+) -> Recovery:
+    """Write the data directory `target` from the most advanced log. Raises RecoveryError, LogError, OSError."""
+    require_new(target)
+    for log, name in zip(logs, names, strict=True):
+        _check_input(log, name, target)
+    metas = [read_meta_properties(_directory(log).parent) for log in logs]
+    cluster_id = _cluster_id(metas, names, wanted.cluster_id)
+    try:
+        copies = compare(logs, names, progress)
+        if foreign := next((each for each in copies if each.text.endswith(OTHER_CLUSTER)), None):
+            raise RecoveryError(f"{foreign.log} {foreign.text}: name the copies of one cluster")
+        ranked = sorted(range(len(logs)), key=lambda at: (-copies[at].last_epoch, -copies[at].last_offset))
+        log, best = logs[ranked[0]], copies[ranked[0]]
+        content = _Content(log, progress)
+    except (DamagedLogError, RecordError) as damage:
+        raise RecoveryError(
+            f"{damage.path} cannot be read at offset {damage.offset}: {damage.reason}; leave this copy out, or copy it"
+            f" and {_repair(logs, damage.path, damage.position)}"
+        ) from damage
+    if best.last_offset < 0 or not content.image.features:
+        raise RecoveryError(f"{best.log} has no cluster to recover: name a whole __cluster_metadata-0 with records")
+    voter_ids = content.voter_ids or sorted(content.image.controllers)
+    node_id = _node_id(wanted.node_id, [metas[at] for at in ranked], voter_ids, content.image)
+    key = ReplicaKey(node_id, random_uuid(random.SystemRandom()))
+    voter = _voter(key, wanted.endpoint, content.voters)
+    epoch = max(*(each.last_epoch for each in copies), *map(_stored_epoch, logs)) + EPOCH_STEP
+    if epoch >= LEADER_EPOCH_MAX:
+        raise RecoveryError(f"no epoch is left above {epoch - EPOCH_STEP}: leave out the quorum-state that has it")
+    with new_log_directory(target) as directory:
+        _write_log(log, content, directory, _last_batch(content, voter, best, epoch), best.last_offset + 1, epoch)
+        # Without voters, the file fits any controller.quorum.voters.
+        write_quorum_state(directory, QuorumStateData(leader_epoch=epoch), 0 if voter is None else 1)
+    write_meta_properties(target, MetaProperties(cluster_id, node_id, key.directory_id))
+    return Recovery(
+        str(target), best.log, cluster_id, node_id, uuid_to_text(key.directory_id), int(voter is not None),
+        None if voter is None else str(HostPort(*next(iter(voter.endpoints.values())))),
+        epoch, best.last_offset, best.timestamp_ms, sorted(voter_ids),
+        content.image.zk_migration_state in (ZkMigrationState.PRE_MIGRATION, ZkMigrationState.MIGRATION), copies,
+        content.image.transaction_start_offset,
+    )  # fmt: skip
+
+
+def _repair(logs: Sequence[RecordedLog], damaged: Path, position: int) -> str:
+    """Return the change to a damaged copy that loses the fewest records."""
+    log = next((each for each in logs if damaged in each.segments[:-1]), None)
+    if log is None:
+        return f"cut that file off at byte {position}"
+    following = base_offset(log.segments[log.segments.index(damaged) + 1])
+    if any(each.end.offset >= following for each in log.checkpoints):
+        return "remove that segment and all earlier ones, whose changes a snapshot has"
+    return f"cut that file off at byte {position} and remove the later segments, whose changes are then lost"
+
+
+def _directory(log: RecordedLog) -> Path:
+    root = log.root.absolute()  # `.` has a parent too.
+    return root if root.is_dir() else root.parent
+
+
+def _check_input(log: RecordedLog, name: str, target: Path) -> None:
+    """Reject a log whose node is running, and a target inside the node's data directory."""
+    data = _directory(log).resolve().parent
+    is_data = (data / "meta.properties").exists() or data == Path(name).resolve()
+    if target.resolve().is_relative_to(data if is_data else log.root.resolve()):
+        raise RecoveryError(f"{target} is inside {name}, which must not change: name another directory")
+    try:
+        with (data / LOCK_NAME).open("rb") as file:
+            fcntl.lockf(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+    except BlockingIOError:
+        raise RecoveryError(f"a running node has locked {name}: stop all controllers and brokers first") from None
+    except OSError:
+        pass  # A copy has no lock file, and some file systems have no locks.
+
+
+def _cluster_id(metas: Sequence[MetaProperties | None], names: Sequence[str], given: str | None) -> str:
+    found = {meta.cluster_id: name for meta, name in zip(metas, names, strict=True) if meta and meta.cluster_id}
+    if given is not None:
+        found.setdefault(given, "--cluster-id")
+    if len(found) > 1:
+        listed = ", ".join(f"{name} has {cluster_id}" for cluster_id, name in found.items())
+        raise RecoveryError(f"the cluster ids differ: {listed}; name the copies of one cluster")
+    if not found:
+        raise RecoveryError("no input has a cluster.id: give --cluster-id, as in the brokers' meta.properties")
+    return next(iter(found))
+
+
+def _node_id(
+    given: int | None, metas: Sequence[MetaProperties | None], voter_ids: Sequence[int], image: MetadataImage
+) -> int:
+    """Return the given id, or that of the most advanced input that was a voter."""
+    were = f"; the voters were {', '.join(map(str, sorted(voter_ids)))}" if voter_ids else ""
+    if given is None:
+        given = next((meta.node_id for meta in metas if meta and meta.node_id in voter_ids), None)
+    if given is None:
+        raise RecoveryError(f"no input is known to be a controller's: give the new controller's --node-id{were}")
+    if voter_ids and given in image.brokers and given not in (*voter_ids, *image.controllers):
+        raise RecoveryError(f"{given} is the id of a broker: give another --node-id{were}")
+    return given
+
+
+def _voter(key: ReplicaKey, endpoint: HostPort | None, voters: VoterSet | None) -> VoterNode | None:
+    """Return the only voter of a dynamic quorum, or None for a static quorum."""
+    if voters is None:
+        if endpoint is not None:
+            raise RecoveryError("the quorum is static, so controller.quorum.voters has the address: omit --endpoint")
+        return None
+    old = voters.get(key.id)
+    if endpoint is not None:
+        listener = next((name for each in (old, *voters) if each for name in each.endpoints), "CONTROLLER")
+        return VoterNode(key, {listener: endpoint})
+    if old is None or not old.endpoints:
+        raise RecoveryError(f"the log has no address of node {key.id}: give --endpoint HOST:PORT")
+    return VoterNode(key, old.endpoints, old.kraft_versions)
+
+
+def _stored_epoch(log: RecordedLog) -> int:
+    try:
+        state = read_quorum_state(_directory(log))
+    except LogStateError as error:
+        warn_once(f"{error.path} cannot be used, so only the epochs of the records count")
+        return 0
+    return 0 if state is None else state.leader_epoch
+
+
+def _is_intact(checkpoint: Checkpoint) -> bool:
+    try:
+        verify_checkpoint(checkpoint.path)
+    except CorruptLogError as damage:
+        warn_once(f"{checkpoint.path} is left out: at byte {damage.position}: {damage.reason}")
+        return False
+    return True
+
+
+def _last_batch(content: _Content, voter: VoterNode | None, best: Copy, epoch: int) -> bytes:
+    where = {"base_offset": best.last_offset + 1, "leader_epoch": epoch, "timestamp_ms": best.timestamp_ms}
+    if voter is None or content.voters is None:
+        return encode_batch([encode_record(NoOpRecord(), 0)], **where)
+    alone = [ElectingVoter(voter_id=voter.key.id)]
+    election = LeaderChangeMessage(version=0, leader_id=voter.key.id, voters=alone, granting_voters=alone)
+    sets = [each.control_records()[-1] for each in _voter_sets(content.voters, voter)]
+    return encode_control_batch([(ControlRecordType.LEADER_CHANGE, election.encode(0)), *sets], **where)
+
+
+def _voter_sets(voters: VoterSet, only: VoterNode) -> Iterator[VoterSet]:
+    """Yield sets that each remove at most one voter and add at most one, as Kafka's VoterSetHistory expects."""
+    for node_id in voters.ids[1:]:
+        voters = voters.minus(node_id)
+        yield voters
+    yield VoterSet([only])
+
+
+def _write_log(log: RecordedLog, content: _Content, directory: Path, batch: bytes, offset: int, epoch: int) -> None:
+    for end, path in content.checkpoints:
+        _copy(path, directory / checkpoint_name(end))
+    last, size = directory / segment_name(offset), 0
+    if content.end is not None:
+        for path in log.segments[: log.segments.index(content.end.path) + 1]:
+            last = directory / segment_name(base_offset(path))
+            _copy(path, last)
+        size = content.end.position
+    with open(last, "ab", opener=open_private) as file:
+        file.truncate(size)  # An incomplete append may follow.
+        file.write(batch)
+    content.epochs.assign(epoch, offset)
+    content.epochs.write(directory)
+    check_topic(directory)
+
+
+def _copy(source: Path, target: Path) -> None:
+    with source.open("rb") as old, open(target, "xb", opener=open_private) as new:
+        shutil.copyfileobj(old, new)

@@ -1,1 +1,0 @@
-"""A recorded metadata log read, checked, compared, edited and exported."""

@@ -1,0 +1,67 @@
+"""What a step of a log changed, in words."""
+
+from __future__ import annotations
+
+import itertools
+
+import pytest
+
+from pykraft.log_tools.changes import changes, count
+from pykraft.log_tools.keyframes import History
+from pykraft.log_tools.recorded import RecordedLog
+from pykraft.log_tools.words import BAD, WARN
+from pykraft.ui.tracks import STARTING, Tracks
+from tests.log_tools.samples import CONTROLLER_DATA, DATA, RELEASES
+
+
+def texts(path: str) -> dict[int, list[tuple[str, str]]]:
+    """The changes of each step, by its offset."""
+    steps = itertools.takewhile(lambda step: step is not None, History().read(RecordedLog.at(DATA / path)))
+    return {step.offset: [(each.text, each.tone) for each in changes(step)] for step in steps if step is not None}
+
+
+def test_a_broker_that_shuts_down() -> None:
+    found = texts("replay/4.4.0")
+    assert found[86][:3] == [
+        ("Broker 2 in controlled shutdown", WARN),
+        ("topic-1-0: leader 2 → none, in sync 2 → none", BAD),
+        ("topic-2-0: leader 2 → 0, in sync 2 0 → 0", ""),
+    ]
+    assert found[88][0] == ("topic-2-0: ELR 2 → none", "")
+
+
+def test_a_migration() -> None:
+    found = [text for text, _ in texts("log/controller-3.9.1")[113]]
+    assert found[:3] == [
+        "Migration from ZooKeeper: PRE_MIGRATION → MIGRATION",
+        "Broker 2 unfenced",
+        "Topic payments.v1 created, 3 partitions",
+    ]
+    assert "ACL added: User:bob deny write, topic pay from 10.0.0.1" in found
+    assert "Quota of user (default), request_percentage: 50" in found
+    assert "SCRAM-SHA-256 credential of alice set" in found
+
+
+@pytest.mark.parametrize("release", RELEASES)
+def test_every_step_says_something(release: str) -> None:
+    for step in History().read(RecordedLog.at(DATA / "replay" / release)):
+        if step is None:
+            break
+        assert 1 <= count(step) <= len([*changes(step)])
+
+
+def test_the_time_line_of_a_broker() -> None:
+    tracks = Tracks()
+    for step in History().read(RecordedLog.at(CONTROLLER_DATA)):
+        if step is None:
+            break
+        tracks.add(step)
+        behind = sum(
+            len(state.isr) < len(state.replicas)
+            for topic in step.image.topics_by_id.values()
+            for state in topic.partitions.values()
+        )
+        assert tracks.behind[step.number] == behind
+    assert [span.text for span in tracks.brokers[2]] == [STARTING, "unfenced"]
+    assert tracks.states(7) == {0: "unfenced", 1: "unfenced", 2: STARTING}
+    assert [span.text for span in tracks.migration] == ["PRE_MIGRATION", "MIGRATION"]

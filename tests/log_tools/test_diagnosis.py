@@ -1,0 +1,111 @@
+"""`log diagnose` on logs with one fault each."""
+
+import pytest
+
+import pykraft
+from pykraft.cli.main import main
+from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
+from tests.log_tools.logs import NOON_MS, Log, broker, change, config, objects, register, topic, topic_id
+from tests.log_tools.samples import recorded
+
+MIN_ISR = "min.insync.replicas"
+
+
+@pytest.fixture
+def log(tmp_path):
+    log = Log(tmp_path)
+    log.add(*topic("a", [1, 2], [1, 2]), *topic("b", [3]))
+    return log
+
+
+def found(log, **options):
+    return [(each.kind, each.offset) for each in pykraft.open_log(log.path).diagnose(**options)]
+
+
+def test_a_healthy_cluster_has_exit_code_0(log, capsys):
+    assert objects(capsys, "diagnose", log.path) == []
+
+
+def test_a_problem_dates_from_its_latest_beginning(log, capsys):
+    log.add(change("a", 0, isr=[1]))
+    healed = log.add(change("a", 0, isr=[1, 2]))
+    began = log.add(change("a", 0, isr=[1]))
+    log.add(change("a", 0, leader=1), after_s=86_400)
+    [finding] = objects(capsys, "diagnose", log.path, code=1)
+    assert (finding["offset"], finding["timestamp_ms"]) == (began, NOON_MS + 4000)
+    assert finding["text"] == (
+        "a-0 has been under-replicated since 2024-05-01 12:00:04: broker 2 is running but not in sync."
+    )
+    assert found(log, until=healed) == found(log, topic="b") == []
+
+
+def test_equal_causes_are_grouped(log, capsys):
+    log.add(change("a", 0, isr=[1]), change("a", 1, isr=[1]), broker(2, fenced=1))
+    assert found(log) == [("fenced-broker", 10), ("under-replicated", 8), ("under-replicated", 9)]
+    assert main(["log", "diagnose", str(log.path)]) == 1
+    printed = capsys.readouterr().out
+    assert (
+        "2 partitions have been under-replicated since 12:00:02: broker 2 is fenced.\n  Partitions: a-0,1\n" in printed
+    )
+    assert f"Assumed {MIN_ISR}=1" in printed
+
+
+def test_min_isr_comes_from_topic_leader_cluster_or_assumption(log):
+    shrunk = log.add(change("a", 0, isr=[1]))
+    [finding] = pykraft.open_log(log.path).diagnose(topic="a", min_insync_replicas=2)
+    assert (finding.kind, finding.assumed) == ("under-min-isr", f"{MIN_ISR}=2")
+    raised = log.add(config(4, "", MIN_ISR, "2"))
+    assert found(log) == [("under-min-isr", raised)] * 2
+    assert "the replication factor is 1" in pykraft.open_log(log.path).diagnose(topic="b")[0].repair
+    log.add(config(4, "1", MIN_ISR, "1"))
+    assert found(log, topic="a") == [("under-replicated", shrunk)]
+    own = log.add(config(2, "a", MIN_ISR, "2"))
+    assert found(log, topic="a") == [("under-min-isr", own)]
+
+
+def test_a_leader_from_outside_the_isr_is_not_always_unclean(log):
+    log.add(change("b", 0, replicas=[1, 3], adding_replicas=[1], removing_replicas=[3]))
+    assert [kind for kind, _ in found(log)] == ["stuck-reassignment"]
+    log.add(change("b", 0, replicas=[1], isr=[1], leader=1, adding_replicas=[], removing_replicas=[]))
+    log.add(change("a", 0, isr=[1]))
+    log.add(change("a", 0, isr=[1, 2]), change("a", 0, leader=2))
+    log.add(change("a", 1, isr=[], leader=-1, eligible_leader_replicas=[2]))
+    assert "broker 2 was the last in-sync replica" in pykraft.open_log(log.path).diagnose()[0].text
+    log.add(change("a", 1, isr=[2], leader=2, eligible_leader_replicas=[]), change("a", 1, isr=[2, 1]))
+    assert found(log) == []
+
+
+def test_an_unclean_election_is_reported_after_the_partition_has_healed(log):
+    log.add(change("a", 0, isr=[1]))
+    elected = log.add(change("a", 0, isr=[2], leader=2, leader_recovery_state=1))
+    log.add(change("a", 0, isr=[2, 1], leader_recovery_state=0))
+    assert found(log) == found(log, start=elected) == [("unclean-election", elected)]
+    assert found(log, start=elected + 1) == []
+    log.add(RemoveTopicRecord(topic_id("a")))
+    assert found(log) == []
+
+
+@pytest.mark.parametrize(("times", "gap_s", "flaps"), [(3, 60, True), (2, 60, False), (3, 4000, False)])
+def test_flapping_is_three_fencings_in_a_row(times, gap_s, flaps, log):
+    for _ in range(times):
+        log.add(broker(1, fenced=1), after_s=gap_s)
+        log.add(broker(1, fenced=-1))
+    assert found(log) == [("flapping-broker", 8)] * flaps
+
+
+def test_restarts_are_not_flapping(log):
+    for epoch in range(3):
+        log.add(broker(1, epoch, in_controlled_shutdown=1))
+        stopped = log.add(broker(1, epoch, fenced=1))
+        started = log.add(register(1, fenced=True, epoch=epoch + 1))
+        log.add(broker(1, epoch + 1, fenced=-1))
+    assert found(log) == []
+    for until, cause in ((stopped, "shut down in a controlled way"), (started, "has not finished starting")):
+        [finding] = pykraft.open_log(log.path).diagnose(until=until)
+        assert cause in finding.text
+
+
+def test_a_problem_in_a_snapshot_has_no_time():
+    findings = pykraft.open_log(recorded("4.4.0")[-1]).diagnose(min_insync_replicas=9)
+    assert findings
+    assert all(each.timestamp_ms is None and "or earlier" in each.text for each in findings)

@@ -1,0 +1,53 @@
+"""A batch byte by byte: every byte is told of once, and the values are those the codec reads."""
+
+from __future__ import annotations
+
+import pytest
+
+from pykraft.log.batch import CONTROL_ATTRIBUTE, CRC_START, batch_crc, encode_batch
+from pykraft.log_tools.explain import batch_bytes, explain
+from pykraft.log_tools.recorded import NotALogError
+from tests.log_tools.samples import CONTROLLER_LOG, RELEASES, recorded
+
+
+@pytest.mark.parametrize("release", RELEASES)
+def test_every_byte_of_every_batch(release: str) -> None:
+    for path in recorded(release):
+        offset = 0
+        while True:
+            try:
+                _, _, data = batch_bytes([path], offset)
+            except NotALogError:
+                break
+            parts = list(explain(data))
+            assert not [part for part in parts if part.error]
+            assert b"".join(part.data for part in parts) == data
+            offset += int(next(part.value for part in parts if part.name == "record_count"))
+        assert offset > 10
+
+
+def test_values() -> None:
+    path, position, data = batch_bytes([CONTROLLER_LOG], 12)
+    assert (path, position) == (CONTROLLER_LOG, 760)
+    values = {part.name: part.value for part in explain(data)}
+    assert values["base_offset"] == "11"
+    assert values["crc"] == "0xec869a86 (right)"
+    assert values["incarnationId"] == "1SiPTyXzQcCjJ28pMo3fqg"
+    assert values["rack"] == "'rack-0'"
+
+
+def test_damage() -> None:
+    data = bytearray(batch_bytes([CONTROLLER_LOG], 12)[2])
+    data[80] ^= 0x40
+    values = {part.name: part.value for part in explain(bytes(data))}
+    assert "WRONG" in values["crc"]
+    cut = list(explain(bytes(data[:100])))
+    assert cut[-1].error
+
+
+def test_a_control_record_without_a_key() -> None:
+    data = bytearray(encode_batch([b"\x01\x0c\x00"], base_offset=3, leader_epoch=1, timestamp_ms=0))
+    data[CRC_START + 1] = CONTROL_ATTRIBUTE
+    data[CRC_START - 4 : CRC_START] = batch_crc(bytes(data), 0, len(data)).to_bytes(4, "big")
+    [found] = [part for part in explain(bytes(data)) if part.error]
+    assert found.value == "of no type: the record has no key"

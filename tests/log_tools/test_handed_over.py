@@ -1,0 +1,302 @@
+"""Logs as people hand them over: wrapped, renamed, incomplete, or written by a vendor's controller."""
+
+import gzip
+import io
+import json
+import logging
+import shutil
+import stat
+import tarfile
+import tempfile
+import zipfile
+
+import pytest
+
+from pykraft import open_log
+from pykraft.cli.main import main
+from pykraft.image.snapshot import snapshot_records
+from pykraft.log.batch import encode_batch
+from pykraft.log.checkpoint import CheckpointWriter, checkpoint_name
+from pykraft.log.epochs import OffsetAndEpoch
+from pykraft.log.no_ops import NO_OP_VALUE
+from pykraft.log.segment import segment_name
+from pykraft.log_tools import archives, locate
+from pykraft.protocol.record_frame import encode_record
+from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
+from pykraft.protocol.records.partition_change_record import PartitionChangeRecord
+from pykraft.protocol.records.partition_record import PartitionRecord
+from pykraft.protocol.records.producer_ids_record import ProducerIdsRecord
+from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
+from pykraft.protocol.records.topic_record import TopicRecord
+from tests.log_tools.samples import SEGMENT, TIMESTAMP_MS, dump_text, leader_change
+
+DIRECTORY = "__cluster_metadata-0"
+SNAPSHOT = checkpoint_name(OffsetAndEpoch(9, 1))
+MACOS = b"\x00\x05\x16\x07\x00\x02\x00\x00Mac OS X" + bytes(150)
+VENDOR = b"\x01\xf5\x03\x00abc"
+A, B, C = (bytes([number] * 16) for number in (1, 2, 3))
+
+
+def topic(name, topic_id):
+    return [TopicRecord(name, topic_id), PartitionRecord(0, topic_id, [1, 2], [1, 2], leader=1)]
+
+
+BATCHES = [
+    [FeatureLevelRecord("metadata.version", 14)],  # 1
+    topic("a", A),  # 2, 3
+    [ProducerIdsRecord(1, 5, 1000)],  # 4
+    topic("b", B),  # 5, 6
+    [RemoveTopicRecord(B)],  # 7
+    [NO_OP_VALUE],  # 8
+    [*topic("c", C), PartitionChangeRecord(0, A, leader=-1), PartitionChangeRecord(0, C, isr=[1])],  # 9 to 12
+]
+
+
+def encoded(batches=BATCHES):
+    made, offset = [leader_change()], 1
+    for records in batches:
+        values = [each if isinstance(each, bytes) else encode_record(each, 0) for each in records]
+        made.append(encode_batch(values, base_offset=offset, leader_epoch=1, timestamp_ms=TIMESTAMP_MS + offset))
+        offset += len(values)
+    return made
+
+
+def snapshot(directory, image, epoch=1, more=()):
+    end = OffsetAndEpoch(image.offset + 1, epoch)
+    writer = CheckpointWriter(directory, end, last_contained_timestamp_ms=TIMESTAMP_MS + image.offset, timestamp_ms=1)
+    writer.append([*(encode_record(*record) for record in snapshot_records(image)), *more])
+    writer.finish()
+
+
+@pytest.fixture
+def log(tmp_path, monkeypatch):
+    """A log of offsets 0 to 12 with a snapshot at offset 8, beside macOS's files and a broker's partition."""
+    (tmp_path / "tmp").mkdir()
+    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path / "tmp"))
+    directory = tmp_path / "ticket/node-1" / DIRECTORY
+    directory.mkdir(parents=True)
+    (directory / SEGMENT).write_bytes(b"".join(encoded()))
+    snapshot(directory, open_log(directory).image(8))
+    for name in (SEGMENT, SNAPSHOT):
+        (directory / f"._{name}").write_bytes(MACOS)
+    (directory.parent / "orders-0").mkdir()
+    (directory.parent / "orders-0" / SEGMENT).write_bytes(b"")
+    return directory
+
+
+@pytest.fixture
+def run(capfd, caplog):
+    def call(*words, code=0):
+        """Return stdout, and stderr with the warnings."""
+        caplog.clear()
+        with caplog.at_level(logging.WARNING):
+            assert main(["log", *map(str, words)]) == code
+        out, err = capfd.readouterr()
+        return out, err + caplog.text
+
+    return call
+
+
+def state(out):
+    image = json.loads(out)
+    return image["offset"], [*image["topics"]]
+
+
+def tar(path, *members):
+    with tarfile.open(path, "w") as archive:
+        for name, content in members:
+            member = tarfile.TarInfo(name)
+            if isinstance(content, str):
+                member.type, member.linkname, content = tarfile.SYMTYPE, content, b""
+            member.size, member.mode = len(content), 0o4777
+            archive.addfile(member, io.BytesIO(content))
+    return path
+
+
+@pytest.mark.parametrize("form", ["directory", "tar", "gztar", "bztar", "xztar", "zip"])
+def test_a_parent_directory_and_its_archives(log, tmp_path, run, form):
+    path = tmp_path / "ticket"
+    if form != "directory":
+        path = shutil.move(shutil.make_archive(str(path), form, path), tmp_path / "attachment.log")
+    out, said = run("image", path)
+    assert (state(out), said) == ((12, ["a", "c"]), "")
+    assert "2 files" in run("verify", path)[1]
+    assert run("dump", "--json", path) == run("dump", "--json", log)
+    assert "TOPIC_RECORD" in run("explain", path, 2)[0]
+
+
+def test_one_file_in_a_wrapping(log, tmp_path, run):
+    (tmp_path / f"{SNAPSHOT}.gz").write_bytes(gzip.compress((log / SNAPSHOT).read_bytes()))
+    assert state(run("image", tmp_path / f"{SNAPSHOT}.gz")[0]) == (8, ["a"])
+    with zipfile.ZipFile(tmp_path / "one.zip", "w") as archive:
+        archive.write(log / SEGMENT, "metadata.bin")
+        archive.writestr(f"__MACOSX/{DIRECTORY}/._{SEGMENT}", MACOS)
+        archive.writestr("server.log", "text")
+    assert state(run("image", tmp_path / "one.zip")[0]) == (12, ["a", "c"])
+
+
+def test_several_logs_are_listed(log, tmp_path, run):
+    shutil.copytree(log, tmp_path / "ticket/node-2" / DIRECTORY)
+    for path in (tmp_path / "ticket", shutil.make_archive(str(tmp_path / "all"), "gztar", tmp_path / "ticket")):
+        assert f"{path}/node-1/{DIRECTORY}, {path}/node-2/{DIRECTORY}" in run("image", path, code=2)[1]
+        assert state(run("image", f"{path}/node-2")[0]) == (12, ["a", "c"])
+    assert "has no metadata log in node-3" in run("image", f"{path}/node-3", code=2)[1]
+
+
+def test_unpacked_files_are_private_and_inside(log, tmp_path):
+    path = tar(tmp_path / "a.tar", (f"{tmp_path}/out/{SEGMENT}", (log / SEGMENT).read_bytes()), ("link", str(tmp_path)))
+    [segment] = open_log(path).segments
+    [private] = (tmp_path / "tmp").iterdir()
+    assert [each for each in private.rglob("*") if not each.is_dir() or each.is_symlink()] == [segment]
+    assert [stat.S_IMODE(each.stat().st_mode) for each in (private, segment)] == [0o700, 0o600]
+    assert not (tmp_path / "out").exists()
+
+
+@pytest.mark.parametrize(
+    ("members", "reason"),
+    [
+        ([(f"../../{SEGMENT}", b"x")], "leads out of the archive"),
+        ([(SEGMENT, "../elsewhere")], "is a link"),
+        ([(SEGMENT, b"x"), (SEGMENT, b"y")], "twice"),
+        ([(SEGMENT, bytes(600_000))], "it holds more than"),
+        ([("server.log", bytes(600_000)), (SEGMENT, b"x")], "it holds more than"),
+        ([(str(number), b"") for number in range(6)], "more than 5 members"),
+        ([("n" * 300_000, b"")], "has a header of more than"),
+    ],
+)
+def test_unsafe_archives_are_refused(log, tmp_path, run, monkeypatch, members, reason):
+    for name, value in (("UNPACKED_BYTES_MAX", 500_000), ("MEMBERS_MAX", 5), ("MEMBER_HEADER_BYTES_MAX", 200_000)):
+        monkeypatch.setattr(archives, name, value)
+    assert reason in run("image", tar(tmp_path / "a.tar", *members), code=2)[1]
+    assert not [*(tmp_path / "tmp").iterdir()]
+
+
+def test_no_part_of_a_cut_archive_is_taken_for_the_log(log, tmp_path, run):
+    parts = encoded()
+    whole = tar(tmp_path / "a.tar", (SEGMENT, parts[0]), (segment_name(1), b"".join(parts[1:]))).read_bytes()
+    packed = gzip.compress(whole)
+    for number, content in enumerate((whole[:1024], whole[:1100], whole[:1600], packed[:-9], packed[:-8] + bytes(8))):
+        (tmp_path / str(number)).write_bytes(content)
+        assert "cannot be unpacked" in run("image", tmp_path / str(number), code=2)[1]
+
+
+@pytest.mark.parametrize("command", ["image", "dump", "verify"])
+def test_other_files_are_named(log, tmp_path, run, command):
+    for encoding in ("utf-8", "utf-16"):
+        (tmp_path / "dump.log").write_text(dump_text(log / SEGMENT, "3.9"), encoding)
+        assert "the binary file is needed" in run(command, tmp_path / "dump.log", code=2)[1]
+    assert "macOS" in run(command, log / f"._{SEGMENT}", code=2)[1]
+    (tmp_path / "a.zst").write_bytes(b"\x28\xb5\x2f\xfd" + bytes(99))
+    assert "Zstandard format; unpack it" in run(command, tmp_path / "a.zst", code=2)[1]
+
+
+def test_the_search_has_a_limit(log, tmp_path, run, monkeypatch):
+    monkeypatch.setattr(locate, "SEARCHED_DIRECTORIES_MAX", 1)
+    assert "more than 1 directories" in run("image", tmp_path, code=2)[1]
+
+
+def test_renamed_snapshots(log, tmp_path, run):
+    content = (log / SNAPSHOT).read_bytes()
+    for name, offset in ((f"{SNAPSHOT}.log", 8), (f"copy of {SNAPSHOT}", 8), ("snapshot.bin", -1), (SEGMENT, -1)):
+        (tmp_path / name).write_bytes(content)
+        out, said = run("image", tmp_path / name)
+        assert state(out) == (offset, ["a"])
+        assert ("original name" in said) == (offset == -1)
+    for size in (len(content) - 5, len(content) - 75):  # inside the footer, and before it
+        (tmp_path / "cut.log").write_bytes(content[:size])
+        assert "is corrupt" in run("image", tmp_path / "cut.log", code=2)[1]
+        assert "run `pykraft log verify`" in run("dump", tmp_path / "cut.log")[1]
+
+
+def test_renamed_files_in_a_directory(log, run):
+    (log / SNAPSHOT).rename(log / f"{SNAPSHOT}.txt")
+    (log / SEGMENT).rename(log / f"{SEGMENT}.txt")
+    out, said = run("image", log)
+    assert state(out) == (8, ["a"])
+    assert f"{SEGMENT}.txt is left out" in said
+
+
+@pytest.mark.parametrize(("batches", "epoch"), [(3, 1), (0, 1), (8, 2)], ids=["short", "empty", "diverged"])
+def test_a_snapshot_ahead_of_the_segment(log, run, batches, epoch):
+    image = open_log(log).image(8)
+    (log / SNAPSHOT).unlink()
+    snapshot(log, image, epoch)
+    (log / SEGMENT).write_bytes(b"".join(encoded()[:batches]))
+    out, said = run("image", log)
+    assert state(out) == (8, ["a"])
+    assert "is ahead of the segments" in said
+    assert "is ahead of the segments" in run("verify", log, code=1)[0]
+
+
+def test_a_damaged_snapshot_is_passed_over(log, run):
+    (log / SNAPSHOT).write_bytes((log / SNAPSHOT).read_bytes()[:-1])
+    out, said = run("image", log)
+    assert state(out) == (12, ["a", "c"])
+    assert f"{SNAPSHOT} is not used" in said
+    (log / SEGMENT).write_bytes(b"".join(encoded()[:3]))
+    assert f"{SNAPSHOT} is corrupt" in run("image", log, code=2)[1]
+
+
+def test_a_snapshot_equals_its_log(log, run):
+    assert run("diff", log / SNAPSHOT, f"{log / SEGMENT}@8") == ("", "")
+    assert "nextProducerId" in run("diff", log / SNAPSHOT, f"{log / SEGMENT}@3", code=1)[0]
+
+
+@pytest.mark.parametrize("name", [SEGMENT, segment_name(4)])
+def test_a_log_without_its_beginning(log, run, name):
+    for path in (log / SNAPSHOT, log / SEGMENT):
+        path.unlink()
+    (log / name).write_bytes(b"".join(encoded()[3:]))
+    assert "--salvage" in run("image", log, code=2)[1]
+    out, said = run("image", "--salvage", log)
+    assert state(out) == (12, ["c"])
+    assert "begins at offset 4" in said
+    assert "skipped 1 record(s)" in said
+
+
+def test_a_segment_that_begins_before_its_snapshot(log, run):
+    """Retention leaves this. The deletion of b, at offset 7, must not be applied to the snapshot again."""
+    (log / SEGMENT).unlink()
+    (log / segment_name(7)).write_bytes(b"".join(encoded()[5:]))
+    assert "no findings" in run("verify", log)[1]
+    assert run("bisect", log, "--", "grep", "-qv", '"leader": -1')[0] == "11\n"
+
+
+def test_record_types_of_a_vendor(log, tmp_path, run):
+    image = open_log(log).image(8)
+    (log / SEGMENT).write_bytes(b"".join(encoded([*BATCHES, [VENDOR, RemoveTopicRecord(A), VENDOR]])))
+    assert "offset 13" in (said := run("image", log, code=2)[1])
+    assert "--skip-unknown" in said
+    out, said = run("image", "--skip-unknown", log)
+    assert state(out) == (15, ["c"])
+    assert "2 of type 501" in said
+    assert [each.offset for each in open_log(log, skip_unknown=True)][-2:] == [12, 14]
+    assert "--skip-unknown" in run("edit", log, tmp_path / "copy", code=2)[1]
+    run("edit", log, tmp_path / "copy", "--drop", 13, "--drop", 15)
+    assert state(run("image", tmp_path / "copy")[0]) == (15, ["c"])
+    snapshot(log, image, more=[VENDOR])
+    assert "--skip-unknown" in run("image", log / SNAPSHOT, code=2)[1]
+    assert "1 of type 501" in run("image", "--skip-unknown", log / SNAPSHOT)[1]
+
+
+@pytest.mark.integration
+def test_export_of_a_snapshot_and_of_a_vendors_log(log, tmp_path, run):
+    assert json.loads(run("export", "--json", "--parquet", tmp_path / "1", log / SNAPSHOT)[0])["topic_record"] == 1
+    (log / SEGMENT).write_bytes(b"".join(encoded([*BATCHES, [VENDOR]])))
+    out, said = run("export", "--json", "--skip-unknown", "--parquet", tmp_path / "2", log)
+    assert json.loads(out)["no_op_record"] == 1
+    assert "1 of type 501" in said
+
+
+def test_dump_warns_of_a_wrong_crc(log, run):
+    (log / SEGMENT).write_bytes((log / SEGMENT).read_bytes().replace(b"metadata.version", b"metadata.versioN"))
+    assert "1 batch(es) have a wrong CRC" in run("dump", "--json", log / SEGMENT)[1]
+
+
+def test_bisect_names_the_record(log, run):
+    out, said = run("bisect", log, "--", "grep", "-q", '"b":')
+    assert out == "7\n"
+    assert "2026-11-21T09:57:27.014Z, topic b: REMOVE_TOPIC_RECORD" in said
+    found = json.loads(run("bisect", "--json", log, "--", "grep", "-qv", '"leader": -1')[0])
+    assert (found["offset"], found["topic"], found["timestamp_ms"]) == (11, "a", TIMESTAMP_MS + 9)
+    assert run("bisect", log, "--", "grep", "-q", '"never":', code=1)[0] == ""

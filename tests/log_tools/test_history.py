@@ -1,0 +1,125 @@
+"""`log history` and its points in time."""
+
+import os
+import pty
+import subprocess
+import sys
+
+import pytest
+
+import pykraft
+from pykraft.cli.main import main
+from pykraft.protocol.records.abort_transaction_record import AbortTransactionRecord
+from pykraft.protocol.records.begin_transaction_record import BeginTransactionRecord
+from pykraft.protocol.records.end_transaction_record import EndTransactionRecord
+from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
+from tests.log_tools.logs import NOON_MS, Log, broker, change, config, objects, topic, topic_id
+from tests.log_tools.samples import DATA, RELEASES, recorded
+
+
+@pytest.fixture
+def log(tmp_path):
+    log = Log(tmp_path)
+    log.add(*topic("a", [1, 2], [2, 3]))  # offsets 3 to 5, 12:00:01
+    log.add(change("a", 0, isr=[1]), change("a", 1, isr=[3], leader=3), broker(2, fenced=1))  # 6 to 8
+    log.idle(600)
+    log.add(config(2, "a", "retention.ms", "5"), config(4, "3", "ssl.key.password", "hunter2"))  # 609, 610, 12:10:03
+    log.idle(100)
+    return log
+
+
+@pytest.mark.parametrize(
+    ("words", "offsets"),
+    [
+        ("", [0, 1, 2, 3, 6, 7, 8, 609, 610]),
+        ("--topic a", [3, 6, 7, 609]),
+        ("--topic a --partition 1", [3, 5, 7, 609]),
+        ("--broker 3", [2, 5, 7, 610]),
+        ("--broker 2 --topic a", [4, 5, 6, 7]),
+        ("--config retention.ms", [609]),
+        ("--from 7 --until 609", [7, 8, 609]),
+        ("--from 6 --until 6", [6]),
+        ("--from -100s", [609, 610]),
+        ("--from -1m39s", []),
+        ("--from 12:00:02 --until=-10m", [6, 7, 8]),
+        ("--until 2024-05-01T14:00:01+02:00", [0, 1, 2, 3]),
+    ],
+)
+def test_each_selected_change_has_the_offset_of_its_record(words, offsets, log, capsys):
+    assert [each["offset"] for each in objects(capsys, "history", log.path, *words.split())] == offsets
+
+
+def test_a_change_has_old_and_new_values_but_no_secret(log, capsys):
+    *_, moved, _, _, secret = found = objects(capsys, "history", log.path)
+    assert moved == {
+        "kind": "partition-changed", "text": "a-1: leader 2 → 3, in sync 2 3 → 3", "topic": "a", "partition": 1,
+        "old": {"leader": 2, "isr": [2, 3]}, "new": {"leader": 3, "isr": [3]},
+        "offset": 7, "timestamp_ms": NOON_MS + 2000,
+    }  # fmt: skip
+    assert secret["new"] == "[hidden]"
+    assert "hunter2" not in str(found)
+
+
+@pytest.mark.parametrize(
+    ("words", "message"),
+    [
+        ("--topic aa", "no topic 'aa' in this part of the log; did you mean 'a'?"),
+        ("--topic a --partition 2", "has no partition 2"),
+        ("--partition 0", "Name the topic too"),
+        ("--broker 9", "the brokers are 1, 2, 3"),
+        ("--from 9 --until 8", "the range is empty"),
+        ("--until 9999", "it ends with 710"),
+        ("--from 9999", "it ends with 710"),
+        ("--until 2020-01-01", "nothing that early"),
+        ("--from 25:00", "neither an offset nor a time"),
+        ("--from -5", "neither an offset nor a time"),
+    ],
+)
+def test_a_question_without_an_answer_is_an_error(words, message, log, capsys):
+    assert main(["log", "history", str(log.path), *words.split()]) == 2
+    assert message in capsys.readouterr().err
+
+
+def test_changes_that_cancel_out_in_one_batch_are_listed(tmp_path):
+    log = Log(tmp_path)
+    log.add(*topic("a", [1]), change("a", 0, leader=-1), change("a", 0, leader=1), RemoveTopicRecord(topic_id("a")))
+    kinds = [each.kind for each in pykraft.open_log(tmp_path).history(topic="a")]
+    assert kinds == ["topic-created", "partition-offline", "partition-online", "topic-deleted"]
+
+
+def test_only_transactions_that_ended_count(tmp_path, caplog):
+    log = Log(tmp_path, [1])
+    log.add(BeginTransactionRecord(), *topic("aborted", [1]), AbortTransactionRecord())
+    end = log.add(BeginTransactionRecord(), *topic("kept", [1]), EndTransactionRecord())
+    log.add(BeginTransactionRecord(), *topic("open", [1]))
+    assert [(each.topic, each.offset) for each in pykraft.open_log(tmp_path).history(start=1)] == [("kept", end)]
+    assert "has not ended" in caplog.text
+
+
+@pytest.mark.parametrize("release", RELEASES)
+def test_a_start_from_a_snapshot_gives_the_same_changes(release):
+    log, alone = pykraft.open_log(DATA / "replay" / release), pykraft.open_log(recorded(release)[0])
+    whole = [*alone.history()]
+    for start in (log.checkpoints[-1].end.offset + step for step in (-1, 0)):
+        if start <= alone.image().offset:
+            assert [*log.history(start=start)] == [each for each in whole if each.offset >= start]
+    assert [*log.history()] == whole != []
+
+
+def test_a_snapshot_alone_says_that_it_has_no_history(caplog):
+    assert [*pykraft.open_log(recorded("3.9.1")[-1]).history()] == []
+    assert "only a snapshot of earlier changes" in caplog.text
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("no_colour", ["", "1"])
+def test_a_terminal_gets_colour_but_no_escape_of_a_name(no_colour, tmp_path):
+    log = Log(tmp_path)
+    log.add(*topic("a\x1b[2J\nb", [1]), broker(2, fenced=1))
+    ours, theirs = pty.openpty()
+    command = [sys.executable, "-m", "pykraft", "log", "history", str(tmp_path), "--from", "3"]
+    with open(ours, "rb", buffering=0) as terminal, open(theirs, "wb") as output:
+        subprocess.run(command, stdout=output, env=os.environ | {"NO_COLOR": no_colour, "TERM": "xterm"}, check=True)
+        shown = terminal.readline() + terminal.readline()
+    assert (b"\x1b[31mBroker 2 fenced\x1b[0m" in shown, b"\x1b" in shown) == (not no_colour, not no_colour)
+    assert rb"Topic a\x1b[2J\nb created" in shown

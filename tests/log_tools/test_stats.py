@@ -1,0 +1,44 @@
+"""`log stats`."""
+
+from collections import Counter
+
+import pytest
+
+import pykraft
+from pykraft.log_tools.record_text import type_name
+from tests.log_tools.logs import Log, change, objects, topic
+from tests.log_tools.samples import DATA, RELEASES, recorded
+
+
+@pytest.mark.parametrize("release", RELEASES)
+def test_types_and_hours_add_up_to_the_segments(release):
+    log = pykraft.open_log(DATA / "replay" / release)
+    shares = log.stats()
+    for by in ("total", "type", "hour"):
+        assert sum(each.bytes for each in shares if each.by == by) == log.size
+    types = {each.name: each.records for each in shares if each.name.endswith("_RECORD")}
+    assert types == Counter(type_name(type(record.message).__name__) for record in log)
+
+
+def test_a_snapshot_is_counted():
+    log = pykraft.open_log(recorded("3.9.1")[-1])
+    assert {each.name for each in log.stats() if each.by == "topic"} == {*log.image().topics_by_name}
+
+
+@pytest.mark.parametrize(
+    ("words", "hours"),
+    [
+        ("", {"12": 8, "13": 52}),
+        ("--from 20 --until 29", {"13": 10}),
+        ("--from 12:59:59 --until 13:00:04", {"12": 1, "13": 5}),
+        ("--from -9s", {"13": 10}),
+    ],
+)
+def test_a_window_cuts_a_run_of_no_ops(words, hours, tmp_path, capsys):
+    log = Log(tmp_path, [1])
+    log.add(*topic("a", [1]), after_s=3594)
+    log.idle(56)
+    log.add(change("a", 0, leader=1))
+    found = objects(capsys, "stats", tmp_path, *words.split())
+    assert {each["name"][11:13]: each["records"] for each in found if each["by"] == "hour"} == hours
+    assert {each["name"] for each in found if each["by"] == "topic"} <= {"a"}
