@@ -11,8 +11,8 @@ from pykraft.cli.common import alias, client_security, command_config_option, ho
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.log_tools.log import open_log
-from pykraft.ops import zk_survey as survey
-from pykraft.ops.status_facts import leaders_image
+from pykraft.migration_tools import zk_survey as survey
+from pykraft.migration_tools.status_facts import leaders_image
 from pykraft.security.zookeeper import ZooKeeperSecurity
 from pykraft.zookeeper.port import ZooKeeperPort
 

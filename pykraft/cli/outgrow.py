@@ -19,7 +19,7 @@ from pykraft.cli.common import (
     say,
     table,
 )
-from pykraft.ops.handover import ClusterFacts, Step, Turn, hand_over
+from pykraft.client.handover import ClusterFacts, Step, Turn, hand_over
 
 CONTROLLERS: Final = 3
 

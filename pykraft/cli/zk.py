@@ -16,7 +16,7 @@ from pykraft.migration.operations import ZkOperation
 from pykraft.migration.passwords import password_encoder
 from pykraft.migration.zk_contents import PlainPasswords
 from pykraft.migration.znode_secrets import znode_text
-from pykraft.ops.zk_survey import Compare, missing_operations
+from pykraft.migration_tools.zk_survey import Compare, missing_operations
 from pykraft.terminal import one_line
 from pykraft.zookeeper.dump import FORMAT, dump_tree, tree_to_json, typed_line
 from pykraft.zookeeper.errors import ZkCode

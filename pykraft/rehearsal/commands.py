@@ -8,7 +8,7 @@ from typing import TypeAlias
 import trio
 
 from pykraft.lab.cluster import HOST
-from pykraft.ops.orchestrator.plan import Controllers, Nodes, Plan
+from pykraft.migration_tools.orchestrator.plan import Controllers, Nodes, Plan
 
 Operate: TypeAlias = Callable[[str, int], bool]
 """Applies `restart`, `stop`, `check` or `format` to a node id. Returns False if `check` finds the node stopped."""

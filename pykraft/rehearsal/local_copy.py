@@ -22,10 +22,10 @@ from pykraft.image.metadata_version import MetadataVersion, UnknownMetadataVersi
 from pykraft.lab.configs import CLEANER_BUFFER_BYTES
 from pykraft.lab.ports import HOST
 from pykraft.migration.zk_contents import is_password_config
-from pykraft.ops.logins import ANONYMOUS
-from pykraft.ops.orchestrator.node_properties import Kind
-from pykraft.ops.preflight import SurveyedCluster
-from pykraft.ops.setting_readers import (
+from pykraft.migration_tools.logins import ANONYMOUS
+from pykraft.migration_tools.orchestrator.node_properties import Kind
+from pykraft.migration_tools.preflight import SurveyedCluster
+from pykraft.migration_tools.setting_readers import (
     ACL_AUTHORIZER,
     AUTHORIZER,
     CONTROL_PLANE_LISTENER,

@@ -17,8 +17,8 @@ from pykraft.lab.facts import read_tree
 from pykraft.lab.jvm import jvm_command
 from pykraft.lab.process import EventProcess, Process
 from pykraft.log.meta_properties import MetaProperties, write_meta_properties
-from pykraft.ops.orchestrator.node_properties import Kind, parse
-from pykraft.ops.setting_readers import IBP
+from pykraft.migration_tools.orchestrator.node_properties import Kind, parse
+from pykraft.migration_tools.setting_readers import IBP
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from pykraft.rehearsal.commands import lab_plan
 from pykraft.rehearsal.local_copy import LocalCopy, protocol_version

@@ -17,12 +17,12 @@ import trio
 from pykraft.faults.plan import load_plan
 from pykraft.lab.cluster import Lab
 from pykraft.migration.preconditions import RESTART_BROKERS
-from pykraft.ops.findings import blockers
-from pykraft.ops.orchestrator.cluster import PlannedCluster
-from pykraft.ops.orchestrator.executor import Executor
-from pykraft.ops.orchestrator.runner import Outcome, PhaseTotals, Reporter, Runner, RunResult, approve_all
-from pykraft.ops.orchestrator.steps import GOALS
-from pykraft.ops.status import StatusFacts
+from pykraft.migration_tools.findings import blockers
+from pykraft.migration_tools.orchestrator.cluster import PlannedCluster
+from pykraft.migration_tools.orchestrator.executor import Executor
+from pykraft.migration_tools.orchestrator.runner import Outcome, PhaseTotals, Reporter, Runner, RunResult, approve_all
+from pykraft.migration_tools.orchestrator.steps import GOALS
+from pykraft.migration_tools.status import StatusFacts
 from pykraft.rehearsal import simulated_behaviour
 from pykraft.rehearsal.commands import execute
 from pykraft.rehearsal.local_copy import EXPLANATIONS

@@ -21,9 +21,16 @@ from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import Acl, ResourceType
 from pykraft.migration.client_entities import SCRAM_CODES, path_entity, quota_value, scram_credential
 from pykraft.migration.zk_contents import PlainPasswords, ZkContents
-from pykraft.ops import setting_readers as readers
-from pykraft.ops.behaviour.observation import Aspect, Facts, Observation, acl_facts, quota_facts, scram_facts
-from pykraft.ops.behaviour.observer import Target
+from pykraft.migration_tools import setting_readers as readers
+from pykraft.migration_tools.behaviour.observation import (
+    Aspect,
+    Facts,
+    Observation,
+    acl_facts,
+    quota_facts,
+    scram_facts,
+)
+from pykraft.migration_tools.behaviour.observer import Target
 from pykraft.protocol.uuids import uuid_to_text
 from pykraft.rehearsal.simulated_nodes import SimulatedNodes
 from pykraft.testing.zookeeper_access import connected

@@ -23,9 +23,9 @@ from pykraft.config.properties import LATIN_1
 from pykraft.controller.known_keys import KNOWN
 from pykraft.image.metadata_version import LATEST_PRODUCTION
 from pykraft.lab.cluster import HOST
-from pykraft.ops.orchestrator.node_properties import Kind, Mode, mode_of, parse
-from pykraft.ops.preflight import SurveyedCluster
-from pykraft.ops.setting_readers import IBP, MIGRATION_FLAG, ZOOKEEPER_CONNECT
+from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode, mode_of, parse
+from pykraft.migration_tools.preflight import SurveyedCluster
+from pykraft.migration_tools.setting_readers import IBP, MIGRATION_FLAG, ZOOKEEPER_CONNECT
 from pykraft.rehearsal.commands import lab_plan
 from pykraft.rehearsal.local_copy import LocalCopy, default_files, protocol_version
 from pykraft.rehearsal.ports import Ports

@@ -15,16 +15,16 @@ import msgspec
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.config.properties import Properties
 from pykraft.controller.secrets import HIDDEN
-from pykraft.ops import zk_survey
-from pykraft.ops.findings import Acceptances, Finding, warning
-from pykraft.ops.orchestrator import znodes
-from pykraft.ops.orchestrator.cluster import zookeeper_security
-from pykraft.ops.orchestrator.cluster_files import ClusterFiles
-from pykraft.ops.orchestrator.managed_node import ManagedNode
-from pykraft.ops.orchestrator.node_properties import Kind, Mode, NodeProperties, parse
-from pykraft.ops.orchestrator.plan import Plan
-from pykraft.ops.preflight import Survey, check_zookeeper
-from pykraft.ops.setting_readers import SECRET
+from pykraft.migration_tools import zk_survey
+from pykraft.migration_tools.findings import Acceptances, Finding, warning
+from pykraft.migration_tools.orchestrator import znodes
+from pykraft.migration_tools.orchestrator.cluster import zookeeper_security
+from pykraft.migration_tools.orchestrator.cluster_files import ClusterFiles
+from pykraft.migration_tools.orchestrator.managed_node import ManagedNode
+from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode, NodeProperties, parse
+from pykraft.migration_tools.orchestrator.plan import Plan
+from pykraft.migration_tools.preflight import Survey, check_zookeeper
+from pykraft.migration_tools.setting_readers import SECRET
 from pykraft.rehearsal.local_copy import LocalCopy, default_files
 from pykraft.zookeeper.dump import TreeDump, dump_tree
 

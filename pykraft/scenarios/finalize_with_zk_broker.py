@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pykraft.ops.status import finalize_gates
+from pykraft.migration_tools.status import finalize_gates
 from pykraft.scenarios.scenario import Scenario, ScenarioRun
 
 

@@ -10,7 +10,7 @@ import trio
 
 from pykraft.migration.operations import ZkOperation
 from pykraft.migration.zk_contents import PlainPasswords
-from pykraft.ops import zk_survey as survey
+from pykraft.migration_tools import zk_survey as survey
 from pykraft.testing.controller_handle import Controller
 from pykraft.zookeeper.acls import WORLD_ALL
 from pykraft.zookeeper.fake.server import FakeZooKeeper

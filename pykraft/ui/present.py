@@ -15,8 +15,8 @@ from pykraft.controller.errors import ApiError
 from pykraft.image.model import ZkMigrationState
 from pykraft.migration.operations import ZkOperation
 from pykraft.migration.znode_secrets import znode_text
-from pykraft.ops import zk_survey as survey
-from pykraft.ops.status import ZooKeeperFacts
+from pykraft.migration_tools import zk_survey as survey
+from pykraft.migration_tools.status import ZooKeeperFacts
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.describe_quorum_response import DescribeQuorumResponseData, PartitionData
 from pykraft.raft.requests import describe_quorum

@@ -69,7 +69,7 @@ def test_a_log_level_that_does_not_exist(command: list[str]) -> None:
 def test_no_zookeeper_is_one_line() -> None:
     """Not one for each attempt to connect."""
     code = (
-        "import sys; from pykraft.ops import zk_survey as survey; from pykraft.cli.main import main;"
+        "import sys; from pykraft.migration_tools import zk_survey as survey; from pykraft.cli.main import main;"
         "survey.ZOOKEEPER_TIMEOUT_MS = 500; sys.exit(main(['zk', 'dump', '--zookeeper', '127.0.0.1:1']))"
     )
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, timeout=TIMEOUT_S, check=False)

@@ -29,9 +29,9 @@ from pykraft.log.metadata_log import MetadataLog
 from pykraft.log_tools.image_json import image_to_json
 from pykraft.log_tools.recorded import RecordedLog
 from pykraft.migration.states import ZkMigrationLeadershipState
-from pykraft.ops import zk_survey as survey
-from pykraft.ops.status import StatusFacts, ZooKeeperFacts, metrics
-from pykraft.ops.status_facts import CONTROLLER_TIMEOUT_S, leaders_image
+from pykraft.migration_tools import zk_survey as survey
+from pykraft.migration_tools.status import StatusFacts, ZooKeeperFacts, metrics
+from pykraft.migration_tools.status_facts import CONTROLLER_TIMEOUT_S, leaders_image
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from pykraft.protocol.record_frame import encode_record
 from pykraft.protocol.records.feature_level_record import FeatureLevelRecord

@@ -11,14 +11,14 @@ import pytest
 
 from pykraft.cli.main import main
 from pykraft.config.kafka_config import KafkaConfig
-from pykraft.ops import zk_survey
-from pykraft.ops.orchestrator.first_plan import first_plan
-from pykraft.ops.orchestrator.plan import parse_plan
+from pykraft.migration_tools import zk_survey
+from pykraft.migration_tools.orchestrator.first_plan import first_plan
+from pykraft.migration_tools.orchestrator.plan import parse_plan
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.fake.small_cluster import small_zookeeper
 from pykraft.zookeeper.port import ANY_VERSION, SetData
 from pykraft.zookeeper.znodes import BrokerRegistration, encode_broker_registration
-from tests.ops.orchestrator.generated_clusters import ACL_AUTHORIZER, PLAIN, SCRAM, STANDARD_AUTHORIZER
+from tests.migration_tools.orchestrator.generated_clusters import ACL_AUTHORIZER, PLAIN, SCRAM, STANDARD_AUTHORIZER
 
 BROKER = f"""\
 zookeeper.connect=zk:2181

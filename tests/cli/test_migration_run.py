@@ -24,15 +24,15 @@ import trio
 import pykraft.testing
 from pykraft.cli.main import main
 from pykraft.cli.migration.run import prompt
-from pykraft.ops import zk_survey as survey
-from pykraft.ops.orchestrator import node_files
-from pykraft.ops.orchestrator.cluster import PlannedCluster
-from pykraft.ops.orchestrator.lock import MigrationLock
-from pykraft.ops.orchestrator.node_properties import Mode
-from pykraft.ops.orchestrator.plan import PlanError, parse_plan
-from pykraft.ops.orchestrator.release import release
-from pykraft.ops.orchestrator.runner import ApprovalRequest
-from pykraft.ops.orchestrator.znodes import LOCK, REPORTS, ROOT, SharedState
+from pykraft.migration_tools import zk_survey as survey
+from pykraft.migration_tools.orchestrator import node_files
+from pykraft.migration_tools.orchestrator.cluster import PlannedCluster
+from pykraft.migration_tools.orchestrator.lock import MigrationLock
+from pykraft.migration_tools.orchestrator.node_properties import Mode
+from pykraft.migration_tools.orchestrator.plan import PlanError, parse_plan
+from pykraft.migration_tools.orchestrator.release import release
+from pykraft.migration_tools.orchestrator.runner import ApprovalRequest
+from pykraft.migration_tools.orchestrator.znodes import LOCK, REPORTS, ROOT, SharedState
 from pykraft.testing import simulated_brokers
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.errors import ZooKeeperError
@@ -416,7 +416,7 @@ def test_json_has_the_changes_of_a_dry_run_and_the_outcome_of_a_run(operator: Op
 def test_a_rehearsal_migrates_a_copy_and_only_reads_the_cluster(
     operator: Operator, zookeeper: FakeZooKeeper, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("pykraft.ops.orchestrator.runner.POLL_INTERVAL_S", 0.01)
+    monkeypatch.setattr("pykraft.migration_tools.orchestrator.runner.POLL_INTERVAL_S", 0.01)
     before = {name: node.data for name, node in zookeeper.tree.nodes.items()}
     code, printed = operator("rehearse", "--until", "dual-write", "--timeout", "60")
     assert code == 0, printed

@@ -10,9 +10,9 @@ import pytest
 import trio
 
 from pykraft.cli.main import main
+from pykraft.client import handover as outgrow
+from pykraft.client.handover import ClusterFacts, Turn, next_step, read_facts
 from pykraft.client.quorum import NodeRequestError
-from pykraft.ops import handover as outgrow
-from pykraft.ops.handover import ClusterFacts, Turn, next_step, read_facts
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.broker_registration_request import Feature
 from pykraft.raft import voter_changes

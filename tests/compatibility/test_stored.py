@@ -13,9 +13,9 @@ import pytest
 
 import pykraft
 from pykraft.journal.file import read_journal
-from pykraft.ops.orchestrator import znodes
-from pykraft.ops.orchestrator.node_files import NodeFile
-from pykraft.ops.orchestrator.node_properties import Kind, Mode
+from pykraft.migration_tools.orchestrator import znodes
+from pykraft.migration_tools.orchestrator.node_files import NodeFile
+from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode
 from pykraft.testing import controller
 from tools.surface.samples import DATA, TREE, in_memory_zookeeper, rehearsal_arguments, run, started
 from tools.surface.stored import CLUSTER_ID, PROPERTIES, create_topic

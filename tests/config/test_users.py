@@ -14,12 +14,12 @@ from pykraft.config.properties import Properties, properties_text
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.controller.configs.effective import static_configs
 from pykraft.log.meta_properties import MetaProperties, write_meta_properties
-from pykraft.ops.findings import Severity
-from pykraft.ops.orchestrator.node_files import NodeFile
-from pykraft.ops.orchestrator.node_properties import Kind, Mode, SettingsError, differences
-from pykraft.ops.orchestrator.plan import PlanError
-from pykraft.ops.preflight_properties import check_properties
-from pykraft.ops.setting_readers import ACL_AUTHORIZER, STANDARD_AUTHORIZER
+from pykraft.migration_tools.findings import Severity
+from pykraft.migration_tools.orchestrator.node_files import NodeFile
+from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode, SettingsError, differences
+from pykraft.migration_tools.orchestrator.plan import PlanError
+from pykraft.migration_tools.preflight_properties import check_properties
+from pykraft.migration_tools.setting_readers import ACL_AUTHORIZER, STANDARD_AUTHORIZER
 from tests.config.providers import PROVIDERS
 
 QUORUM = {"controller.quorum.voters": "7@127.0.0.1:19093", "controller.listener.names": "CONTROLLER"}

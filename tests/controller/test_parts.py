@@ -25,7 +25,7 @@ from pykraft.controller.result import ControllerResult, OperationContext
 from pykraft.controller.scram import alter_user_scram_credentials
 from pykraft.controller.topics import create_topics, delete_topics
 from pykraft.image.model import ResourceType
-from pykraft.ops.setting_readers import STANDARD_AUTHORIZER
+from pykraft.migration_tools.setting_readers import STANDARD_AUTHORIZER
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.create_partitions_request import CreatePartitionsRequestData, CreatePartitionsTopic
 from pykraft.protocol.messages.delete_topics_request import DeleteTopicsRequestData

@@ -13,8 +13,8 @@ from ruamel.yaml import YAML
 from pykraft.cli.controller_settings import configure
 from pykraft.cli.main import parse
 from pykraft.config.properties import Properties
-from pykraft.ops.findings import Severity
-from pykraft.ops.preflight_properties import check_properties
+from pykraft.migration_tools.findings import Severity
+from pykraft.migration_tools.preflight_properties import check_properties
 
 FILE: Final = Path(__file__).parents[2] / "docs/examples/compose.yaml"
 TIMEOUT_S: Final = 60

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from pykraft.cli.main import parse
-from pykraft.ops.findings import Severity
-from pykraft.ops.orchestrator.first_plan import first_plan
-from pykraft.ops.orchestrator.node_properties import Kind, Mode, in_mode
-from pykraft.ops.orchestrator.node_properties import parse as parse_properties
-from pykraft.ops.orchestrator.plan import parse_plan
-from pykraft.ops.preflight_properties import check_properties
+from pykraft.migration_tools.findings import Severity
+from pykraft.migration_tools.orchestrator.first_plan import first_plan
+from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode, in_mode
+from pykraft.migration_tools.orchestrator.node_properties import parse as parse_properties
+from pykraft.migration_tools.orchestrator.plan import parse_plan
+from pykraft.migration_tools.preflight_properties import check_properties
 from tests.docs.checkout import blocks, migration_commands
 
 PAGE = "migration-automated.md"

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from pykraft.ops.setting_readers import GROUPS, Carry
+from pykraft.migration_tools.setting_readers import GROUPS, Carry
 from tests.docs.checkout import ROOT, blocks
-from tests.ops.orchestrator.generated_clusters import ACL_AUTHORIZER, ZOOKEEPER, cluster_of
+from tests.migration_tools.orchestrator.generated_clusters import ACL_AUTHORIZER, ZOOKEEPER, cluster_of
 
 PAGE = "migration-settings.md"
 

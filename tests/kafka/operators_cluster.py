@@ -12,7 +12,7 @@ from pykraft.lab import jars, tools
 from pykraft.lab.cluster import HOST, Lab, Node, free_port
 from pykraft.lab.jvm import jvm_command
 from pykraft.lab.process import Process
-from pykraft.ops.orchestrator.plan import read_plan
+from pykraft.migration_tools.orchestrator.plan import read_plan
 
 CONTROLLER_ID = 3000
 START_TIMEOUT_S = 180.0

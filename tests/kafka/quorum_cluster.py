@@ -12,12 +12,12 @@ from typing import Final
 
 import trio
 
+from pykraft.client.handover import ClusterFacts, read_facts
 from pykraft.client.quorum import NodeRequestError
 from pykraft.image.model import ZkMigrationState
 from pykraft.lab.cluster import HOST, Lab, Node, new_cluster_id
 from pykraft.lab.facts import read_tree
 from pykraft.lab.quorum import Quorum
-from pykraft.ops.handover import ClusterFacts, read_facts
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.create_topics_request import CreatableTopic, CreateTopicsRequestData
 from pykraft.protocol.messages.create_topics_response import CreateTopicsResponseData

@@ -16,10 +16,10 @@ from typing import Final
 
 import pytest
 
+from pykraft.client.handover import ClusterFacts
 from pykraft.lab import jars, tools
 from pykraft.lab.clients import Workload, require_whole
 from pykraft.lab.cluster import Lab, Node, new_cluster_id
-from pykraft.ops.handover import ClusterFacts
 from pykraft.protocol.uuids import uuid_to_text
 from tests.kafka.quorum_cluster import create_topic, facts_when
 

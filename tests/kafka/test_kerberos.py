@@ -10,7 +10,7 @@ from pykraft.cli.main import main
 from pykraft.client.quorum import connected
 from pykraft.lab.cluster import Lab
 from pykraft.lab.ports import HOST, free_port
-from pykraft.ops import zk_survey
+from pykraft.migration_tools import zk_survey
 from pykraft.polling import async_poll
 from pykraft.protocol.messages.create_topics_request import CreatableTopic, CreateTopicsRequestData
 from pykraft.protocol.messages.create_topics_response import CreateTopicsResponseData

@@ -15,11 +15,11 @@ from pykraft.lab import jars
 from pykraft.lab.clients import Workload, require_whole
 from pykraft.lab.cluster import Lab
 from pykraft.lab.facts import read_tree
-from pykraft.ops.behaviour.baseline import read_baseline
-from pykraft.ops.orchestrator.behaviour_check import advertised_listeners
-from pykraft.ops.orchestrator.failover import brokers_behind
-from pykraft.ops.orchestrator.state import ClusterState
-from pykraft.ops.zk_survey import zookeeper
+from pykraft.migration_tools.behaviour.baseline import read_baseline
+from pykraft.migration_tools.orchestrator.behaviour_check import advertised_listeners
+from pykraft.migration_tools.orchestrator.failover import brokers_behind
+from pykraft.migration_tools.orchestrator.state import ClusterState
+from pykraft.migration_tools.zk_survey import zookeeper
 from pykraft.security.client import ClientSecurity
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.ops import get_data, set_data
@@ -37,7 +37,7 @@ def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     """The running brokers, and their PLAN.toml in the working directory, with only commands and waits edited."""
     jars.ensure(jars.DEFAULT_VERSION)
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr("pykraft.ops.orchestrator.behaviour_check.CONFIRM_S", 3.0)
+    monkeypatch.setattr("pykraft.migration_tools.orchestrator.behaviour_check.CONFIRM_S", 3.0)
     with Lab(tmp_path / "lab") as lab:
         cluster = OperatorsCluster(lab)
         with operating.operated(cluster.operate) as operator:

@@ -11,7 +11,7 @@ from pykraft.cli.main import main
 from pykraft.lab.clients import require_whole
 from pykraft.lab.cluster import HOST
 from pykraft.lab.facts import read_tree
-from pykraft.ops.orchestrator.plan import parse_plan
+from pykraft.migration_tools.orchestrator.plan import parse_plan
 from tests.docs.checkout import migration_commands
 
 from .orchestrated_cluster import TOPIC, orchestrated

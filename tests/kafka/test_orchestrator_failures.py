@@ -24,8 +24,8 @@ from pykraft.lab.clients import require_whole
 from pykraft.lab.cluster import Node
 from pykraft.lab.facts import read_tree
 from pykraft.lab.process import Process
-from pykraft.ops.orchestrator.steps import FINALIZED, STAGES
-from pykraft.ops.orchestrator.znodes import LOCK, ROOT
+from pykraft.migration_tools.orchestrator.steps import FINALIZED, STAGES
+from pykraft.migration_tools.orchestrator.znodes import LOCK, ROOT
 
 from .network import relayed
 from .orchestrated_cluster import DEADLINE_S, FIRST_CONTROLLER, Cluster, orchestrated, until

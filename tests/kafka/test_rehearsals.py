@@ -9,7 +9,7 @@ import pytest
 
 from pykraft.cli.main import main
 from pykraft.lab.cluster import HOST, new_cluster_id
-from pykraft.ops.orchestrator.first_plan import first_plan
+from pykraft.migration_tools.orchestrator.first_plan import first_plan
 from pykraft.zookeeper.dump import ZnodeDump, tree_to_json
 from tools.benchmarks import tree
 

@@ -11,9 +11,9 @@ from collections import Counter
 import pytest
 
 from pykraft.config.properties import LATIN_1
-from pykraft.ops.orchestrator.node_properties import Kind, Mode
-from pykraft.ops.setting_readers import TOPIC_DEFAULTS, TOPICS, Carry, group_of
-from tests.ops.orchestrator.generated_clusters import generate
+from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode
+from pykraft.migration_tools.setting_readers import TOPIC_DEFAULTS, TOPICS, Carry, group_of
+from tests.migration_tools.orchestrator.generated_clusters import generate
 from tests.oracle.config_oracle import read_by_kafka
 
 CLUSTERS = 1_000 if os.environ.get("PYKRAFT_PROFILE") == "nightly" else 120

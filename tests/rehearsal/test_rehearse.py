@@ -9,7 +9,7 @@ import pytest
 from pykraft.cli.main import main
 from pykraft.config.properties import Properties
 from pykraft.migration import zk_records
-from pykraft.ops.orchestrator import behaviour_check, runner
+from pykraft.migration_tools.orchestrator import behaviour_check, runner
 from pykraft.rehearsal.local_copy import LocalCopy
 from pykraft.rehearsal.ports import Ports
 

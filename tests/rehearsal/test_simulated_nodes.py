@@ -17,19 +17,19 @@ import trio.testing
 from msgspec.structs import replace
 
 from pykraft.log.files import replace_file
-from pykraft.ops.orchestrator import agents, node_files, runner
-from pykraft.ops.orchestrator.agents import Agent, AgentsCluster, AgentsExecutor
-from pykraft.ops.orchestrator.cluster import Connect, PlannedCluster
-from pykraft.ops.orchestrator.executor import Executor
-from pykraft.ops.orchestrator.lock import MigrationLock, read_state, update_state
-from pykraft.ops.orchestrator.managed_node import ChangeError, Execute, ManagedNode
-from pykraft.ops.orchestrator.migrate import migrate
-from pykraft.ops.orchestrator.node_properties import Kind, Mode, mode_of, parse
-from pykraft.ops.orchestrator.partitions import partitions_in_log
-from pykraft.ops.orchestrator.runner import ApprovalScope, Outcome, Runner, approve_all
-from pykraft.ops.orchestrator.steps import FORWARD, ROLLBACK, ROLLBACK_GOAL, Phase
-from pykraft.ops.orchestrator.znodes import LOCK, REPORTS, ROOT
-from pykraft.ops.tasks import background_tasks
+from pykraft.migration_tools.orchestrator import agents, node_files, runner
+from pykraft.migration_tools.orchestrator.agents import Agent, AgentsCluster, AgentsExecutor
+from pykraft.migration_tools.orchestrator.cluster import Connect, PlannedCluster
+from pykraft.migration_tools.orchestrator.executor import Executor
+from pykraft.migration_tools.orchestrator.lock import MigrationLock, read_state, update_state
+from pykraft.migration_tools.orchestrator.managed_node import ChangeError, Execute, ManagedNode
+from pykraft.migration_tools.orchestrator.migrate import migrate
+from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode, mode_of, parse
+from pykraft.migration_tools.orchestrator.partitions import partitions_in_log
+from pykraft.migration_tools.orchestrator.runner import ApprovalScope, Outcome, Runner, approve_all
+from pykraft.migration_tools.orchestrator.steps import FORWARD, ROLLBACK, ROLLBACK_GOAL, Phase
+from pykraft.migration_tools.orchestrator.znodes import LOCK, REPORTS, ROOT
+from pykraft.migration_tools.tasks import background_tasks
 from pykraft.polling import async_poll
 from pykraft.rehearsal import commands
 from pykraft.rehearsal.simulated_nodes import SimulatedNodes
@@ -239,7 +239,7 @@ def test_a_second_orchestrator_waits_during_the_last_restart_too(cluster: Cluste
 def test_agents_reach_a_goal_although_they_are_killed(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     """After each restart of a node the agent that orchestrates is ended, and started again."""
     for module in ("agents", "migrate"):
-        monkeypatch.setattr(f"pykraft.ops.orchestrator.{module}.POLL_INTERVAL_S", 0.01)
+        monkeypatch.setattr(f"pykraft.migration_tools.orchestrator.{module}.POLL_INTERVAL_S", 0.01)
     plan, lives, deaths = cluster.nodes.plan, dict[str, trio.CancelScope](), list[str]()
 
     async def execute(command: str) -> int:
@@ -475,7 +475,7 @@ def test_agents_repeat_a_restart_without_effect_and_raise_the_versions(
 ) -> None:
     dual_write_with_epoch_9_and_version_7(cluster)
     for name in ("agents.POLL_INTERVAL_S", "migrate.POLL_INTERVAL_S", "runner.NORMAL_RESTART_S"):
-        monkeypatch.setattr(f"pykraft.ops.orchestrator.{name}", 0.01)
+        monkeypatch.setattr(f"pykraft.migration_tools.orchestrator.{name}", 0.01)
     plan, skipped = cluster.nodes.plan, ["restart 1"]
 
     async def execute(command: str) -> int:

@@ -7,7 +7,7 @@ from typing import Final
 
 import pytest
 
-from pykraft.ops import zk_survey as survey
+from pykraft.migration_tools import zk_survey as survey
 from pykraft.security.settings import LOGIN_FILE, SecurityError
 from pykraft.security.zookeeper import IN_PLAINTEXT, ZooKeeperSecurity
 from pykraft.zookeeper import kazoo_port

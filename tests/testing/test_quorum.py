@@ -10,9 +10,9 @@ import pytest
 import trio
 
 import pykraft.testing
+from pykraft.client.handover import read_facts
 from pykraft.client.quorum import NodeRequestError, call_election
-from pykraft.ops.handover import read_facts
-from pykraft.ops.status_facts import leaders_image
+from pykraft.migration_tools.status_facts import leaders_image
 from pykraft.testing import Quorum
 from pykraft.testing.quorum_handle import HOST, QUICK, free_ports
 from tests.waiting import until

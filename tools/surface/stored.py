@@ -139,7 +139,7 @@ async def _migration(port: Any) -> None:
     """Begin to restart broker 0 in migration mode. No command stops at that moment, so this calls internals,
     under their names in 9c3c5b1 or under the current ones."""
     files, agents, lock = (
-        find(f"pykraft.client.{old}") or find(f"pykraft.ops.orchestrator.{new}")
+        find(f"pykraft.client.{old}") or find(f"pykraft.migration_tools.orchestrator.{new}")
         for old, new in (("node_files", "node_files"), ("agents", "agents"), ("conductors", "lock"))
     )
     await trio.Path("server.properties").write_text(PROPERTIES, "latin-1")

@@ -9,8 +9,8 @@ from pathlib import Path
 
 from pykraft.cli.common import CANNOT_RUN, DONE, UsageError, alias, in_trio, json_option
 from pykraft.cli.migration.terminal import interruptible, say_with_time
-from pykraft.ops.orchestrator.agents import AgentsCluster, run_agent
-from pykraft.ops.orchestrator.plan import read_plan
+from pykraft.migration_tools.orchestrator.agents import AgentsCluster, run_agent
+from pykraft.migration_tools.orchestrator.plan import read_plan
 
 
 def add_agent(parser: argparse.ArgumentParser) -> None:

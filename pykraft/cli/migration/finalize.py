@@ -7,7 +7,7 @@ import json
 
 from pykraft.cli.cluster_common import check_security_files, image_options, read_image, zookeeper, zookeeper_option
 from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, in_trio, json_option
-from pykraft.ops.finalize import delete_controller_znode, finalize
+from pykraft.migration_tools.finalize import delete_controller_znode, finalize
 
 
 def add_finalize(parser: argparse.ArgumentParser) -> None:

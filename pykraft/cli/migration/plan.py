@@ -12,11 +12,11 @@ from pykraft.address import PORT_MAX, HostPort
 from pykraft.cli.cluster_common import zookeeper, zookeeper_option
 from pykraft.cli.common import DONE, alias, in_trio, json_option
 from pykraft.config.properties import Properties
-from pykraft.ops.orchestrator.controller_files import LOG_DIRECTORY, Quorum
-from pykraft.ops.orchestrator.first_plan import LAST_RELEASE
-from pykraft.ops.orchestrator.new_plan import PlanRequest, write_plan
-from pykraft.ops.preflight import SurveyedCluster
-from pykraft.ops.zk_survey import read_cluster_id, registered_brokers
+from pykraft.migration_tools.orchestrator.controller_files import LOG_DIRECTORY, Quorum
+from pykraft.migration_tools.orchestrator.first_plan import LAST_RELEASE
+from pykraft.migration_tools.orchestrator.new_plan import PlanRequest, write_plan
+from pykraft.migration_tools.preflight import SurveyedCluster
+from pykraft.migration_tools.zk_survey import read_cluster_id, registered_brokers
 
 CONTROLLER_PORT: Final = 9093
 _VOTER: Final = re.compile(r"(\d{1,9})@((?:[\w.-]+@)?([\w.-]+|\[[0-9a-fA-F:.]+\]))(?::(\d{1,5}))?", re.ASCII)

@@ -14,10 +14,10 @@ from pykraft.cli.cluster_common import zookeeper, zookeeper_option, zookeeper_se
 from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, in_trio, json_option
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.config.properties import Properties
-from pykraft.ops.findings import Acceptances, Finding, Severity
-from pykraft.ops.preflight import check_zookeeper
-from pykraft.ops.preflight_properties import check_properties
-from pykraft.ops.zk_survey import survey
+from pykraft.migration_tools.findings import Acceptances, Finding, Severity
+from pykraft.migration_tools.preflight import check_zookeeper
+from pykraft.migration_tools.preflight_properties import check_properties
+from pykraft.migration_tools.zk_survey import survey
 
 
 def add_preflight(parser: argparse.ArgumentParser) -> None:

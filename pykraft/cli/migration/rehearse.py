@@ -15,10 +15,10 @@ from pykraft.cli.migration.run import add_run_options, result_json
 from pykraft.cli.migration.terminal import say_with_time
 from pykraft.documents import read_json
 from pykraft.faults.plan import check_plan
-from pykraft.ops.orchestrator.plan import read_plan
-from pykraft.ops.orchestrator.runner import Outcome
-from pykraft.ops.orchestrator.steps import FINALIZED
-from pykraft.ops.preflight import Survey
+from pykraft.migration_tools.orchestrator.plan import read_plan
+from pykraft.migration_tools.orchestrator.runner import Outcome
+from pykraft.migration_tools.orchestrator.steps import FINALIZED
+from pykraft.migration_tools.preflight import Survey
 from pykraft.rehearsal.rehearse import NOT_COMPARED, real_lab, rehearse, simulated_lab
 from pykraft.rehearsal.source import load_source, read_zookeeper
 from pykraft.zookeeper.dump import tree_from_json

@@ -15,11 +15,11 @@ import trio
 from pykraft.cli.common import CANNOT_RUN, CHECK_FAILED, DONE, in_trio, json_option, say
 from pykraft.cli.migration.terminal import interruptible, say_with_time
 from pykraft.errors import is_expected, root_causes
-from pykraft.ops.orchestrator.afterwards import left_to_do
-from pykraft.ops.orchestrator.cluster import PlannedCluster
-from pykraft.ops.orchestrator.migrate import load_cluster, load_files, migrate
-from pykraft.ops.orchestrator.plan import Plan
-from pykraft.ops.orchestrator.runner import (
+from pykraft.migration_tools.orchestrator.afterwards import left_to_do
+from pykraft.migration_tools.orchestrator.cluster import PlannedCluster
+from pykraft.migration_tools.orchestrator.migrate import load_cluster, load_files, migrate
+from pykraft.migration_tools.orchestrator.plan import Plan
+from pykraft.migration_tools.orchestrator.runner import (
     TIMEOUT_S,
     ApprovalRequest,
     ApprovalScope,
@@ -28,7 +28,7 @@ from pykraft.ops.orchestrator.runner import (
     RunResult,
     dry_run,
 )
-from pykraft.ops.orchestrator.steps import GOALS, LAST_REVERSIBLE, ROLLBACK_GOAL, STAGES
+from pykraft.migration_tools.orchestrator.steps import GOALS, LAST_REVERSIBLE, ROLLBACK_GOAL, STAGES
 
 FINALIZE_CONFIRMATION: Final = "finalize"
 ROLLED_BACK: Final = "rolled back: a ZooKeeper-mode broker is the controller again"

@@ -12,9 +12,17 @@ import msgspec
 
 from pykraft.cli.cluster_common import check_security_files, image_options, node_ids, zookeeper, zookeeper_option
 from pykraft.cli.common import CANNOT_RUN, CHECK_FAILED, DONE, alias, client_security, in_trio, json_option, say
-from pykraft.ops.status import DUAL_WRITE_LAG_MAX, StageName, StatusFacts, broker_ids, metrics, stages, verdict
-from pykraft.ops.status_facts import LeadersLog, status_facts
-from pykraft.ops.waiting import wait_for_stage
+from pykraft.migration_tools.status import (
+    DUAL_WRITE_LAG_MAX,
+    StageName,
+    StatusFacts,
+    broker_ids,
+    metrics,
+    stages,
+    verdict,
+)
+from pykraft.migration_tools.status_facts import LeadersLog, status_facts
+from pykraft.migration_tools.waiting import wait_for_stage
 
 WAIT_TIMEOUT_S: Final = 600.0
 STAGES: Final = tuple(map(str, StageName))

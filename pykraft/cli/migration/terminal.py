@@ -11,8 +11,8 @@ from contextlib import asynccontextmanager, suppress
 import trio
 
 from pykraft.cli.common import say
-from pykraft.ops.orchestrator.managed_node import ManagedNode
-from pykraft.ops.tasks import background_tasks
+from pykraft.migration_tools.orchestrator.managed_node import ManagedNode
+from pykraft.migration_tools.tasks import background_tasks
 
 
 def say_with_time(text: str) -> None:

@@ -1,0 +1,181 @@
+"""Compares an observation of a cluster with its baseline. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from fnmatch import fnmatchcase
+from functools import lru_cache
+from typing import Final, NamedTuple
+
+import msgspec
+
+from pykraft.config.kafka_config import listener_prefix
+from pykraft.controller.secrets import HIDDEN
+from pykraft.migration_tools import setting_readers as readers
+from pykraft.migration_tools.behaviour.observation import UNKNOWN_OFFSET, Aspect, EndOffsets, Facts, Observation
+from pykraft.migration_tools.findings import finding_id
+
+CODE: Final = "changed"
+VALUE_CHARS_MAX: Final = 200
+
+EXPECTED_BROKER_CONFIGS: Final = (
+    "process.roles", "node.id", "broker.id", "broker.id.generation.enable", "reserved.broker.max.id",
+    "controller.listener.names", "controller.quorum.*", "sasl.mechanism.controller.protocol",
+    "listener.security.protocol.map", "listeners", "advertised.listeners", "control.plane.listener.name",
+    "inter.broker.protocol.version", "zookeeper.*", "authorizer.zookeeper.*", "password.encoder.*",
+)  # fmt: skip
+"""The settings of a broker that every migration may change. The aspect ADDRESS covers the listeners of clients."""
+_CONTROLLER_GROUPS: Final = (readers.DECISIONS, readers.TOPICS, readers.ACCESS)
+
+
+class Difference(msgspec.Struct, frozen=True):
+    """A value that is not as in the baseline. None stands for a subject or key that does not exist."""
+
+    aspect: str
+    subject: str
+    key: str
+    before: str | None
+    now: str | None
+
+    @property
+    def id(self) -> str:
+        """The id by which a plan accepts this difference, such as `changed:topic-config:orders:retention.ms`."""
+        id_ = finding_id(f"{CODE}:{self.aspect}", self.subject)
+        return finding_id(id_, self.key) if self.key else id_
+
+    @property
+    def name(self) -> str:
+        return _RULES[Aspect(self.aspect)].name.format(subject=self.subject, key=self.key)
+
+    @property
+    def change(self) -> str:
+        return f"was {_shown(self.before)} and is now {_shown(self.now)}"
+
+
+class _Rule(NamedTuple):
+    """How an aspect is compared. Without `all_subjects` or `all_keys`, only those in both observations count."""
+
+    name: str
+    all_subjects: bool = False
+    all_keys: bool = False
+
+
+_RULES: Final = {
+    Aspect.ADDRESS: _Rule("the address {key} of broker {subject}", all_keys=True),
+    Aspect.TOPIC: _Rule("the {key} of topic {subject}"),
+    Aspect.REPLICAS: _Rule("the replica list of {subject}-{key}"),
+    Aspect.END_OFFSET: _Rule("the end offset of {subject}-{key}"),
+    Aspect.TOPIC_CONFIG: _Rule("{key} of topic {subject}", all_keys=True),
+    Aspect.TOPIC_DEFAULT: _Rule("the topics' default of {subject}"),
+    Aspect.BROKER_CONFIG: _Rule("{subject} of broker {key}"),
+    Aspect.CONTROLLER_CONFIG: _Rule("{subject} of the controller"),
+    Aspect.ACL: _Rule("the ACL {key} on {subject}", all_subjects=True, all_keys=True),
+    Aspect.QUOTA: _Rule("the quota {key} of {subject}", all_subjects=True, all_keys=True),
+    Aspect.SCRAM: _Rule("the {key} credential of user {subject}", all_subjects=True, all_keys=True),
+    Aspect.RESPONSE: _Rule("the response to {subject}"),
+}
+_PLAIN_ASPECTS: Final = (
+    Aspect.RESPONSE, Aspect.ADDRESS, Aspect.ACL, Aspect.QUOTA, Aspect.SCRAM, Aspect.TOPIC_DEFAULT, Aspect.TOPIC_CONFIG,
+    Aspect.REPLICAS,
+)  # fmt: skip
+
+
+def differences(before: Observation, now: Observation) -> list[Difference]:
+    """Return the differences in the aspects that both observations have, the gravest first.
+
+    A new topic or broker is no difference, and neither is an end offset that has risen.
+    """
+    found = [*_fallen(before.end_offsets, now.end_offsets), *_topics(before, now)]
+    known = set_before(before, now)
+    found += (each for each in _controller(before, now) if each not in known)
+    found += _brokers(before.facts.get(Aspect.BROKER_CONFIG, {}), now.facts.get(Aspect.BROKER_CONFIG, {}))
+    for aspect in _PLAIN_ASPECTS:
+        if aspect in before.facts and aspect in now.facts:
+            found += _compared(aspect, before.facts[aspect], now.facts[aspect])
+    return found
+
+
+def set_before(before: Observation, now: Observation) -> list[Difference]:
+    """Return the controller's settings that differ from the brokers', and did so in a baseline from after the copy."""
+    known = set(_controller(before, before))
+    return [each for each in _controller(before, now) if each in known]
+
+
+def latest_offsets(before: Observation, now: Observation) -> dict[str, EndOffsets]:
+    """Return the end offsets for the next comparison: those of `now`, or of `before` where `now` has none."""
+    latest = dict(before.end_offsets)
+    for name, topic in now.end_offsets.items():
+        old = latest.get(name)
+        if old is not None and old.topic_id == topic.topic_id and UNKNOWN_OFFSET in topic.offsets:
+            known = dict(enumerate(old.offsets))
+            offsets = [known.get(at, new) if new == UNKNOWN_OFFSET else new for at, new in enumerate(topic.offsets)]
+            latest[name] = EndOffsets(topic.topic_id, offsets)
+        else:
+            latest[name] = topic
+    return latest
+
+
+def _compared(aspect: Aspect, before: Facts, now: Facts) -> Iterator[Difference]:
+    rule = _RULES[aspect]
+    for subject in sorted(before.keys() | now.keys() if rule.all_subjects else before.keys() & now.keys()):
+        old, new = before.get(subject, {}), now.get(subject, {})
+        if old != new:
+            for key in sorted(old.keys() | new.keys() if rule.all_keys else old.keys() & new.keys()):
+                if old.get(key) != new.get(key):
+                    yield Difference(aspect, subject, key, old.get(key), new.get(key))
+
+
+def _fallen(before: Mapping[str, EndOffsets], now: Mapping[str, EndOffsets]) -> Iterator[Difference]:
+    for name, old in before.items():
+        new = now.get(name)
+        if new is not None and (new.topic_id == old.topic_id or not old.topic_id):
+            for number, (was, offset) in enumerate(zip(old.offsets, new.offsets, strict=False)):
+                if UNKNOWN_OFFSET < offset < was:
+                    yield Difference(Aspect.END_OFFSET, name, str(number), str(was), str(offset))
+
+
+def _topics(before: Observation, now: Observation) -> Iterator[Difference]:
+    if Aspect.TOPIC not in before.facts or Aspect.TOPIC not in now.facts:
+        return
+    old, new = before.facts[Aspect.TOPIC], now.facts[Aspect.TOPIC]
+    for name in sorted(old.keys() - new.keys()):
+        yield Difference(Aspect.TOPIC, name, "id", old[name]["id"], None)
+    yield from (each for each in _compared(Aspect.TOPIC, old, new) if each.before)  # A topic may get its first id.
+
+
+def _brokers(before: Facts, now: Facts) -> Iterator[Difference]:
+    """Compare each broker's settings. The key comes first in the id, so that one id accepts it for all brokers."""
+    for broker in sorted(before.keys() & now.keys()):
+        old, new = before[broker], now[broker]
+        control_plane = old.get(readers.CONTROL_PLANE_LISTENER)
+        for key, value in old.items():
+            is_control_plane = control_plane and key.startswith(listener_prefix(control_plane))
+            if _meaning(value) != _meaning(new.get(key, "")) and not is_control_plane and not _is_expected(key):
+                yield Difference(Aspect.BROKER_CONFIG, key, broker, value, new.get(key))
+
+
+def _controller(before: Observation, now: Observation) -> Iterator[Difference]:
+    """Compare a KRaft controller's settings with the brokers', any of which could be the ZooKeeper controller."""
+    brokers = before.facts.get(Aspect.BROKER_CONFIG, {})
+    for config in now.facts.get(Aspect.CONTROLLER_CONFIG, {}).values():
+        for key, value in sorted(config.items()):
+            values = sorted({each[key] for each in brokers.values() if key in each})
+            if not values or HIDDEN in (value, *values) or readers.group_of(key) not in _CONTROLLER_GROUPS:
+                continue
+            if _meaning(value) not in map(_meaning, values):
+                yield Difference(Aspect.CONTROLLER_CONFIG, key, "", " or ".join(values), value)
+
+
+def _meaning(value: str) -> str:
+    return readers.STANDARD_AUTHORIZER if value == readers.ACL_AUTHORIZER else value
+
+
+@lru_cache(maxsize=4096)
+def _is_expected(key: str) -> bool:
+    return any(fnmatchcase(key, pattern) for pattern in EXPECTED_BROKER_CONFIGS)
+
+
+def _shown(value: str | None) -> str:
+    if value is None:
+        return "absent"
+    return value[:VALUE_CHARS_MAX] + "…" if len(value) > VALUE_CHARS_MAX else value or "empty"

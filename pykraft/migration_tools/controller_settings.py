@@ -1,0 +1,311 @@
+"""Derives the settings that a KRaft controller takes over from the brokers, and checks that it has them. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from typing import Final
+
+from pykraft.config.errors import ConfigError
+from pykraft.config.kafka_config import PROTOCOL_MAP, KafkaConfig, listener_prefix
+from pykraft.config.providers import PROVIDERS, placeholders
+from pykraft.config.values import ConfigValueError, parse_value, split_list, trim
+from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS, SYNONYMS
+from pykraft.controller.secrets import HIDDEN
+from pykraft.migration.preconditions import some
+from pykraft.migration_tools.findings import Finding, blocker, warning
+from pykraft.migration_tools.logins import (
+    ENABLED_MECHANISMS,
+    INTER_BROKER_MECHANISM,
+    JAAS,
+    KEY_STORE,
+    TRUST_STORE,
+    Connection,
+)
+from pykraft.migration_tools.setting_readers import (
+    ACL_AUTHORIZER,
+    ALLOW_EVERYONE,
+    AUTHORIZER,
+    CONNECTING,
+    INTER_BROKER,
+    INTER_BROKER_LISTENER,
+    SECRET,
+    STANDARD_AUTHORIZER,
+    SUPER_USERS,
+    Carry,
+    group_of,
+    is_plugin_setting,
+    is_secret,
+    plugin_keys,
+    without_listener,
+)
+
+BROKER_SESSION_TIMEOUT: Final = "broker.session.timeout.ms"
+ZOOKEEPER_SESSION_TIMEOUT: Final = "zookeeper.session.timeout.ms"
+"""The time after which a silent broker loses its leaderships, in KRaft mode and in ZooKeeper mode."""
+
+_TOKEN_KEYS: Final = ("delegation.token.secret.key", "delegation.token.master.key")
+_SYNONYMS: Final[Mapping[str, tuple[str, ...]]] = {
+    **SYNONYMS,
+    _TOKEN_KEYS[0]: _TOKEN_KEYS,
+    INTER_BROKER_LISTENER: (INTER_BROKER_LISTENER, "security.inter.broker.protocol"),
+}
+_STORES: Final = (KEY_STORE, TRUST_STORE, ("zookeeper.ssl.keystore.",), ("zookeeper.ssl.truststore.",))
+_ELECTION_KEYS: Final = ("unclean.leader.election.enable", "min.insync.replicas")
+_NODE_LIMITS: Final = ("max.connection", "metric.reporters", "num.io.threads", "num.network.threads")
+"""The beginnings of the dynamic configs that a controller applies to itself. Source: DynamicBrokerConfig.scala."""
+_CHECKED_ELSEWHERE: Final = (INTER_BROKER_LISTENER, PROTOCOL_MAP)
+
+
+def for_controller(broker: KafkaConfig) -> dict[str, str]:
+    """Return the settings that a controller needs to act as this broker would, with their values as written.
+
+    The protocol map has only the inter-broker listener. TLS and SASL settings get the prefix of that listener, so that
+    they do not change the controller's own listener.
+    """
+    found = _decisions(broker)
+    with suppress(ConfigError):  # The checks of the broker's file report it.
+        found |= _inter_broker(Connection.to_brokers(broker))
+    with suppress(ConfigError):
+        timeout_ms = broker.integer(ZOOKEEPER_SESSION_TIMEOUT, 0)
+        if timeout_ms > int(BROKER_CONFIGS[BROKER_SESSION_TIMEOUT].default or 0):
+            found[BROKER_SESSION_TIMEOUT] = str(timeout_ms)
+    if set(plugin_keys(broker)) & {*found, *map(without_listener, found)}:
+        found |= plugin_settings(broker)
+    return found | providers_for(found, broker)
+
+
+def plugin_settings(broker: KafkaConfig) -> dict[str, str]:
+    """Return the settings of a broker that only a plugin can read."""
+    return {key: trim(value) for key, value in broker.written.items() if is_plugin_setting(key)}
+
+
+def providers_for(settings: Mapping[str, str], source: KafkaConfig) -> dict[str, str]:
+    """Return the config providers of `source` if one of the `settings` has a placeholder."""
+    if not any(any(placeholders(value)) for value in settings.values()):
+        return {}
+    return {key: value for key, value in source.written.items() if key.startswith(PROVIDERS)}
+
+
+def _decisions(broker: KafkaConfig) -> dict[str, str]:
+    found = {}
+    for key in broker:
+        group = group_of(key)
+        if group is not None and group.carry is not Carry.NOTHING and group not in (CONNECTING, INTER_BROKER):
+            found[key] = trim(broker.written[key])
+    if _TOKEN_KEYS[1] in found:
+        found.setdefault(_TOKEN_KEYS[0], found.pop(_TOKEN_KEYS[1]))
+    if found.get(AUTHORIZER) == ACL_AUTHORIZER:
+        found[AUTHORIZER] = STANDARD_AUTHORIZER
+    unread = () if found.get(AUTHORIZER) else (AUTHORIZER, SUPER_USERS, ALLOW_EVERYONE)
+    return {key: value for key, value in found.items() if key not in unread}
+
+
+def _inter_broker(connection: Connection) -> dict[str, str]:
+    _, listener, protocol, mechanism = connection
+    if listener == protocol.name == "PLAINTEXT":
+        return {}
+    found = {INTER_BROKER_LISTENER: listener, PROTOCOL_MAP: f"{listener}:{protocol.name}"}
+    if protocol.has_sasl:
+        found |= {INTER_BROKER_MECHANISM: mechanism, connection.prefix + ENABLED_MECHANISMS: mechanism}
+    return found | {connection.prefix + name: value for name, value in connection.settings().items()}
+
+
+def meaning(key: str, text: str | None) -> object:
+    """Return a value that is equal for two texts which Kafka reads alike. `text` is None for a missing setting."""
+    definition = BROKER_CONFIGS.get(without_listener(key))
+    if text is None:
+        text = "" if definition is None else definition.default or ""
+    if key == SUPER_USERS:
+        return frozenset(filter(None, map(trim, text.split(";"))))
+    if key == PROVIDERS:
+        return frozenset(split_list(text))
+    if key == ALLOW_EVERYONE and not any(placeholders(text)):
+        return trim(text).lower() == "true"
+    if definition is not None and text:
+        with suppress(ConfigValueError):
+            return parse_value(key, text, definition.type)
+    return trim(text)
+
+
+class BrokerSettings:
+    """The settings that controllers need from all brokers, whose configurations are given by file name."""
+
+    def __init__(self, brokers: Mapping[str, KafkaConfig]) -> None:
+        self._of_broker = {name: for_controller(config) for name, config in brokers.items()}
+        self.first: dict[str, str] = {}
+        """Every key, with the value of the first broker that has it."""
+        for settings in self._of_broker.values():
+            self.first |= {key: value for key, value in settings.items() if key not in self.first}
+        self.differing = [
+            key for key in self.first
+            if len({meaning(key, settings.get(key)) for settings in self._of_broker.values()}) > 1
+        ]  # fmt: skip
+        """The keys on which the brokers do not agree."""
+
+    def missing_in(self, controller: KafkaConfig) -> dict[str, str]:
+        """Return the settings that can be carried over to a controller: it lacks them, and the brokers agree.
+
+        The protocol map is included whenever the brokers agree on it, to be merged with the controller's.
+        """
+
+        def is_missing(key: str, value: str) -> bool:
+            if key.endswith(ENABLED_MECHANISMS) and key not in controller:
+                return value not in split_list(controller.written.get(ENABLED_MECHANISMS, ""))
+            return key == PROTOCOL_MAP or not _has(controller, key)
+
+        # A part of a store would count as the controller's own store.
+        unusable = {key for key, value in self.first.items() if key in self.differing or value == HIDDEN}
+        stores = set(map(_store_of, unusable)) - {None}
+        return {
+            key: value for key, value in self.first.items()
+            if key not in unusable and _store_of(key) not in stores and is_missing(key, value)
+        }  # fmt: skip
+
+    def check(self, controllers: Mapping[str, KafkaConfig]) -> Iterator[Finding]:
+        """Yield a finding for each setting with which these controllers would not behave as the brokers did."""
+        if not self._of_broker:
+            return
+        own = {name: _decisions(config) for name, config in controllers.items()}
+        extra = [key for settings in own.values() for key in settings if carry_of(key) is Carry.EQUAL]
+        for key in dict.fromkeys([*self.first, *extra]):
+            lacking = [name for name, config in controllers.items() if not _has(config, key)]
+            if key in _CHECKED_ELSEWHERE or (key == SECRET and (key in self.differing or not lacking)):
+                continue
+            if key in self.differing:
+                yield from self._disagreement(key, lacking, has_controllers=bool(controllers))
+                continue
+            wanted = self.first.get(key)
+            if lacking and meaning(key, wanted) != meaning(key, None):
+                yield _missing(key, wanted or "", lacking)
+            values = {
+                name: own[name].get(key, config.written.get(key))
+                for name, config in controllers.items()
+                if name not in lacking and (key in own[name] or key in config)
+            }
+            if carry_of(key) is not Carry.ANY or key == PROVIDERS or is_plugin_setting(key):
+                yield from _other_values(key, wanted, values)
+
+    def _disagreement(self, key: str, lacking: list[str], *, has_controllers: bool) -> Iterator[Finding]:
+        names: dict[object, list[str]] = {}
+        for name, settings in self._of_broker.items():
+            names.setdefault(meaning(key, settings.get(key)), []).append(name)
+        values = (f"{_shown(key, self._of_broker[each[0]].get(key))} in {some(each)}" for each in names.values())
+        problem = f"differs among the brokers ({'; '.join(values)})"
+        carry = carry_of(key)
+        if lacking:
+            report = warning if carry is Carry.ADVISED else blocker
+            yield report("brokers-differ", key, problem, f"set the controllers' value in {some(lacking)}")
+        elif carry is Carry.EQUAL:
+            remedy = "in KRaft mode, the value in the controllers' files decides"
+            yield warning("brokers-differ", key, problem, remedy if has_controllers else f"choose one: {remedy}")
+
+
+def carry_of(key: str) -> Carry:
+    """Return what a controller needs of a key that `for_controller` returns."""
+    if key == BROKER_SESSION_TIMEOUT:
+        return Carry.ADVISED
+    group = group_of(key)
+    return Carry.ANY if group is None else group.carry
+
+
+def _store_of(key: str) -> tuple[str, ...] | None:
+    return next((store for store in _STORES if without_listener(key).startswith(store)), None)
+
+
+def _has(controller: KafkaConfig, key: str) -> bool:
+    """Whether a controller has a setting, a synonym of it, or a store of its own."""
+    plain = without_listener(key)
+    prefix = key.removesuffix(plain)
+    if store := _store_of(key):
+        return any(own.removeprefix(prefix).startswith(store) for own in controller)
+    inherits = bool(prefix) and plain != JAAS and plain in controller
+    return inherits or any(synonym in controller for synonym in _SYNONYMS.get(key, (key,)))
+
+
+def _shown(key: str, value: str | None) -> str:
+    return "not set" if value is None else HIDDEN if is_secret(key, value) else value
+
+
+def _missing(key: str, value: str, files: list[str]) -> Finding:
+    report = warning if carry_of(key) is Carry.ADVISED else blocker
+    remedy = "copy it from a broker's file, and restart a controller that already runs"
+    if value == HIDDEN:
+        remedy = "copy it from a broker's file: agents do not pass on values that may be secret"
+    return report(
+        "controller-setting", key, f"is {_shown(key, value)} on the brokers, and not set in {some(files)}", remedy
+    )
+
+
+def _other_values(key: str, wanted: str | None, values: Mapping[str, str | None]) -> Iterator[Finding]:
+    """Compare the controllers' values with the brokers'. Controllers may have more super users and providers."""
+    expected, others = meaning(key, wanted), {}
+    for name, value in values.items():
+        found = meaning(key, value)
+        has_all = isinstance(found, frozenset) and isinstance(expected, frozenset) and found >= expected
+        if found != expected and not has_all and HIDDEN not in (value, wanted):
+            others[name] = value
+    if not others:
+        return
+    shown = some([f"{_shown(key, value)} in {name}" for name, value in others.items()])
+    problem = f"is {_shown(key, wanted)} on the brokers, but {shown}"
+    if any(any(placeholders(value or "")) for value in (wanted, *others.values())):
+        yield warning("controller-value", key, problem, "make sure that the config provider gives the same value")
+    else:
+        report = blocker if carry_of(key) is Carry.EQUAL or key == PROVIDERS else warning
+        yield report("controller-value", key, problem, "give the controllers the brokers' value: theirs will decide")
+
+
+def check_plugins(controllers: Mapping[str, KafkaConfig]) -> Iterator[Finding]:
+    """Yield a warning for each class of a plugin that the controllers will load."""
+    classes = {key: config.shown(key) for config in controllers.values() for key in plugin_keys(config)}
+    for key, setting in classes.items():
+        yield warning(
+            "plugin",
+            key,
+            f"names a class that the controllers load ({setting})",
+            "put its jar, and any file that it reads, on every controller. pykraft's own controller cannot run it",
+        )
+
+
+def check_dynamic_configs(
+    brokers: Mapping[str, KafkaConfig], dynamic: Mapping[str, Mapping[str, str]]
+) -> Iterator[Finding]:
+    """Yield the findings about the brokers' `dynamic` configs, given by broker id, and for all brokers under ""."""
+    if limits := sorted(key for key in dynamic.get("", ()) if key.startswith(_NODE_LIMITS)):
+        yield warning(
+            "cluster-wide-config",
+            limits,
+            "is a cluster-wide dynamic config, which will apply to the controllers too",
+            "make sure that the value suits them, and that they have the jars of metric reporters",
+        )
+    for key in _ELECTION_KEYS:
+        if owners := sorted(node_id for node_id, configs in dynamic.items() if node_id and key in configs):
+            yield warning(
+                "per-broker-config",
+                key,
+                f"is a dynamic config of broker {some(owners)}, which KRaft controllers do not read",
+                "set it for all brokers (kafka-configs --entity-default) or for the topics",
+            )
+    for name, config in brokers.items():
+        own = dynamic.get(config.known.get(config.first_key("broker.id", "node.id")) or "none", {})
+        if keys := sorted(key for key in own if _is_needed_at_start(config, key) and not _has_setting(config, key)):
+            yield blocker(
+                "dynamic-only",
+                name,
+                f"lacks {some(keys)}, which the broker reads from ZooKeeper at its start: in KRaft mode it opens its"
+                " listeners before it has any dynamic config",
+                "write these settings into the broker's file, or a config provider's placeholders for them",
+            )
+
+
+def _is_needed_at_start(broker: KafkaConfig, key: str) -> bool:
+    """Whether a key is a store or a login of a listener that the broker's file may have."""
+    with suppress(ConfigError):
+        if key != without_listener(key) and not key.startswith(tuple(map(listener_prefix, broker.listeners))):
+            return False
+    return without_listener(key).startswith((*KEY_STORE, *TRUST_STORE, JAAS))
+
+
+def _has_setting(config: KafkaConfig, key: str) -> bool:
+    return key in config or (without_listener(key) != JAAS and without_listener(key) in config)

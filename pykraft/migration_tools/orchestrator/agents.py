@@ -1,0 +1,242 @@
+"""A migration without a central machine: one agent runs on each node's host, and all follow one goal in ZooKeeper.
+
+An agent reports the state of its node and applies the changes that the orchestrator records for that node. The agent
+that holds the lock is the orchestrator.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping
+from contextlib import suppress
+from types import MappingProxyType
+from typing import Final
+
+import trio
+
+from pykraft.client.quorum import NodeRequestError
+from pykraft.config.kafka_config import KafkaConfig
+from pykraft.config.properties import Properties
+from pykraft.config.providers import PROVIDERS
+from pykraft.errors import PykraftError
+from pykraft.migration_tools.orchestrator import znodes
+from pykraft.migration_tools.orchestrator.cluster import PlannedCluster
+from pykraft.migration_tools.orchestrator.executor import Executor
+from pykraft.migration_tools.orchestrator.lock import read_state, update_state
+from pykraft.migration_tools.orchestrator.managed_node import ChangeError, CommandError, ManagedNode
+from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode, NodeProperties, SettingsError
+from pykraft.migration_tools.orchestrator.runner import Outcome, Reporter, Runner, approve_all
+from pykraft.migration_tools.orchestrator.state import NodeState
+from pykraft.migration_tools.orchestrator.steps import GOALS, Action, Step
+from pykraft.migration_tools.orchestrator.znodes import REPORTS, REVISION, AgentReport, SharedState, report_path
+from pykraft.migration_tools.setting_readers import SECRET
+from pykraft.migration_tools.tasks import background_tasks
+from pykraft.zookeeper.errors import ZooKeeperError
+from pykraft.zookeeper.ops import ensure_paths, get_data, get_data_many, require_applied
+from pykraft.zookeeper.port import ANY_VERSION, Create, DataResult, Delete, Op, ZooKeeperPort
+
+POLL_INTERVAL_S: Final = 1.0
+RETRY_S: Final = 60.0
+"""The pause after a failed command, in which an operator may fix the cause."""
+STALE_REQUEST: Final = "the agent was away when the change was requested, so the health checks have to be repeated"
+
+
+class Agent:
+    """Reports the state of one node and applies its changes."""
+
+    def __init__(self, node: ManagedNode, zookeeper: str, reporter: Reporter = lambda _: None) -> None:
+        """`zookeeper` is the zookeeper.connect for the node's settings."""
+        self._node, self._zookeeper, self._reporter = node, zookeeper, reporter
+        self._failure: str | None = None
+        self._tried_s = 0.0
+        self._has_reported = False
+        self._connections = -1
+
+    async def serve(self, port: ZooKeeperPort) -> None:
+        """Run until cancelled, through ZooKeeper outages. Raises FormatVersionError."""
+        while True:
+            with suppress(ZooKeeperError):
+                await self._serve_once(port)
+            await trio.sleep(POLL_INTERVAL_S)
+
+    async def _serve_once(self, port: ZooKeeperPort) -> None:
+        settings, runs = self._node.settings(), await self._node.runs()
+        path = report_path(self._node.node_id)
+        state, found = await read_state(port), await get_data(port, path)
+        if found is not None:
+            znodes.decode(path, found.data, AgentReport)  # Rejects a newer format before anything is changed.
+        is_requested = state.node_id == self._node.node_id and state.changed_s != self._tried_s
+        was_away, self._connections = (
+            self._connections != port.session.status.connections,
+            port.session.status.connections,
+        )
+        if is_requested and (settings.is_due or state.is_repeat or settings.mode(runs=runs) is not state.mode):
+            self._tried_s = state.changed_s
+            self._failure = STALE_REQUEST if was_away and runs else await self._change(settings, state)
+            settings, runs, found = self._node.settings(), await self._node.runs(), await get_data(port, path)
+        report = AgentReport(settings.without_secrets(), runs, self._failure, self._tried_s, REVISION)
+        content = znodes.encode(report)
+        if self._has_reported and found is not None and found.data == content:
+            return
+        # Recreated, not updated: the existing znode may belong to the session of a killed agent and expire with it.
+        await ensure_paths(port, [REPORTS])
+        ops: list[Op] = [] if found is None else [Delete(path, ANY_VERSION)]
+        ops.append(Create(path, content, ephemeral=True))
+        require_applied("reporting", ops, await port.multi(ops))
+        self._has_reported = True
+
+    async def _change(self, settings: NodeProperties, state: SharedState) -> str | None:
+        try:
+            text = settings.text_for(state.mode, state.controller, self._zookeeper)
+            await self._node.change(text, state.mode, is_new=state.is_new and not settings.is_due)
+        except CommandError as error:
+            self._reporter(str(error))
+            return error.summary
+        except (PykraftError, OSError) as error:  # If the agent exited, the orchestrator would wait.
+            return str(error)
+        return None
+
+
+class AgentsCluster(PlannedCluster):
+    """A cluster whose nodes have agents. `own` is the node of this process, if this process is an agent."""
+
+    own: ManagedNode | None = None
+    _last_reports: Mapping[int, AgentReport] = MappingProxyType({})
+
+    async def _poll_nodes(self) -> dict[int, bool]:
+        reports = self._last_reports = await self.reports()
+        self.settings = {node_id: report.settings for node_id, report in reports.items()}
+        return {node_id: report.runs for node_id, report in reports.items()}
+
+    async def reports(self) -> dict[int, AgentReport]:
+        """Read the report of every agent. Raises NodeRequestError if a node has none."""
+        node_ids = [*self.plan.brokers.hosts, *self.plan.controllers.hosts]
+        found = await get_data_many(await self.connected(), [report_path(node_id) for node_id in node_ids])
+        reports = {
+            node_id: znodes.decode(report_path(node_id), result.data, AgentReport)
+            for node_id, result in zip(node_ids, found, strict=True)
+            if isinstance(result, DataResult)
+        }
+        if missing := [node_id for node_id in node_ids if node_id not in reports]:
+            raise NodeRequestError(f"node {missing[0]} has no agent: start `pykraft migration agent` on its host")
+        return reports
+
+    @property
+    def controller(self) -> KafkaConfig:
+        """Reports have no secrets, so password.encoder.secret, which all nodes share, comes from the local node."""
+        own = Properties() if self.own is None else Properties(self.own.settings().text)
+        needed = {key: own[key] for key in own if key == SECRET or key.startswith(PROVIDERS)}
+        return super().controller | KafkaConfig.of({SECRET: "", **needed})
+
+    @property
+    def _copying_controller(self) -> None:
+        """Reports have no secrets."""
+
+    def failures(self) -> list[str]:
+        """Return what the agents reported about the change in progress, at the last poll."""
+        return [
+            f"node {node_id}: {report.failure}"
+            for node_id, report in self._last_reports.items()
+            if report.failure is not None and node_id == self.lock.state.node_id
+        ]
+
+    def too_old_for(self, step: Step) -> str | None:
+        """Return the reason why the agent of a step's node must be upgraded first, if any."""
+        node = step.node
+        if step.action is not Action.CHANGE or node is None or self._last_reports[node.node_id].revision:
+            return None
+        if step.no_effect is not None:
+            return f"{step.no_effect}. Its agent is too old to repeat the change: upgrade pykraft there"
+        if self.files.needs_new_agent(node.node_id, step.mode):
+            return f"the agent of {node} is too old to write the node's new file: upgrade pykraft there"
+        return None
+
+
+class AgentsExecutor(Executor):
+    """Records each change in ZooKeeper, where the node's agent finds and applies it."""
+
+    _cluster: AgentsCluster
+
+    async def _execute_change(self, port: ZooKeeperPort, step: Step) -> None:
+        if (reason := self._cluster.too_old_for(step)) is not None:
+            raise ChangeError(reason)
+        await super()._execute_change(port, step)
+
+    async def _change(self, step: Step, node: NodeState) -> None:
+        """Wait until the node's agent has applied the change. Raises ChangeError if the agent reports a failure."""
+        is_repeat = step.no_effect is not None
+        while True:
+            try:
+                report = (await self._cluster.reports())[node.node_id]
+            except NodeRequestError:  # A restarted agent resumes the change.
+                await trio.sleep(POLL_INTERVAL_S)
+                continue
+            has_tried = report.tried_s == self._cluster.lock.state.changed_s
+            if has_tried and report.failure is not None:
+                raise (NodeRequestError if report.failure == STALE_REQUEST else ChangeError)(
+                    f"{node}: {report.failure}"
+                )
+            is_stopped = has_tried and node.kind is Kind.CONTROLLER and step.mode is Mode.ZOOKEEPER
+            is_changed = not report.settings.is_due and report.settings.mode(runs=report.runs) is step.mode
+            if is_stopped or (is_changed and (has_tried or not is_repeat)):
+                return
+            await trio.sleep(POLL_INTERVAL_S)
+
+    async def clean_up(self) -> None:
+        """Keep the znodes: the agents still read their goal there."""
+
+
+async def run_agent(cluster: AgentsCluster, own: ManagedNode, reporter: Reporter) -> None:
+    """Serve as the agent of the node `own` until cancelled, and orchestrate whenever the lock is free.
+
+    Opens the `cluster`. Raises FormatVersionError, PlanError, and ZooKeeperError if the first connection fails.
+    """
+    own.settings()  # A missing file is reported before ZooKeeper is contacted.
+    cluster.own = own
+    executor = AgentsExecutor(cluster)
+    async with cluster.opened(), background_tasks() as nursery:
+        port = await cluster.connected()
+        nursery.start_soon(Agent(own, cluster.plan.zookeeper, reporter).serve, port)
+        while True:
+            try:
+                await _follow_goal(cluster, executor, port, reporter)
+            except ZooKeeperError as error:
+                reporter(str(error))
+            await trio.sleep(POLL_INTERVAL_S)
+
+
+async def _follow_goal(
+    cluster: AgentsCluster, executor: AgentsExecutor, port: ZooKeeperPort, reporter: Reporter
+) -> None:
+    """Orchestrate until the goal is reached or replaced."""
+    state = await read_state(port)
+    if state.goal in ("", state.reached):
+        return
+    result = None
+    async with background_tasks() as nursery:
+        nursery.start_soon(_cancel_when_changed, port, state, nursery.cancel_scope)
+        # The operator approved the changes when setting the goal.
+        runner = Runner(
+            cluster, executor, GOALS[state.goal], reporter=reporter, approver=approve_all, timeout_s=math.inf
+        )
+        try:
+            result = await runner.run()
+            if result.outcome is Outcome.DIFFERS:
+                result = None
+                reporter(f"comparing again in {RETRY_S:g} s; restart the agents if you change `accept` in their plans")
+                await trio.sleep(RETRY_S)
+        except (ChangeError, SettingsError) as error:
+            reporter(f"{error}; retrying in {RETRY_S:g} s")
+            await trio.sleep(RETRY_S)
+    if result is not None:  # A refused rollback ends the goal too.
+        await update_state(port, reached=state.goal)
+
+
+async def _cancel_when_changed(port: ZooKeeperPort, followed: SharedState, scope: trio.CancelScope) -> None:
+    """Cancel when the goal is reached or replaced, or when an operator has run the command again."""
+    while not scope.cancel_called:
+        await trio.sleep(POLL_INTERVAL_S)
+        with suppress(ZooKeeperError):
+            state = await read_state(port)
+            if (state.goal, state.request) != (followed.goal, followed.request) or state.reached == state.goal:
+                scope.cancel()

@@ -1,0 +1,213 @@
+"""Decides when a migration records the cluster's behaviour, and when it compares the cluster with that baseline."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
+from enum import Enum, auto
+from functools import partial
+from typing import Final, NamedTuple
+
+import msgspec
+
+from pykraft.address import HostPort
+from pykraft.client.quorum import NodeRequestError
+from pykraft.client.zk_reader import topic_names
+from pykraft.config.errors import ConfigError
+from pykraft.config.kafka_config import KafkaConfig
+from pykraft.config.listeners import SecurityProtocol, parse_protocol
+from pykraft.formats import FormatVersionError
+from pykraft.migration_tools.behaviour import review
+from pykraft.migration_tools.behaviour.baseline import Baseline, delete_baseline, read_baseline, write_baseline
+from pykraft.migration_tools.behaviour.comparison import Difference, differences, latest_offsets, set_before
+from pykraft.migration_tools.behaviour.listener import Listener
+from pykraft.migration_tools.behaviour.observation import Aspect, Observation
+from pykraft.migration_tools.behaviour.observer import Logins, Target, observe
+from pykraft.migration_tools.findings import Acceptances, Finding, Severity
+from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode
+from pykraft.migration_tools.orchestrator.state import ClusterState
+from pykraft.migration_tools.setting_readers import CONTROL_PLANE_LISTENER
+from pykraft.migration_tools.zk_survey import registered_brokers
+from pykraft.polling import async_poll
+from pykraft.zookeeper import paths, znodes
+from pykraft.zookeeper.errors import ZooKeeperError
+from pykraft.zookeeper.ops import get_data_many
+from pykraft.zookeeper.port import DataResult, ZooKeeperPort
+
+CONFIRM_S: Final = 10.0
+"""How long a difference has to last. A broker that has just started may lack the latest metadata."""
+CONFIRM_PAUSE_S: Final = 2.0
+UNREACHABLE_ID: Final = f"{review.NOT_COMPARED}:unreachable"
+
+
+class Occasion(Enum):
+    DRY_RUN = auto()
+    """Nothing is stored."""
+    CHANGE = auto()
+    """A node is about to restart on the way to KRaft."""
+    REACHED = auto()
+    ROLLED_BACK = auto()
+    """Differences are only warnings."""
+
+
+class Nodes(NamedTuple):
+    """The configuration of one broker, which names the listeners, and the addresses of the controllers."""
+
+    broker: KafkaConfig
+    controllers: Sequence[str]
+
+
+class BehaviourCheck:
+    """The comparisons of one orchestrator. `observe` may be replaced where the brokers are simulated."""
+
+    def __init__(self, logins: Logins, acceptances: Acceptances) -> None:
+        self.observe: Callable[[Target], Awaitable[Observation]] = partial(observe, logins)
+        self._acceptances = acceptances
+        self._baseline: Baseline | None = None
+
+    async def review(
+        self, port: ZooKeeperPort | None, state: ClusterState, nodes: Nodes, occasion: Occasion
+    ) -> list[Finding]:
+        """Record or compare the behaviour of a healthy cluster, and return the blockers and warnings.
+
+        `port` is None once ZooKeeper may be gone. While a rollback is possible, raises FormatVersionError,
+        NodeRequestError, ZnodeError, ZooKeeperError.
+        """
+        is_finalizing = state.is_final or any(n.kind is Kind.CONTROLLER and n.mode is Mode.KRAFT for n in state.nodes)
+        is_restarting = any(n.kind is Kind.BROKER and (n.is_due or n.is_starting or not n.runs) for n in state.nodes)
+        if is_restarting or (is_finalizing and occasion is not Occasion.REACHED):
+            return []  # Nothing may delay the end of a restart, or of finalizing.
+        can_stop = not is_finalizing and occasion is not Occasion.ROLLED_BACK
+        try:
+            found = await self._review(port, state, nodes, occasion, can_stop=can_stop)
+        except (FormatVersionError, NodeRequestError, znodes.ZnodeError, ZooKeeperError) as error:
+            if can_stop and not isinstance(error, NodeRequestError):
+                raise
+            if can_stop and not self._acceptances.accepts(UNREACHABLE_ID):
+                raise NodeRequestError(
+                    f"the cluster's behaviour cannot be compared: {error}. To go on without the comparison, add"
+                    f' "{UNREACHABLE_ID}" to `accept` in the plan'
+                ) from error
+            found = review.gap_findings(Observation(gaps={"behaviour": str(error)}))
+        return [each for each in self._acceptances.apply(found) if each.severity is not Severity.ACCEPTED]
+
+    async def forget(self, port: ZooKeeperPort) -> None:
+        """Delete the baseline after a rollback. Raises ZooKeeperError."""
+        self._baseline = None
+        await delete_baseline(port)
+
+    async def _review(
+        self, port: ZooKeeperPort | None, state: ClusterState, nodes: Nodes, occasion: Occasion, *, can_stop: bool
+    ) -> list[Finding]:
+        is_begun = set(_broker_modes(state).values()) != {Mode.ZOOKEEPER}
+        if port is not None:
+            self._baseline = await read_baseline(port)
+        baseline = self._baseline
+        has_baseline = baseline is not None and bool(baseline.observation.listener)
+        if not has_baseline and not can_stop:
+            return []
+        target = await _target(port, state, nodes)
+        if can_stop and not (is_begun and has_baseline):
+            now = await self.observe(target)
+            baseline = Baseline(observation=now, recorded_s=time.time(), is_late=is_begun)
+            found = review.policy_findings(now)
+        else:
+            assert baseline is not None
+            now, changed = await self._compare(baseline, target._replace(baseline=baseline.observation))
+            found = review.difference_findings(changed, baseline, can_stop=can_stop)
+            offsets = latest_offsets(baseline.observation, now)
+            baseline = msgspec.structs.replace(
+                baseline,
+                observation=msgspec.structs.replace(baseline.observation, end_offsets=offsets),
+                fallen=[each for each in changed if each.aspect == Aspect.END_OFFSET],
+            )
+        if port is not None and can_stop and occasion is not Occasion.DRY_RUN:
+            await write_baseline(port, baseline)
+            self._baseline = baseline
+        if can_stop:
+            found += review.wrong_id_findings(now)
+        if baseline.is_late and now.listener:
+            found.append(review.late_finding())
+            inherited = review.unaccepted(set_before(baseline.observation, now), self._acceptances)
+            found += review.difference_findings(inherited, baseline, can_stop=False)
+        return found + review.gap_findings(now)
+
+    async def _compare(self, baseline: Baseline, target: Target) -> tuple[Observation, list[Difference]]:
+        """Return an observation and its unaccepted differences: those that last, and every end offset that fell."""
+        fallen = {each.id: each for each in review.unaccepted(baseline.fallen, self._acceptances)}
+
+        async def compare() -> tuple[Observation, list[Difference]]:
+            now = await self.observe(target)
+            found = differences(baseline.observation, now)
+            others = []
+            for difference in review.unaccepted(found, self._acceptances):
+                if difference.aspect == Aspect.END_OFFSET:
+                    fallen.setdefault(difference.id, difference)
+                else:
+                    others.append(difference)
+            return now, others
+
+        now, others = await async_poll(compare, CONFIRM_S, until=lambda last: not last[1], interval_s=CONFIRM_PAUSE_S)
+        return now, [*fallen.values(), *others]
+
+
+def _broker_modes(state: ClusterState) -> dict[int, Mode]:
+    return {node.node_id: node.mode for node in state.nodes if node.kind is Kind.BROKER}
+
+
+def _is_kraft_in_charge(state: ClusterState) -> bool:
+    holder = None if state.zookeeper is None else state.zookeeper.controller
+    return state.is_final or (holder is not None and holder.is_kraft)
+
+
+async def _target(port: ZooKeeperPort | None, state: ClusterState, nodes: Nodes) -> Target:
+    """Return what to observe. A broker that is ahead of the others describes the cluster, so that a difference shows
+    after the first restart of a stage. The configs of all topics are read only between stages."""
+    modes = _broker_modes(state)
+    listeners = await advertised_listeners(port, state, modes)
+    control_plane, inter_broker = nodes.broker.known.get(CONTROL_PLANE_LISTENER, "").upper(), ""
+    with suppress(ConfigError):
+        inter_broker = nodes.broker.inter_broker_listener_name
+    brokers = {}
+    for broker_id in sorted(modes, key=lambda each: (-modes[each], each)):
+        own = listeners.get(broker_id, {})
+        names = sorted(own.keys() - {control_plane}, key=lambda name: (name != inter_broker, name))
+        brokers[broker_id] = {name: own[name] for name in names}
+    is_kraft = _is_kraft_in_charge(state)
+    return Target(
+        brokers,
+        controllers=nodes.controllers if is_kraft else (),
+        zookeeper_ids={} if is_kraft or port is None else await _topic_ids(port),
+        with_topic_configs=len(set(modes.values())) == 1,
+    )
+
+
+async def advertised_listeners(
+    port: ZooKeeperPort | None, state: ClusterState, modes: Mapping[int, Mode]
+) -> dict[int, dict[str, Listener]]:
+    """Return the listeners that each broker advertises: in ZooKeeper, or in KRaft mode in the metadata log."""
+    found: dict[int, dict[str, Listener]] = {}
+    for broker_id, broker in ({} if port is None else await registered_brokers(port)).items():
+        for name, _, address in (endpoint.partition("://") for endpoint in broker.endpoints):
+            with suppress(ValueError):  # No client can use such an endpoint either.
+                protocol = parse_protocol(broker.listener_security_protocol_map.get(name, name))
+                found.setdefault(broker_id, {})[name] = Listener(str(HostPort.parse(address)), protocol)
+    for broker_id, registration in ({} if state.status is None else state.status.image.brokers).items():
+        if modes.get(broker_id) is Mode.KRAFT:
+            found[broker_id] = {
+                each.name: Listener(str(HostPort(each.host, each.port)), SecurityProtocol(each.security_protocol))
+                for each in registration.listeners
+            }
+    return found
+
+
+async def _topic_ids(port: ZooKeeperPort) -> dict[str, str]:
+    """Return the id of each topic in ZooKeeper, or an empty text for a topic without an id."""
+    existing, deleted = await topic_names(port)
+    names, ids = sorted(set(existing) - set(deleted)), {}
+    for name, result in zip(names, await get_data_many(port, [paths.topic(name) for name in names]), strict=True):
+        if isinstance(result, DataResult):
+            with suppress(znodes.ZnodeError):  # The preflight reports such a znode.
+                ids[name] = znodes.decode_topic_assignment(name, result.data).topic_id or ""
+    return ids

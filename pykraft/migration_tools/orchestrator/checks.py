@@ -1,0 +1,48 @@
+"""The checks of a migration that read all of ZooKeeper: the preflight, and the comparison with the metadata log."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+from pykraft.config.kafka_config import KafkaConfig
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.migration.operations import ZkOperation, ZkOperationType
+from pykraft.migration.passwords import password_encoder
+from pykraft.migration.preconditions import has_metadata
+from pykraft.migration.zk_contents import PlainPasswords
+from pykraft.migration_tools import zk_survey as survey
+from pykraft.migration_tools.preflight_properties import other_version
+from pykraft.migration_tools.setting_readers import IBP, SECRET
+from pykraft.migration_tools.status_facts import LeadersLog
+from pykraft.zookeeper.port import ZooKeeperPort
+
+MISSING_SETTLE_S: Final = 10.0
+"""How long ZooKeeper and the log are compared again while they differ: a write may be in flight."""
+
+
+async def missing_writes(port: ZooKeeperPort, log: LeadersLog, controller: KafkaConfig) -> tuple[int, list[str]]:
+    """Count the writes that ZooKeeper lacks, and return warnings about what cannot be compared."""
+
+    async def read(compare: survey.Compare) -> list[ZkOperation]:
+        return compare((await log.read())[1])
+
+    passwords = password_encoder(controller.known.get(SECRET, "")) or PlainPasswords()
+    missing = await survey.missing_operations(port, read, passwords, MISSING_SETTLE_S)
+    others = [each for each in missing if each.type is not ZkOperationType.UPDATE_BROKER_CONFIG]
+    if SECRET in controller.unknown and others != missing:
+        return len(others), [f"{SECRET} comes from a config provider: broker configs are not compared with ZooKeeper"]
+    return len(missing), []
+
+
+def version_mismatch(image: MetadataImage | None, brokers: Iterable[KafkaConfig]) -> list[str]:
+    """Return the reason why the brokers cannot register with controllers that have this image, if any."""
+    if image is None or not has_metadata(image) or not (other := other_version(brokers, image.metadata_version)):
+        return []
+    return [
+        (
+            f"the controllers have metadata.version {image.metadata_version.text}, and brokers with {IBP}={other}"
+            " cannot register with them: run `pykraft migration rollback`, then format the controllers with the"
+            " brokers' version"
+        )
+    ]

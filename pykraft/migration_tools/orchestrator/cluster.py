@@ -1,0 +1,351 @@
+"""The cluster that a plan describes: reads the files of its nodes, and polls its state."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from functools import partial
+from pathlib import Path
+from typing import Final, NamedTuple, Self, TypeAlias
+
+import msgspec
+import trio
+
+from pykraft.client.quorum import NodeRequestError, RejectedError
+from pykraft.config.kafka_config import KafkaConfig
+from pykraft.image.model import ZkMigrationState
+from pykraft.migration_tools import zk_survey as survey
+from pykraft.migration_tools.behaviour.observer import Logins
+from pykraft.migration_tools.findings import Acceptances, Finding, Severity
+from pykraft.migration_tools.orchestrator import checks, partitions
+from pykraft.migration_tools.orchestrator.behaviour_check import BehaviourCheck, Nodes, Occasion, advertised_listeners
+from pykraft.migration_tools.orchestrator.cluster_files import ClusterFiles
+from pykraft.migration_tools.orchestrator.failover import brokers_behind
+from pykraft.migration_tools.orchestrator.last_change import with_last_change
+from pykraft.migration_tools.orchestrator.lock import MigrationLock, read_state
+from pykraft.migration_tools.orchestrator.managed_node import CommandError, Execute, ManagedNode
+from pykraft.migration_tools.orchestrator.node_properties import (
+    Kind,
+    Mode,
+    NodeProperties,
+    controller_addresses,
+    differences,
+    for_brokers,
+    mode_of,
+    parse,
+)
+from pykraft.migration_tools.orchestrator.plan import Plan
+from pykraft.migration_tools.orchestrator.state import ClusterState, NodeState, is_seen
+from pykraft.migration_tools.orchestrator.steps import Phase, changes_left
+from pykraft.migration_tools.preflight import check_zookeeper
+from pykraft.migration_tools.status import StatusFacts
+from pykraft.migration_tools.status_facts import BROKER_TIMEOUT_S, LeadersLog, status_facts
+from pykraft.migration_tools.tasks import background_tasks
+from pykraft.security.client import ClientSecurity
+from pykraft.security.zookeeper import ZooKeeperSecurity
+from pykraft.zookeeper.errors import ZooKeeperError
+from pykraft.zookeeper.port import ZooKeeperPort
+
+CONCURRENT_CHECKS_MAX: Final = 10
+DAY_S: Final = 86_400
+
+Connect: TypeAlias = Callable[[], AbstractAsyncContextManager[ZooKeeperPort]]
+"""Opens a connection to ZooKeeper."""
+
+
+class NodeChange(NamedTuple):
+    """A change of one node to `mode`. `settings` has the removed (`- key=value`) and added (`+ key=value`) settings."""
+
+    phase: str
+    node: NodeState
+    mode: Mode
+    settings: Sequence[str]
+
+    def __str__(self) -> str:
+        return f"{self.phase}: {self.description}"
+
+    @property
+    def description(self) -> str:
+        is_stop = self.node.kind is Kind.CONTROLLER and self.mode is Mode.ZOOKEEPER
+        action = f"stop {self.node}" if is_stop else f"restart {self.node} in {self.mode.label} mode"
+        return "\n    ".join([action, *self.settings])
+
+
+class PlannedCluster:
+    """A cluster and its plan, whose paths are relative to `directory`. Use it inside `opened()`."""
+
+    _nursery: trio.Nursery
+
+    def __init__(
+        self, plan: Plan, directory: Path, connect: Connect | None = None, *, execute: Execute | None = None
+    ) -> None:
+        """`connect` replaces the connection to the plan's ZooKeeper, and `execute` the shell that runs its commands.
+
+        Raises ConfigError, SecurityError, UserFileError.
+        """
+        self.plan, self.directory = plan, directory
+        self.nodes = {
+            node_id: ManagedNode(plan, directory, kind, node_id, execute)
+            for kind in Kind
+            for node_id in plan.of(kind).hosts
+        }
+        self.settings: dict[int, NodeProperties] = {}
+        self._runs: dict[int, bool] = {}
+        self._client = None if plan.command_config is None else KafkaConfig.read(directory / plan.command_config)
+        self.security = None if self._client is None else ClientSecurity.of_client(self._client)
+        self._zookeeper_security = zookeeper_security(plan, directory)
+        self._connect = connect or partial(survey.zookeeper, plan.zookeeper, self._zookeeper_security)
+        self.log: LeadersLog | None = None
+        self.port: ZooKeeperPort | None = None
+        self.lock, self.acceptances = MigrationLock(), Acceptances(plan.accept)
+        self._broker_login = self.security
+        if plan.broker_command_config is not None:
+            self._broker_login = ClientSecurity.of_client(KafkaConfig.read(directory / plan.broker_command_config))
+        self.behaviour = BehaviourCheck(Logins(self._broker_login, self.security), self.acceptances)
+        self.partitions: list[partitions.Partition] = []
+        self.warnings: list[str] = []
+        """Every later poll reports these warnings."""
+        self.state: ClusterState | None = None
+        """The result of the last complete poll."""
+        self.changed: int | None = None
+        """The node whose change has begun since that poll."""
+
+    def check_files(self) -> None:
+        """Raise PlanError or SettingsError unless every server.properties is readable and the quorum is configured."""
+        self.settings = {node_id: node.settings() for node_id, node in self.nodes.items()}
+        controller_addresses(self.controller)
+        for_brokers(self.controller)
+
+    async def fetch_files(self) -> None:
+        """Create or update the copies of the nodes' files, if the plan has `fetch`. Raises CommandError, PlanError."""
+        for node in self.nodes.values():
+            if node.can_fetch and not node.file.path.exists():
+                node.file.adopt(await node.fetch())
+            else:
+                try:
+                    await self.fetch(node)
+                except CommandError as error:  # The node may be down, and waiting for this run to start it.
+                    self.warnings.append(f"the copy of the file of {node} may be out of date: {error.summary}")
+
+    async def fetch(self, node: ManagedNode) -> bool:
+        """Fetch a node's file as the basis of its next change, and return whether the copy was replaced."""
+        if not node.can_fetch:
+            return False
+        settings = node.settings()
+        if node.kind is Kind.CONTROLLER and settings.before is None:  # Its host may have a package's sample file.
+            return False
+        if (text := await node.fetch()) == settings.text:
+            return False
+        if settings.is_due or mode_of(parse(text)) is not mode_of(parse(settings.text)):
+            # The last file has not arrived or was put back. The copy keeps its mode, and the next file has the edits.
+            before = settings.text if settings.before is None else settings.before
+            self.settings[node.node_id] = msgspec.structs.replace(settings, text=text, before=before)
+            return False
+        node.file.adopt(text)
+        head = f"{node} has another file than its copy had, and the node's file is used"
+        self.warnings.append("\n    ".join([head, *differences(settings.text, text)]))
+        return True
+
+    @asynccontextmanager
+    async def opened(self) -> AsyncIterator[Self]:
+        """Keep the ZooKeeper session, and with it the lock, from the first use until the end of the block."""
+        async with background_tasks() as self._nursery:
+            yield self
+
+    async def _stay_connected(self, task_status: trio.TaskStatus[ZooKeeperPort] = trio.TASK_STATUS_IGNORED) -> None:
+        async with self._connect() as port:
+            task_status.started(port)
+            await trio.sleep_forever()
+
+    # -- polling ---------------------------------------------------------------------------------------------------
+
+    async def poll(self, *, forward: bool, acquire_lock: bool = True) -> ClusterState:
+        """Return the state of the cluster. Raises NodeRequestError, FormatVersionError, ZnodeError, ZooKeeperError.
+
+        `forward` adds two checks that a rollback does not need: the preflight, until the first broker changes its mode,
+        and the comparison of ZooKeeper with the metadata log.
+        """
+        runs = self._runs = await self._poll_nodes()
+        nodes = [
+            NodeState(node_id, settings.kind, settings.mode(runs=runs[node_id]), settings.is_due, runs[node_id])
+            for node_id, settings in self.settings.items()
+        ]
+        if any(node.mode is not Mode.KRAFT or node.is_due for node in nodes):
+            state = await self._poll_with_zookeeper(nodes, forward=forward, acquire_lock=acquire_lock)
+        else:
+            state = await self._poll_cluster(nodes, None, forward=forward)
+            if not all(is_seen(state, node) for node in state.controllers):
+                with suppress(ZooKeeperError):  # ZooKeeper knows the last change, but may be gone already.
+                    state = await self._poll_with_zookeeper(nodes, forward=forward, acquire_lock=acquire_lock)
+        if state.lock_owner is None:
+            self.state, self.changed = state, None
+        return state
+
+    async def _poll_with_zookeeper(
+        self, nodes: Sequence[NodeState], *, forward: bool, acquire_lock: bool
+    ) -> ClusterState:
+        port = await self.connected()
+        if not acquire_lock:
+            self.lock.state = await read_state(port)
+        elif (other := await self.lock.acquire(port)) is not None:
+            return ClusterState(nodes=nodes, lock_owner=other)
+        state = await self._poll_cluster([self._with_change(node) for node in nodes], port, forward=forward)
+        state, last = await with_last_change(port, state, self.lock.state.last, self.partitions)
+        if acquire_lock and last is not None and last != self.lock.state.last:
+            await self.lock.record_seen(port, last)
+        return state if forward else msgspec.structs.replace(state, behind=await self._brokers_behind(port, state))
+
+    async def _brokers_behind(self, port: ZooKeeperPort, state: ClusterState) -> list[int]:
+        """Query the brokers between the release of ZooKeeper and the first restart in ZooKeeper mode."""
+        holder = None if state.zookeeper is None else state.zookeeper.controller
+        modes = {node.node_id: node.mode for node in state.nodes if node.kind is Kind.BROKER}
+        if holder is None or holder.is_kraft or set(modes.values()) != {Mode.MIGRATION}:
+            return []
+        listeners = await advertised_listeners(port, state, modes)
+        return await brokers_behind(listeners, holder.broker_id, self._broker_login)
+
+    async def connected(self) -> ZooKeeperPort:
+        """Return the connection to ZooKeeper. Raises ZooKeeperError if the first connection fails."""
+        if self.port is None:
+            self.port = await self._nursery.start(self._stay_connected)
+        return self.port
+
+    def _with_change(self, node: NodeState) -> NodeState:
+        """Mark the node as due if ZooKeeper records an unfinished change that the node's file does not show."""
+        change = self.lock.state
+        if change.node_id == node.node_id and not node.is_due and node.mode is not change.mode:
+            return msgspec.structs.replace(node, mode=change.mode, is_due=True)
+        last = change.last
+        if last is not None and not last.is_seen and last.node_id == node.node_id and last.is_stop(node.kind):
+            return msgspec.structs.replace(node, mode=Mode.ZOOKEEPER)  # A controller's file cannot show this mode.
+        return node
+
+    async def _poll_cluster(
+        self, nodes: Sequence[NodeState], port: ZooKeeperPort | None, *, forward: bool
+    ) -> ClusterState:
+        status, problem, zookeeper = None, None, None
+        self.log = self.log or LeadersLog(controller_addresses(self.controller), self.security)
+        try:
+            status = await status_facts(self.log, port, expected=frozenset(self.plan.brokers.hosts))
+            zookeeper = status.zookeeper
+        except NodeRequestError as error:
+            problem = error
+            if port is not None:
+                zookeeper = await survey.zookeeper_facts(port, before_copy=True, ask_timeout_s=BROKER_TIMEOUT_S)
+        self.partitions = await self._read_partitions(port, status)
+        missing, blockers, warnings = 0, list[str](), list[str]()
+        # Both read all of ZooKeeper: skip them during a rolling restart of the brokers.
+        modes = {node.mode for node in nodes if node.kind is Kind.BROKER}
+        is_dual_write = status is not None and status.image.zk_migration_state is ZkMigrationState.MIGRATION
+        if forward and port is not None and modes == {Mode.ZOOKEEPER}:
+            blockers, warnings = await self._preflight(port, status)
+        elif forward and port is not None and len(modes) == 1 and is_dual_write:
+            missing, warnings = await checks.missing_writes(port, self.log, self.controller)
+            warnings += map(str, self.files.drift())
+        end_s = self.lock.state.changed_s + self.plan.reversible_days * DAY_S
+        left_s = max(0.0, end_s - time.time())
+        return ClusterState(
+            nodes=nodes,
+            status=status,
+            no_leader="" if problem is None else str(problem),
+            is_rejected=isinstance(problem, RejectedError),
+            zookeeper=zookeeper,
+            under_replicated=partitions.under_replicated(self.partitions),
+            without_spare=partitions.without_spare_replica(self.partitions, self.acceptances),
+            missing=missing,
+            blockers=blockers,
+            warnings=[*self.warnings, *warnings],
+            reversible_until=time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(end_s)) if left_s else None,
+            reversible_s=left_s,
+        )
+
+    async def _read_partitions(
+        self, port: ZooKeeperPort | None, status: StatusFacts | None
+    ) -> list[partitions.Partition]:
+        if status is not None and status.image.zk_migration_state is not ZkMigrationState.PRE_MIGRATION:
+            return partitions.partitions_in_log(status.image, self.brokers)
+        return [] if port is None else await partitions.partitions_in_zookeeper(port, self.brokers)
+
+    async def _poll_nodes(self) -> dict[int, bool]:
+        """Refresh the settings of all nodes, and return whether each node runs."""
+        self.settings = {node_id: node.settings() for node_id, node in self.nodes.items()}
+        runs: dict[int, bool] = {}
+        limiter = trio.CapacityLimiter(CONCURRENT_CHECKS_MAX)
+
+        async def check(node: ManagedNode) -> None:
+            async with limiter:
+                runs[node.node_id] = await node.runs()
+
+        async with trio.open_nursery() as nursery:
+            for node in self.nodes.values():
+                nursery.start_soon(check, node)
+        return runs
+
+    @property
+    def controller(self) -> KafkaConfig:
+        """The settings of a controller: how to reach the quorum, and the secret that it shares with the brokers."""
+        return parse(self.settings[min(self.plan.controllers.hosts)].text)
+
+    @property
+    def brokers(self) -> dict[int, KafkaConfig]:
+        return {node_id: parse(self.settings[node_id].text) for node_id in self.plan.brokers.hosts}
+
+    async def _preflight(self, port: ZooKeeperPort, status: StatusFacts | None) -> tuple[list[str], list[str]]:
+        """Return the blockers and the warnings for the settings that the nodes will have."""
+        findings, facts = check_zookeeper(await survey.survey(port, self._zookeeper_security), self._copying_controller)
+        findings += self.files.findings(facts, self._client)
+        findings = self.acceptances.apply(findings)
+        blockers = [str(each) for each in findings if each.severity is Severity.BLOCKER]
+        blockers += checks.version_mismatch(None if status is None else status.image, self.brokers.values())
+        return blockers, [str(each) for each in findings if each.severity is not Severity.BLOCKER]
+
+    @property
+    def _copying_controller(self) -> KafkaConfig | None:
+        """The settings with which a controller will copy ZooKeeper, if this process knows their secrets."""
+        return parse(self.text_for(min(self.plan.controllers.hosts), Mode.MIGRATION))
+
+    async def review(self, occasion: Occasion) -> list[Finding]:
+        """Record or compare the cluster's behaviour as of the last poll. Raises as `BehaviourCheck.review` does."""
+        assert self.state is not None
+        nodes = Nodes(self.brokers[min(self.plan.brokers.hosts)], controller_addresses(self.controller))
+        return await self.behaviour.review(self.port if self.state.zookeeper else None, self.state, nodes, occasion)
+
+    # -- planned changes -------------------------------------------------------------------------------------------
+
+    def changes(self, state: ClusterState, phases: Sequence[Phase]) -> list[NodeChange]:
+        """Return every node change up to the end of `phases`. Raises SettingsError."""
+        texts = {node_id: settings.text for node_id, settings in self.settings.items()}
+        changes, files = [], self.files
+        for phase, node in changes_left(state, phases):
+            text = files.text_for(node.node_id, phase.mode)
+            changes.append(NodeChange(phase.name, node, phase.mode, differences(texts[node.node_id], text)))
+            texts[node.node_id] = text
+        return changes
+
+    def differences(self, node_id: int, mode: Mode) -> list[str]:
+        """Return the settings that a node loses and gains in another mode, one per line. Raises SettingsError."""
+        return differences(self.settings[node_id].text, self.text_for(node_id, mode))
+
+    def text_for(self, node_id: int, mode: Mode) -> str:
+        """Return a node's file in another mode. Raises SettingsError."""
+        return self.files.text_for(node_id, mode)
+
+    @property
+    def files(self) -> ClusterFiles:
+        return ClusterFiles(self.settings, self.plan, self._runs)
+
+    def may_be_down(self) -> list[str]:
+        """Return the nodes that should run and were not seen running at the end."""
+        nodes = () if self.state is None else self.state.nodes
+        ids = {node.node_id for node in nodes if node.is_due or node.is_starting or not node.runs}
+        ids -= {node.node_id for node in nodes if node.kind is Kind.CONTROLLER and node.mode is Mode.ZOOKEEPER}
+        ids |= {node_id for node_id, settings in self.settings.items() if settings.is_due and not nodes}
+        ids |= {node_id for node_id, node in self.nodes.items() if node.changing is not None}
+        return [str(node) for node_id, node in self.nodes.items() if node_id in ids or node_id == self.changed]
+
+
+def zookeeper_security(plan: Plan, directory: Path) -> ZooKeeperSecurity:
+    """Return the TLS and SASL settings for the plan's ZooKeeper. Raises PykraftError."""
+    path = plan.zk_tls_config_file
+    return ZooKeeperSecurity.of({} if path is None else KafkaConfig.read(directory / path))

@@ -1,0 +1,254 @@
+"""The files of all nodes of a plan: what each node gets from the others, and the checks of every stage. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from functools import cached_property
+from typing import Final
+
+import msgspec
+
+from pykraft.config.errors import ConfigError
+from pykraft.config.kafka_config import BOOTSTRAP_SERVERS, CONTROLLER_LISTENERS, PROTOCOL_MAP, VOTERS, KafkaConfig
+from pykraft.config.properties import Properties
+from pykraft.config.providers import PROVIDERS, placeholders
+from pykraft.controller.secrets import HIDDEN
+from pykraft.image.metadata_version import MetadataVersion
+from pykraft.migration_tools.controller_settings import BrokerSettings
+from pykraft.migration_tools.findings import Finding, Severity, blocker, warning
+from pykraft.migration_tools.logins import CONTROLLER_MECHANISM, Connection, client_login
+from pykraft.migration_tools.orchestrator.node_properties import (
+    Kind,
+    Mode,
+    NodeProperties,
+    SettingsError,
+    for_brokers,
+    has_generated_id,
+    parse,
+)
+from pykraft.migration_tools.orchestrator.plan import Plan
+from pykraft.migration_tools.preflight import SurveyedCluster
+from pykraft.migration_tools.preflight_properties import check_properties, parse_version
+from pykraft.migration_tools.setting_readers import (
+    ACL_AUTHORIZER,
+    AUTHORIZER,
+    CONTROL_PLANE_LISTENER,
+    IBP,
+    MIGRATION_FLAG,
+    ZOOKEEPER_CONNECT,
+    is_secret,
+    plugin_keys,
+)
+
+_FIRST_AGENTS_KEYS: Final = frozenset({
+    VOTERS, BOOTSTRAP_SERVERS, CONTROLLER_LISTENERS, PROTOCOL_MAP, MIGRATION_FLAG, ZOOKEEPER_CONNECT, IBP, AUTHORIZER,
+    CONTROL_PLANE_LISTENER, "process.roles", "node.id", "broker.id",
+})  # fmt: skip
+"""The settings that an agent of revision 0 can write."""
+_RELEASE_OPTION: Final = re.compile(r"""--release-version[ =]+['"\\]*(\d[\w.-]*)""")
+_CLUSTER_ID_OPTION: Final = re.compile(r"""--cluster-id[ =]+['"\\]*([\w-]{22})(?![\w-])""")
+_VOTER_OPTIONS: Final = re.compile(r"--standalone|--initial-controllers|\s-[sI]\b")
+_PYKRAFT_CONTROLLER: Final = re.compile(r"""\bpykraft['"]? +controller\b|\b(?:restart|start|stop) +pykraft""")
+
+
+class ClusterFiles:
+    """The files of the nodes of a `plan` by node id: their real texts, or the reports of their agents. `runs` has the
+    result of each node's `check`. Methods raise SettingsError."""
+
+    def __init__(self, nodes: Mapping[int, NodeProperties], plan: Plan, runs: Mapping[int, bool]) -> None:
+        self._nodes, self._plan, self._runs = nodes, plan, runs
+
+    def text_for(self, node_id: int, mode: Mode) -> str:
+        """Return the file of a node in a mode."""
+        try:
+            return self._nodes[node_id].text_for(mode, self._given(node_id), self._plan.zookeeper)
+        except (ConfigError, SettingsError) as error:
+            raise SettingsError(f"{self._name(node_id)}: {error}") from error
+
+    def published_for(self, node_id: int) -> dict[str, str]:
+        """Return the settings that a node's agent gets from the other nodes, which are no secrets."""
+        try:
+            return {key: value for key, value in self._given(node_id).items() if not is_secret(key, value)}
+        except ConfigError as error:
+            raise SettingsError(f"{self._name(node_id)}: {error}") from error
+
+    def needs_new_agent(self, node_id: int, mode: Mode) -> bool:
+        """Whether an agent of revision 0 would write another file for this mode than `text_for` does."""
+        node = self._nodes[node_id]
+        now, then, original = Properties(node.text), Properties(self.text_for(node_id, mode)), parse(node.original())
+        changed = {key for key in then if then[key] != now.get(key)} - _FIRST_AGENTS_KEYS
+        if node.kind is Kind.CONTROLLER:
+            return any(key not in original for key in changed) or then.get(AUTHORIZER) != now.get(AUTHORIZER)
+        has_blank = (
+            mode is Mode.KRAFT and original.known.get(AUTHORIZER) == ACL_AUTHORIZER != original.written[AUTHORIZER]
+        )
+        is_restored = all(key.startswith("zookeeper.") for key in changed)
+        return mode is not Mode.ZOOKEEPER and (not is_restored or has_blank or has_generated_id(original))
+
+    def findings(self, facts: SurveyedCluster, client: KafkaConfig | None) -> list[Finding]:
+        """Check every file that a migration and its rollback would write, and the plan's `format` command.
+
+        `client` is the plan's command_config, if it has one.
+        """
+        found, texts = [], {}
+        for node_id in self._nodes:
+            try:
+                texts[node_id] = {mode: self.text_for(node_id, mode) for mode in Mode}
+            except SettingsError as error:
+                name, problem = self._name(node_id), f"cannot be rewritten ({error.__cause__})"
+                found.append(blocker("not-rewritable", name, problem, "write the value itself into the file"))
+        if found:
+            return found
+        migrating = {
+            self._name(node_id): parse(self._nodes[node_id].text if self._is_started(node_id) else each[Mode.MIGRATION])
+            for node_id, each in texts.items()
+        }
+        found += check_properties(migrating, facts, self._plan.zookeeper, client or KafkaConfig.of({}))
+        controllers = {name: migrating[name] for name in map(self._name, self._ids(Kind.CONTROLLER))}
+        in_kraft = {self._name(node_id): parse(texts[node_id][Mode.KRAFT]) for node_id in self._ids(Kind.BROKER)}
+        later = check_properties({**in_kraft, **controllers}, msgspec.structs.replace(facts, is_migrated=True))
+        later += [*self._wrong_files(facts), *self._format_command(facts), *self._pykraft_controller(controllers)]
+        seen = {(finding.code, finding.problem) for finding in found}
+        return found + [finding for finding in later if (finding.code, finding.problem) not in seen]
+
+    def drift(self) -> list[Finding]:
+        """Return a warning for each setting in which a started controller differs from the brokers."""
+        started = filter(self._is_started, self._ids(Kind.CONTROLLER))
+        controllers = {
+            self._name(node_id): parse(self._nodes[node_id].text)
+            for node_id in started
+            if self._nodes[node_id].mode(runs=True) is Mode.MIGRATION
+        }
+        found = self._brokers.check(controllers) if controllers else ()
+        return [msgspec.structs.replace(finding, severity=Severity.WARNING) for finding in found]
+
+    # -- what a node gets from the others --------------------------------------------------------------------------
+
+    def _ids(self, kind: Kind) -> list[int]:
+        return sorted(node_id for node_id, node in self._nodes.items() if node.kind is kind)
+
+    def _name(self, node_id: int) -> str:
+        """Return the name of a node's file in findings. With agents, all nodes may have the same path."""
+        kind = self._nodes[node_id].kind
+        return f"{kind} {node_id}" if self._plan.agents else self._plan.of(kind).path(node_id)
+
+    def _is_started(self, node_id: int) -> bool:
+        node = self._nodes[node_id]
+        return node.kind is Kind.CONTROLLER and node.mode(runs=self._runs.get(node_id, False)) is not Mode.ZOOKEEPER
+
+    @cached_property
+    def _originals(self) -> dict[int, KafkaConfig]:
+        return {node_id: parse(node.original()) for node_id, node in self._nodes.items()}
+
+    @cached_property
+    def _brokers(self) -> BrokerSettings:
+        return BrokerSettings({self._name(node_id): self._originals[node_id] for node_id in self._ids(Kind.BROKER)})
+
+    @cached_property
+    def _first_controller(self) -> KafkaConfig:
+        return parse(self._nodes[self._ids(Kind.CONTROLLER)[0]].text)
+
+    def _given(self, node_id: int) -> dict[str, str]:
+        if self._nodes[node_id].kind is Kind.BROKER:
+            quorum = for_brokers(self._first_controller)
+            return {**quorum, **self._login(self._originals[node_id]), "broker.id": str(node_id)}
+        missing = self._brokers.missing_in(self._originals[node_id])
+        node = self._nodes[node_id]
+        is_put_back = node.before is not None and node.mode(runs=True) is Mode.KRAFT and node.text == node.original()
+        if self._is_started(node_id) and not is_put_back:
+            # A later restart must not bring in settings that no dry run has checked, such as an authorizer.
+            return {key: value for key, value in missing.items() if key.startswith("zookeeper.")}
+        return missing
+
+    def _login(self, broker: KafkaConfig) -> dict[str, str]:
+        """Return a broker's mechanism for the controllers, and their login if the broker's own would not work."""
+        theirs = Connection.to_controllers(self._first_controller)
+        if not theirs.protocol.has_sasl:
+            return {}
+        found = {CONTROLLER_MECHANISM: theirs.mechanism}
+        with suppress(ConfigError):
+            own = Connection.to_brokers(broker)
+            if own.mechanism == theirs.mechanism and own.jaas_key in broker and theirs.accepts(own) is not False:
+                return found
+        login = client_login(theirs)
+        if login is None or login == HIDDEN or theirs.mechanism == "GSSAPI":  # A keytab belongs to its host.
+            return found
+        if any(each.provider not in broker.names(PROVIDERS) for each in placeholders(login)):
+            return found
+        sasl = {theirs.prefix + name: value for name, value in theirs.settings().items() if not name.startswith("ssl.")}
+        return found | sasl | {theirs.jaas_key: login}
+
+    # -- checks that need the plan ---------------------------------------------------------------------------------
+
+    def _wrong_files(self, facts: SurveyedCluster) -> Iterator[Finding]:
+        """A file without an id would give its addresses to whichever broker gets it."""
+        for node_id in self._ids(Kind.BROKER):
+            config = self._originals[node_id]
+            owners = brokers_advertising(config, facts) if has_generated_id(config) else []
+            if owners and node_id not in owners:
+                problem = f"advertises the addresses of broker {owners[0]}"
+                yield blocker("wrong-file", self._name(node_id), problem, f"copy the file of broker {node_id} there")
+
+    def _format_command(self, facts: SurveyedCluster) -> Iterator[Finding]:
+        controller, command = self._first_controller, self._plan.controllers.format or ""
+        texts = (self._originals[node_id].known.get(IBP) for node_id in self._ids(Kind.BROKER))
+        wanted = next(filter(None, texts), "")
+        version = parse_version(wanted)
+        is_dynamic = not controller.is_set(VOTERS)
+        if is_dynamic and version is not None and version < MetadataVersion.IBP_3_9_IV0:
+            problem = f"needs metadata.version 3.9, and the brokers have {IBP}={wanted}"
+            yield blocker("dynamic-quorum", BOOTSTRAP_SERVERS, problem, f"use {VOTERS}, or upgrade the brokers first")
+        if all(map(self._is_started, self._ids(Kind.CONTROLLER))):
+            return
+        release = _RELEASE_OPTION.search(command)
+        if release is not None and version is not None and parse_version(release[1]) is not version:
+            problem = f"has --release-version {release[1]}, and brokers with {IBP}={wanted} could not register"
+            yield blocker("release-version", "format", problem, f"write --release-version {wanted} in the plan")
+        cluster_id = _CLUSTER_ID_OPTION.search(command)
+        if cluster_id is not None and facts.cluster_id not in ("", cluster_id[1]):
+            problem = f"has the cluster id {cluster_id[1]}, which is not the one in ZooKeeper"
+            yield blocker("cluster-id", "format", problem, f"write --cluster-id={facts.cluster_id} in the plan")
+        if "kafka-storage" not in command:
+            return
+        yield from self._files_to_format()
+        if release is None and wanted and IBP not in controller and not re.search(r"\s-r\b|--release-version", command):
+            problem = "has no --release-version, so the controllers get the latest version of their release"
+            yield warning("release-version", "format", problem, f"add --release-version {wanted} in the plan")
+        if is_dynamic is not bool(_VOTER_OPTIONS.search(command)):
+            yield blocker(
+                "initial-voters",
+                "format",
+                f"names {'no' if is_dynamic else 'the'} voters of a dynamic quorum, and the controllers have"
+                f" {BOOTSTRAP_SERVERS if is_dynamic else VOTERS}",
+                f"use --standalone or --initial-controllers with {BOOTSTRAP_SERVERS}, and neither with {VOTERS}",
+            )
+
+    def _files_to_format(self) -> Iterator[Finding]:
+        """`format` reads a controller's file before the migration adds to it."""
+        for node_id in self._ids(Kind.CONTROLLER):
+            name, config = self._name(node_id), self._originals[node_id]
+            codes = [
+                "rejected-by-kafka",
+                *["zookeeper-connect"] * (config.known.get(MIGRATION_FLAG, "").lower() == "true"),
+            ]
+            yield from (finding for finding in check_properties({name: config}) if finding.code in codes)
+
+    def _pykraft_controller(self, controllers: Mapping[str, KafkaConfig]) -> Iterator[Finding]:
+        commands = self._plan.controllers
+        if not _PYKRAFT_CONTROLLER.search(f"{commands.restart}\n{commands.stop}"):
+            return
+        for key in dict.fromkeys(key for config in controllers.values() for key in plugin_keys(config)):
+            problem = "names a Java class, which pykraft's controller cannot run"
+            yield blocker("not-obeyed", key, problem, "use Kafka's controllers, or remove the setting from all nodes")
+
+
+def brokers_advertising(config: KafkaConfig, facts: SurveyedCluster) -> list[int]:
+    """Return the registered brokers that have every address which a file advertises. Empty if it names no host."""
+    try:
+        listeners = config.advertised_listeners or config.listeners
+    except ConfigError:
+        return []
+    endpoints = {f"{name}://{address}" for name, address in listeners.items() if address.host and address.port}
+    return sorted(id_ for id_, broker in facts.brokers.items() if endpoints and endpoints <= set(broker.endpoints))

@@ -1,0 +1,60 @@
+"""Follows the last change of a node until its effect is seen. The record in ZooKeeper outlives the orchestrator."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from msgspec.structs import replace
+
+from pykraft.migration_tools.orchestrator.leaderships import led_by_others
+from pykraft.migration_tools.orchestrator.node_properties import Kind
+from pykraft.migration_tools.orchestrator.partitions import Partition
+from pykraft.migration_tools.orchestrator.state import ClusterState, is_seen
+from pykraft.migration_tools.orchestrator.steps import Step
+from pykraft.migration_tools.orchestrator.znodes import LastChange
+from pykraft.zookeeper import paths
+from pykraft.zookeeper.ops import get_data
+from pykraft.zookeeper.port import ZooKeeperPort
+
+NOT_LED_MAX: Final = 2_000
+"""The names that fit into the record. The broker is also elected for any further partition that prefers it."""
+
+
+async def begun_change(
+    port: ZooKeeperPort, step: Step, last: LastChange | None, partitions: Sequence[Partition]
+) -> LastChange:
+    """Return the record of a change that begins now, after the change `last`. Raises ZooKeeperError."""
+    node = step.node
+    assert node is not None
+    if node.kind is Kind.CONTROLLER:
+        change = LastChange(node.node_id, step.mode)
+        return replace(change, raised_versions=change.is_stop(node.kind) and last is not None and last.raised_versions)
+    czxid = await _czxid(port, node.node_id)
+    if last is not None and last.node_id == node.node_id and last.not_led is not None:
+        # An earlier try may have cost the broker its leaderships, and may still be restarting it.
+        is_resumed = node.is_due and last.mode is step.mode
+        return LastChange(node.node_id, step.mode, last.czxid if is_resumed else czxid, last.not_led)
+    not_led = [str(each) for each in led_by_others(partitions, node.node_id)[:NOT_LED_MAX]]
+    return LastChange(node.node_id, step.mode, czxid, not_led)
+
+
+async def with_last_change(
+    port: ZooKeeperPort, state: ClusterState, last: LastChange | None, partitions: Sequence[Partition]
+) -> tuple[ClusterState, LastChange | None]:
+    """Return the state with what the last change still lacks, and the updated record. Raises ZooKeeperError."""
+    node = next((each for each in state.nodes if last is not None and each.node_id == last.node_id), None)
+    if last is None or node is None or node.is_due or node.mode is not last.mode:
+        return state, last
+    if not last.is_seen:
+        has_old_znode = last.czxid is not None and last.czxid == await _czxid(port, node.node_id)
+        starting = replace(node, is_starting=True, has_old_znode=has_old_znode)
+        if not is_seen(state, starting):
+            return replace(state, nodes=[starting if each is node else each for each in state.nodes]), last
+    displaced = [] if last.not_led is None else led_by_others(partitions, node.node_id, last.not_led)
+    return replace(state, displaced=displaced), replace(last, is_seen=True) if displaced else last.completed()
+
+
+async def _czxid(port: ZooKeeperPort, broker_id: int) -> int | None:
+    found = await get_data(port, paths.broker_id(broker_id))
+    return None if found is None else found.stat.czxid

@@ -1,0 +1,129 @@
+"""One node of a plan: its server.properties on this machine, and the commands that restart, stop and check it."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from functools import partial
+from pathlib import Path
+from typing import Final, TypeAlias
+
+import trio
+
+from pykraft.config.errors import ConfigError
+from pykraft.errors import PykraftError
+from pykraft.migration_tools.orchestrator.node_files import FETCHED, NodeFile
+from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode, NodeProperties, mode_of, parse
+from pykraft.migration_tools.orchestrator.plan import Plan, PlanError
+from pykraft.migration_tools.orchestrator.shell import in_shell
+from pykraft.migration_tools.preflight_properties import node_id_of
+
+CHECK_TIMEOUT_S: Final = 30.0
+FETCH_TIMEOUT_S: Final = 60.0
+COMMAND_TIMEOUT_S: Final = 900.0
+GENERATED_ID: Final = -1
+
+Execute: TypeAlias = Callable[[str], Awaitable[int]]
+"""Runs a command line and returns its exit code."""
+
+
+class CommandError(PykraftError):
+    """A command of the plan failed. The message quotes the command, which may hold a password; `summary` does not."""
+
+    def __init__(self, name: str, command: str, outcome: str) -> None:
+        super().__init__(f"`{command}` {outcome}")
+        self.summary = f"the `{name}` command {outcome}"
+
+
+class ChangeError(PykraftError):
+    """A change was not completed for another reason than a command of this process."""
+
+
+class ManagedNode:
+    """A node of a `plan`, whose paths are relative to `directory`. Methods raise OSError, PlanError."""
+
+    def __init__(self, plan: Plan, directory: Path, kind: Kind, node_id: int, execute: Execute | None) -> None:
+        """`execute` replaces the shell that runs the plan's commands."""
+        self.node_id, self.kind = node_id, kind
+        self._plan, self._nodes = plan, plan.of(kind)
+        self.file = NodeFile(directory / self._nodes.path(node_id), kind)
+        self._execute = execute or partial(in_shell, directory)
+        self._check = execute or partial(in_shell, directory, quiet=True)
+        self.changing: trio.CancelScope | None = None
+        """Set while the commands of a change run. Only cancelling this scope ends them early."""
+
+    def __str__(self) -> str:
+        return f"{self.kind} {self.node_id}"
+
+    def settings(self) -> NodeProperties:
+        """Read the node's server.properties."""
+        settings = self.file.read()
+        self._require_own(settings.text, str(self.file.path))
+        return settings
+
+    def _require_own(self, text: str, source: str) -> None:
+        try:
+            config = parse(text)
+            mode_of(config)
+            named = None if config.first_key("node.id", "broker.id") in config.unknown else node_id_of(config)
+        except ConfigError as error:
+            raise PlanError(f"{source} cannot be read: {error}") from error
+        if named not in (None, GENERATED_ID, self.node_id):
+            raise PlanError(f"{source} belongs to node {named}: copy the server.properties of {self} there")
+
+    @property
+    def can_fetch(self) -> bool:
+        return self._nodes.fetch is not None
+
+    async def fetch(self) -> str:
+        """Return the file that the node has now, with the plan's `fetch` command. Raises CommandError."""
+        assert self._nodes.fetch is not None
+        with self.file.fetching() as read:
+            await self._require("fetch", self._nodes.fetch, FETCH_TIMEOUT_S, FETCHED)
+            text = read()
+        self._require_own(text, f"the file that `fetch` has copied from {self}")
+        if not parse(text):
+            raise PlanError(f"`fetch` has copied no settings from {self}: the command must write to {{properties}}")
+        return text
+
+    async def runs(self) -> bool:
+        """Whether the plan's `check` command succeeds within CHECK_TIMEOUT_S."""
+        with trio.move_on_after(CHECK_TIMEOUT_S):
+            return await self._check(self._nodes.command(self._nodes.check, self.node_id)) == 0
+        return False
+
+    async def change(self, text: str, mode: Mode, *, is_new: bool) -> None:
+        """Write `text` as the server.properties and restart the node, or stop a controller for ZooKeeper mode. A
+        controller that `is_new` is formatted first. Raises CommandError.
+
+        A change that has begun is shielded from cancellation: a restart that is cut off leaves its node down.
+        """
+        await trio.lowlevel.checkpoint()
+        try:
+            with trio.CancelScope(shield=True) as self.changing:
+                await self._change(text, mode, is_new=is_new)
+                return
+        finally:
+            self.changing = None
+        raise ChangeError(f"the change of {self} was ended early")
+
+    async def _change(self, text: str, mode: Mode, *, is_new: bool) -> None:
+        if self.kind is Kind.CONTROLLER:
+            controllers = self._plan.controllers
+            if mode is Mode.ZOOKEEPER:
+                await self._require("stop", controllers.stop)
+                self.file.restore(text)
+                return
+            if is_new and controllers.format is not None:
+                await self._require("format", controllers.format)
+        self.file.begin(text)
+        await self._require("restart", self._nodes.restart)
+        self.file.end(mode)
+
+    async def _require(self, name: str, command: str, timeout_s: float = COMMAND_TIMEOUT_S, suffix: str = "") -> None:
+        filled = self._nodes.command(command, self.node_id, suffix)
+        with trio.move_on_after(timeout_s):
+            code = await self._execute(filled)
+            if code == 0:
+                return
+            raise CommandError(name, filled, f"exited with code {code}: fix the cause, then run again to resume")
+        raise CommandError(name, filled, f"timed out after {timeout_s:.0f} s")

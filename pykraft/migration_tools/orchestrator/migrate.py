@@ -1,0 +1,161 @@
+"""Brings the cluster of a plan to a goal, in this process or through the agents of its nodes."""
+
+from __future__ import annotations
+
+import math
+import secrets
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final
+
+import trio
+
+from pykraft.client.quorum import NodeRequestError
+from pykraft.migration_tools.findings import Finding, blockers
+from pykraft.migration_tools.orchestrator.agents import POLL_INTERVAL_S, AgentsCluster
+from pykraft.migration_tools.orchestrator.behaviour_check import Occasion
+from pykraft.migration_tools.orchestrator.cluster import PlannedCluster
+from pykraft.migration_tools.orchestrator.executor import Executor
+from pykraft.migration_tools.orchestrator.lock import read_state, update_state
+from pykraft.migration_tools.orchestrator.node_properties import SettingsError
+from pykraft.migration_tools.orchestrator.plan import read_plan
+from pykraft.migration_tools.orchestrator.progress import Progress
+from pykraft.migration_tools.orchestrator.runner import (
+    NORMAL_RESTART_S,
+    TIMEOUT_S,
+    ApprovalRequest,
+    ApprovalScope,
+    Approver,
+    Outcome,
+    Reporter,
+    Runner,
+    RunResult,
+    describe_differences,
+    dry_run,
+)
+from pykraft.migration_tools.orchestrator.steps import (
+    FINALIZED,
+    GOALS,
+    ROLLBACK,
+    ROLLBACK_GOAL,
+    Action,
+    Phase,
+    Step,
+    awaited,
+    changes_left,
+    next_step,
+    warnings,
+)
+from pykraft.migration_tools.tasks import background_tasks
+from pykraft.zookeeper.errors import ZooKeeperError
+
+LOOK_INTERVAL_S: Final = 15.0
+"""How often the command that waits for the agents reads the cluster itself, to say what they wait for."""
+
+
+def load_cluster(path: Path) -> PlannedCluster:
+    """Load the cluster of a plan file. Raises FormatVersionError, PlanError, SecurityError, UserFileError."""
+    plan = read_plan(path)
+    return (AgentsCluster if plan.agents else PlannedCluster)(plan, path.parent)
+
+
+async def load_files(cluster: PlannedCluster) -> None:
+    """Fetch and check the nodes' files, unless agents have them. Raises CommandError, PlanError, SettingsError."""
+    if not cluster.plan.agents:
+        await cluster.fetch_files()
+        cluster.check_files()
+
+
+async def migrate(
+    cluster: PlannedCluster,
+    goal: str,
+    *,
+    reporter: Reporter,
+    approver: Approver,
+    scope: ApprovalScope = ApprovalScope.EACH,
+    timeout_s: float = TIMEOUT_S,
+) -> RunResult:
+    """Bring an opened cluster to a `goal`, which is a key of GOALS. The other arguments are those of `Runner`.
+
+    If the nodes have agents, one approval covers all changes, and the agents continue after this function returns.
+    """
+    phases = GOALS[goal]
+    if not isinstance(cluster, AgentsCluster):
+        runner = Runner(
+            cluster, Executor(cluster), phases, reporter=reporter, approver=approver, scope=scope, timeout_s=timeout_s
+        )
+        return await runner.run()
+    if scope is not ApprovalScope.NEVER or goal == FINALIZED:
+        reporter(text := str(await dry_run(cluster, phases)))
+        if not await approver(ApprovalRequest(text, goal == FINALIZED)):
+            return RunResult(Outcome.NOT_APPROVED)
+    async with background_tasks() as nursery:
+        nursery.start_soon((progress := Progress(reporter)).tick)
+        outcome = await _delegate(cluster, goal, progress, timeout_s)
+    return RunResult(outcome)
+
+
+async def _delegate(cluster: AgentsCluster, goal: str, progress: Progress, timeout_s: float) -> Outcome:
+    """Give the agents a goal and wait until they have reached it."""
+    port, phases = await cluster.connected(), GOALS[goal]
+    await update_state(port, goal=goal, reached="", request=secrets.token_hex(8))
+    progress.phase, changed_s, since_s, looked_s = phases[0].name, None, trio.current_time(), -math.inf
+    while trio.current_time() - since_s < timeout_s:
+        state = await read_state(port)
+        if state.reached == goal:
+            step = next_step(await cluster.poll(forward=goal != ROLLBACK_GOAL, acquire_lock=False), phases)
+            if step.action is Action.REFUSE:  # The agents record a refused rollback as reached.
+                progress.report("; ".join(step.reasons))
+                return Outcome.REFUSED
+            return Outcome.REACHED
+        is_news = state.changed_s != changed_s
+        if is_news:
+            changed_s, since_s = state.changed_s, trio.current_time()
+            progress.begin()
+        if is_news or trio.current_time() - looked_s >= LOOK_INTERVAL_S:
+            step, looked_s = await _look(cluster, phases, progress), trio.current_time()
+            if step.wait_s > timeout_s:
+                progress.report(f"{step.reasons[0]}: the agents finalize after that, unless you set another goal")
+                return Outcome.TIMED_OUT
+            is_late = looked_s - since_s >= NORMAL_RESTART_S
+            is_held = is_late and state.node_id is None and phases is not ROLLBACK
+            if is_held and step.action in (Action.CHANGE, Action.DONE) and (found := await _differences(cluster)):
+                progress.report(describe_differences(found))
+                return Outcome.DIFFERS
+            if state.node_id is not None:
+                changing = f"the agent of node {state.node_id} is changing it to {state.mode.label} mode"
+                progress.wait(cluster.failures() or [changing])
+            elif is_late and (reason := cluster.too_old_for(step)) is not None:
+                progress.wait([reason])
+            else:
+                progress.wait(_reasons(step, is_late=is_late))
+        await trio.sleep(POLL_INTERVAL_S)
+    progress.report(f"the agents made no progress for {timeout_s:g} s: check their output. They keep trying")
+    return Outcome.TIMED_OUT
+
+
+async def _look(cluster: AgentsCluster, phases: Sequence[Phase], progress: Progress) -> Step:
+    """Return the next step as the orchestrating agent sees it, and update the count of steps."""
+    try:
+        state = await cluster.poll(forward=phases is not ROLLBACK, acquire_lock=False)
+    except (NodeRequestError, SettingsError, ZooKeeperError) as error:
+        return Step(Action.WAIT, progress.phase, reasons=(str(error),))
+    step, left = next_step(state, phases), len(changes_left(state, phases))
+    progress.warn(warnings(state, phases))
+    progress.total = max(progress.total, left)
+    progress.phase, progress.number = step.phase, progress.total - left + (step.node is not None)
+    return step
+
+
+async def _differences(cluster: AgentsCluster) -> list[Finding]:
+    """Return the differences in behaviour that hold the agents back, as far as this host can query the brokers."""
+    try:
+        return blockers(await cluster.review(Occasion.DRY_RUN))
+    except (NodeRequestError, ZooKeeperError):
+        return []
+
+
+def _reasons(step: Step, *, is_late: bool) -> Sequence[str]:
+    if step.no_effect is not None and step.node is not None:
+        return [step.no_effect if is_late else awaited(step.node)]
+    return (*step.reasons, *(step.advice if is_late else ())) or ["the agents are about to take the next step"]

@@ -1,0 +1,141 @@
+"""Creates a plan and the files of its nodes on disk: all of them or none, and never over an existing file."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from pykraft.config.errors import ConfigError
+from pykraft.config.kafka_config import KafkaConfig
+from pykraft.config.properties import Properties
+from pykraft.image.metadata_version import MetadataVersion
+from pykraft.log.files import open_private
+from pykraft.migration_tools.orchestrator.controller_files import Quorum, controller_files
+from pykraft.migration_tools.orchestrator.first_plan import (
+    BROKER_FILE,
+    CLIENT_FILES,
+    CONTROLLER_FILE,
+    LAST_RELEASE,
+    broker_host,
+    brokers_release,
+    first_plan,
+    match_brokers,
+)
+from pykraft.migration_tools.orchestrator.plan import PlanError
+from pykraft.migration_tools.preflight import SurveyedCluster
+from pykraft.migration_tools.preflight_properties import parse_version
+from pykraft.migration_tools.setting_readers import IBP
+
+PASSWORD_BYTES: Final = 24
+
+
+class PlanRequest(msgspec.Struct, frozen=True, kw_only=True):
+    """The operator's choices. `hosts` has each controller's host for the plan's commands. `release` is the brokers'
+    release, for files that do not tell it."""
+
+    zookeeper: str
+    hosts: Mapping[int, str]
+    quorum: Quorum
+    broker_files: Mapping[str, Properties] = {}
+    release: str | None = None
+    zk_tls_config_file: str | None = None
+
+
+def write_plan(path: Path, request: PlanRequest, facts: SurveyedCluster) -> tuple[list[Path], list[str]]:
+    """Create the plan at `path`. Return the other files that were created, and notes for the operator.
+
+    Raises ConfigError, OSError, PlanError, UserFileError.
+    """
+    if path.exists():
+        raise PlanError(f"{path} exists: remove it, or give another name")
+    if len(set(request.quorum.addresses.values())) < len(request.hosts):
+        raise PlanError("two controllers have the same address: give each its own host or port")
+    copies = {node_id: path.parent / BROKER_FILE.format(id=node_id) for node_id in facts.brokers}
+    files = request.broker_files or {str(copy): Properties.read(copy) for copy in copies.values() if copy.exists()}
+    configs = {name: KafkaConfig.of_other_machine(file) for name, file in files.items()}
+    names = match_brokers(configs, facts) if files else {}
+    brokers = {name: configs[name] for name in names.values()}
+    release, notes = _release(brokers, request)
+    contents = _copies({copies[node_id]: (name, bytes(files[name])) for node_id, name in names.items()})
+    controllers, advice = _controllers(path.parent, brokers, request)
+    plan = first_plan(
+        request.zookeeper,
+        facts.cluster_id,
+        request.hosts,
+        {id_: broker_host(broker, configs.get(names.get(id_, ""))) for id_, broker in facts.brokers.items()},
+        zk_tls_config_file=request.zk_tls_config_file,
+        client_files={
+            key: name
+            for key, name in CLIENT_FILES.items()
+            if (file := path.parent / name) in controllers or file.exists()
+        },
+        release=release,
+        quorum=request.quorum,
+    )
+    contents |= controllers
+    _create({path: plan.encode(), **contents})
+    return list(contents), [*notes, *advice]
+
+
+def _release(brokers: Mapping[str, KafkaConfig], request: PlanRequest) -> tuple[str, list[str]]:
+    known = brokers_release(brokers)
+    if known and request.release and parse_version(known) is not parse_version(request.release):
+        raise PlanError(f"the brokers have {IBP}={known}, and register only at that version: omit --release")
+    release = known or request.release or LAST_RELEASE
+    version = parse_version(release)
+    if request.quorum.is_dynamic and version is not None and version < MetadataVersion.IBP_3_9_IV0:
+        raise PlanError(f"a dynamic quorum needs version 3.9, and the brokers have {release}: use --quorum static")
+    guess = f"No file tells the brokers' {IBP}: `format` has --release-version {release}. Correct it if they are older."
+    return release, [] if known or request.release else [guess]
+
+
+def _copies(sources: Mapping[Path, tuple[str, bytes]]) -> dict[Path, bytes]:
+    """Return the copies of the brokers' files that do not exist yet."""
+    for copy, (name, content) in sources.items():
+        if copy.exists() and bytes(Properties.read(copy)) != content:
+            raise PlanError(f"{copy} exists and differs from {name}: remove it, or put the plan in another directory")
+    return {copy: content for copy, (_, content) in sources.items() if not copy.exists()}
+
+
+def _controllers(
+    directory: Path, brokers: Mapping[str, KafkaConfig], request: PlanRequest
+) -> tuple[dict[Path, bytes], list[str]]:
+    """Return the files of the controllers and of pykraft's client, and notes."""
+    paths = {node_id: directory / CONTROLLER_FILE.format(id=node_id) for node_id in request.hosts}
+    if not brokers:
+        return {}, [
+            f"Copy each node's server.properties to {BROKER_FILE} or {CONTROLLER_FILE}.",
+            "To have the controllers' files written, remove the plan and give the brokers' files with --properties.",
+        ]
+    clients = [directory / name for name in CLIENT_FILES.values()]
+    if existing := [path for path in (*paths.values(), *clients) if path.exists()]:
+        return {}, [
+            f"{existing[0]} exists, so no controller's file was written. `run` adds the settings that they lack."
+        ]
+    try:
+        texts, *client_texts, notes = controller_files(
+            brokers, request.quorum, request.zookeeper, secrets.token_urlsafe(PASSWORD_BYTES)
+        )
+    except ConfigError as error:
+        raise PlanError(f"the controllers' files cannot be derived from the brokers': {error}") from error
+    contents = {paths[node_id]: text.encode() for node_id, text in texts.items()}
+    return contents | {path: text.encode() for path, text in zip(clients, client_texts, strict=True) if text}, notes
+
+
+def _create(contents: Mapping[Path, bytes]) -> None:
+    created: list[Path] = []
+    try:
+        for path, content in contents.items():
+            if created:  # The plan comes first, in a directory that exists.
+                path.parent.mkdir(mode=0o700, exist_ok=True)
+            with open(path, "xb", opener=open_private) as target:
+                created.append(path)
+                target.write(content)
+    except OSError:
+        for path in created:
+            path.unlink()
+        raise

@@ -1,0 +1,129 @@
+"""The partitions of a cluster as a rolling restart needs them, from the metadata log or from ZooKeeper."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Final, NamedTuple
+
+from pykraft.client.zk_reader import read_topics, topic_names
+from pykraft.config.kafka_config import KafkaConfig
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.image.model import NO_LEADER, ConfigResource, ResourceType
+from pykraft.migration.zk_contents import PlainPasswords
+from pykraft.migration_tools.findings import Acceptances, finding_id
+from pykraft.zookeeper import paths, znodes
+from pykraft.zookeeper.ops import get_data_many
+from pykraft.zookeeper.port import DataResult, ZooKeeperPort
+
+MIN_ISR: Final = "min.insync.replicas"
+NO_SPARE_REPLICA: Final = "no-spare-replica"
+UNKNOWN_MIN_ISR: Final = 2
+"""Assumed where a broker's value comes from a config provider."""
+
+
+class Partition(NamedTuple):
+    """A partition, with the highest min.insync.replicas that one of its replicas would apply as the leader."""
+
+    topic: str
+    number: int
+    leader: int
+    replicas: Sequence[int]
+    isr: Sequence[int]
+    min_isr: int
+
+    def __str__(self) -> str:
+        return f"{self.topic}-{self.number}"
+
+
+def under_replicated(partitions: Iterable[Partition]) -> dict[str, set[int]]:
+    """Return the replicas outside the ISR of each partition that has any, plus NO_LEADER if it is offline."""
+    found = {}
+    for partition in partitions:
+        missing = set(partition.replicas).difference(partition.isr)
+        if partition.leader < 0:
+            missing.add(NO_LEADER)
+        if missing:
+            found[str(partition)] = missing
+    return found
+
+
+def without_spare_replica(partitions: Iterable[Partition], acceptances: Acceptances) -> list[Partition]:
+    """Return the partitions that fall below their minimum ISR when any replica stops, except the accepted ones."""
+    found = [each for each in partitions if len(each.replicas) <= each.min_isr]
+    left = [
+        each for each in found if not acceptances.accepts(finding_id(NO_SPARE_REPLICA, f"{each.topic}:{each.number}"))
+    ]
+    return [] if left and any(acceptances.accepts(acceptance_id(each)) for each in (found, left)) else left
+
+
+def acceptance_id(partitions: Iterable[Partition]) -> str:
+    """Return the id that accepts the topics of these partitions together."""
+    return finding_id(NO_SPARE_REPLICA, *{each.topic for each in partitions})
+
+
+def partitions_in_log(image: MetadataImage, brokers: Mapping[int, KafkaConfig]) -> list[Partition]:
+    """Return the partitions of an image. `brokers` has the static configuration of each broker."""
+    dynamic = {
+        id_: image.configs.get(ConfigResource(ResourceType.BROKER, "" if id_ is None else str(id_)), {})
+        for id_ in (None, *brokers)
+    }
+    defaults = _broker_min_isrs(brokers, dynamic)
+    found = []
+    for topic in image.topics_by_name.values():
+        own = _min_isr(image.topic_configs(topic.name))
+        found += [
+            _partition(topic.name, number, each.leader, each.replicas, each.isr, own, defaults)
+            for number, each in topic.partitions.items()
+        ]
+    return found
+
+
+async def partitions_in_zookeeper(port: ZooKeeperPort, brokers: Mapping[int, KafkaConfig]) -> list[Partition]:
+    """Read the partitions of the topics that are not being deleted. Raises ZnodeError, ZooKeeperError."""
+    wanted = {id_: paths.broker_config(id_) for id_ in (None, *brokers)}
+    dynamic = {
+        id_: znodes.decode_config(path, result.data) if isinstance(result, DataResult) else {}
+        for (id_, path), result in zip(wanted.items(), await get_data_many(port, [*wanted.values()]), strict=True)
+    }
+    defaults = _broker_min_isrs(brokers, dynamic)
+    names, deleted = await topic_names(port)
+    found = []
+    async for topics in read_topics(port, sorted(set(names) - set(deleted)), PlainPasswords(), strict=False):
+        for name, topic in topics.items():
+            own = _min_isr(topic.configs or {})
+            for number, replicas in ({} if topic.assignment is None else topic.assignment.partitions).items():
+                state = topic.partitions.get(number)
+                leader, isr = (NO_LEADER, []) if state is None else (state.leader, state.isr)
+                found.append(_partition(name, number, leader, replicas, isr, own, defaults))
+    return found
+
+
+def _partition(
+    topic: str,
+    number: int,
+    leader: int,
+    replicas: Sequence[int],
+    isr: Sequence[int],
+    own: int,
+    defaults: dict[int, int],
+) -> Partition:
+    min_isr = own or max((defaults.get(id_, 1) for id_ in replicas), default=1)
+    return Partition(topic, number, leader, replicas, isr, min_isr)
+
+
+def _broker_min_isrs(
+    brokers: Mapping[int, KafkaConfig], dynamic: Mapping[int | None, Mapping[str, str]]
+) -> dict[int, int]:
+    """Apply Kafka's precedence: a broker's dynamic config, the cluster's (under None), the broker's file."""
+    return {
+        id_: _min_isr(dynamic[id_])
+        or _min_isr(dynamic[None])
+        or (UNKNOWN_MIN_ISR if MIN_ISR in static.unknown else static.integer(MIN_ISR, 1))
+        for id_, static in brokers.items()
+    }
+
+
+def _min_isr(config: Mapping[str, str]) -> int:
+    """Return 0 if the config has no value."""
+    text = config.get(MIN_ISR, "").strip().removeprefix("+")
+    return int(text) if text.isdecimal() else 0

@@ -1,0 +1,134 @@
+"""Hands ZooKeeper back from the KRaft controllers to the brokers, in a rollback."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from functools import partial
+from typing import Final
+
+import trio
+
+from pykraft.client.quorum import NodeRequestError
+from pykraft.client.zk_reader import PARTITIONS_PER_READ_MAX, read_topics
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.migration.zk_contents import PlainPasswords
+from pykraft.migration_tools.status_facts import LeadersLog, status_facts
+from pykraft.polling import async_poll
+from pykraft.protocol.uuids import uuid_to_text
+from pykraft.zookeeper import paths, znodes
+from pykraft.zookeeper.errors import ZooKeeperError
+from pykraft.zookeeper.ops import get_data, get_data_many, require_applied
+from pykraft.zookeeper.port import DataResult, Delete, Op, SetData, ZooKeeperPort, failed_index, request_bytes
+
+RAISE_ATTEMPTS_MAX: Final = 10
+WRITES_PER_MULTI_MAX: Final = 1_000
+WRITTEN_TIMEOUT_S: Final = 5.0
+FOLLOW_INTERVAL_S: Final = 0.2
+UNKNOWN_EPOCHS: Final = (
+    "the metadata log could not be read before the controllers stopped, so brokers may know higher partition epochs"
+    " than ZooKeeper and ignore new leaders: if partitions stay under-replicated, restart their brokers by hand"
+)
+
+
+class Release:
+    """Carries the partition epochs from the controllers' log to ZooKeeper.
+
+    The log is out of reach once the controllers have stopped, and another process may release ZooKeeper. So the
+    versions are raised before each stop, and once more at the release for what this process has read since.
+    """
+
+    def __init__(self) -> None:
+        self._image: MetadataImage | None = None
+
+    async def prepare(self, port: ZooKeeperPort, log: LeadersLog) -> bool:
+        """Raise the versions before a controller stops, and return whether the log could be read."""
+        try:
+            # A write that is still in flight would take the version past the epoch.
+            read = partial(status_facts, log, port)
+            status = await async_poll(read, WRITTEN_TIMEOUT_S, until=lambda status: not status.unwritten)
+        except NodeRequestError:
+            return False
+        self._image = status.image
+        await raise_state_versions(port, status.image)
+        return True
+
+    async def follow(self, log: LeadersLog) -> None:
+        """Keep reading the log while a controller stops, until cancelled."""
+        while True:
+            with suppress(NodeRequestError):
+                self._image = (await log.read())[1]
+            await trio.sleep(FOLLOW_INTERVAL_S)
+
+    async def release(self, port: ZooKeeperPort, *, is_prepared: bool) -> list[str]:
+        """Release ZooKeeper, and return warnings. `is_prepared` says that some process has raised the versions."""
+        image = self._image if is_prepared else None
+        if image is not None:
+            await raise_state_versions(port, image)
+        await release(port)
+        self._image = None
+        return [] if is_prepared else [UNKNOWN_EPOCHS]
+
+
+async def raise_state_versions(port: ZooKeeperPort, image: MetadataImage) -> None:
+    """Write each partition's state znode again, unchanged, until its version has reached the partition epoch.
+
+    Kafka's controller writes a znode once for several changes. ZooKeeper's controller takes the version for the
+    partition epoch, and brokers ignore its decisions while they know a higher one (Partition.scala). Every write is
+    conditional, so a KRaft controller may be writing too. Raises ZooKeeperError.
+    """
+    for _attempt in range(RAISE_ATTEMPTS_MAX):
+        behind = list((await _behind(port, image)).items())
+        if not behind:
+            return
+        for start in range(0, len(behind), PARTITIONS_PER_READ_MAX):
+            await _raise(port, dict(behind[start : start + PARTITIONS_PER_READ_MAX]))
+    raise ZooKeeperError("the versions of partition state znodes stay behind their partition epochs: check their ACLs")
+
+
+async def _behind(port: ZooKeeperPort, image: MetadataImage) -> dict[str, int]:
+    """Return the partition epoch of each state znode whose version is lower."""
+    found = {}
+    async for topics in read_topics(port, sorted(image.topics_by_name), PlainPasswords(), strict=False):
+        for name, held in topics.items():
+            topic = image.topics_by_name.get(name)
+            if topic is None or held.assignment is None or held.assignment.topic_id != uuid_to_text(topic.id):
+                continue
+            for number, version in held.partition_epochs.items():
+                if number in topic.partitions and version < (epoch := topic.partitions[number].partition_epoch):
+                    found[paths.topic_partition_state(name, number)] = epoch
+    return found
+
+
+async def _raise(port: ZooKeeperPort, epochs: dict[str, int]) -> None:
+    ops: list[Op] = [
+        SetData(path, found.data, version)
+        for (path, epoch), found in zip(epochs.items(), await get_data_many(port, list(epochs)), strict=True)
+        if isinstance(found, DataResult)
+        for version in range(found.stat.version, epoch)
+    ]
+    largest = max((request_bytes([op]) for op in ops), default=1)
+    size = max(1, min(WRITES_PER_MULTI_MAX, port.request_bytes_max // largest))
+    for start in range(0, len(ops), size):
+        if failed_index(await port.multi(ops[start : start + size])) is not None:
+            return  # The controller has written meanwhile: the caller reads again.
+
+
+async def release(port: ZooKeeperPort) -> None:
+    """Delete the claim of stopped KRaft controllers, so that a ZooKeeper-mode broker becomes the controller.
+
+    A ZooKeeper-mode controller elects no leader for a partition whose state has a later controller epoch than its own,
+    and KRaft controllers write their own epochs there (KAFKA-20488), so /controller_epoch gets the higher of the two.
+    /migration is deleted too, or the next migration would skip the copy (KAFKA-17146). Raises ZooKeeperError,
+    ZnodeError.
+    """
+    ops: list[Op] = []
+    if (found := await get_data(port, paths.MIGRATION)) is not None:
+        ops.append(Delete(paths.MIGRATION, found.stat.version))
+    held = await get_data(port, paths.CONTROLLER)
+    if held is not None and (holder := znodes.decode_controller(held.data)).is_kraft:
+        counted = await get_data(port, paths.CONTROLLER_EPOCH)
+        assert counted is not None  # a claim writes both
+        epoch = max(znodes.decode_controller_epoch(counted.data), holder.kraft_controller_epoch or 0)
+        ops.append(SetData(paths.CONTROLLER_EPOCH, znodes.encode_controller_epoch(epoch), counted.stat.version))
+        ops.append(Delete(paths.CONTROLLER, held.stat.version))
+    require_applied("releasing", ops, await port.multi(ops))

@@ -1,0 +1,389 @@
+"""The orchestrator's main loop: polls the cluster, asks for approval, and executes one step after the other."""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from enum import StrEnum
+from typing import Final, NamedTuple, TypeAlias
+
+import msgspec
+import trio
+
+from pykraft.client.quorum import NodeRequestError
+from pykraft.errors import is_expected
+from pykraft.formats import FormatVersionError
+from pykraft.migration_tools.findings import Finding, Severity, blockers
+from pykraft.migration_tools.orchestrator.behaviour_check import Occasion
+from pykraft.migration_tools.orchestrator.cluster import NodeChange, PlannedCluster
+from pykraft.migration_tools.orchestrator.executor import Executor
+from pykraft.migration_tools.orchestrator.managed_node import CommandError
+from pykraft.migration_tools.orchestrator.node_properties import Mode
+from pykraft.migration_tools.orchestrator.progress import Progress, as_warning
+from pykraft.migration_tools.orchestrator.progress import Reporter as Reporter
+from pykraft.migration_tools.orchestrator.steps import (
+    FINALIZED,
+    ROLLBACK,
+    STALLED_S,
+    Action,
+    Phase,
+    Step,
+    awaited,
+    changes_left,
+    next_step,
+    warnings,
+)
+from pykraft.migration_tools.tasks import background_tasks
+from pykraft.zookeeper.errors import ZooKeeperError
+
+POLL_INTERVAL_S: Final = 1.0
+TIMEOUT_S: Final = 1800.0
+NOTIFY_AFTER_S: Final = 300.0
+"""A longer wait triggers the plan's `notify` command: a broker restarts and rejoins the ISRs in less time."""
+REMEDIES_MAX: Final = 3
+"""If this many remedies have not helped, the stall has another cause."""
+NORMAL_RESTART_S: Final = 120.0
+"""How long after its command a restart may show no effect, and a wait needs no advice."""
+TRIES_MAX: Final = 2
+"""How often one run makes a restart that has no effect."""
+REVIEW_FRESH_S: Final = 60.0
+"""After an approval that took longer, the cluster's behaviour is compared again."""
+_TEXTS: Final = {
+    Action.ELECT: "trigger a controller election, as the active controller does not begin the copy",
+    Action.RELEASE: "delete /controller and /migration, so that a broker becomes the controller",
+    Action.RESTORE_LEADERS: "give the restarted broker its preferred leaderships back",
+}
+
+
+class ApprovalScope(StrEnum):
+    """When the approver is asked: before each node, before each stage, or never. Finalizing always needs approval."""
+
+    EACH = "each"
+    STAGE = "stage"
+    NEVER = "never"
+
+
+class ApprovalRequest(NamedTuple):
+    """The description of the next change, which the reporter has received too, and whether the change finalizes."""
+
+    text: str
+    is_irreversible: bool
+
+
+Approver: TypeAlias = Callable[[ApprovalRequest], Awaitable[bool]]
+"""Returns whether the change may be made."""
+
+
+async def approve_all(_request: ApprovalRequest) -> bool:
+    """Approve every change, finalizing included. The runner does not send `notify` messages for this approver."""
+    return True
+
+
+class Outcome(StrEnum):
+    """How a run ended. REFUSED means that a finalized migration cannot be rolled back, and DIFFERS that the cluster
+    does not behave as before the migration."""
+
+    REACHED = "reached"
+    TIMED_OUT = "timed-out"
+    NOT_APPROVED = "not-approved"
+    REFUSED = "refused"
+    DIFFERS = "differs"
+
+
+@dataclass
+class PhaseTotals:
+    """The number of node restarts in a phase, and its duration."""
+
+    restarts: int = 0
+    seconds: float = 0.0
+
+
+@dataclass(frozen=True)
+class RunResult:
+    """The outcome of a run, and the totals by phase name. There are no totals if agents made the changes."""
+
+    outcome: Outcome
+    phases: Mapping[str, PhaseTotals] = field(default_factory=dict)
+
+    @property
+    def reached(self) -> bool:
+        return self.outcome is Outcome.REACHED
+
+
+class DryRun(NamedTuple):
+    """The changes that a run would make, the reasons why its next step would wait, and the warnings."""
+
+    changes: Sequence[NodeChange]
+    waiting_for: Sequence[str]
+    warnings: Sequence[str] = ()
+
+    def __str__(self) -> str:
+        waits = (f"waiting: {reason}" for reason in self.waiting_for)
+        return "\n".join([*map(str, self.changes), *map(as_warning, self.warnings), *waits])
+
+
+async def dry_run(cluster: PlannedCluster, phases: Sequence[Phase]) -> DryRun:
+    """Return what a run through `phases` would do. Changes nothing in the cluster and takes no lock."""
+    state = await cluster.poll(forward=phases is not ROLLBACK, acquire_lock=False)
+    step, found = next_step(state, phases), warnings(state, phases)
+    if step.no_effect is not None:
+        found.append(step.no_effect)
+    reasons = [*step.reasons, *step.advice]
+    is_first = phases is not ROLLBACK and all(node.mode is Mode.ZOOKEEPER for node in state.nodes)
+    if is_first or (phases is not ROLLBACK and _occasion(step, phases) is not None):
+        try:
+            findings = await cluster.review(Occasion.DRY_RUN)
+            reasons += map(str, blockers(findings))
+            found += _warnings(findings)
+        except NodeRequestError as error:
+            reasons.append(str(error))
+    if is_first:  # The preflight has run.
+        found += map(str, cluster.acceptances.unmatched())
+    return DryRun(cluster.changes(state, phases), reasons, found)
+
+
+def _occasion(step: Step, phases: Sequence[Phase]) -> Occasion | None:
+    """Return why the cluster's behaviour is compared before a step, if it is."""
+    if step.action is Action.DONE:
+        return Occasion.ROLLED_BACK if phases is ROLLBACK else Occasion.REACHED
+    if step.no_effect is not None and step.node is not None and not step.node.runs:
+        return None  # The comparison would wait for the node that this step starts.
+    return Occasion.CHANGE if step.action is Action.CHANGE and not step.is_urgent and phases is not ROLLBACK else None
+
+
+def describe_differences(found: Sequence[Finding]) -> str:
+    """Return the report of the blockers that a comparison of the cluster's behaviour has found."""
+    return "\n".join(["stopping, so that a rollback stays possible", *map(str, found)])
+
+
+def _warnings(findings: Sequence[Finding]) -> list[str]:
+    return [str(finding) for finding in findings if finding.severity is Severity.WARNING]
+
+
+class Runner:
+    """One run through `phases`. Every step is decided from a new poll of the cluster, so a later run can resume."""
+
+    def __init__(
+        self,
+        cluster: PlannedCluster,
+        executor: Executor,
+        phases: Sequence[Phase],
+        *,
+        reporter: Reporter,
+        approver: Approver,
+        scope: ApprovalScope = ApprovalScope.EACH,
+        timeout_s: float = TIMEOUT_S,
+    ) -> None:
+        """The `cluster` must be opened. It has `timeout_s` to become ready for each step."""
+        self._cluster, self._executor, self._phases, self._timeout_s = cluster, executor, phases, timeout_s
+        self._approver, self._scope = approver, scope
+        self._approved: set[tuple[str, int | None]] = set()
+        self._progress = Progress(reporter)
+        self._notified = self._asked = ""
+        self._tries: Counter[tuple[int, Mode]] = Counter()
+        self._executed_s = trio.current_time()
+        self._stalled_since_s = math.inf
+        self._remedies = 0
+        self._is_reviewed = False
+        self._progress.phase = phases[0].name
+        self._totals = {phase.name: PhaseTotals() for phase in phases}
+
+    async def run(self) -> RunResult:
+        """Run to the end of the last phase. Raises ChangeError, CommandError, FormatVersionError, PlanError,
+        SettingsError."""
+        async with background_tasks() as nursery:
+            nursery.start_soon(self._progress.tick)
+            self._progress.begin("the state of the cluster is being read")
+            outcome = await self._loop()
+        return RunResult(outcome, self._totals)
+
+    async def _loop(self) -> Outcome:
+        totals, counted_s = self._totals[self._progress.phase], trio.current_time()
+        progress_s, ready_s, is_fetched = counted_s, None, False
+        while True:
+            begun_s = trio.current_time()
+            step, now_s = self._or_remedy(self._or_patience(await self._next()), begun_s), trio.current_time()
+            totals = self._totals.get(step.phase, totals)
+            totals.seconds += now_s - counted_s
+            counted_s = now_s
+            pause_s = max(POLL_INTERVAL_S, now_s - begun_s)  # A large cluster is polled at most half of the time.
+            if step.action is Action.REFUSE:
+                self._progress.report("; ".join(step.reasons))
+                return Outcome.REFUSED
+            if step.action is Action.WAIT:
+                ready_s, is_fetched, self._is_reviewed = None, False, False
+                if not await self._wait(step, now_s - progress_s):
+                    return Outcome.TIMED_OUT
+                await trio.sleep(pause_s)
+                continue
+            ready_s = now_s if ready_s is None else ready_s
+            if not step.is_urgent and now_s - ready_s < (settle_s := self._cluster.plan.settle_s):
+                # Registrations and ISRs may still be those from before the last restart.
+                self._progress.wait([f"the cluster is ready and has to stay so for {settle_s:g} s"])
+                await trio.sleep(pause_s)
+            elif not self._is_reviewed and (occasion := _occasion(step, self._phases)) is not None:
+                if (outcome := await self._review(occasion, now_s - progress_s)) is not None:
+                    return outcome  # Otherwise poll again: the comparison may have taken a long time.
+            elif step.action is Action.DONE:
+                if self._phases is ROLLBACK:
+                    await self._executor.clean_up()
+                return Outcome.REACHED
+            elif self._needs_approval(step):
+                if not await self._get_approval(step):
+                    return Outcome.NOT_APPROVED
+                progress_s = trio.current_time()  # The approval may have taken a long time: poll again.
+                self._is_reviewed &= progress_s - now_s < REVIEW_FRESH_S
+            elif not is_fetched and not await self._executor.prepare(step):
+                is_fetched = True  # The node's file has changed: check it in another poll.
+            else:
+                totals.restarts += step.action is Action.CHANGE
+                await self._execute(step)
+                progress_s, ready_s, is_fetched = trio.current_time(), None, False
+
+    async def _next(self) -> Step:
+        """Return the next step. An expected error, such as an unreachable node, may pass, so it becomes a WAIT."""
+        progress = self._progress
+        try:
+            state = await self._cluster.poll(forward=self._phases is not ROLLBACK)
+            step = next_step(state, self._phases)
+            if state.lock_owner is None:
+                progress.warn(warnings(state, self._phases))
+                left = {(node.node_id, phase.mode) for phase, node in changes_left(state, self._phases)}
+                progress.total = len(self._tries.keys() | left)
+            if step.action is Action.CHANGE and not step.is_urgent:
+                self._cluster.changes(state, self._phases)  # Raises now if a later change is impossible.
+            is_restarting = step.action is Action.RESTORE_LEADERS or any(node.is_starting for node in state.nodes)
+            if not (self._tries and is_restarting):  # These belong to the step before.
+                progress.phase = step.phase
+            return step
+        except Exception as error:
+            if not is_expected(error) or isinstance(error, FormatVersionError):
+                raise
+            return Step(Action.WAIT, progress.phase, reasons=(str(error),))
+
+    async def _review(self, occasion: Occasion, waited_s: float) -> Outcome | None:
+        """Compare the cluster's behaviour with the baseline, and return an outcome if the run ends there."""
+        begun_s, phase = trio.current_time(), self._progress.phase
+        try:
+            with self._progress.meanwhile("the cluster's behaviour is being read"):
+                findings = await self._cluster.review(occasion)
+        except (NodeRequestError, ZooKeeperError) as error:
+            if not await self._wait(Step(Action.WAIT, phase, reasons=(str(error),)), waited_s):
+                return Outcome.TIMED_OUT
+            await trio.sleep(max(POLL_INTERVAL_S, trio.current_time() - begun_s))
+            return None
+        self._progress.warn(_warnings(findings))
+        if found := blockers(findings):
+            self._progress.report(text := describe_differences(found))
+            await self._notify(f"{phase}: {text}")
+            return Outcome.DIFFERS
+        self._is_reviewed = True
+        return None
+
+    def _or_patience(self, step: Step) -> Step:
+        """Return the step, or a WAIT if it repeats a change of this run that may only be slow, or that a repetition
+        will not repair. A node that is not running may be recovering its logs, so only the next run restarts it."""
+        if step.no_effect is None or step.node is None:
+            return step
+        tries = self._tries[step.node.node_id, step.mode]
+        if tries and trio.current_time() - self._executed_s < NORMAL_RESTART_S:
+            return Step(Action.WAIT, step.phase, reasons=(awaited(step.node),), advice=(step.no_effect,))
+        if tries >= (TRIES_MAX if step.node.runs else 1):
+            return Step(Action.WAIT, step.phase, reasons=(f"{step.no_effect}. The next run repeats the change",))
+        if step.action is Action.WAIT:
+            return msgspec.structs.replace(step, reasons=(step.no_effect, *step.reasons))
+        return step
+
+    async def _wait(self, step: Step, waited_s: float) -> bool:
+        """Report a wait, and return whether it may go on."""
+        is_over = waited_s >= self._timeout_s
+        reasons = (*step.reasons, *step.advice) if is_over or waited_s >= NORMAL_RESTART_S else step.reasons
+        if step.wait_s > self._timeout_s:
+            self._progress.report(f"{step.reasons[0]}: run the command again after that")
+            return False
+        self._progress.wait(reasons)
+        if is_over or (waited_s >= NOTIFY_AFTER_S and not step.wait_s):
+            await self._notify("\n    ".join([f"{step.phase}: waiting", *reasons]))
+        if is_over:
+            self._progress.report(f"timed out after {self._timeout_s:g} s: fix the cause, then run again to resume")
+        return not is_over
+
+    def _or_remedy(self, step: Step, now_s: float) -> Step:
+        """Return the step, or its remedy once the step has waited for STALLED_S."""
+        if step.remedy is None or self._remedies == REMEDIES_MAX:
+            self._stalled_since_s = math.inf
+            return step
+        self._stalled_since_s = min(self._stalled_since_s, now_s)
+        return Step(step.remedy, step.phase) if now_s - self._stalled_since_s >= STALLED_S else step
+
+    async def _execute(self, step: Step) -> None:
+        """Execute a step. If ZooKeeper or the quorum fails meanwhile, the next poll shows how far the step got."""
+        if self._stalled_since_s < math.inf:
+            self._stalled_since_s, self._remedies = math.inf, self._remedies + 1
+        self._announce(step)
+        self._notified, self._is_reviewed = "", False
+        self._progress.begin(
+            "the step is being made" if step.node is None else f"the command for {step.node} is running"
+        )
+        try:
+            await self._executor.execute(step)
+        except (NodeRequestError, ZooKeeperError) as error:
+            self._progress.wait([str(error)])
+        else:
+            self._progress.begin("the state of the cluster is being read")
+        if step.node is not None:
+            self._tries[step.node.node_id, step.mode] += 1
+            self._executed_s = trio.current_time()
+
+    def _announce(self, step: Step) -> None:
+        """Report a step, unless its request for approval has just done so."""
+        if step.action is not Action.RESTORE_LEADERS:
+            self._progress.phase = step.phase
+        if step.node is not None:
+            self._progress.number = len(self._tries.keys() | {(step.node.node_id, step.mode)})
+        if (text := self._describe(step)) != self._asked:
+            if step.no_effect is not None:
+                self._progress.report(step.no_effect)
+            self._progress.report(text)
+        self._asked = ""
+
+    async def _notify(self, text: str) -> None:
+        """Send a text once with the plan's `notify` command. A failure does not stop the migration."""
+        if text == self._notified:
+            return
+        self._notified = text
+        try:
+            await self._executor.notify(text)
+        except CommandError as error:
+            self._progress.report(f"the notification failed: {error}")
+
+    def _describe(self, step: Step) -> str:
+        if step.node is None:
+            return _TEXTS[step.action]
+        settings = self._cluster.differences(step.node.node_id, step.mode)
+        return NodeChange(step.phase, step.node, step.mode, settings).description
+
+    def _approval_key(self, step: Step) -> tuple[str, int | None]:
+        """Return what one approval covers: a whole phase, or one node in a phase."""
+        if self._scope is not ApprovalScope.EACH or step.phase == FINALIZED or step.node is None:
+            return step.phase, None
+        return step.phase, step.node.node_id
+
+    def _needs_approval(self, step: Step) -> bool:
+        if step.is_urgent or self._approver is approve_all or self._approval_key(step) in self._approved:
+            return False
+        return self._scope is not ApprovalScope.NEVER or step.phase == FINALIZED
+
+    async def _get_approval(self, step: Step) -> bool:
+        self._announce(step)
+        self._asked = self._describe(step)
+        self._progress.begin()
+        text = f"{step.phase}: {self._asked}"
+        await self._notify(f"{text}\nWaiting for your approval.")
+        if not await self._approver(ApprovalRequest(text, step.phase == FINALIZED)):
+            self._progress.report("not approved: this change was not made")
+            return False
+        self._approved.add(self._approval_key(step))
+        return True

@@ -1,0 +1,206 @@
+"""The state of a cluster from which the orchestrator decides its next step, and what it shows about each node. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from math import inf
+
+import msgspec
+
+from pykraft.image.model import ZkMigrationState
+from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode
+from pykraft.migration_tools.orchestrator.partitions import Partition
+from pykraft.migration_tools.status import QUORUM_LAG_MAX, StatusFacts, ZooKeeperFacts
+
+
+class NodeState(msgspec.Struct, frozen=True):
+    """A node of the plan. `mode` is the mode of its server.properties, `is_due` says that the restart with that file is
+    pending, and `runs` is the result of the plan's `check` command.
+
+    `is_starting` says that the node's restart command has ended and the node has not been seen in its mode since.
+    `has_old_znode` says that such a broker's znode in /brokers/ids is still the one from before the restart."""
+
+    node_id: int
+    kind: Kind
+    mode: Mode
+    is_due: bool = False
+    runs: bool = True
+    is_starting: bool = False
+    has_old_znode: bool = False
+
+    def __str__(self) -> str:
+        return f"{self.kind} {self.node_id}"
+
+
+class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
+    """The input of `next_step`. If another process holds the lock, only `nodes` and `lock_owner` are set.
+
+    `status` is None while the quorum has no leader or `is_rejected` pykraft, for the reason in `no_leader`. `zookeeper`
+    is None once the migration is finalized. `under_replicated` maps partitions to their replicas outside the ISR, plus
+    NO_LEADER for an offline partition. `without_spare` are the partitions that cannot lose a replica and that the plan
+    has not accepted. `displaced` are the partitions that the last restarted broker has not got back yet. `behind` are
+    the brokers that do not follow the ZooKeeper-mode controller of a rollback yet. `missing` counts the writes that
+    ZooKeeper lacks in dual-write mode. `blockers` prevent every change, and `warnings` do not. `reversible_until` is
+    the time before which the migration is not finalized, as text, `reversible_s` the time left.
+    """
+
+    nodes: Sequence[NodeState]
+    lock_owner: str | None = None
+    status: StatusFacts | None = None
+    no_leader: str = ""
+    is_rejected: bool = False
+    zookeeper: ZooKeeperFacts | None = None
+    under_replicated: Mapping[str, Collection[int]] = {}
+    without_spare: Sequence[Partition] = ()
+    displaced: Sequence[Partition] = ()
+    behind: Sequence[int] = ()
+    missing: int = 0
+    blockers: Sequence[str] = ()
+    warnings: Sequence[str] = ()
+    reversible_until: str | None = None
+    reversible_s: float = 0.0
+
+    @property
+    def is_final(self) -> bool:
+        return self.status is not None and self.status.image.zk_migration_state is ZkMigrationState.POST_MIGRATION
+
+    @property
+    def has_no_controller(self) -> bool:
+        """Whether a KRaft controller holds /controller without a majority, so that no partition leader is elected."""
+        holder = None if self.zookeeper is None else self.zookeeper.controller
+        runs = [node.runs for node in self.nodes if node.kind is Kind.CONTROLLER]
+        return holder is not None and holder.is_kraft and sum(runs) <= len(runs) // 2
+
+    @property
+    def leaders(self) -> frozenset[int]:
+        """The nodes whose restart costs an election."""
+        holder = None if self.zookeeper is None else self.zookeeper.controller
+        found = {None if self.status is None else self.status.leader_id, None if holder is None else holder.broker_id}
+        return frozenset(node_id for node_id in found if node_id is not None)
+
+    @property
+    def controllers(self) -> list[NodeState]:
+        return [node for node in self.nodes if node.kind is Kind.CONTROLLER]
+
+    @property
+    def caught_up(self) -> set[int]:
+        """The controllers that run and have the leader's log."""
+        lags = {} if self.status is None else self.status.voters
+        return {
+            each.node_id for each in self.controllers if each.runs and lags.get(each.node_id, inf) <= QUORUM_LAG_MAX
+        }
+
+    @property
+    def is_claimed(self) -> bool:
+        """Whether a KRaft controller's znodes would block a ZooKeeper-mode controller or a new migration."""
+        zookeeper = self.zookeeper
+        if zookeeper is None:
+            return False
+        return zookeeper.migration is not None or (zookeeper.controller is not None and zookeeper.controller.is_kraft)
+
+    @property
+    def is_before_copy(self) -> bool:
+        """Whether no KRaft controller has claimed ZooKeeper, so that the cluster does not need the controllers."""
+        return self.zookeeper is not None and not self.is_claimed
+
+    @property
+    def registered(self) -> set[int]:
+        """The brokers that are registered in ZooKeeper or unfenced in the metadata log."""
+        in_log = {} if self.status is None else self.status.image.brokers
+        in_zookeeper = {} if self.zookeeper is None else self.zookeeper.brokers
+        return {*in_zookeeper, *(node_id for node_id, broker in in_log.items() if not broker.fenced)}
+
+
+def is_down(state: ClusterState, node: NodeState) -> bool:
+    """Return whether a node is known to be stopped. `check` also fails when the node's host cannot be reached."""
+    if node.runs:
+        return False
+    if node.kind is Kind.BROKER:
+        # Only the log shows a broker in KRaft mode, which an unfinished rollback may have left running.
+        may_be_kraft = node.mode is Mode.KRAFT or node.is_due or node.is_starting
+        is_unknown = may_be_kraft and state.status is None and state.is_claimed
+        return not is_unknown and node.node_id not in state.registered
+    if state.status is None:
+        return True
+    # If the others are no majority, the leader is evidence that this controller runs.
+    return state.status.leader_id != node.node_id and len(state.caught_up) > len(state.controllers) // 2
+
+
+def is_seen(state: ClusterState, node: NodeState) -> bool:
+    """Return whether a node is seen in the mode of its server.properties, which completes its restart."""
+    if node.kind is Kind.CONTROLLER and node.mode is Mode.ZOOKEEPER:
+        return not node.runs
+    if state.status is None and node.mode is not Mode.ZOOKEEPER:
+        return False
+    return node.runs and not_registered(state, node) is None
+
+
+def without_effect(state: ClusterState, node: NodeState) -> str | None:
+    """Return the evidence that the restart of a node has had no effect, if any. A slow restart shows the same."""
+    if node.kind is Kind.CONTROLLER and node.mode is Mode.ZOOKEEPER:
+        return f"{node} still runs: its `stop` command has not stopped it" if node.runs else None
+    if is_down(state, node):
+        return f"{node} is not running after its restart in {node.mode.label} mode: its log says why"
+    if (mode := _old_mode(state, node)) is None:
+        return None
+    return f"{node} still runs in {mode.label} mode: its `restart` command has not given it the new file"
+
+
+def _old_mode(state: ClusterState, node: NodeState) -> Mode | None:
+    """Return the mode in which a node is seen, if that is not the mode of its server.properties."""
+    if node.kind is Kind.CONTROLLER:
+        if _old_registration(state, node) is None:
+            return None
+        return Mode.MIGRATION if node.mode is Mode.KRAFT else Mode.KRAFT
+    zookeeper, id_ = state.zookeeper, node.node_id
+    found = None if state.status is None else state.status.image.brokers.get(id_)
+    if found is not None and not found.fenced and node.mode is not Mode.ZOOKEEPER:
+        mode = Mode.MIGRATION if found.is_migrating_zk_broker else Mode.KRAFT
+        return None if mode is node.mode else mode
+    if zookeeper is None or id_ not in zookeeper.brokers:
+        return None
+    if node.mode is Mode.MIGRATION:
+        return Mode.ZOOKEEPER if node.has_old_znode or id_ in zookeeper.not_ready else None
+    return Mode.MIGRATION if node.mode is Mode.KRAFT or not_registered(state, node) else None
+
+
+def not_registered(state: ClusterState, node: NodeState) -> str | None:
+    """Return the evidence that a node does not yet run in the mode of its server.properties, if any."""
+    if node.kind is Kind.CONTROLLER:
+        return _old_registration(state, node)
+    zookeeper, id_ = state.zookeeper, node.node_id
+    if node.mode is not Mode.KRAFT and (zookeeper is None or id_ not in zookeeper.brokers):
+        return f"{node} is not registered in ZooKeeper: check its log"
+    if node.mode is Mode.ZOOKEEPER and node.has_old_znode:
+        return f"{node} has not restarted: its registration in ZooKeeper is the one from before"
+    if node.mode is Mode.ZOOKEEPER:
+        return _still_migrating(state, node)
+    if state.status is None:
+        return state.no_leader if node.mode is Mode.KRAFT else None
+    found = state.status.image.brokers.get(id_)
+    if found is None or found.fenced or found.is_migrating_zk_broker is (node.mode is Mode.KRAFT):
+        mode = "KRaft" if node.mode is Mode.KRAFT else "migration"
+        return f"{node} is not registered with the controllers in {mode} mode: check its log"
+    return None
+
+
+def _old_registration(state: ClusterState, node: NodeState) -> str | None:
+    """Controllers register at each start, from metadata.version 3.7 on."""
+    found = None if state.status is None else state.status.image.controllers.get(node.node_id)
+    if found is None or found.zk_migration_ready is (node.mode is Mode.MIGRATION):
+        return None
+    return f"{node} has not registered since its restart: check its log"
+
+
+def _still_migrating(state: ClusterState, node: NodeState) -> str | None:
+    zookeeper, status = state.zookeeper, state.status
+    if zookeeper is None:
+        return None
+    if status and status.image.zk_migration_state is not ZkMigrationState.PRE_MIGRATION:
+        found = status.image.brokers.get(node.node_id)
+        if found is None or found.fenced:
+            return None
+        return f"{node} has left ZooKeeper mode, but the local copy of its server.properties has not: update the copy"
+    if node.node_id in zookeeper.not_ready or node.node_id in zookeeper.silent:
+        return None
+    return f"{node} still runs in migration mode: restart it"

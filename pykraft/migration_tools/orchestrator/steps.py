@@ -1,0 +1,321 @@
+"""Decides the next step of an orchestrated migration, from a table of phases and their preconditions. Pure.
+
+A phase is a rolling restart that brings all nodes of one kind into one mode. The next step depends only on the state of
+the cluster, so an interrupted run resumes where the cluster is. Source: docs/ops.html (kraft_zk_migration).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Sequence
+from enum import StrEnum
+from typing import Final, NamedTuple
+
+import msgspec
+
+from pykraft.migration_tools.orchestrator.gates import (
+    SMALL_QUORUM_MAX,
+    health_problems,
+    spare_replica_problems,
+    stop_problems,
+)
+from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode
+from pykraft.migration_tools.orchestrator.state import ClusterState, NodeState, is_down, without_effect
+from pykraft.migration_tools.status import StageName, StageState, may_miss_a_voter, stages
+
+
+class Phase(NamedTuple):
+    """A rolling restart of all nodes of a `kind` into a `mode`. The next phase waits for the stages in `done`."""
+
+    name: str
+    kind: Kind
+    mode: Mode
+    done: tuple[StageName, ...] = ()
+
+
+FORWARD: Final = (
+    Phase("quorum", Kind.CONTROLLER, Mode.MIGRATION, (StageName.QUORUM, StageName.CONTROLLERS)),
+    Phase(
+        "dual-write", Kind.BROKER, Mode.MIGRATION,
+        (StageName.BROKERS, StageName.REASSIGNMENTS, StageName.COPY, StageName.DUAL_WRITE),
+    ),
+    Phase("kraft-brokers", Kind.BROKER, Mode.KRAFT, (StageName.KRAFT_BROKERS,)),
+    Phase("finalized", Kind.CONTROLLER, Mode.KRAFT, (StageName.FINALIZED,)),
+)  # fmt: skip
+ROLLBACK: Final = (
+    Phase("controllers in migration mode", Kind.CONTROLLER, Mode.MIGRATION),
+    Phase("brokers in migration mode", Kind.BROKER, Mode.MIGRATION),
+    Phase("controllers stopped", Kind.CONTROLLER, Mode.ZOOKEEPER),
+    Phase("brokers in ZooKeeper mode", Kind.BROKER, Mode.ZOOKEEPER),
+)
+
+STAGES: Final = tuple(phase.name for phase in FORWARD)
+LAST_REVERSIBLE, FINALIZED = STAGES[-2:]
+ROLLBACK_GOAL: Final = "back"
+GOALS: Final = {ROLLBACK_GOAL: ROLLBACK} | {name: FORWARD[: at + 1] for at, name in enumerate(STAGES)}
+"""The phases that lead to each goal. Agents store the keys in ZooKeeper."""
+
+STALLED_S: Final = 75.0
+"""Kafka's active controller checks at least once a minute whether the copy can begin (KRaftMigrationDriver.java)."""
+
+STUCK_ISR_ADVICE: Final = (
+    "search the broker logs for 'alter-partition-channel-manager]: Error due to' and restart the"
+    " brokers that logged it: they can no longer expand an ISR"
+)
+"""Seen with Kafka 3.9.1. By its source, two threads share sensors and can change their controller at the same time."""
+
+
+class Action(StrEnum):
+    """The kind of a step."""
+
+    CHANGE = "change"
+    """Give `node` the settings of `mode` and restart it, or stop it: a controller does not run in ZooKeeper mode."""
+    RELEASE = "release"
+    """Delete /controller and /migration, so that a ZooKeeper-mode broker becomes the controller again."""
+    ELECT = "elect"
+    """Trigger a leader election in the controller quorum."""
+    RESTORE_LEADERS = "restore-leaders"
+    """Elect the last restarted broker as the leader of the partitions that it led as their preferred replica."""
+    WAIT = "wait"
+    REFUSE = "refuse"
+    DONE = "done"
+
+
+class Step(msgspec.Struct, frozen=True):
+    """The next step, in the named phase. `reasons` explain WAIT and REFUSE, and `advice` matters once a WAIT lasts
+    longer than a normal restart. A WAIT lasts at least `wait_s`. After STALLED_S, the runner executes its `remedy`, if
+    there is one.
+
+    `is_urgent` means that a delay harms the cluster, which has no controller or a node down. `is_new` marks a
+    controller that has not joined this migration yet. `no_effect` is the evidence that the last change of `node` has
+    had no effect, so that it is due again."""
+
+    action: Action
+    phase: str
+    node: NodeState | None = None
+    mode: Mode = Mode.ZOOKEEPER
+    reasons: tuple[str, ...] = ()
+    is_urgent: bool = False
+    is_new: bool = False
+    remedy: Action | None = None
+    advice: tuple[str, ...] = ()
+    no_effect: str | None = None
+    wait_s: float = 0.0
+
+
+def changes_ahead(
+    nodes: Sequence[NodeState], phases: Sequence[Phase], leaders: Collection[int] = ()
+) -> Iterator[tuple[Phase, NodeState]]:
+    """Yield every node change up to the end of `phases`, in order, with the state of the node before the change. In
+    each phase, nodes that are down come first and `leaders` last."""
+    order = sorted(nodes, key=lambda node: (node.runs, node.node_id in leaders, node.node_id))
+    now = {node.node_id: node for node in order}
+    for phase in phases:
+        for node in list(now.values()):
+            if node.kind is phase.kind and (node.mode > phase.mode if phases is ROLLBACK else node.mode < phase.mode):
+                yield phase, node
+                now[node.node_id] = msgspec.structs.replace(node, mode=phase.mode)
+
+
+def changes_left(state: ClusterState, phases: Sequence[Phase]) -> list[tuple[Phase, NodeState]]:
+    """Return the unfinished change, if there is one, and the changes ahead."""
+    if (unfinished := _unfinished_change(state, phases)) is None:
+        return list(changes_ahead(state.nodes, phases, state.leaders))
+    phase, node = unfinished
+    nodes = [msgspec.structs.replace(each, mode=phase.mode) if each is node else each for each in state.nodes]
+    return [unfinished, *changes_ahead(nodes, phases, state.leaders)]
+
+
+def warnings(state: ClusterState, phases: Sequence[Phase]) -> list[str]:
+    """Return what the operator should know before the changes ahead."""
+    found, count = list(state.warnings), len(state.controllers)
+    if count <= SMALL_QUORUM_MAX and any(
+        phase in (FORWARD[-1], ROLLBACK[0]) or (phase is FORWARD[0] and not is_down(state, node))
+        for phase, node in changes_left(state, phases)
+    ):
+        found.append(
+            f"a quorum of {count} has no majority while a controller restarts: no partition leader is elected and no"
+            " topic is created during that time. A quorum of 3 avoids this"
+        )
+    return found
+
+
+def next_step(state: ClusterState, phases: Sequence[Phase]) -> Step:
+    """Return the next step. `phases` is a prefix of FORWARD, or ROLLBACK."""
+    if state.lock_owner is not None:
+        return Step(Action.WAIT, phases[0].name, reasons=(f"another orchestrator is running: {state.lock_owner}",))
+    if phases is ROLLBACK and state.is_final:
+        return Step(Action.REFUSE, phases[0].name, reasons=("the migration is finalized and cannot be rolled back",))
+    if (unfinished := _unfinished_change(state, phases)) is not None:
+        return _resume(state, phases, *unfinished)
+    step = _next_in_order(state, phases)
+    if step.action is Action.WAIT:
+        return _during_restart(state, step)
+    is_between_restarts = step.action in (Action.CHANGE, Action.DONE) and not step.is_urgent
+    if is_between_restarts and state.displaced and not health_problems(state):
+        return Step(Action.RESTORE_LEADERS, step.phase, is_urgent=True)
+    return step
+
+
+def _next_in_order(state: ClusterState, phases: Sequence[Phase]) -> Step:
+    ahead = next(changes_ahead(state.nodes, phases, state.leaders), None)
+    for phase in phases:
+        if phase is ROLLBACK[-1] and state.is_claimed:
+            if state.status is None and not state.is_rejected:
+                return Step(Action.RELEASE, phase.name, is_urgent=True)
+            sign = "a controller responds" if state.is_rejected else "the quorum has a leader"
+            return Step(Action.WAIT, phase.name, reasons=(f"{sign}, but `check` finds no controller",))
+        if ahead is not None and ahead[0] is phase:
+            return _change(state, phases, *ahead)
+        if reasons := _unfinished_stages(state, phase):
+            return Step(Action.WAIT, phase.name, reasons=reasons, remedy=_remedy(state, phase))
+    reasons = health_problems(state)
+    return Step(Action.WAIT if reasons else Action.DONE, phases[-1].name, reasons=reasons)
+
+
+def _change(state: ClusterState, phases: Sequence[Phase], phase: Phase, node: NodeState) -> Step:
+    """Return the change of a node, or the wait for it. Every CHANGE of a node that may be running comes from here."""
+    change = Step(Action.CHANGE, phase.name, node, phase.mode, is_new=_is_new(state, node))
+    if phase is ROLLBACK[2] and state.has_no_controller and not state.is_rejected:
+        return msgspec.structs.replace(change, is_urgent=True)
+    if phases is ROLLBACK and _is_unused(state, node):
+        return change
+    if reason := _rollback_window(state, phase):
+        return Step(Action.WAIT, phase.name, reasons=(reason,), wait_s=state.reversible_s)
+    reasons = stop_problems(state, node, phase.mode)
+    if phases is not ROLLBACK and not state.under_replicated:  # Nothing begins that these partitions would hold up.
+        brokers = [each.node_id for _, each in changes_ahead(state.nodes, phases) if each.kind is Kind.BROKER]
+        reasons = reasons or spare_replica_problems(state, brokers)
+    if not reasons and not state.blockers:
+        return change
+    advice = (STUCK_ISR_ADVICE,) if phase is ROLLBACK[-1] and state.under_replicated else ()
+    return Step(Action.WAIT, phase.name, reasons=(*reasons, *state.blockers), advice=advice)
+
+
+def _unfinished_change(state: ClusterState, phases: Sequence[Phase]) -> tuple[Phase, NodeState] | None:
+    """Return the node whose change was interrupted or has had no effect, with the phase that completes the change."""
+    for node in state.nodes:
+        if not node.is_due and not (node.is_starting and without_effect(state, node)):
+            continue
+        is_in_zookeeper = state.zookeeper is not None and node.node_id in state.zookeeper.brokers
+        if phases is ROLLBACK and state.has_no_controller and is_in_zookeeper and node.mode is not Mode.KRAFT:
+            continue  # The broker runs and does not need the quorum. A controller for the cluster comes first.
+        mode = _rollback_mode(state, node) if phases is ROLLBACK else node.mode
+        table = (*ROLLBACK, *FORWARD) if phases is ROLLBACK else (*FORWARD, *ROLLBACK)
+        return next(phase for phase in table if (phase.kind, phase.mode) == (node.kind, mode)), node
+    return None
+
+
+def _resume(state: ClusterState, phases: Sequence[Phase], phase: Phase, node: NodeState) -> Step:
+    """Complete a change: at once if the node is down, otherwise behind the gates of the first try."""
+    no_effect = None if node.is_due else without_effect(state, node)
+    if is_down(state, node):
+        step = Step(Action.CHANGE, phase.name, is_urgent=node.is_due, is_new=_is_new(state, node))
+    elif reasons := _earlier_stages(state, phase, node):
+        step = Step(Action.WAIT, phase.name, reasons=reasons)
+    else:
+        step = _change(state, phases, phase, node)
+    return msgspec.structs.replace(step, node=node, mode=phase.mode, no_effect=no_effect)
+
+
+def _earlier_stages(state: ClusterState, phase: Phase, node: NodeState) -> tuple[str, ...]:
+    """Return what the phases before `phase` wait for, apart from the lag of the node itself."""
+    if phase not in FORWARD:
+        return ()
+    if state.status is not None and node.node_id in state.status.voters:
+        status = msgspec.structs.replace(state.status, voters={**state.status.voters, node.node_id: 0})
+        state = msgspec.structs.replace(state, status=status)
+    return next(filter(None, (_unfinished_stages(state, each) for each in FORWARD[: FORWARD.index(phase)])), ())
+
+
+def _during_restart(state: ClusterState, step: Step) -> Step:
+    """Describe a wait as the normal course of a restart if it is one. The plain reasons become the advice."""
+    starting = next((node for node in state.nodes if node.is_starting), None)
+    lagging = {node_id for missing in state.under_replicated.values() for node_id in missing}
+    if state.is_rejected or state.blockers or step.wait_s or not all(_others_run(state, starting)):
+        return step
+    if starting is not None:
+        reason = awaited(starting)
+    elif len(lagging) == 1 and lagging <= state.registered:
+        reason = f"broker {min(lagging)} is catching up: {len(state.under_replicated)} partitions are under-replicated"
+    else:
+        return step
+    return msgspec.structs.replace(step, reasons=(reason,), advice=(*step.reasons, *step.advice))
+
+
+def _others_run(state: ClusterState, starting: NodeState | None) -> Iterator[bool]:
+    for node in state.nodes:
+        yield node is starting or node.runs or (node.kind is Kind.CONTROLLER and node.mode is Mode.ZOOKEEPER)
+
+
+def awaited(node: NodeState) -> str:
+    """Return what a normal change of a node waits for."""
+    if node.kind is Kind.CONTROLLER and node.mode is Mode.ZOOKEEPER:
+        return f"{node} is stopping"
+    return f"{node} is starting in {node.mode.label} mode"
+
+
+def _remedy(state: ClusterState, phase: Phase) -> Action | None:
+    """Return ELECT if the metadata copy could begin and does not. No broker depends on the KRaft controllers yet."""
+    status = state.status
+    if StageName.COPY not in phase.done or status is None or not may_miss_a_voter(status):
+        return None
+    first = next(stage for stage in stages(status) if stage.state is not StageState.DONE)
+    holder = None if state.zookeeper is None else state.zookeeper.controller
+    is_ready = (first.stage, first.state) == (StageName.COPY, StageState.WAITING) and not health_problems(state)
+    return Action.ELECT if is_ready and holder is not None and not holder.is_kraft else None
+
+
+def _is_unused(state: ClusterState, node: NodeState) -> bool:
+    """Whether the cluster loses nothing when a node restarts or stops during a rollback.
+
+    A node that fails to start with its new settings may be the reason for the rollback, so nothing waits for that node.
+    """
+    return is_down(state, node) or (node.kind is Kind.CONTROLLER and state.is_before_copy)
+
+
+def _rollback_mode(state: ClusterState, node: NodeState) -> Mode:
+    """Return the rollback mode of a node whose change is unfinished.
+
+    The node may never start in migration mode, so before the copy it goes straight to ZooKeeper mode, unless it is
+    part of a copy that can begin at any moment.
+    """
+    has_joined = state.status is not None and (
+        node.kind is Kind.CONTROLLER or node.node_id in state.status.image.brokers
+    )
+    if state.is_before_copy and not (node.runs and has_joined):
+        return Mode.ZOOKEEPER
+    return min(node.mode, Mode.MIGRATION)
+
+
+def _rollback_window(state: ClusterState, phase: Phase) -> str | None:
+    """Return the reason why it is too early to finalize, if any."""
+    is_begun = any(node.mode is Mode.KRAFT for node in state.controllers)
+    if phase is not FORWARD[-1] or is_begun or state.reversible_until is None:
+        return None
+    return f"the rollback window is open until {state.reversible_until} (`reversible_days` in the plan)"
+
+
+def _is_new(state: ClusterState, node: NodeState) -> bool:
+    """Whether a controller has not joined this migration yet. A controller that an unfinished rollback stopped has
+    joined, and its data must be kept."""
+    zookeeper = state.zookeeper
+    if node.kind is Kind.BROKER or node.runs or zookeeper is None:
+        return False
+    is_copied = zookeeper.migration is not None and zookeeper.migration.initial_migration_complete
+    return not is_copied and not (zookeeper.controller is not None and zookeeper.controller.is_kraft)
+
+
+def _unfinished_stages(state: ClusterState, phase: Phase) -> tuple[str, ...]:
+    """Return the reasons why the next phase cannot begin."""
+    if not phase.done:
+        return ()
+    if state.status is None:
+        return (state.no_leader,)
+    reasons = [
+        f"{stage.stage} {stage.state}: {stage.detail}"
+        for stage in stages(state.status)
+        if stage.stage in phase.done and stage.state is not StageState.DONE
+    ]
+    if StageName.DUAL_WRITE in phase.done and state.missing:
+        reasons.append(f"ZooKeeper lacks {state.missing} changes from the metadata log: `pykraft zk diff` lists them")
+    return tuple(reasons)

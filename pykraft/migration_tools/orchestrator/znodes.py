@@ -1,0 +1,114 @@
+"""The znodes through which orchestrators and agents coordinate a migration: their paths and their JSON format. Pure.
+
+A migration takes days, so processes of different releases read each other's znodes. Field names and stored values never
+change. A reader ignores fields that it does not know; a change that older readers must not ignore raises `format`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Final, TypeVar
+
+import msgspec
+
+from pykraft.documents import DocumentError, decode_json
+from pykraft.formats import check_format_version
+from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode, NodeProperties
+from pykraft.zookeeper.znodes import ZnodeError
+
+FORMAT_VERSION: Final = 1
+REVISION: Final = 1
+"""The abilities of this release's agents. Agents of revision 0 do not repeat a restart."""
+ROOT: Final = "/pykraft-migration"
+LOCK: Final = f"{ROOT}/conductor"
+REPORTS: Final = f"{ROOT}/nodes"
+
+Content = TypeVar("Content", bound=msgspec.Struct)
+
+_FIELDS: Final = msgspec.json.Decoder(dict[str, object])
+
+
+class LastChange(msgspec.Struct, frozen=True):
+    """The last change of a node to `mode`, which counts once the node `is_seen` in that mode.
+
+    For a broker, `czxid` identifies its znode in /brokers/ids before the restart, and `not_led` names the partitions
+    that preferred the broker and had another leader; it is None once the broker has got the others back. For the stop
+    of a controller, `raised_versions` says that the state znodes have been brought up to the log's partition epochs.
+    """
+
+    node_id: int
+    mode: Mode
+    czxid: int | None = None
+    not_led: Sequence[str] | None = None
+    is_seen: bool = False
+    raised_versions: bool = False
+
+    def is_stop(self, kind: Kind) -> bool:
+        """Return whether the change stops its node, which is of this kind."""
+        return kind is Kind.CONTROLLER and self.mode is Mode.ZOOKEEPER
+
+    def completed(self) -> LastChange:
+        """Return the record of this change when nothing is left to do for it."""
+        return LastChange(self.node_id, self.mode, is_seen=True, raised_versions=self.raised_versions)
+
+
+class SharedState(msgspec.Struct, frozen=True):
+    """The content of ROOT: the change in progress, and the goal of the agents.
+
+    While a node is being changed, `node_id` is its id, `mode` its new mode, `is_new` says that it is formatted first,
+    and `controller` has the controller settings that brokers need. `changed_s` is the Unix time at which the last
+    change began or ended. `goal` is the stage that the agents work towards, `reached` the last goal that they reached.
+    `request` differs for each command that sets a goal. `is_repeat` asks for the restart although the node's file has
+    the mode already.
+    """
+
+    node_id: int | None = None
+    mode: Mode = Mode.ZOOKEEPER
+    is_new: bool = False
+    controller: Mapping[str, str] = {}
+    changed_s: float = 0.0
+    goal: str = ""
+    reached: str = ""
+    request: str = ""
+    is_repeat: bool = False
+    last: LastChange | None = None
+
+
+class LockOwner(msgspec.Struct, frozen=True):
+    """The content of LOCK: the host and process id of the orchestrator, and a random token that identifies it."""
+
+    who: str
+    token: str
+
+
+class AgentReport(msgspec.Struct, frozen=True):
+    """The content of REPORTS/N: the state of node N, without secrets. `failure` is the error of the last change that
+    the agent tried, and `tried_s` the `changed_s` of that change."""
+
+    settings: NodeProperties
+    runs: bool
+    failure: str | None = None
+    tried_s: float = 0.0
+    revision: int = 0
+
+
+def report_path(node_id: int) -> str:
+    """Return the path of the report of a node's agent."""
+    return f"{REPORTS}/{node_id}"
+
+
+def encode(content: SharedState | LockOwner | AgentReport) -> bytes:
+    """Return the data of a znode, with the format version."""
+    return msgspec.json.encode({"format": FORMAT_VERSION, **msgspec.to_builtins(content)})
+
+
+def decode(path: str, data: bytes | None, kind: type[Content]) -> Content:
+    """Decode the data of the znode at `path`. An empty znode has no fields. Raises FormatVersionError, ZnodeError."""
+    try:
+        fields = decode_json(data or b"{}", _FIELDS.decode)
+        check_format_version(fields.get("format"), FORMAT_VERSION, f"the znode {path}")
+        return msgspec.convert(fields, kind)
+    except (DocumentError, msgspec.ValidationError) as error:
+        raise ZnodeError(
+            path, f"cannot be read ({error})", "stop all orchestrators and agents, and delete it"
+        ) from error

@@ -1,0 +1,409 @@
+"""Checks ZooKeeper's tree before a migration. Pure.
+
+Each finding names its subject, says what is wrong and what to change. `blocker`s prevent a migration, stop it halfway
+or lose something; `warning`s should be checked. Source: docs/ops.html (kraft_zk_migration),
+KafkaConfig.scala, KRaftMigrationDriver.java, ClusterControlManager.java (Kafka 3.9).
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Mapping
+from typing import Final
+
+import msgspec
+
+from pykraft.config.errors import UnknownValueError
+from pykraft.errors import MissingExtraError
+from pykraft.migration.client_entities import SCRAM_CODES
+from pykraft.migration.passwords import password_encoder
+from pykraft.migration.preconditions import ASSIGN_TOPIC_IDS, RESTORE_TOPIC_ID, some
+from pykraft.migration.zk_contents import PasswordEncoder, PlainPasswords, is_password_config
+from pykraft.migration_tools.findings import Finding, blocker, warning
+from pykraft.migration_tools.preflight_copy import Fate, copy_failures, fate, left_behind
+from pykraft.protocol.uuids import ZERO_UUID, uuid_from_text
+from pykraft.security.zookeeper import IN_PLAINTEXT, ZooKeeperSecurity
+from pykraft.zookeeper import paths
+from pykraft.zookeeper.acls import PERM_CREATE, PERM_DELETE, PERM_WRITE, ZkAcls
+from pykraft.zookeeper.dump import TreeDump, subtrees
+from pykraft.zookeeper.errors import ZkCode
+from pykraft.zookeeper.port import JUTE_MAXBUFFER_BYTES
+from pykraft.zookeeper.typed import typed
+from pykraft.zookeeper.znodes import (
+    BrokerRegistration,
+    Controller,
+    Migration,
+    PartitionState,
+    TopicAssignment,
+    ZnodeError,
+)
+
+WRITTEN_PATHS: Final = (
+    paths.CONTROLLER, paths.CONTROLLER_EPOCH, paths.MIGRATION, paths.BROKER_TOPICS, paths.CONFIG_TOPICS,
+    paths.CONFIG_BROKERS, paths.CONFIG_USERS, paths.CONFIG_CHANGES, paths.DELETE_TOPICS, paths.PRODUCER_ID_BLOCK,
+)  # fmt: skip
+"""Znodes that a controller writes; their ACLs show whether a controller is allowed to."""
+
+MIN_ISR: Final = "min.insync.replicas"
+SECRET: Final = "password.encoder.secret"
+LARGE_ZNODE_BYTES: Final = JUTE_MAXBUFFER_BYTES * 9 // 10
+"""A larger znode is close to the default limit of a request, or above it."""
+_BROKEN_MAX: Final = 50
+"""Broken znodes that are reported one by one; the others are counted."""
+
+
+class Survey(msgspec.Struct, frozen=True, kw_only=True):
+    """The contents of ZooKeeper. `refused` has the znodes that could not be read, `acls` the ACLs of the existing
+    WRITTEN_PATHS, `security` the credentials of the reader, and `consumer_groups` the children of /consumers."""
+
+    tree: TreeDump
+    refused: Mapping[str, ZkCode] = {}
+    acls: Mapping[str, ZkAcls] = {}
+    security: ZooKeeperSecurity = IN_PLAINTEXT
+    consumer_groups: list[str] = []
+
+
+class SurveyedCluster(msgspec.Struct, kw_only=True):
+    """Facts from ZooKeeper that the nodes' properties are checked against. `replicas` has the smallest replica
+    count of each topic, `min_isr` the min.insync.replicas of each topic, with the brokers' default under the key "".
+    `broker_configs` has the dynamic configs of each broker id as they are stored, and the default under ""."""
+
+    brokers: dict[int, BrokerRegistration] = {}
+    has_acls: bool = False
+    tokens: list[str] = []
+    scram_users: list[str] = []
+    secrets: list[str] = []
+    replicas: dict[str, int] = {}
+    min_isr: dict[str, int] = {}
+    broker_configs: dict[str, dict[str, str]] = {}
+    cluster_id: str = ""
+    is_migrated: bool = False
+
+
+def check_zookeeper(
+    survey: Survey, controller: Mapping[str, str] | None = None
+) -> tuple[list[Finding], SurveyedCluster]:
+    """Return the findings about ZooKeeper, and the facts that properties are checked against.
+
+    `controller` has the settings of a controller, whose password.encoder.secret must decode the secrets in ZooKeeper.
+    """
+    tree = subtrees(survey.tree, paths.METADATA_ROOTS)
+    values: dict[str, object] = {}
+    unread: dict[str, object] = {}
+    broken: list[ZnodeError] = []
+    for path, node in tree.items():
+        if (its_fate := fate(path, tree)) is Fate.DELETED:
+            continue
+        try:
+            (values if its_fate is Fate.READ else unread)[path] = typed(path, node.data).value
+        except ZnodeError as error:
+            if its_fate is Fate.READ:
+                broken.append(error)
+            else:
+                unread[path] = node.data
+    facts = _facts(values)
+    passwords, unchecked = _passwords(controller, facts.secrets)
+    # A wrong topic id has a finding of its own.
+    failures = [error for error in copy_failures(tree, values, passwords) if error.remedy != RESTORE_TOPIC_ID]
+    findings = [
+        *_access(survey),
+        *_znode_errors("broken-znode", broken),
+        *_znode_errors("copy-fails", failures),
+        *unchecked,
+        *_cluster(tree, values),
+        *_controller(tree, values),
+        *_topics(values, facts.brokers),
+        *_deletions(tree),
+        *_large_znodes(tree),
+        *left_behind(unread, survey.consumer_groups),
+    ]
+    return findings, facts
+
+
+def _passwords(controller: Mapping[str, str] | None, secrets: list[str]) -> tuple[PasswordEncoder, list[Finding]]:
+    """Return the controller's password encoder. If it is not known, a warning names the secrets that stay unchecked."""
+    if not secrets:
+        return PlainPasswords(), []
+    try:
+        if controller is not None:
+            return password_encoder(controller.get(SECRET, "")) or PlainPasswords(), []
+        reason = "no controller's properties were given"
+    except (UnknownValueError, MissingExtraError) as error:
+        reason = str(error)
+    return PlainPasswords(), [
+        warning(
+            "secrets-not-checked",
+            sorted({secret.partition(": ")[0] for secret in secrets}),
+            f"has encrypted secrets, and the preflight cannot tell whether the controllers can decode them ({reason})",
+            f"run `pykraft migration preflight --zookeeper … --properties FILE` with a file that has the {SECRET} of"
+            " the controllers: a secret that cannot be decoded stops the copy",
+        )
+    ]
+
+
+def stalled_topics(facts: SurveyedCluster, static_min_isr: int) -> Iterator[Finding]:
+    """Warn of the topics that stand still while a broker restarts, as every broker does twice in a migration.
+    `static_min_isr` is the highest min.insync.replicas in the brokers' files."""
+    dynamic = (config.get(MIN_ISR, "").strip() for config in facts.broker_configs.values())
+    default = max([facts.min_isr.get("", static_min_isr), *(int(text) for text in dynamic if text.isdecimal())])
+    replicas = sorted(facts.replicas.items())
+    if single := [topic for topic, count in replicas if count == 1]:
+        yield warning(
+            "no-spare-replica",
+            single,
+            "has a partition with one replica: its producers and consumers stand still whenever that broker restarts",
+            "add a replica (kafka-reassign-partitions), or migrate at a time when its clients can wait",
+        )
+    if few := [topic for topic, count in replicas if 1 < count <= facts.min_isr.get(topic, default)]:
+        yield warning(
+            "no-spare-replica",
+            few,
+            f"has no more replicas than {MIN_ISR}: producers with acks=all have to wait whenever one of its brokers"
+            " restarts",
+            f"add a replica (kafka-reassign-partitions). Lowering the topic's {MIN_ISR} also helps, but messages that"
+            " are acknowledged during a restart then have fewer copies",
+        )
+
+
+def _facts(values: Mapping[str, object]) -> SurveyedCluster:
+    facts = SurveyedCluster()
+    for path, value in values.items():
+        if isinstance(value, BrokerRegistration):
+            facts.brokers[int(path.rpartition("/")[2])] = value
+        elif path.startswith((paths.ACLS_LITERAL + "/", paths.ACLS_PREFIXED + "/")):
+            facts.has_acls = facts.has_acls or bool(value)
+        elif path.startswith(paths.DELEGATION_TOKENS + "/"):
+            facts.tokens.append(path.rpartition("/")[2])
+        elif (
+            path.startswith(paths.CONFIG_USERS + "/") and isinstance(value, dict) and value.keys() & SCRAM_CODES.keys()
+        ):
+            facts.scram_users.append(paths.desanitize(path.rpartition("/")[2]))
+        elif path.startswith(paths.CONFIG_BROKERS + "/") and isinstance(value, dict):
+            facts.secrets += [f"{path}: {name}" for name in value if is_password_config(name)]
+            if path == paths.broker_config(None):
+                _note_min_isr(facts, "", value)
+            facts.broker_configs[paths.entity_name(path.rpartition("/")[2]) or ""] = value
+        elif path.startswith(paths.CONFIG_TOPICS + "/") and isinstance(value, dict):
+            _note_min_isr(facts, path.rpartition("/")[2], value)
+        elif isinstance(value, TopicAssignment) and value.partitions:
+            facts.replicas[path.rpartition("/")[2]] = min(map(len, value.partitions.values()))
+    facts.cluster_id = str(values.get(paths.CLUSTER_ID, ""))
+    migration = values.get(paths.MIGRATION)
+    facts.is_migrated = isinstance(migration, Migration) and migration.kraft_metadata_offset > 0
+    return facts
+
+
+def _note_min_isr(facts: SurveyedCluster, topic: str, config: Mapping[str, str]) -> None:
+    if (text := config.get(MIN_ISR, "").strip()).isdecimal():
+        facts.min_isr[topic] = int(text)
+
+
+def _access(survey: Survey) -> Iterator[Finding]:
+    for path, code in sorted(survey.refused.items()):
+        yield blocker(
+            "zookeeper-no-auth",
+            path,
+            f"cannot be read: ZooKeeper responds with {code.name}",
+            "give the controllers the brokers' ZooKeeper credentials, or remove the znode's ACL"
+            " (zookeeper-security-migration --zookeeper.acl unsecure)",
+        )
+    needed = PERM_WRITE | PERM_CREATE | PERM_DELETE
+    closed = [
+        path for path, acls in survey.acls.items()
+        if not any(survey.security.is_named(acl.scheme, acl.id) and acl.perms & needed == needed for acl in acls)
+    ]  # fmt: skip
+    if closed:
+        yield blocker(
+            "zookeeper-acl",
+            sorted(closed),
+            "can be changed only by an authenticated ZooKeeper client",
+            "give the brokers' java.security.auth.login.config and zookeeper.set.acl to the controllers, and to this"
+            " check with --zk-tls-config-file; or remove the ACLs for the migration"
+            " (zookeeper-security-migration --zookeeper.acl unsecure)",
+        )
+
+
+def _znode_errors(code: str, errors: list[ZnodeError]) -> Iterator[Finding]:
+    for error in errors[:_BROKEN_MAX]:
+        yield blocker(
+            "null-migration" if error.path == paths.MIGRATION else code, error.path, error.reason, error.remedy
+        )
+    if more := [error.path for error in errors[_BROKEN_MAX:]]:
+        yield blocker(code, more, "cannot be copied either", "fix the znodes above and run the preflight again")
+
+
+def _cluster(tree: TreeDump, values: Mapping[str, object]) -> Iterator[Finding]:
+    if paths.CLUSTER_ID not in tree:
+        yield blocker(
+            "no-cluster-id",
+            paths.CLUSTER_ID,
+            "does not exist: no broker was ever started on this ZooKeeper",
+            "check the address and the chroot: they must match the brokers' zookeeper.connect",
+        )
+    elif isinstance(cluster_id := values.get(paths.CLUSTER_ID), str) and not _is_uuid(cluster_id):
+        yield warning(
+            "old-cluster-id",
+            paths.CLUSTER_ID,
+            f"holds {cluster_id!r}, which is not a base64 UUID",
+            "kafka-storage rejects this id: write the meta.properties of Apache Kafka's controllers by hand",
+        )
+    if not any(path.startswith(paths.BROKER_IDS + "/") for path in tree):
+        yield blocker(
+            "no-brokers",
+            paths.BROKER_IDS,
+            "has no children: no broker is running on this ZooKeeper",
+            "start the brokers, and check the chroot of the address",
+        )
+
+
+def _is_uuid(text: str) -> bool:
+    try:
+        return uuid_from_text(text) != ZERO_UUID
+    except ValueError:
+        return False
+
+
+def _controller(tree: TreeDump, values: Mapping[str, object]) -> Iterator[Finding]:
+    if paths.CONTROLLER_EPOCH not in tree:
+        yield blocker(
+            "no-controller-epoch",
+            paths.CONTROLLER_EPOCH,
+            "does not exist: no ZooKeeper controller was ever elected",
+            "start the brokers in ZooKeeper mode and wait until one of them is the controller",
+        )
+    controller, migration = values.get(paths.CONTROLLER), values.get(paths.MIGRATION)
+    held = isinstance(controller, Controller) and controller.is_kraft
+    done = isinstance(migration, Migration) and migration.kraft_metadata_offset > 0
+    if paths.CONTROLLER not in tree:
+        yield blocker(
+            "no-controller",
+            paths.CONTROLLER,
+            "does not exist: no broker is the ZooKeeper controller",
+            "wait for the controller election; if no broker is elected, check the brokers' logs",
+        )
+    elif held and isinstance(controller, Controller):
+        yield blocker(
+            "kraft-controller",
+            paths.CONTROLLER,
+            f"is held by KRaft controller {controller.broker_id} (epoch {controller.kraft_controller_epoch}): a"
+            " migration is in progress, or was only partly rolled back",
+            "see `pykraft migration status`; to roll back, stop the controllers, then delete /controller and"
+            " /migration",
+        )
+    if done and isinstance(migration, Migration):
+        yield blocker(
+            "stale-migration",
+            paths.MIGRATION,
+            f"says that controller {migration.kraft_controller_id} has copied this ZooKeeper already (up to offset"
+            f" {migration.kraft_metadata_offset})",
+            "keep the znode while that migration is in progress. After a rollback, delete it before a new attempt with"
+            " an empty data directory: otherwise Kafka's controllers skip the copy and delete ZooKeeper's metadata",
+        )
+
+
+def _topics(values: Mapping[str, object], brokers: Mapping[int, BrokerRegistration]) -> Iterator[Finding]:
+    topics = {path.rpartition("/")[2]: value for path, value in values.items() if isinstance(value, TopicAssignment)}
+    yield from _topic_ids(topics)
+    stateless, leaderless, moving = [], [], []
+    missing: dict[int, list[str]] = {}
+    for name, topic in topics.items():
+        for number, replicas in topic.partitions.items():
+            partition = f"{name}-{number}"
+            for broker in replicas:
+                if brokers and broker not in brokers:
+                    missing.setdefault(broker, []).append(partition)
+            if topic.adding_replicas.get(number) or topic.removing_replicas.get(number):
+                moving.append(partition)
+            state = values.get(paths.topic_partition_state(name, number))
+            if not isinstance(state, PartitionState):
+                stateless.append(partition)
+            elif state.leader < 0:
+                leaderless.append(partition)
+    for broker, partitions in sorted(missing.items()):
+        yield blocker(
+            "broker-with-replicas-missing",
+            f"broker {broker}",
+            f"is not registered in ZooKeeper and has {len(partitions)} replicas ({some(partitions)}); the migration"
+            " waits for it",
+            "start the broker; if it is decommissioned, reassign its replicas first (kafka-reassign-partitions)",
+        )
+    yield from _reassignments(values, moving)
+    if stateless:
+        yield blocker(
+            "partition-without-state",
+            stateless,
+            "has no partition state znode: the partition never had a leader",
+            "start the brokers with its replicas, and check the log of the ZooKeeper-mode controller, which creates the"
+            " state; if the partition has messages, restore the znode from a backup instead",
+        )
+    if leaderless:
+        yield warning(
+            "partition-offline",
+            leaderless,
+            "has no leader",
+            "start the brokers in its ISR; the migration does not change its state",
+        )
+
+
+def _topic_ids(topics: Mapping[str, TopicAssignment]) -> Iterator[Finding]:
+    without = sorted(name for name, topic in topics.items() if topic.topic_id is None)
+    if without:
+        yield blocker(
+            "topic-without-id",
+            without,
+            "has no topic_id in ZooKeeper",
+            ASSIGN_TOPIC_IDS,
+        )
+    ids = {name: topic.topic_id for name, topic in topics.items() if topic.topic_id is not None}
+    wrong = sorted(name for name, topic_id in ids.items() if not _is_uuid(topic_id))
+    if wrong:
+        yield blocker(
+            "topic-id-broken",
+            wrong,
+            "has a topic_id that is not a UUID",
+            RESTORE_TOPIC_ID,
+        )
+    for topic_id, count in Counter(ids.values()).items():
+        if count > 1:
+            names = sorted(name for name, held in ids.items() if held == topic_id)
+            yield blocker(
+                "topic-id-twice",
+                names,
+                f"have the same topic_id {topic_id}",
+                f"for each of them, {RESTORE_TOPIC_ID}",
+            )
+
+
+def _reassignments(values: Mapping[str, object], moving: list[str]) -> Iterator[Finding]:
+    if moving or paths.REASSIGN_PARTITIONS in values:
+        yield blocker(
+            "reassignment",
+            moving or paths.REASSIGN_PARTITIONS,
+            "is being reassigned",
+            "wait until `kafka-reassign-partitions --list` is empty, or cancel the reassignments",
+        )
+
+
+def _deletions(tree: TreeDump) -> Iterator[Finding]:
+    deleted = [path.rpartition("/")[2] for path in tree if path.startswith(paths.DELETE_TOPICS + "/")]
+    if deleted:
+        yield warning(
+            "pending-deletion",
+            deleted,
+            "is marked for deletion and still exists; the migration skips the topic and"
+            " removes it from ZooKeeper, but its replicas on brokers that are down stay on their disks",
+            "start the brokers that have its replicas and wait until the topic is deleted",
+        )
+
+
+def _large_znodes(tree: TreeDump) -> Iterator[Finding]:
+    sizes = {path: len(node.data) for path, node in tree.items() if node.data and len(node.data) > LARGE_ZNODE_BYTES}
+    if sizes:
+        yield warning(
+            "large-znode",
+            sorted(sizes, key=sizes.__getitem__, reverse=True),
+            f"holds up to {max(sizes.values())} bytes, and by default a controller cannot write a znode of more than"
+            f" {JUTE_MAXBUFFER_BYTES} bytes back to ZooKeeper",
+            "give the ZooKeeper servers and the controllers the same larger jute.maxbuffer: as a setting for pykraft,"
+            " as -Djute.maxbuffer in KAFKA_OPTS for Apache Kafka",
+        )

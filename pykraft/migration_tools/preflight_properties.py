@@ -1,0 +1,618 @@
+"""Checks the nodes' server.properties files before a migration. Pure.
+
+process.roles says which node a file belongs to: none is a ZooKeeper-mode broker, `broker` one that has moved to KRaft
+mode, `controller` a controller. Source: KafkaConfig.scala (validateValues), KRaftConfigs.java,
+docs/ops.html (kraft_zk_migration), Kafka 3.9.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import suppress
+from typing import Final, NamedTuple, TypeVar
+
+from pykraft.address import HostPort
+from pykraft.config.errors import ConfigError, UnknownValueError
+from pykraft.config.kafka_config import BOOTSTRAP_SERVERS, CONTROLLER_LISTENERS, VOTERS, KafkaConfig
+from pykraft.config.listeners import SecurityProtocol
+from pykraft.config.properties import Properties
+from pykraft.controller.configs.kafka_checks import invalid_values, tolerated
+from pykraft.controller.releases import Release
+from pykraft.controller.secrets import HIDDEN
+from pykraft.image.metadata_version import (
+    LATEST_PRODUCTION,
+    MetadataVersion,
+    UnknownMetadataVersionError,
+    metadata_version_from_text,
+)
+from pykraft.migration.preconditions import contents_without_record, some
+from pykraft.migration_tools.controller_settings import BrokerSettings, check_dynamic_configs, check_plugins
+from pykraft.migration_tools.findings import Finding, blocker, warning
+from pykraft.migration_tools.preflight import MIN_ISR, SurveyedCluster, stalled_topics
+from pykraft.migration_tools.preflight_access import check_access
+from pykraft.migration_tools.setting_readers import (
+    ACL_AUTHORIZER,
+    IBP,
+    MIGRATION_FLAG,
+    RESERVED_BROKER_MAX_ID,
+    SECRET,
+    STANDARD_AUTHORIZER,
+)
+
+T = TypeVar("T")
+
+REMOVED_AUTHORIZER: Final = "kafka.security.auth.SimpleAclAuthorizer"
+_NO_START: Final = "correct it: Kafka does not start"
+_RELEASE: Final = re.compile(r"(\d+)\.(\d+)")
+
+
+class _File(NamedTuple):
+    """One node's file, with the facts about ZooKeeper and the connect string from which they were read."""
+
+    name: str
+    config: KafkaConfig
+    facts: SurveyedCluster
+    connect: str | None
+
+
+def check_properties(
+    files: Mapping[str, Mapping[str, str]],
+    facts: SurveyedCluster | None = None,
+    connect: str | None = None,
+    client: KafkaConfig | None = None,
+) -> list[Finding]:
+    """Findings about each file, about all files together, and compared with ZooKeeper at `connect` if it was read.
+
+    The files are those of other machines. A check that needs a config provider is left out, with a warning.
+    `client` has the settings with which pykraft itself will connect to the controllers.
+    """
+    facts = facts or SurveyedCluster()
+    configs = {name: KafkaConfig.of_other_machine(properties) for name, properties in files.items()}
+    found: list[Finding] = []
+    for name, properties in files.items():
+        if isinstance(properties, Properties) and (problem := properties.encoding_problem()):
+            found.append(warning("encoding", name, problem, "save the node's file as UTF-8 without a byte-order mark"))
+        found += _check_file(_File(name, configs[name], facts, connect))
+    return [*found, *_together(configs, facts, client)]
+
+
+def _check_file(file: _File) -> list[Finding]:
+    found: list[Finding] = []
+    unknown: set[str] = set()
+    roles = None if "process.roles" in file.config.unknown else _role(file.config)
+    for check in (_roles, *_CHECKS.get(roles, ()), _shared_values):
+        try:
+            for finding in check(file):
+                found.append(finding)  # noqa: PERF402 - keeps the findings before an error
+        except UnknownValueError as error:
+            unknown.add(error.key)
+        except ConfigError as error:
+            found.append(blocker("invalid-setting", file.name, f"has {error}", _NO_START, about=_first_key(str(error))))
+    if unknown:
+        problem = f"takes {', '.join(sorted(unknown))} from a config provider: the preflight cannot tell the value"
+        found.append(warning("unknown-value", file.name, problem, "to have it checked, pass a copy with the value"))
+    return list(dict.fromkeys(found))
+
+
+def _first_key(message: str) -> str:
+    """Return the first key that a message names, for the id of its finding."""
+    found = re.search(r"[a-z]+(\.[a-z]+)+|listeners", message)
+    return "" if found is None else found[0]
+
+
+def _role(config: KafkaConfig) -> str:
+    return ",".join(sorted(config.process_roles))
+
+
+def _roles(file: _File) -> Iterator[Finding]:
+    if (role := _role(file.config)) not in _CHECKS:
+        yield blocker(
+            "combined-node",
+            file.name,
+            f"process.roles={role}: a node cannot be broker and controller in a migration",
+            "run dedicated controllers, with process.roles=controller",
+        )
+
+
+def _shared_values(file: _File) -> Iterable[Finding]:
+    """Raise the error of a value that `_together` would compare and has to leave out."""
+    file.config.integer(MIN_ISR, 1)
+    file.config.get(IBP)
+    return ()
+
+
+def node_id_of(config: KafkaConfig) -> int | None:
+    """Return the node.id or broker.id of a configuration, or None without a number. Raises UnknownValueError."""
+    try:
+        return config.node_id
+    except UnknownValueError:
+        raise
+    except ConfigError:
+        return None
+
+
+def _chroot(file: _File) -> Iterator[Finding]:
+    if file.connect is None:
+        return
+    given = file.config.get("zookeeper.connect", "")
+    chroots = [text.partition("/")[2].strip("/") for text in (given, file.connect)]
+    if given and chroots[0] != chroots[1]:
+        yield blocker(
+            "chroot",
+            file.name,
+            f"zookeeper.connect={given} has the chroot /{chroots[0]}, ZooKeeper was read at /{chroots[1]}",
+            "use the same chroot everywhere",
+        )
+
+
+def _zk_broker_flag(file: _File) -> Iterator[Finding]:
+    if not file.config.boolean(MIGRATION_FLAG):
+        yield blocker(
+            "migration-flag",
+            file.name,
+            f"{MIGRATION_FLAG} is not true: the broker does not join the migration",
+            f"set it to true with {CONTROLLER_LISTENERS} and {VOTERS}, and restart the broker when the controllers run",
+        )
+
+
+def _zk_broker(file: _File) -> Iterator[Finding]:
+    name, config, facts, _ = file
+    if not config.is_set("zookeeper.connect"):
+        yield blocker(
+            "zookeeper-connect", name, "has no zookeeper.connect", "keep it until the broker is in KRaft mode"
+        )
+    if facts.secrets and not config.is_set(SECRET):
+        yield blocker(
+            "password-encoder",
+            name,
+            f"has no {SECRET}, and ZooKeeper holds secrets ({some(facts.secrets)})",
+            "set it to the secret that encrypted those values",
+        )
+    if config.is_set("control.plane.listener.name"):
+        yield warning(
+            "control-plane-listener",
+            name,
+            f"{config.shown('control.plane.listener.name')} is not supported in KRaft mode",
+            "remove it when the broker moves to KRaft mode, as `pykraft migration run` does",
+        )
+    if config.get("control.plane.listener.name", "").upper() in config.controller_listener_names:
+        yield warning(
+            "control-plane-name",
+            name,
+            "has a control plane listener with the name of the controllers' listener: older brokers do not start so in"
+            " migration mode (KAFKA-17788), and in KRaft mode the broker loses that listener",
+            "give the controllers' listener another name",
+        )
+    separate = config.get("authorizer.zookeeper.url")
+    if separate is not None and config.is_set("authorizer.class.name") and separate != config.get("zookeeper.connect"):
+        yield blocker(
+            "acls-elsewhere",
+            name,
+            "has its ACLs at authorizer.zookeeper.url, and the migration copies only those at zookeeper.connect",
+            "create the ACLs there, and remove the setting",
+        )
+
+
+def _broker_id(file: _File) -> Iterator[Finding]:
+    name, config, _, _ = file
+    number = node_id_of(config)
+    if number is None or number < 0:
+        yield blocker(
+            "generated-broker-id",
+            name,
+            "has no broker.id: a broker with a generated id cannot migrate",
+            "set broker.id to the id in the broker's meta.properties",
+        )
+        return
+    if config.integer("broker.id", number) != number:
+        yield blocker(
+            "broker-id",
+            name,
+            f"{config.shown('broker.id')} and {config.shown('node.id')} differ",
+            "set both to the broker's id, or only broker.id",
+        )
+    limit = config.integer("reserved.broker.max.id", RESERVED_BROKER_MAX_ID)
+    if number > limit and config.boolean("broker.id.generation.enable", default=True):
+        yield blocker(
+            "broker-id",
+            name,
+            f"broker.id={number} is above reserved.broker.max.id={limit}",
+            f"set reserved.broker.max.id={number} or broker.id.generation.enable=false",
+        )
+
+
+def _quorum(file: _File) -> Iterator[Finding]:
+    name, config, _, _ = file
+    try:
+        has_controllers = any([config.voters, config.bootstrap_servers])
+    except UnknownValueError:
+        raise
+    except ConfigError as error:
+        remedy = f"write {VOTERS} as ID@HOST:PORT,… and {BOOTSTRAP_SERVERS} as HOST:PORT,…"
+        yield blocker("quorum-voters", name, f"has {error}", remedy)
+        return
+    if not has_controllers:
+        yield blocker(
+            "quorum-voters",
+            name,
+            f"names no controllers: neither {VOTERS} nor {BOOTSTRAP_SERVERS} is set",
+            f"set {VOTERS}=ID@HOST:PORT,… of the controllers",
+        )
+
+
+def _listener_names(file: _File) -> Iterator[Finding]:
+    name, config, _, _ = file
+    if not config.is_set(CONTROLLER_LISTENERS):
+        yield blocker(
+            "controller-listener-names",
+            name,
+            f"{CONTROLLER_LISTENERS} is not set",
+            "set it to the name of the controllers' listener, such as CONTROLLER",
+        )
+
+
+def _controller_listeners_of_broker(file: _File) -> Iterator[Finding]:
+    name, config, _, _ = file
+    for listener in config.controller_listener_names:
+        is_own = listener in config.listeners or listener in _advertised_if_known(config)
+        if is_own and listener != config.get("control.plane.listener.name", "").upper():
+            yield blocker(
+                "controller-listener-names",
+                name,
+                f"{listener}, a listener of the controllers, is in listeners too",
+                "brokers have no controller listener: remove it from listeners and advertised.listeners",
+            )
+
+
+def _advertised_if_known(config: KafkaConfig) -> Iterable[str]:
+    return () if "advertised.listeners" in config.unknown else config.advertised_listeners
+
+
+def _controller_protocols_of_broker(file: _File) -> Iterator[Finding]:
+    for listener in file.config.controller_listener_names:
+        if listener not in file.config.protocol_map and listener not in SecurityProtocol.__members__:
+            yield blocker(
+                "listener-protocol-map",
+                file.name,
+                f"listener.security.protocol.map has no {listener}",
+                f"add {listener}:PLAINTEXT, or the security protocol of the controller listener",
+            )
+
+
+def _inter_broker_listener_of_broker(file: _File) -> Iterator[Finding]:
+    inter_broker = file.config.inter_broker_listener_name
+    own = {*file.config.listeners, *file.config.advertised_listeners}
+    if own and inter_broker not in own:
+        yield blocker(
+            "inter-broker-listener",
+            file.name,
+            f"the inter-broker listener {inter_broker} is not in listeners",
+            "set inter.broker.listener.name to one of the listeners",
+        )
+
+
+def _version(file: _File) -> Iterator[Finding]:
+    name, config, facts, _ = file
+    text = config.get(IBP, "")
+    if not text:
+        yield warning(
+            "inter-broker-protocol",
+            name,
+            f"{IBP} is not set: its default depends on the installed release",
+            "set it to the controllers' metadata.version, so that it cannot change at a restart",
+        )
+        return
+    version = parse_version(text)
+    if version is None:
+        yield blocker(
+            "inter-broker-protocol", name, f"{IBP}={text} is not a known version", "use a release such as 3.9"
+        )
+    elif version < MetadataVersion.IBP_3_4_IV0:
+        yield blocker(
+            "inter-broker-protocol",
+            name,
+            f"{IBP}={text}: a migration needs 3.4-IV0 or later",
+            "upgrade the brokers to 3.6 or later, then raise the setting on all brokers",
+        )
+    elif version < MetadataVersion.IBP_3_6_IV1:
+        yield warning(
+            "inter-broker-protocol",
+            name,
+            f"{IBP}={text}: below 3.6-IV1 the copy is not a transaction, and Kafka's controllers of 3.8.1 and 3.9 do"
+            " not begin it",
+            f"upgrade the brokers to 3.6 or later, then raise the setting; or start pykraft's controller with"
+            f" --release {version.release}",
+        )
+    if version is not None and (lost := contents_without_record(version, facts.scram_users, facts.tokens)):
+        problem, _, remedy = lost.partition(": ")
+        yield blocker("no-record", name, f"{IBP}={text}: {problem}", remedy)
+    directories = config.log_directories if version is None or version < MetadataVersion.IBP_3_7_IV2 else ()
+    if len(directories) > 1:
+        yield blocker(
+            "several-log-dirs",
+            name,
+            f"has {len(directories)} log directories, and {IBP}={text} has no directory ids",
+            f"raise {IBP} to 3.7-IV2 or later on all brokers, or migrate with one directory",
+        )
+
+
+def parse_version(text: str) -> MetadataVersion | None:
+    """The level of an IBP text; the lowest one for releases before KRaft; None for an unknown text."""
+    try:
+        return metadata_version_from_text(text)
+    except UnknownMetadataVersionError:
+        match = _RELEASE.match(text)
+        if match is None:
+            return None
+        is_old = (int(match[1]), int(match[2])) < (3, 0)
+        return MetadataVersion.IBP_3_0_IV1 if is_old else LATEST_PRODUCTION
+
+
+def _zk_authorizer(file: _File) -> Iterator[Finding]:
+    name, config, _, _ = file
+    authorizer = config.get("authorizer.class.name", "")
+    version = parse_version(config.known.get(IBP, ""))
+    if authorizer and version is not None and version < MetadataVersion.IBP_3_6_IV0:
+        yield warning(
+            "authorizer",
+            name,
+            "has an authorizer, with which brokers of 3.4 and 3.5.0 do not start in migration mode",
+            "upgrade the brokers to 3.5.1 or later first",
+        )
+    if authorizer == STANDARD_AUTHORIZER:
+        yield blocker(
+            "authorizer",
+            name,
+            "StandardAuthorizer does not work in ZooKeeper mode",
+            f"use {ACL_AUTHORIZER} until the broker moves to KRaft mode",
+        )
+    elif authorizer == REMOVED_AUTHORIZER:
+        yield blocker(
+            "authorizer",
+            name,
+            "SimpleAclAuthorizer was removed from Kafka",
+            f"use {ACL_AUTHORIZER}, which reads the same ACLs",
+        )
+    elif authorizer not in ("", ACL_AUTHORIZER):
+        yield warning(
+            "authorizer",
+            name,
+            f"authorizer.class.name={authorizer} is a custom authorizer",
+            "make sure that the authorizer supports KRaft mode and does not store its ACLs in ZooKeeper",
+        )
+
+
+def _kraft_broker(file: _File) -> Iterator[Finding]:
+    name, config, facts, _ = file
+    if not facts.is_migrated:
+        yield blocker(
+            "kraft-mode-too-early",
+            name,
+            "is in KRaft mode (process.roles=broker) before ZooKeeper's metadata was copied",
+            f"run the broker in ZooKeeper mode with {MIGRATION_FLAG}=true until the copy is done",
+        )
+    left = [key for key in ("zookeeper.connect", MIGRATION_FLAG, "control.plane.listener.name") if config.is_set(key)]
+    if left:
+        yield blocker("zookeeper-left", name, f"has {', '.join(left)} in KRaft mode", "remove these settings")
+    if config.get("authorizer.class.name") == ACL_AUTHORIZER:
+        yield blocker("authorizer", name, "AclAuthorizer does not work in KRaft mode", f"use {STANDARD_AUTHORIZER}")
+
+
+def _node_id(file: _File) -> Iterator[Finding]:
+    if node_id_of(file.config) is None:
+        wanted = "the former broker.id" if _role(file.config) == "broker" else "an id that no broker has"
+        yield blocker("node-id", file.name, "has no node.id", f"set it to {wanted}")
+
+
+def _controller_flag(file: _File) -> Iterator[Finding]:
+    if not file.config.boolean(MIGRATION_FLAG):
+        yield blocker(
+            "migration-flag",
+            file.name,
+            f"{MIGRATION_FLAG} is not true: a controller that was first started without it has"
+            " a log that can never migrate",
+            "set it to true before the first start",
+        )
+
+
+def _controller(file: _File) -> Iterator[Finding]:
+    name, config, facts, _ = file
+    if not config.is_set("zookeeper.connect"):
+        yield blocker("zookeeper-connect", name, "has no zookeeper.connect", "set it to the brokers' value")
+    if facts.secrets and not config.is_set(SECRET):
+        yield blocker(
+            "password-encoder",
+            name,
+            f"has no {SECRET}, and ZooKeeper holds secrets ({some(facts.secrets)}): they would be copied encrypted",
+            "copy the brokers' password.encoder.* settings",
+        )
+    if facts.tokens and not config.is_set(
+        config.first_key("delegation.token.secret.key", "delegation.token.master.key")
+    ):
+        yield blocker(
+            "delegation-tokens",
+            name,
+            "has no delegation.token.secret.key, and ZooKeeper holds delegation tokens",
+            "set it to the brokers' value",
+        )
+    authorizer = config.get("authorizer.class.name", "")
+    if authorizer == ACL_AUTHORIZER or (facts.has_acls and not authorizer):
+        held = "ZooKeeper holds ACLs and the controller has no authorizer" if not authorizer else "AclAuthorizer"
+        yield blocker("authorizer", name, f"{held}: requests would not be authorized", f"use {STANDARD_AUTHORIZER}")
+
+
+def _rejected_by_kafka(file: _File) -> Iterator[Finding]:
+    """A broker's file has passed Kafka's checks in ZooKeeper mode; a controller's file is new."""
+    name, config, _, _ = file
+    release = Release(3, 9)
+    problems = [*invalid_values(config, [key for key in config.known if config[key] != HIDDEN], release)]
+    if not config.is_set("listeners"):
+        yield warning(
+            "no-listeners", name, "has no listeners, without which only pykraft's controller starts", "set it"
+        )
+    elif any(
+        each.host == "0.0.0.0" for own, each in config.listeners.items() if own not in config.advertised_listeners
+    ):
+        problems.append("listeners has the host 0.0.0.0, which cannot be advertised; leave the host empty")
+    for problem in (*problems, *(text.partition("; pykraft")[0] for text in tolerated(config, release))):
+        yield blocker(
+            "rejected-by-kafka", name, f"is rejected by Kafka: {problem}", _NO_START, about=_first_key(problem)
+        )
+
+
+def _inter_broker_listener_of_controller(file: _File) -> Iterator[Finding]:
+    name, config, facts, _ = file
+    listener = config.inter_broker_listener_name
+    without = sorted(
+        id_ for id_, broker in facts.brokers.items()
+        if listener not in [endpoint.partition("://")[0] for endpoint in broker.endpoints]
+    )  # fmt: skip
+    if without:
+        yield blocker(
+            "inter-broker-listener",
+            name,
+            f"inter.broker.listener.name is {listener}, which"
+            f" broker {some([str(id_) for id_ in without])} has not registered: the controller could not reach it",
+            "set it to the brokers' inter-broker listener",
+        )
+    here = config.protocol_map[listener].name if listener in config.protocol_map else listener
+    protocols = {broker.listener_security_protocol_map.get(listener, here) for broker in facts.brokers.values()}
+    if others := sorted(protocols - {here}):
+        yield blocker(
+            "inter-broker-security",
+            name,
+            f"would use {here} for the brokers' listener {listener}, which uses {some(others)}",
+            "copy the brokers' listener.security.protocol.map, ssl.* and sasl.* settings",
+        )
+
+
+_QUORUM: Final = (_quorum, _listener_names)
+_BROKER_LISTENERS: Final = (
+    _controller_listeners_of_broker, _controller_protocols_of_broker, _inter_broker_listener_of_broker
+)  # fmt: skip
+_CHECKS: Final[Mapping[str | None, tuple[Callable[[_File], Iterable[Finding]], ...]]] = {
+    "": (_chroot, _zk_broker_flag, _zk_broker, _broker_id, *_QUORUM, *_BROKER_LISTENERS, _version, _zk_authorizer),
+    "broker": (_kraft_broker, _node_id, *_QUORUM, *_BROKER_LISTENERS),
+    "controller": (
+        _chroot,
+        _controller_flag,
+        _controller,
+        _node_id,
+        *_QUORUM,
+        _inter_broker_listener_of_controller,
+        _rejected_by_kafka,
+    ),
+}
+"""The checks of a file, by its process.roles. An unknown or invalid value ends only the check that reads it."""
+
+
+def _each(files: Mapping[str, KafkaConfig], read: Callable[[KafkaConfig], T | None]) -> dict[str, T]:
+    """Read a value of each file that has it. `_check_file` reports the values that are unknown or invalid."""
+    found = {}
+    for name, config in files.items():
+        with suppress(ConfigError):
+            if (value := read(config)) is not None:
+                found[name] = value
+    return found
+
+
+def _together(
+    files: Mapping[str, KafkaConfig], facts: SurveyedCluster, client: KafkaConfig | None
+) -> Iterator[Finding]:
+    roles = _each(files, _role)
+    controllers = {name: files[name] for name, role in roles.items() if role == "controller"}
+    brokers = {name: files[name] for name in roles if name not in controllers}
+    yield from _ids_together(brokers, controllers, facts)
+    min_isrs = _each(brokers, lambda config: config.integer(MIN_ISR, 1))
+    yield from stalled_topics(facts, max(min_isrs.values(), default=1))
+    in_zookeeper_mode = {name: config for name, config in brokers.items() if not roles[name]}
+    yield from BrokerSettings(in_zookeeper_mode).check(controllers)
+    yield from check_plugins(controllers)
+    yield from check_dynamic_configs(in_zookeeper_mode, facts.broker_configs)
+    yield from check_access(brokers, controllers, client)
+    versions = _each(brokers, lambda config: config.get(IBP) or None)
+    shared = {
+        VOTERS: (_each(files, _voters_text), "the same controllers, in every file"),
+        IBP: (versions, "the same on every broker; the controllers' metadata.version must equal it"),
+        SECRET: (
+            _each(files, lambda config: config.get(SECRET, "").replace(HIDDEN, "") or None),
+            "the same secret everywhere",
+        ),
+    }
+    for key, (values, wanted) in shared.items():
+        names: dict[str, list[str]] = {}
+        for name, value in values.items():
+            names.setdefault(value, []).append(name)
+        if len({parse_version(value) or value if key == IBP else value for value in names}) > 1:
+            shown = (f"{'…' if key == SECRET else value} in {', '.join(names[value])}" for value in names)
+            yield blocker("not-the-same", key, f"differs: {some(sorted(shown))}", f"set {wanted}")
+    for controller, version in _each(controllers, lambda config: config.get(IBP) or None).items():
+        other = [value for value in dict.fromkeys(versions.values()) if parse_version(value) != parse_version(version)]
+        if other:
+            yield blocker(
+                "metadata-version",
+                controller,
+                f"{IBP}={version} is the metadata.version, the brokers have {some(other)}",
+                "use the same version everywhere: a broker registers only with a controller at its own version",
+            )
+    listeners = set(_each(brokers, lambda config: config.inter_broker_listener_name).values())
+    for controller, listener in _each(controllers, lambda config: config.inter_broker_listener_name).items():
+        if listeners and listener not in listeners:
+            yield blocker(
+                "inter-broker-listener",
+                controller,
+                f"inter.broker.listener.name is {listener}, the brokers have {some(sorted(listeners))}",
+                "set it to the brokers' value: the controller connects to that listener",
+            )
+
+
+def _voters_text(config: KafkaConfig) -> str | None:
+    return ",".join(f"{voter.id}@{HostPort(voter.host, voter.port)}" for voter in sorted(config.voters)) or None
+
+
+def other_version(brokers: Iterable[KafkaConfig], version: MetadataVersion) -> str | None:
+    """An inter.broker.protocol.version of these brokers that is not the metadata.version of their controllers."""
+    texts = (config.known.get(IBP) for config in brokers)
+    return next((text for text in texts if text and parse_version(text) is not version), None)
+
+
+def _ids_together(
+    brokers: Mapping[str, KafkaConfig], controllers: Mapping[str, KafkaConfig], facts: SurveyedCluster
+) -> Iterator[Finding]:
+    files = {**brokers, **controllers}
+    ids = _each(files, node_id_of)
+    seen: dict[int, str] = {}
+    for name, number in ids.items():
+        if number in seen:
+            yield blocker("id-clash", name, f"has the same id {number} as {seen[number]}", "give each node its own id")
+        elif name in controllers and number in facts.brokers:
+            yield blocker(
+                "id-clash",
+                name,
+                f"has the id {number}, with which a broker is registered in ZooKeeper",
+                "give the controller another id: brokers and controllers share one id space",
+            )
+        seen.setdefault(number, name)
+    given = {ids[name] for name in brokers if name in ids}
+    for name, voters in _each(files, lambda config: {voter.id for voter in config.voters}).items():
+        if clash := sorted(voters & {*facts.brokers, *given}):
+            yield blocker(
+                "id-clash",
+                name,
+                f"{VOTERS} names {some([str(id_) for id_ in clash])}, the id of a broker",
+                "give the controllers ids that no broker has",
+            )
+        if name in controllers and name in ids and voters and ids[name] not in voters:
+            yield blocker(
+                "quorum-voters", name, f"{VOTERS} does not name the node itself", "add this controller on all nodes"
+            )
+    unseen = sorted(facts.brokers.keys() - given)
+    has_unknown_id = any(config.first_key("node.id", "broker.id") in config.unknown for config in brokers.values())
+    if brokers and unseen and not has_unknown_id:
+        yield warning(
+            "no-properties",
+            f"broker {some([str(id_) for id_ in unseen])}",
+            "is registered, but its properties were not given",
+            "pass its server.properties with --properties; otherwise errors show only when the broker restarts",
+        )

@@ -1,0 +1,159 @@
+"""Reads ZooKeeper for `pykraft migration preflight` and `status`, and for `pykraft zk`. Writes nothing."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import AbstractAsyncContextManager
+from functools import partial
+from typing import Final, TypeAlias
+
+import trio
+
+from pykraft.client.quorum import NodeRequestError, connected
+from pykraft.client.zk_reader import children, read_assigned, read_contents, scram_users, state_from
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.migration.operations import ZkOperation
+from pykraft.migration.zk_contents import PasswordEncoder, PlainPasswords, ZkContents
+from pykraft.migration.zk_planner import ZkPlanner
+from pykraft.migration_tools.preflight import WRITTEN_PATHS, Survey
+from pykraft.migration_tools.status import ZooKeeperFacts
+from pykraft.polling import async_poll
+from pykraft.security.zookeeper import IN_PLAINTEXT, ZooKeeperSecurity
+from pykraft.zookeeper import kazoo_port, paths, znodes
+from pykraft.zookeeper.dump import dump_tree
+from pykraft.zookeeper.errors import ZkCode
+from pykraft.zookeeper.ops import get_children_many, get_data, get_data_many
+from pykraft.zookeeper.port import DataResult, ReadError, ZooKeeperPort
+from pykraft.zookeeper.znodes import BrokerRegistration
+
+ZOOKEEPER_TIMEOUT_MS: Final = 15_000
+SETTLE_PAUSE_S: Final = 0.5
+Compare: TypeAlias = Callable[[MetadataImage], list[ZkOperation]]
+_PROTOCOLS_WITHOUT_TLS: Final = ("PLAINTEXT", "SASL_PLAINTEXT")
+
+
+def zookeeper(
+    connect: str, security: ZooKeeperSecurity = IN_PLAINTEXT, *, on_slow: Callable[[], None] | None = None
+) -> AbstractAsyncContextManager[ZooKeeperPort]:
+    """Connect to `HOST:PORT,…/chroot` without creating the chroot, as `open_zookeeper` does. Raises ZooKeeperError."""
+    # Without any handler, Python prints every failed attempt to stderr.
+    logging.getLogger(kazoo_port.__name__).addHandler(logging.NullHandler())
+    config = kazoo_port.ZooKeeperConfig(
+        connect=connect, session_timeout_ms=ZOOKEEPER_TIMEOUT_MS, connection_timeout_ms=ZOOKEEPER_TIMEOUT_MS,
+        create_chroot=False, security=security, set_acl=security.sets_acl,
+    )  # fmt: skip
+    return kazoo_port.open_zookeeper(config, on_slow)
+
+
+async def survey(port: ZooKeeperPort, security: ZooKeeperSecurity = IN_PLAINTEXT) -> Survey:
+    """Read Kafka's znodes, and the ACLs of the znodes that a controller writes. `security` is that of `port`."""
+    refused: dict[str, ZkCode] = {}
+    tree = await dump_tree(port, paths.METADATA_ROOTS, refused=refused)
+    acls = dict(zip(WRITTEN_PATHS, await port.read_acls(WRITTEN_PATHS), strict=True))
+    (groups,) = await get_children_many(port, [paths.CONSUMERS])
+    return Survey(
+        tree=tree,
+        refused=refused,
+        security=security,
+        consumer_groups=[] if isinstance(groups, ReadError) else sorted(groups.children),
+        acls={path: acl for path, acl in acls.items() if not isinstance(acl, ReadError)},
+    )
+
+
+async def missing_operations(
+    port: ZooKeeperPort,
+    read: Callable[[Compare], Awaitable[list[ZkOperation]]],
+    passwords: PasswordEncoder,
+    settle_s: float,
+) -> list[ZkOperation]:
+    """Return the writes that would make ZooKeeper equal to the image. `read` applies a function to the current image.
+
+    A write may be in flight, so both sides are read again for up to `settle_s` while they differ.
+    Raises as `read` does, ZooKeeperError.
+    """
+
+    async def compare() -> list[ZkOperation]:
+        return await read(partial(_reconcile, await read_contents(port, passwords, strict=False), passwords))
+
+    return await async_poll(compare, settle_s, until=lambda missing: not missing, interval_s=SETTLE_PAUSE_S)
+
+
+def _reconcile(contents: ZkContents, passwords: PasswordEncoder, image: MetadataImage) -> list[ZkOperation]:
+    # Not the versions: Kafka's controllers write a state once for all changes that they see at a time.
+    return ZkPlanner(image.epoch, passwords, with_versions=False).reconcile(image, contents)
+
+
+async def zookeeper_facts(port: ZooKeeperPort, *, before_copy: bool, ask_timeout_s: float) -> ZooKeeperFacts:
+    """Read ZooKeeper for a status. Assignments and brokers are queried only with `before_copy`. Raises ZnodeError."""
+    controller = await get_data(port, paths.CONTROLLER)
+    stored = await get_data(port, paths.MIGRATION)
+    migration = None if stored is None else state_from(stored)
+    holder = None if controller is None else znodes.decode_controller(controller.data)
+    brokers = await registered_brokers(port)
+    texts = {id_: ", ".join(broker.endpoints) for id_, broker in brokers.items()}
+    if not before_copy:
+        return ZooKeeperFacts(brokers=texts, controller=holder, migration=migration)
+    not_ready, silent = await _query_brokers(brokers, ask_timeout_s)
+    assigned = await read_assigned(port, PlainPasswords())
+    return ZooKeeperFacts(
+        brokers=texts,
+        not_ready=not_ready,
+        silent=silent,
+        replicas=assigned.replicas,
+        topics_without_id=assigned.topics_without_id,
+        scram_users=await scram_users(port),
+        tokens=await children(port, paths.DELEGATION_TOKENS),
+        reassigning=assigned.reassigning,
+        controller=holder,
+        migration=migration,
+    )
+
+
+async def read_cluster_id(port: ZooKeeperPort) -> str:
+    """The id of the cluster. Raises ZnodeError."""
+    found = await get_data(port, paths.CLUSTER_ID)
+    return znodes.decode_cluster_id(None if found is None else found.data)
+
+
+async def registered_brokers(port: ZooKeeperPort) -> dict[int, BrokerRegistration]:
+    """The registration of each broker by its id. Raises ZnodeError."""
+    names = [name for name in await children(port, paths.BROKER_IDS) if name.isdecimal()]
+    results = await get_data_many(port, [paths.broker_id(int(name)) for name in names]) if names else []
+    return {
+        int(name): znodes.decode_broker_registration(int(name), result.data)
+        for name, result in zip(names, results, strict=True) if isinstance(result, DataResult)
+    }  # fmt: skip
+
+
+async def _query_brokers(
+    brokers: Mapping[int, BrokerRegistration], timeout_s: float
+) -> tuple[list[int], dict[int, str]]:
+    """Return the brokers whose ApiVersions response lacks ZkMigrationReady, and the unreachable ones with the error."""
+    not_ready: list[int] = []
+    silent: dict[int, str] = {}
+
+    async def query(id_: int, broker: BrokerRegistration) -> None:
+        address = _address(broker)
+        if address is None:
+            silent[id_] = "all its listeners use TLS"
+            return
+        try:
+            async with connected(address, timeout_s) as connection:
+                if not connection.zk_migration_ready:
+                    not_ready.append(id_)
+        except NodeRequestError as error:
+            silent[id_] = str(error)
+
+    async with trio.open_nursery() as nursery:
+        for id_, broker in brokers.items():
+            nursery.start_soon(query, id_, broker)
+    return sorted(not_ready), silent
+
+
+def _address(broker: BrokerRegistration) -> str | None:
+    for endpoint in broker.endpoints:
+        listener, _, address = endpoint.partition("://")
+        if broker.listener_security_protocol_map.get(listener, listener) in _PROTOCOLS_WITHOUT_TLS:
+            return address
+    return None

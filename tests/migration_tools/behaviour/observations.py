@@ -1,0 +1,44 @@
+"""An observation of a small cluster, and copies of it with other values."""
+
+from __future__ import annotations
+
+import copy
+
+from pykraft.migration_tools.behaviour.observation import EndOffsets, Observation
+from pykraft.migration_tools.setting_readers import ACL_AUTHORIZER
+
+_BROKER = {
+    "num.partitions": "4",
+    "delete.topic.enable": "false",
+    "authorizer.class.name": ACL_AUTHORIZER,
+    "zookeeper.connect": "zk:2181",
+    "log.retention.hours": "72",
+    "ssl.keystore.password": "[hidden]",
+    "control.plane.listener.name": "CP",
+    "listener.name.cp.ssl.keystore.location": "/keys/cp.p12",
+}
+_FACTS = {
+    "address": {"1": {"EXTERNAL": "SSL://b1:9093", "rack": "a"}},
+    "topic": {"orders": {"id": "AAA", "partitions": "2"}},
+    "replicas": {"orders": {"0": "1,2", "1": "2,1"}},
+    "topic-config": {"orders": {"retention.ms": "1000"}},
+    "topic-default": {"min.insync.replicas": {"": "2"}},
+    "broker-config": {"1": _BROKER, "2": _BROKER | {"num.partitions": "6"}},
+    "acl": {"TOPIC:LITERAL:orders": {"User:eve:DENY:READ": "present"}},
+    "quota": {"user=ann": {"producer_byte_rate": "100"}},
+    "scram": {"ann": {"SCRAM-SHA-256": "4096 iterations"}},
+    "response": {"CreateTopics with defaults": {"": "partitions=4, replicas=3"}},
+}
+
+
+def observation(*changes: tuple[str, str, str | None, str | None], offsets=(10, 20), topic_id="AAA") -> Observation:
+    """Each change is an aspect, a subject, a key and a value. None removes the key, or as the key the subject."""
+    facts = copy.deepcopy(_FACTS)
+    for aspect, subject, key, value in changes:
+        if key is None:
+            del facts[aspect][subject]
+        elif value is None:
+            del facts[aspect][subject][key]
+        else:
+            facts.setdefault(aspect, {}).setdefault(subject, {})[key] = value
+    return Observation(listener="EXTERNAL", facts=facts, end_offsets={"orders": EndOffsets(topic_id, list(offsets))})

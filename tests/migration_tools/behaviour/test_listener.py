@@ -1,0 +1,30 @@
+"""The login with which a broker's listener is contacted."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from pykraft.client.quorum import NodeRequestError
+from pykraft.config.listeners import SecurityProtocol
+from pykraft.migration_tools.behaviour.listener import Listener, connected_to_listener
+from pykraft.protocol.api import ApiKey
+from tests.migration_tools.behaviour.scripted_broker import ScriptedBroker
+
+SSL_LOGIN = SimpleNamespace(protocol=SecurityProtocol.SSL)
+
+
+@pytest.fixture
+async def address(nursery):
+    listeners = (await ScriptedBroker().start(nursery)).brokers[1].values()
+    return next(each.address for each in listeners if each.protocol is SecurityProtocol.PLAINTEXT)
+
+
+async def test_a_plaintext_listener_is_contacted_without_the_login(address):
+    async with connected_to_listener("A", Listener(address, SecurityProtocol.PLAINTEXT), 60, SSL_LOGIN) as node:
+        assert node.supports(ApiKey.METADATA, 1)
+
+
+@pytest.mark.parametrize("login", [None, SSL_LOGIN])
+async def test_a_secured_listener_needs_a_login_for_its_protocol(address, login):
+    with pytest.raises(NodeRequestError, match="no login for A, which uses SASL_SSL"):
+        connected_to_listener("A", Listener(address, SecurityProtocol.SASL_SSL), 60, login)

@@ -1,0 +1,86 @@
+"""The observer's requests, and what it makes of a broker that denies or delays them."""
+
+from __future__ import annotations
+
+import pytest
+
+from pykraft.client.quorum import NodeRequestError
+from pykraft.migration_tools.behaviour import observer
+from pykraft.migration_tools.behaviour.observer import Logins, Target, observe
+from pykraft.protocol.api import ApiKey, api_name
+from pykraft.protocol.errors import ErrorCode
+
+from .scripted_broker import ScriptedBroker
+
+
+@pytest.fixture
+def broker(monkeypatch) -> ScriptedBroker:
+    monkeypatch.setattr(observer, "OFFSET_PAUSE_S", 0)
+    return ScriptedBroker()
+
+
+async def test_every_request_changes_nothing_and_no_secret_is_kept(broker, nursery):
+    found = await observe(Logins(), await broker.start(nursery))
+    assert (found.listener, found.gaps, found.wrong_ids) == ("OPEN", {}, {})
+    assert found.end_offsets["orders"].offsets == [42]
+    assert found.facts["quota"] == {"default-user": {"producer_byte_rate": "5"}}
+    assert found.facts["response"]["CreateTopics with defaults"] == {"": "partitions=4, replicas=3"}
+    assert set(found.facts["broker-config"]["1"].values()) == {"[hidden]"}
+    is_harmless = {
+        "Metadata": lambda request: request.topics is None and not request.allow_auto_topic_creation,
+        "CreateTopics": lambda request: request.validate_only,
+        "IncrementalAlterConfigs": lambda request: request.validate_only,
+        "ListOffsets": lambda request: request.replica_id == -1,
+        "Fetch": lambda request: (request.replica_state.replica_id, request.session_epoch) == (-1, -1),
+        "DescribeUserScramCredentials": lambda request: request.users == [],
+    }
+    names = [api_name(request.API_KEY) for request in broker.requests]
+    assert set(names) == {*is_harmless, "ApiVersions", "DescribeAcls", "DescribeClientQuotas", "DescribeConfigs"}
+    assert all(is_harmless.get(name, bool)(request) for name, request in zip(names, broker.requests, strict=True))
+
+
+async def test_no_topic_is_validated_where_that_would_use_a_mutation_quota(broker, nursery):
+    broker.quota = "controller_mutation_rate"
+    found = await observe(Logins(), await broker.start(nursery))
+    assert list(found.gaps) == ["new-topic"]
+    assert ApiKey.CREATE_TOPICS not in [request.API_KEY for request in broker.requests]
+
+
+async def test_missing_rights_are_named(broker, nursery):
+    broker.is_denied, broker.fetch_error = True, ErrorCode.TOPIC_AUTHORIZATION_FAILED
+    target = await broker.start(nursery)
+    found = await observe(Logins(), target._replace(zookeeper_ids={"orders": "", "hidden": ""}))
+    assert set(found.gaps) == {
+        "acl",
+        "quota",
+        "scram",
+        "topic",
+        "topic-config",
+        "broker-config",
+        "topic-id",
+        "new-topic",
+    }
+    assert found.end_offsets["orders"].offsets == [42]
+
+
+async def test_a_listener_without_a_login_is_not_contacted(broker, nursery):
+    listeners = (await broker.start(nursery)).brokers[1]
+    found = await observe(Logins(), Target({1: {"INTERNAL": listeners["INTERNAL"]}}))
+    assert (found.listener, broker.requests) == ("", [])
+    assert "no login for INTERNAL, which uses SASL_SSL" in found.gaps["behaviour"]
+
+
+async def test_another_topic_id_is_noticed_on_disk_and_in_zookeeper(broker, nursery):
+    target = await broker.start(nursery)
+    found = await observe(Logins(), target._replace(zookeeper_ids={"orders": "other"}))
+    assert found.wrong_ids == {"orders": "the brokers, which know it as AAECAwQFBgcICQoLDA0ODw"}
+    broker.fetch_error = ErrorCode.INCONSISTENT_TOPIC_ID
+    assert (await observe(Logins(), target)).wrong_ids == {"orders": "the log orders-0 on broker 1"}
+
+
+async def test_an_end_offset_is_requested_again_but_not_for_ever(broker, nursery):
+    target, broker.offset_errors = await broker.start(nursery), observer.OFFSET_ATTEMPTS_MAX - 1
+    assert (await observe(Logins(), target)).end_offsets["orders"].offsets == [42]
+    broker.offset_errors = observer.OFFSET_ATTEMPTS_MAX
+    with pytest.raises(NodeRequestError, match="end offset of orders-0"):
+        await observe(Logins(), target)

@@ -1,0 +1,179 @@
+"""When a run records and compares the cluster's behaviour. Every run has a new check, as a new process has."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+
+import pytest
+
+from pykraft.client.quorum import NodeRequestError
+from pykraft.config.kafka_config import KafkaConfig
+from pykraft.migration_tools.behaviour.baseline import ROOT
+from pykraft.migration_tools.behaviour.observation import Observation
+from pykraft.migration_tools.behaviour.observer import Logins
+from pykraft.migration_tools.findings import Acceptances
+from pykraft.migration_tools.orchestrator.behaviour_check import BehaviourCheck, Nodes
+from pykraft.migration_tools.orchestrator.runner import Outcome, Runner, approve_all, dry_run
+from pykraft.migration_tools.orchestrator.steps import FORWARD, ROLLBACK
+from pykraft.zookeeper.fake.server import FakeZooKeeper
+from pykraft.zookeeper.ops import set_data
+from pykraft.zookeeper.port import ANY_VERSION
+from tests.migration_tools.behaviour.observations import observation
+from tests.migration_tools.orchestrator.model_cluster import TO_KRAFT, Cluster
+
+DUAL_WRITE, KRAFT_BROKERS = FORWARD[:2], FORWARD[:3]
+NO_DENIAL = ("acl", "TOPIC:LITERAL:orders", None, None)
+NO_DENIAL_ID = "changed:acl:TOPIC:LITERAL:orders:User:eve:DENY:READ"
+
+
+class ObservedCluster:
+    """The model cluster with a ZooKeeper for the baseline. `behave` gets the number of steps made so far."""
+
+    def __init__(self) -> None:
+        self.plan, self.model, self.zookeeper = SimpleNamespace(settle_s=0), Cluster(), FakeZooKeeper()
+        self.port = self.zookeeper.connect()
+        self.behave = lambda _steps: observation()
+        self.notices = []
+
+    def begin(self, accept=()) -> None:
+        async def observe(_target):
+            return self.behave(len(self.model.done))
+
+        self.acceptances, self.output = Acceptances(accept), ""
+        self.check = BehaviourCheck(Logins(), self.acceptances)
+        self.check.observe = observe
+
+    async def run(self, phases, accept=()) -> Outcome:
+        self.begin(accept)
+        lines = []
+        result = await Runner(self, self, phases, reporter=lines.append, approver=approve_all, timeout_s=60).run()
+        self.output = "\n".join(lines)
+        return result.outcome
+
+    async def review(self, occasion):
+        return await self.check.review(self.port, self.model.facts(), Nodes(KafkaConfig.of({}), ["c:1"]), occasion)
+
+    async def poll(self, **_options):
+        return self.model.facts()
+
+    async def execute(self, step) -> None:
+        self.model.execute(step)
+
+    async def prepare(self, _step) -> bool:
+        return True
+
+    def differences(self, *_change) -> list:
+        return []
+
+    changes = differences
+
+    async def clean_up(self) -> None:
+        await self.check.forget(self.port)
+
+    async def notify(self, message: str) -> None:
+        self.notices.append(message)
+
+
+@pytest.fixture
+def cluster() -> ObservedCluster:
+    return ObservedCluster()
+
+
+@pytest.mark.parametrize("steps", range(4, 10))
+async def test_a_difference_stops_the_run_before_the_next_restart_and_not_the_rollback(autojump_clock, cluster, steps):
+    cluster.behave = lambda done: observation(NO_DENIAL) if done >= steps else observation()
+    assert await cluster.run(FORWARD) is Outcome.DIFFERS
+    assert cluster.model.done == TO_KRAFT[:steps]
+    assert f"id: {NO_DENIAL_ID}" in cluster.output
+    assert NO_DENIAL_ID in cluster.notices[-1]
+    assert await cluster.run(ROLLBACK) is Outcome.REACHED
+    assert "WARNING changed: the ACL User:eve:DENY:READ on TOPIC:LITERAL:orders was present" in cluster.output
+    assert ROOT not in cluster.zookeeper.tree.nodes
+    cluster.model, cluster.behave = Cluster(), lambda _: observation(NO_DENIAL)
+    assert await cluster.run(FORWARD) is Outcome.REACHED, "a new attempt has a new baseline"
+
+
+async def test_a_change_between_runs_is_shown_by_the_dry_run_and_can_be_accepted(autojump_clock, cluster):
+    cluster.begin()
+    assert not (await dry_run(cluster, FORWARD)).waiting_for
+    assert ROOT not in cluster.zookeeper.tree.nodes
+    assert await cluster.run(DUAL_WRITE) is Outcome.REACHED
+    cluster.behave = lambda _: observation(NO_DENIAL)
+    assert NO_DENIAL_ID in (await dry_run(cluster, FORWARD)).waiting_for[0]
+    assert await cluster.run(DUAL_WRITE) is Outcome.DIFFERS
+    assert await cluster.run(FORWARD, accept=[NO_DENIAL_ID]) is Outcome.REACHED
+    assert "changed" not in cluster.output
+
+
+async def test_a_difference_that_passes_at_once_is_none(autojump_clock, cluster):
+    assert await cluster.run(DUAL_WRITE) is Outcome.REACHED
+    stale = [observation(NO_DENIAL)] * 2
+    cluster.behave = lambda _: stale.pop() if stale else observation()
+    assert await cluster.run(KRAFT_BROKERS) is Outcome.REACHED
+
+
+async def test_an_end_offset_that_fell_since_the_last_restart_stops_every_run_until_it_is_accepted(
+    autojump_clock, cluster
+):
+    cluster.behave = lambda done: observation(offsets=(100 * done - (101 if done == 7 else 0), 0))
+    assert await cluster.run(FORWARD) is Outcome.DIFFERS
+    assert "the end offset of orders-0 was 600 and is now 599" in cluster.output
+    cluster.behave = lambda _: observation(offsets=(9999, 0))
+    assert await cluster.run(FORWARD) is Outcome.DIFFERS
+    assert await cluster.run(FORWARD, accept=["changed:end-offset:orders:0"]) is Outcome.REACHED
+
+
+async def test_a_difference_after_the_point_of_no_return_is_a_warning(autojump_clock, cluster):
+    cluster.behave = lambda done: observation(NO_DENIAL) if done > 9 else observation()
+    assert await cluster.run(FORWARD) is Outcome.REACHED
+    assert "WARNING changed: the ACL" in cluster.output
+
+
+async def test_an_alter_config_policy_is_a_warning_before_the_first_restart(autojump_clock, cluster):
+    cluster.behave = lambda _: observation(("broker-config", "1", "alter.config.policy.class.name", "my.Policy"))
+    assert await cluster.run(DUAL_WRITE) is Outcome.REACHED
+    assert cluster.output.startswith("WARNING wider-policy: alter.config.policy.class.name will also judge")
+
+
+async def test_a_wrong_topic_id_stops_the_run_before_any_restart(autojump_clock, cluster):
+    cluster.behave = lambda _: Observation(listener="A", wrong_ids={"orders": "the log orders-0 on broker 1"})
+    assert await cluster.run(FORWARD) is Outcome.DIFFERS
+    assert (cluster.model.done, "id: wrong-topic-id:orders" in cluster.output) == ([], True)
+
+
+async def test_a_migration_without_a_baseline_goes_on_with_a_warning_and_is_compared_from_there(
+    autojump_clock, cluster
+):
+    await cluster.run(DUAL_WRITE)
+    await cluster.clean_up()
+    cluster.behave = lambda done: observation(NO_DENIAL) if done == 9 else observation()
+    assert await cluster.run(KRAFT_BROKERS) is Outcome.DIFFERS
+    assert cluster.model.done == TO_KRAFT[:9]
+    assert cluster.output.count("id: not-compared:earlier-steps") == 1
+
+
+async def test_brokers_that_never_responded_are_one_warning(autojump_clock, cluster):
+    cluster.behave = lambda _: Observation(gaps={"behaviour": "the brokers cannot be queried (no login)"})
+    assert await cluster.run(FORWARD) is Outcome.REACHED
+    assert cluster.output.count("id: not-compared") == 1
+    assert "broker_command_config" in cluster.output
+
+
+async def test_brokers_that_no_longer_respond_hold_the_run_and_not_the_rollback(autojump_clock, cluster):
+    def unreachable(_steps):
+        raise NodeRequestError("b1:9093 cannot be reached")
+
+    await cluster.run(DUAL_WRITE)
+    cluster.behave = unreachable
+    assert await cluster.run(KRAFT_BROKERS) is Outcome.TIMED_OUT
+    assert cluster.model.done == TO_KRAFT[:6]
+    assert await cluster.run(KRAFT_BROKERS, accept=["not-compared:unreachable"]) is Outcome.REACHED
+    assert await cluster.run(ROLLBACK) is Outcome.REACHED
+    assert "is not compared: b1:9093 cannot be reached" in cluster.output
+
+
+async def test_a_damaged_baseline_does_not_block_a_rollback(autojump_clock, cluster):
+    await cluster.run(DUAL_WRITE)
+    await set_data(cluster.port, ROOT, b'{"format":2}', ANY_VERSION)
+    assert await cluster.run(ROLLBACK) is Outcome.REACHED
+    assert "format version 2" in cluster.output

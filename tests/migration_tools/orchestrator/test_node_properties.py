@@ -1,0 +1,126 @@
+"""What the server.properties of a node becomes in each mode, and that nothing else in it changes."""
+
+from __future__ import annotations
+
+import pytest
+
+from pykraft.migration_tools.orchestrator.node_properties import (
+    Kind,
+    Mode,
+    SettingsError,
+    controller_addresses,
+    differences,
+    in_mode,
+    mode_of,
+    parse,
+)
+
+ZOOKEEPER = "zk:2181/kafka"
+CONTROLLER_TEXT = """\
+process.roles=controller
+node.id=3000
+controller.quorum.voters=3000@c1:9093,3001@c2:9093
+controller.listener.names=CONTROLLER
+listeners=CONTROLLER://c1:9093
+listener.security.protocol.map=CONTROLLER:SSL,INTERNAL:SSL
+"""
+CONTROLLER = parse(CONTROLLER_TEXT)
+BROKER_TEXT = """\
+# broker 1, rack b
+broker.id=1
+listeners=INTERNAL://b1:9092
+listener.security.protocol.map=INTERNAL:SSL
+zookeeper.connect=zk:2181/kafka
+zookeeper.ssl.truststore.password=hush
+inter.broker.protocol.version=3.9
+authorizer.class.name=kafka.security.authorizer.AclAuthorizer
+
+# bytes
+log.segment.bytes = 1000000
+"""
+
+
+def broker(mode: Mode, now: str = BROKER_TEXT, before: str = BROKER_TEXT) -> str:
+    return in_mode(mode, Kind.BROKER, now, before, CONTROLLER, ZOOKEEPER)
+
+
+def controller(mode: Mode, now: str = CONTROLLER_TEXT) -> str:
+    return in_mode(mode, Kind.CONTROLLER, now, CONTROLLER_TEXT, CONTROLLER, ZOOKEEPER)
+
+
+def test_a_broker_learns_how_to_reach_the_controllers() -> None:
+    assert differences(BROKER_TEXT, broker(Mode.MIGRATION)) == [
+        "+ controller.listener.names=CONTROLLER",
+        "+ controller.quorum.voters=3000@c1:9093,3001@c2:9093",
+        "- listener.security.protocol.map=INTERNAL:SSL",
+        "+ listener.security.protocol.map=INTERNAL:SSL,CONTROLLER:SSL",
+        "+ zookeeper.metadata.migration.enable=true",
+    ]
+
+
+def test_a_kraft_broker_knows_nothing_of_zookeeper() -> None:
+    text = broker(Mode.KRAFT, broker(Mode.MIGRATION))
+    assert differences(broker(Mode.MIGRATION), text) == [
+        "- authorizer.class.name=kafka.security.authorizer.AclAuthorizer",
+        "+ authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        "- broker.id=1",
+        "- inter.broker.protocol.version=3.9",
+        "+ node.id=1",
+        "+ process.roles=broker",
+        "- zookeeper.connect=zk:2181/kafka",
+        "- zookeeper.metadata.migration.enable=true",
+        "- zookeeper.ssl.truststore.password=[hidden]",
+    ]
+    assert "# broker 1, rack b\n" in text
+    assert "log.segment.bytes = 1000000\n" in text
+
+
+def test_a_controller_gets_zookeeper_for_the_migration_only() -> None:
+    migrating = controller(Mode.MIGRATION)
+    assert differences(CONTROLLER_TEXT, migrating) == [
+        "+ zookeeper.connect=zk:2181/kafka", "+ zookeeper.metadata.migration.enable=true"
+    ]  # fmt: skip
+    assert controller(Mode.KRAFT, migrating) == CONTROLLER_TEXT
+    assert controller(Mode.ZOOKEEPER, migrating) == CONTROLLER_TEXT
+
+
+@pytest.mark.parametrize("mode", Mode)
+def test_every_way_to_a_mode_gives_the_same_text(mode: Mode) -> None:
+    """So a step that was interrupted can be done again."""
+    assert {broker(mode, broker(through)) for through in Mode} == {broker(mode)}
+    assert mode_of(parse(broker(mode))) is mode
+
+
+def test_what_was_changed_during_the_migration_stays_on_the_rollback() -> None:
+    changed = broker(Mode.KRAFT).replace("1000000", "2000000") + "num.io.threads=16\n"
+    back = broker(Mode.ZOOKEEPER, changed)
+    assert differences(BROKER_TEXT, back) == [
+        "- log.segment.bytes=1000000", "+ log.segment.bytes=2000000", "+ num.io.threads=16"
+    ]  # fmt: skip
+
+
+def test_a_protocol_map_that_a_broker_does_not_have_gets_kafkas_default() -> None:
+    text = broker(Mode.MIGRATION, "broker.id=1\n", "broker.id=1\n")
+    protocols = parse(text)["listener.security.protocol.map"].split(",")
+    assert protocols == ["PLAINTEXT:PLAINTEXT", "SSL:SSL", "SASL_PLAINTEXT:SASL_PLAINTEXT", "SASL_SSL:SASL_SSL",
+                         "CONTROLLER:SSL"]  # fmt: skip
+
+
+def test_what_cannot_be_made_is_an_error() -> None:
+    with pytest.raises(
+        SettingsError, match=r"broker\.id is not set: set it to the id in the broker's meta\.properties"
+    ):
+        broker(Mode.KRAFT, "log.dirs=/a\n", "log.dirs=/a\n")
+    by_hand = broker(Mode.MIGRATION)
+    with pytest.raises(SettingsError, match="no backup of the broker's ZooKeeper-mode settings"):
+        broker(Mode.ZOOKEEPER, by_hand, by_hand)
+    by_hand = broker(Mode.KRAFT)
+    with pytest.raises(SettingsError, match="no backup of the broker's ZooKeeper-mode settings"):
+        broker(Mode.MIGRATION, by_hand, by_hand)
+    with pytest.raises(SettingsError, match=r"name no quorum: set controller\.quorum\.voters"):
+        controller_addresses({})
+
+
+def test_the_quorum_is_found_by_its_voters_or_its_bootstrap_servers() -> None:
+    assert controller_addresses(CONTROLLER) == ["c1:9093", "c2:9093"]
+    assert controller_addresses({"controller.quorum.bootstrap.servers": "c1:1, c2:2"}) == ["c1:1", "c2:2"]

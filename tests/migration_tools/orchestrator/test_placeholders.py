@@ -1,0 +1,89 @@
+"""Values reach the commands of a plan as text, whatever quotes and shells the plan has."""
+
+import json
+import tomllib
+
+import pytest
+
+from pykraft.migration_tools.orchestrator.cluster import PlannedCluster
+from pykraft.migration_tools.orchestrator.executor import Executor
+from pykraft.migration_tools.orchestrator.plan import PlanError, parse_plan
+
+MESSAGE = 'topic a$(touch hit) `touch hit`; touch hit\n    it\'s "quoted" \\ * {message} & ü'
+
+
+def plan(notify="true", host="b1", properties="{id}.properties", restart="ssh {host} cat {properties}"):
+    notify, host, properties, restart = (
+        json.dumps(each, ensure_ascii=False) for each in (notify, host, properties, restart)
+    )
+    return parse_plan(f"""
+        zookeeper = "zk:2181"
+        notify = {notify}
+        controllers = {{ properties = "c", restart = "true", check = "true", stop = "true", hosts = {{ 9 = "c" }} }}
+        brokers = {{ properties = {properties}, restart = {restart}, check = "true", hosts = {{ 1 = {host} }} }}
+    """)
+
+
+async def notified(directory, notify):
+    await Executor(PlannedCluster(plan(notify), directory)).notify(MESSAGE)
+    assert not (directory / "hit").exists()
+    return (directory / "out").read_text()
+
+
+@pytest.mark.parametrize(("notify", "expected"), [
+    ("printf '[%s]' {message} > out", f"[{MESSAGE}]"),
+    ('printf "[%s]" "a {message} b" > out 2>&1', f"[a {MESSAGE} b]"),
+    ("printf '[%s]' 'a \"{message}\" b' | tee out", f'[a "{MESSAGE}" b]'),
+    ("# it's here\nprintf '[%s]' \"it's {message}\" > out # isn't it", f"[it's {MESSAGE}]"),
+    ("sh -c 'cat > out'", f"{MESSAGE}\n"),
+])  # fmt: skip
+async def test_a_message_arrives_whole_and_is_not_run(tmp_path, notify, expected):
+    assert await notified(tmp_path, notify) == expected
+
+
+async def test_a_message_can_be_a_json_string(tmp_path):
+    assert json.loads(await notified(tmp_path, """printf %s '{"text": "{message_json}"}' > out""")) == {"text": MESSAGE}
+
+
+@pytest.mark.parametrize("notify", [
+    'ssh pager "echo {message}"', "ssh pager echo {message}", "sh -c 'echo {message}'", "echo {message} | sh",
+    "eval echo {message}", "true&&sudo -i echo {message}", "echo $(echo {message})", "echo `echo {message}`",
+    "cat <<END\n{message}\nEND", "A=/usr/bin/echo sh -c {message}", "(sh -c {message})", "echo 'a {message}",
+    "echo {message} \\\n | sh", "./page {message_json}",
+])  # fmt: skip
+def test_a_message_for_what_may_be_a_shell_is_refused_with_a_line_that_is_accepted(notify):
+    with pytest.raises(PlanError, match="standard input: write notify = ") as error:
+        plan(notify)
+    plan(**tomllib.loads(str(error.value).partition(": write ")[2]))
+
+
+async def test_the_line_that_is_suggested_for_a_script_works(tmp_path):
+    (script := tmp_path / "page.sh").write_text('#!/bin/sh\nprintf %s "$2" > out')
+    script.chmod(0o700)
+    with pytest.raises(PlanError) as error:
+        plan("./page.sh --text {message}")
+    assert await notified(tmp_path, **tomllib.loads(str(error.value).partition(": write ")[2])) == MESSAGE
+
+
+@pytest.mark.parametrize(
+    "host", ["-h", "-oProxyCommand=x", "b 1", "b;c", "{properties}", "$(b)", "b'", "", "b\n", "😀"]
+)
+def test_a_host_that_is_not_one_plain_word_is_refused(host):
+    with pytest.raises(PlanError, match='write 1 = "HOST"'):
+        plan(host=host)
+
+
+def test_a_path_is_refused_only_if_a_command_gets_it():
+    with pytest.raises(PlanError, match="write properties = "):
+        plan(properties="my nodes/{id}")
+    assert plan(properties="my nodes/{id}", restart="restart {id}").brokers.path(1) == "my nodes/1"
+
+
+@pytest.mark.parametrize("host", ["b-1.example.com", "admin@10.0.0.1", "[fe80::1%eth0]", "::1", "büro"])
+def test_plain_values_are_inserted_and_other_braces_stay(host):
+    command = plan(host=host).brokers.command("inspect -f '{{.State}}' k{id} ${id} \"{host}\" {properties}", 1)
+    assert command == f"inspect -f '{{{{.State}}}}' k1 ${{id}} \"{host}\" 1.properties"
+
+
+def test_a_value_is_not_searched_for_placeholders():
+    assert plan(host="{id}", properties="{host}-{id}", restart="true").brokers.path(1) == "{id}-1"

@@ -1,0 +1,172 @@
+"""The orchestrator's main loop, called from Python on a virtual clock."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+import trio
+
+from pykraft.errors import PykraftError
+from pykraft.migration_tools.orchestrator.runner import ApprovalRequest, ApprovalScope, Outcome, Runner
+from pykraft.migration_tools.orchestrator.state import ClusterState
+from pykraft.migration_tools.orchestrator.steps import FORWARD, ROLLBACK, Action, Phase, Step
+from tests.migration_tools.orchestrator.model_cluster import TO_KRAFT, Cluster, ready_for_the_copy
+
+
+class TimedCluster:
+    """A cluster and its executor. Replicas are in sync again `sync_s` after each step, whose time is recorded."""
+
+    def __init__(self, settle_s: float, sync_s: float) -> None:
+        self.plan, self.sync_s = SimpleNamespace(settle_s=settle_s), sync_s
+        self.cluster, self.times = Cluster(), [trio.current_time()]
+        self.messages: list[tuple[float, str]] = []
+        self.reports: list[str] = []
+        self.requests: list[ApprovalRequest] = []
+
+    async def poll(self, *, forward: bool) -> ClusterState:
+        is_in_sync = trio.current_time() >= self.times[-1] + self.sync_s
+        return self.cluster.facts(under_replicated={} if is_in_sync else {"orders-0": [2]})
+
+    async def execute(self, step: Step) -> None:
+        self.cluster.execute(step)
+        self.times.append(trio.current_time())
+
+    async def review(self, occasion: Any) -> list:
+        return []
+
+    async def prepare(self, step: Step) -> bool:
+        return True
+
+    def differences(self, node_id: int, mode: Any) -> list[str]:
+        return []
+
+    def changes(self, facts: ClusterState, phases: Sequence[Phase]) -> Sequence[Any]:
+        return ()
+
+    async def clean_up(self) -> None:
+        """Nothing was written anywhere."""
+
+    async def notify(self, message: str) -> None:
+        self.messages.append((trio.current_time() - self.times[-1], message))
+
+
+async def run(
+    cluster: TimedCluster, phases: Sequence[Phase], timeout_s: float, scope: str = "never", approves: bool = False
+) -> Outcome:
+    async def approver(request: ApprovalRequest) -> bool:
+        cluster.requests.append(request)
+        return approves
+
+    runner = Runner(
+        cluster, cluster, phases, reporter=cluster.reports.append, approver=approver, scope=ApprovalScope(scope),
+        timeout_s=timeout_s,
+    )  # fmt: skip
+    return (await runner.run()).outcome
+
+
+async def test_the_cluster_is_healthy_for_a_while_before_each_step(autojump_clock: trio.abc.Clock) -> None:
+    cluster = TimedCluster(settle_s=10, sync_s=30)
+    assert await run(cluster, FORWARD[:-1], timeout_s=40) is Outcome.REACHED
+    assert cluster.cluster.done == TO_KRAFT[:-3]
+    pauses = [later - earlier for earlier, later in zip(cluster.times, cluster.times[1:], strict=False)]
+    assert all(40 <= pause < 45 for pause in pauses), pauses
+
+
+@pytest.mark.parametrize(("approves", "outcome"), [(True, Outcome.REACHED), (False, Outcome.NOT_APPROVED)])
+async def test_finalizing_always_needs_one_approval(
+    autojump_clock: trio.abc.Clock, approves: bool, outcome: Outcome
+) -> None:
+    cluster = TimedCluster(settle_s=1, sync_s=0)
+    assert await run(cluster, FORWARD, timeout_s=10, approves=approves) is outcome
+    assert cluster.requests == [ApprovalRequest("finalized: restart controller 3001 in KRaft mode", True)]
+    assert cluster.cluster.done == (TO_KRAFT if approves else TO_KRAFT[:-3])
+    if approves:
+        assert await run(cluster, ROLLBACK, timeout_s=10) is Outcome.REFUSED
+
+
+class FailingCluster(TimedCluster):
+    def __init__(self, error: Exception) -> None:
+        super().__init__(settle_s=0, sync_s=0)
+        self._error = error
+
+    async def poll(self, *, forward: bool) -> ClusterState:
+        raise self._error
+
+
+async def test_an_expected_error_is_waited_on_and_a_bug_is_raised(autojump_clock: trio.abc.Clock) -> None:
+    cluster = FailingCluster(PykraftError("no connection"))
+    assert await run(cluster, FORWARD, timeout_s=10) is Outcome.TIMED_OUT
+    assert cluster.reports[0] == "quorum: waiting (0:00): no connection"
+    cluster = FailingCluster(KeyError("a bug"))
+    with pytest.raises(KeyError):
+        await run(cluster, FORWARD, timeout_s=10)
+    assert not cluster.reports
+
+
+async def test_it_ends_when_the_cluster_does_not_get_ready(autojump_clock: trio.abc.Clock) -> None:
+    cluster = TimedCluster(settle_s=10, sync_s=100)
+    assert await run(cluster, ROLLBACK, timeout_s=60) is Outcome.TIMED_OUT
+    assert trio.current_time() - cluster.times[0] == pytest.approx(60, abs=2)
+    printed = "\n".join(cluster.reports)
+    assert printed.count("under-replicated or offline partitions: orders-0") == 1, "at the end, not as an alarm"
+    assert "timed out after 60 s" in printed
+
+
+class StalledCluster(TimedCluster):
+    """Its controllers never begin the copy."""
+
+    async def poll(self, *, forward: bool) -> ClusterState:
+        return ready_for_the_copy()
+
+    async def execute(self, step: Step) -> None:
+        assert step.action is Action.ELECT
+        self.times.append(trio.current_time())
+
+
+@pytest.mark.integration
+async def test_elections_are_called_after_a_while_and_not_for_ever(autojump_clock: trio.abc.Clock) -> None:
+    cluster = StalledCluster(settle_s=10, sync_s=0)
+    assert await run(cluster, FORWARD, timeout_s=200) is Outcome.TIMED_OUT
+    assert [each - cluster.times[0] for each in cluster.times[1:]] == pytest.approx([85, 170, 255], abs=2)
+
+
+async def test_a_long_wait_and_a_prompt_send_a_notification(autojump_clock: trio.abc.Clock) -> None:
+    cluster = TimedCluster(settle_s=1, sync_s=400)
+    assert await run(cluster, FORWARD[:1], timeout_s=1000) is Outcome.REACHED
+    assert [round(after_s, -1) for after_s, _ in cluster.messages] == [300] * 4
+    assert "under-replicated or offline partitions: orders-0" in cluster.messages[0][1]
+    assert await run(cluster, FORWARD[:2], 1000, "stage") is Outcome.NOT_APPROVED
+    assert cluster.messages[-1][1].endswith("Waiting for your approval.")
+
+
+async def test_each_line_has_the_step_and_a_normal_restart_raises_no_alarm(autojump_clock: trio.abc.Clock) -> None:
+    cluster = TimedCluster(settle_s=0, sync_s=0)
+    cluster.cluster.go(FORWARD, 6)
+    cluster.sync_s, cluster.times = 70, [-100.0]
+    assert await run(cluster, FORWARD[:3], timeout_s=100) is Outcome.REACHED
+    waiting = "step 1 of 3, kraft-brokers: waiting ({}): broker 2 is catching up: 1 partitions are under-replicated"
+    assert cluster.reports[:5] == [
+        "step 1 of 3, kraft-brokers: restart broker 0 in KRaft mode",
+        *map(waiting.format, ["0:00", "0:30", "1:00"]),
+        "step 2 of 3, kraft-brokers: restart broker 1 in KRaft mode",
+    ]
+
+
+class WindowCluster(TimedCluster):
+    async def poll(self, *, forward: bool) -> ClusterState:
+        left_s = max(0, self.times[0] + 100 - trio.current_time())
+        return self.cluster.facts(reversible_until="Friday" if left_s else None, reversible_s=left_s)
+
+
+@pytest.mark.parametrize(("timeout_s", "outcome"), [(99, Outcome.TIMED_OUT), (101, Outcome.REACHED)])
+async def test_finalizing_ends_at_once_unless_the_rollback_window_closes_in_time(
+    autojump_clock: trio.abc.Clock, timeout_s: float, outcome: Outcome
+) -> None:
+    cluster = WindowCluster(settle_s=0, sync_s=0)
+    cluster.cluster.go(FORWARD, 9)
+    assert await run(cluster, FORWARD, timeout_s, approves=True) is outcome
+    assert "the rollback window is open until Friday" in cluster.reports[0]
+    assert (trio.current_time() == cluster.times[0]) is (outcome is Outcome.TIMED_OUT)

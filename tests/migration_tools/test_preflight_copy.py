@@ -1,0 +1,115 @@
+"""The preflight predicts the copy: it reads only Kafka's znodes, encodes the records, and names what stays behind."""
+
+import json
+from random import Random
+
+import pytest
+
+from pykraft.config.kafka_config import KafkaConfig
+from pykraft.migration.passwords import EncryptingPasswordEncoder
+from pykraft.migration_tools.findings import blockers
+from pykraft.migration_tools.preflight import SurveyedCluster, check_zookeeper, stalled_topics
+from pykraft.migration_tools.zk_survey import survey
+from pykraft.testing import small_zookeeper
+from pykraft.zookeeper.fake.server import Fault, FaultKind, On
+from pykraft.zookeeper.port import ANY_VERSION, SetData
+from tests.migration.migrating_controller import make
+
+LONG = "0:1," * 9_000
+
+
+def config(**configs):
+    return json.dumps({"version": 1, "config": {key.replace("__", "."): value for key, value in configs.items()}})
+
+
+def acl(permission="Allow", host="*"):
+    entry = {"principal": "User:a", "permissionType": permission, "operation": "Read", "host": host}
+    return json.dumps({"version": 1, "acls": [entry]})
+
+
+def cluster(znodes):
+    server = small_zookeeper(brokers=[1, 2], topics={"clicks": 2})
+    registrations = {f"/brokers/ids/{id_}": '{"version":5}' for id_ in (1, 2)}
+    for path, text in (registrations | znodes).items():
+        if path in server.tree.nodes:
+            server.tree.multi([SetData(path, text.encode(), ANY_VERSION)], 0, ())
+        else:
+            make(server, {path: text})
+    return server
+
+
+async def found(znodes, controller=None):
+    return check_zookeeper(await survey(cluster(znodes).connect()), controller)[0]
+
+
+@pytest.mark.parametrize(("path", "text", "words"), [
+    ("/config/topics/clicks", config(follower__replication__throttled__replicas=LONG), "remove the throttle"),
+    ("/config/brokers/<default>", config(log__cleaner__threads=LONG), "log.cleaner.threads"),
+    ("/config/users/ann", config(consumer_byte_rate="9", ticket="OPS-1"), "ticket"),
+    ("/config/users/ann/clients/app", config(consumer_byte_rate="many"), "not a number"),
+    ("/config/ips/10.0.0.1", config(connection_creation_rate=""), "not a number"),
+    ("/config/users/ann", config(**{"SCRAM-SHA-512": "salt"}), "SCRAM"),
+    ("/kafka-acl-extended/prefixed/Topic/c", acl(host=LONG), "does not fit"),
+    ("/brokers/topics/bare", '{"topic_id":"AAAAAAAAAAAAAAAAAAAABw","partitions":{"0":[]}}', "no replicas"),
+], ids=lambda value: value[:30])  # fmt: skip
+async def test_znode_that_the_copy_fails_on_is_a_blocker(path, text, words):
+    (finding,) = [each for each in blockers(await found({path: text})) if each.code == "copy-fails"]
+    assert finding.subject == path
+    assert words in str(finding)
+
+
+async def test_secrets_are_decoded_with_the_controllers_secret_or_reported_as_unchecked():
+    encrypted = EncryptingPasswordEncoder("old", Random(1)).encode("hunter2")
+    znodes = {"/config/brokers/7": config(listener__name__a__ssl__keystore__password=encrypted)}
+    provided = {"config.providers": "vault", "password.encoder.secret": "${vault:kafka:secret}"}
+    assert await found(znodes, {"password.encoder.secret": "old"}) == []
+    (wrong,) = await found(znodes, {"password.encoder.secret": "new"})
+    assert (wrong.id, wrong.severity) == ("copy-fails:/config/brokers/7", "blocker")
+    for controller in (None, KafkaConfig.of_other_machine(provided)):
+        (unknown,) = await found(znodes, controller)
+        assert (unknown.id, unknown.severity) == ("secrets-not-checked:/config/brokers/7", "warning")
+        assert "cannot tell" in unknown.problem
+
+
+async def test_znodes_of_other_services_and_notifications_are_not_read():
+    others = ("/solr/state", "/admin/policies/tenant", "/config/app/db", "/config/changes/config_change_0000000007")
+    server = cluster(dict.fromkeys(others, b"\xff"))
+    reads = [server.inject(Fault(FaultKind.SLOW, On.READ, path)) for path in others]
+    assert check_zookeeper(await survey(server.connect()))[0] == []
+    assert server.unused_faults == reads
+
+
+@pytest.mark.parametrize(("path", "text", "id_", "severity"), [
+    ("/kafka-acl/Topic/a/b", acl("Deny"), "acl-left-behind:/kafka-acl/Topic/a/b", "blocker"),
+    ("/kafka-acl-extended/prefixed/User/x/y", acl(),
+     "acl-left-behind:/kafka-acl-extended/prefixed/User/x/y", "blocker"),
+    ("/kafka-acl/Schema/s", acl(), "acl-left-behind:/kafka-acl/Schema/s", "blocker"),
+    ("/config/topics/gone", config(retention__ms="1"), "config-left-behind:/config/topics/gone", "warning"),
+    ("/config/topics/gone", "{", "config-left-behind:/config/topics/gone", "warning"),
+    ("/brokers/topics/clicks/owner", b"\xff", "znode-left-behind:/brokers/topics/clicks/owner", "warning"),
+    ("/consumers/etl/offsets/clicks/0", "17", "consumers-left-behind:/consumers/etl", "warning"),
+], ids=lambda value: value[:30])  # fmt: skip
+async def test_what_the_copy_leaves_behind_is_named(path, text, id_, severity):
+    assert [(each.id, each.severity) for each in await found({path: text})] == [(id_, severity)]
+
+
+async def test_znodes_of_a_topic_that_is_marked_for_deletion_are_not_judged():
+    findings = await found({"/admin/delete_topics/clicks": "", "/config/topics/clicks": "{"})
+    assert [each.code for each in findings] == ["pending-deletion"]
+
+
+async def test_advice_for_a_lost_topic_id_begins_with_partition_metadata():
+    (finding,) = await found({"/brokers/topics/clicks": '{"version":1,"partitions":{"0":[1,2],"1":[2,1]}}'})
+    assert finding.remedy.index("partition.metadata") < finding.remedy.index("delete /controller")
+
+
+async def test_znode_near_the_request_limit_is_a_warning():
+    large = config(**{f"key{number}": "x" * 30_000 for number in range(32)})
+    assert [each.id for each in await found({"/config/topics/clicks": large})] == ["large-znode:/config/topics/clicks"]
+
+
+def test_lowering_min_isr_is_not_advised_for_a_topic_with_one_replica():
+    single, few = stalled_topics(SurveyedCluster(replicas={"one": 1, "two": 2, "three": 3}), 2)
+    assert (single.subject, few.subject) == ("one", "two")
+    assert "consumers" in single.problem
+    assert "min.insync.replicas" not in single.remedy

@@ -1,0 +1,90 @@
+"""The stages of a migration: what holds one up, and what to do for it."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.image.model import ZkMigrationState
+from pykraft.migration_tools.status import StageName, StageState, StageStatus, StatusFacts, ZooKeeperFacts, stages
+from pykraft.protocol.records.register_broker_record import RegisterBrokerRecord
+from pykraft.protocol.records.zk_migration_state_record import ZkMigrationStateRecord
+from pykraft.zookeeper.znodes import Controller
+from tests.migration_tools.images import broker, image_of
+
+
+@pytest.mark.parametrize(
+    ("migrating", "fenced", "state"),
+    [(True, False, StageState.DONE), (True, True, StageState.BLOCKED), (False, False, StageState.BLOCKED)],
+)
+def test_a_broker_of_3_4_that_sends_heartbeats_in_migration_mode_is_ready(
+    migrating: bool, fenced: bool, state: StageState
+) -> None:
+    """3.4 never sets ZkMigrationReady in ApiVersions."""
+    image = MetadataImage()
+    image.apply(ZkMigrationStateRecord(zk_migration_state=ZkMigrationState.PRE_MIGRATION), 0, 1)
+    image.apply(RegisterBrokerRecord(broker_id=0, is_migrating_zk_broker=migrating, fenced=fenced), 1, 1)
+    zookeeper = ZooKeeperFacts(brokers={0: "h:9092"}, not_ready=[0])
+    found = stages(StatusFacts(image=image, leader_id=1, voters={}, zookeeper=zookeeper))
+    (brokers,) = [stage for stage in found if stage.stage is StageName.BROKERS]
+    assert brokers.state is state, brokers
+    if state is StageState.BLOCKED:
+        assert "broker 0 is running without zookeeper.metadata.migration.enable=true" in brokers.detail
+
+
+def stage_of(name: StageName, image: MetadataImage, **zookeeper: Any) -> StageStatus:
+    facts = StatusFacts(image=image, leader_id=1, voters={1: 0, 2: 0}, zookeeper=ZooKeeperFacts(**zookeeper))
+    return next(stage for stage in stages(facts) if stage.stage is name)
+
+
+def test_what_to_do_for_migration_mode() -> None:
+    """ZooKeeper's controller is restarted last."""
+    image = image_of(ZkMigrationState.PRE_MIGRATION)
+    holder = Controller(broker_id=10, timestamp_ms=1)
+    found = stage_of(StageName.BROKERS, image, brokers={10: "a", 11: "b", 12: "c"}, controller=holder)
+    assert found.state is StageState.BLOCKED
+    assert found.steps[0].startswith("add to the server.properties of brokers 11, 12 and 10, and do a rolling restart")
+    assert {
+        "  zookeeper.metadata.migration.enable=true", "  controller.quorum.voters=1@c:9091,2@c:9092",
+        "  controller.listener.names=C", "  inter.broker.protocol.version=3.9-IV0",
+    } <= set(found.steps)  # fmt: skip
+
+
+def test_what_to_do_for_kraft_mode() -> None:
+    image = image_of(ZkMigrationState.MIGRATION, broker(10, zk=True), broker(11, zk=False))
+    found = stage_of(StageName.KRAFT_BROKERS, image)
+    assert found.state is StageState.WAITING
+    assert found.steps[:3] == (
+        "change the server.properties of broker 10, and restart it:", "  process.roles=broker", "  node.id=10",
+    )  # fmt: skip
+    assert stage_of(StageName.FINALIZED, image).steps == ()
+
+
+def test_what_to_do_to_finalize() -> None:
+    """The leader is restarted last: who follows it has no zookeeper.metadata.migration.enable any more."""
+    found = stage_of(StageName.FINALIZED, image_of(ZkMigrationState.MIGRATION, broker(10, zk=False)))
+    assert (
+        "remove zookeeper.* from the server.properties of controllers 2 and 1, and do a rolling restart"
+        in found.steps[1]
+    )
+
+
+def test_after_the_end_nothing_waits_any_more() -> None:
+    image = image_of(ZkMigrationState.POST_MIGRATION, broker(10, zk=False), broker(11, zk=False, fenced=True))
+    found = stages(StatusFacts(image=image, leader_id=1, voters={1: 0, 2: 0}))
+    assert {stage.state for stage in found} == {StageState.DONE}, found
+
+
+def test_a_broker_that_does_not_come_back_is_not_on_track() -> None:
+    """Such as one that was given another cluster id or node id when it went into KRaft mode."""
+    image = image_of(ZkMigrationState.MIGRATION, broker(10, zk=True, fenced=True), broker(11, zk=False))
+    found = stage_of(StageName.KRAFT_BROKERS, image)
+    assert (found.state, found.detail[:19]) == (StageState.BLOCKED, "broker 10 is fenced")
+
+
+def test_a_broker_with_the_id_of_a_controller() -> None:
+    found = stage_of(StageName.CONTROLLERS, image_of(ZkMigrationState.PRE_MIGRATION), brokers={2: "b"})
+    assert found.state is StageState.BLOCKED
+    assert found.detail.startswith("2 is the id of a controller and of a broker")
