@@ -10,9 +10,9 @@ import sys
 from pathlib import Path
 from typing import Final
 
-from pykraft.control.routes import Route
-from pykraft.control.serve import all_tables
 from pykraft.faults.kinds import KINDS, RuleOptions
+from pykraft.testing.http.routes import Route
+from pykraft.testing.http.serve import all_tables
 from tools import page_parts
 from tools.page_parts import table
 

@@ -66,8 +66,8 @@ async def _run(
         with planned_rules(options.faults, cluster.rules):
             async with trio.open_nursery() as nursery:
                 if options.control:
-                    from pykraft.control.brokers import BROKERS
-                    from pykraft.control.serve import ControlSettings, open_control
+                    from pykraft.testing.http.brokers import BROKERS
+                    from pykraft.testing.http.serve import ControlSettings, open_control
 
                     control = await open_control(ControlSettings(options.control.host, options.control.port, token))
                     nursery.start_soon(partial(control.serve, cluster, BROKERS, started=started))

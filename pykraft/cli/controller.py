@@ -237,9 +237,9 @@ async def _run_nodes(
 
         await run_gated_node(config, settings, options.faults, journal, emit, on_start)
         return
-    from pykraft.control.serve import ControlSettings, serve_handle
     from pykraft.server.events import with_ready
     from pykraft.testing.controller_handle import Controller
+    from pykraft.testing.http.serve import ControlSettings, serve_handle
     from pykraft.testing.quorum_handle import Quorum
 
     def on_first_start(node: Node) -> None:

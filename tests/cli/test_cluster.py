@@ -15,8 +15,8 @@ from confluent_kafka import KafkaException
 from confluent_kafka.admin import AclBinding, AclOperation, AclPermissionType, ResourcePatternType, ResourceType
 
 from pykraft.cli.main import main
-from pykraft.control.brokers import BROKERS
 from pykraft.journal.file import read_journal
+from pykraft.testing.http.brokers import BROKERS
 from tests.clients.factories import Clients
 from tests.waiting import until
 

@@ -9,11 +9,6 @@ from typing import Annotated, Any, Final, cast
 
 import msgspec
 
-from pykraft.control import responses
-from pykraft.control.lists import Item, Waiting, filters, selector
-from pykraft.control.responses import Json
-from pykraft.control.routes import Arguments, Given, Routes, about
-from pykraft.control.rules import ERRORS
 from pykraft.faults.kinds import REQUESTS, match_from_text, value_from_text
 from pykraft.faults.requests import APIS
 from pykraft.image.metadata_image import MetadataImage
@@ -26,6 +21,11 @@ from pykraft.log_tools.secrets import json_without_secrets
 from pykraft.server.events import EVENTS
 from pykraft.testing.errors import WaitTimeoutError
 from pykraft.testing.handle import Handle
+from pykraft.testing.http import responses
+from pykraft.testing.http.lists import Item, Waiting, filters, selector
+from pykraft.testing.http.responses import Json
+from pykraft.testing.http.routes import Arguments, Given, Routes, about
+from pykraft.testing.http.rules import ERRORS
 
 REQUESTS_SHOWN_MAX: Final = 1_000
 SHOWN_BYTES_MAX: Final = 16 * 1024 * 1024

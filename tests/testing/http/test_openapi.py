@@ -14,11 +14,11 @@ from hypothesis import HealthCheck, Phase, given, settings
 from hypothesis.internal.conjecture import providers
 from jsonschema import Draft202012Validator
 
-from pykraft.control.openapi import document
-from pykraft.control.rules import RULES
-from pykraft.control.serve import all_tables
+from pykraft.testing.http.openapi import document
+from pykraft.testing.http.rules import RULES
+from pykraft.testing.http.serve import all_tables
 from pykraft.testing.quorum_handle import Quorum
-from tests.control.process import remote
+from tests.testing.http.process import remote
 
 IS_NIGHTLY = os.environ.get("PYKRAFT_PROFILE") == "nightly"
 ROUTES = [route for table in all_tables() for route in table]

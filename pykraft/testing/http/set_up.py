@@ -6,9 +6,9 @@ from typing import Annotated, Final, Literal, TypeAlias
 
 from msgspec import Meta
 
-from pykraft.control import responses
-from pykraft.control.routes import Arguments, Int32, Routes, about
 from pykraft.testing.handle import Handle
+from pykraft.testing.http import responses
+from pykraft.testing.http.routes import Arguments, Int32, Routes, about
 
 SET_UP: Final = Routes("Set-up")
 

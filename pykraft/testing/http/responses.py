@@ -2,7 +2,7 @@
 
 from typing import Annotated, Any, NotRequired, TypeAlias, TypedDict
 
-from pykraft.control.routes import about
+from pykraft.testing.http.routes import about
 
 Json: TypeAlias = dict[str, Any]
 Id: TypeAlias = Annotated[str, about("a UUID in Kafka's spelling", "MkU3OEVBNTcwNTJENDM2Qg")]

@@ -10,10 +10,6 @@ from typing import Annotated, Any, Final
 import msgspec
 from msgspec import UNSET
 
-from pykraft.control import responses
-from pykraft.control.lists import Waiting, filters, polled, until
-from pykraft.control.responses import Json
-from pykraft.control.routes import Arguments, Given, Int32, Routes, Seconds, about
 from pykraft.faults.corruption import Corruption
 from pykraft.faults.crash import POINTS
 from pykraft.faults.disk import STEPS
@@ -25,6 +21,10 @@ from pykraft.faults.zookeeper import OPS
 from pykraft.protocol.errors import ErrorCode
 from pykraft.server.http import HttpError
 from pykraft.testing.handle import Handle
+from pykraft.testing.http import responses
+from pykraft.testing.http.lists import Waiting, filters, polled, until
+from pykraft.testing.http.responses import Json
+from pykraft.testing.http.routes import Arguments, Given, Int32, Routes, Seconds, about
 
 RULES: Final = Routes("Fault rules")
 ERRORS: Final = [code.name for code in ErrorCode if code]

@@ -9,11 +9,11 @@ from typing import Annotated, Any, Final, TypeVar, get_type_hints
 import msgspec
 from msgspec import UNSET, Meta
 
-from pykraft.control.routes import Arguments, Given, Seconds, about
 from pykraft.faults.errors import unknown
 from pykraft.faults.kinds import value_from_text
 from pykraft.polling import async_poll
 from pykraft.server.http import HttpError
+from pykraft.testing.http.routes import Arguments, Given, Seconds, about
 
 INSTEAD_SHOWN_MAX: Final = 20
 POLL_INTERVAL_S: Final = 0.01

@@ -10,7 +10,7 @@ from http.client import HTTPException
 
 import pytest
 
-from tests.control.process import TIMEOUT_S, remote
+from tests.testing.http.process import TIMEOUT_S, remote
 
 pytestmark = pytest.mark.integration
 

@@ -5,9 +5,6 @@ from __future__ import annotations
 from http import HTTPStatus
 from typing import Annotated, Final
 
-from pykraft.control import responses
-from pykraft.control.lists import Waiting, filters, polled
-from pykraft.control.routes import Arguments, Given, Int32, Routes, Seconds, about
 from pykraft.faults.errors import FaultError
 from pykraft.faults.migration import STATES
 from pykraft.server.http import HttpError
@@ -15,6 +12,9 @@ from pykraft.testing.controller_handle import Controller
 from pykraft.testing.controller_thread import START_TIMEOUT_S
 from pykraft.testing.errors import ControllerError, WaitTimeoutError
 from pykraft.testing.handle import Handle
+from pykraft.testing.http import responses
+from pykraft.testing.http.lists import Waiting, filters, polled
+from pykraft.testing.http.routes import Arguments, Given, Int32, Routes, Seconds, about
 from pykraft.testing.quorum_handle import Quorum
 
 CONTROLLERS: Final = Routes("Controllers")

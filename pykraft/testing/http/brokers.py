@@ -6,11 +6,11 @@ from http import HTTPStatus
 from typing import Annotated, Final, TypedDict
 
 from pykraft.broker.broker import SimulatedBroker
-from pykraft.control import responses
-from pykraft.control.routes import Arguments, Int32, Routes, Seconds, about
 from pykraft.faults.errors import FaultError
 from pykraft.server.http import HttpError
 from pykraft.testing.cluster_handle import Cluster
+from pykraft.testing.http import responses
+from pykraft.testing.http.routes import Arguments, Int32, Routes, Seconds, about
 
 BROKERS: Final = Routes("Brokers of pykraft cluster")
 WAIT_S: Final = 30.0

@@ -10,8 +10,8 @@ from typing import Any, Final
 import msgspec
 
 import pykraft
-from pykraft.control.responses import Error, Json
-from pykraft.control.routes import Route, Routes
+from pykraft.testing.http.responses import Error, Json
+from pykraft.testing.http.routes import Route, Routes
 
 _COMPONENT: Final = "#/components/schemas/"
 _ERRORS: Final = {

@@ -12,13 +12,6 @@ from typing import Annotated, Final
 import trio
 
 from pykraft.address import HostPort
-from pykraft.control.controllers import CONTROLLERS, MIGRATION
-from pykraft.control.observations import OBSERVATIONS
-from pykraft.control.openapi import document
-from pykraft.control.responses import Json
-from pykraft.control.routes import Arguments, Dispatcher, Routes, about
-from pykraft.control.rules import RULES
-from pykraft.control.set_up import SET_UP
 from pykraft.faults.plan import planned_rules
 from pykraft.server.diagnostics import run_diagnostic
 from pykraft.server.events import Emit, with_ready
@@ -27,6 +20,13 @@ from pykraft.server.network.listener import bind
 from pykraft.testing.controller_handle import Controller
 from pykraft.testing.errors import ControllerError
 from pykraft.testing.handle import Handle
+from pykraft.testing.http.controllers import CONTROLLERS, MIGRATION
+from pykraft.testing.http.observations import OBSERVATIONS
+from pykraft.testing.http.openapi import document
+from pykraft.testing.http.responses import Json
+from pykraft.testing.http.routes import Arguments, Dispatcher, Routes, about
+from pykraft.testing.http.rules import RULES
+from pykraft.testing.http.set_up import SET_UP
 
 WATCH_INTERVAL_S: Final = 0.1
 
