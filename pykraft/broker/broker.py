@@ -31,8 +31,8 @@ from pykraft.broker.network.listener import BrokerListener
 from pykraft.broker.replication.isr import expand_isrs
 from pykraft.broker.state import BrokerState
 from pykraft.broker.state import SimulatedBrokerError as SimulatedBrokerError
+from pykraft.common.descriptors import require_descriptors
 from pykraft.controller.releases import Release
-from pykraft.descriptors import require_descriptors
 from pykraft.errors import root_causes
 from pykraft.faults.requests import api_key, is_true
 from pykraft.gate import Gate

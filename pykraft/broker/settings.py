@@ -9,16 +9,16 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from pykraft.address import HostPort
 from pykraft.broker.registry import registry
 from pykraft.broker.state import BrokerState
+from pykraft.common.address import HostPort
+from pykraft.common.spelling import nearest
 from pykraft.config.errors import ConfigError
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS
 from pykraft.controller.configs.controller_config import SETTINGS, ControllerConfig
 from pykraft.controller.configs.kafka_checks import invalid_values
 from pykraft.controller.releases import DEFAULT_RELEASE, Release
-from pykraft.spelling import nearest
 
 STORED_BYTES_MAX: Final = 512 * 1024 * 1024
 """The default limit of the record batches on one broker."""

@@ -8,10 +8,10 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field
 from typing import Any, Final, TypeAlias, TypeVar
 
-from pykraft.address import HostPort
 from pykraft.broker.metadata.followed_log import FollowedLog
 from pykraft.broker.metadata.zk_replicas import SimulatedReplicas
 from pykraft.broker.mode import BrokerMode, is_zookeeper_mode
+from pykraft.common.address import HostPort
 from pykraft.errors import PykraftError
 from pykraft.faults.requests import api_key
 from pykraft.image.detached import detached

@@ -6,8 +6,8 @@ from collections.abc import Mapping
 from typing import Any, BinaryIO, Final
 
 from pykraft.cli.common import table
+from pykraft.common.terminal import one_line
 from pykraft.server.events import EVENTS_QUEUED_MAX, EventWriter, LineWriter
-from pykraft.terminal import one_line
 
 _LABELS: Final = {"control": "control interface", "control_token": "control token", "ui": "web page"}
 

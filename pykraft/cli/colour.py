@@ -6,7 +6,7 @@ import os
 import sys
 from typing import Final
 
-from pykraft.terminal import one_line, unguarded
+from pykraft.common.terminal import one_line, unguarded
 
 _CODES: Final = {"bad": "31", "good": "32", "warn": "33", "quiet": "2", "title": "1"}
 

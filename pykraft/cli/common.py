@@ -15,10 +15,10 @@ from itertools import takewhile, zip_longest
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NoReturn
 
-from pykraft.address import AddressError, HostPort
+from pykraft.common.address import AddressError, HostPort
+from pykraft.common.spelling import nearest
+from pykraft.common.terminal import GuardedBytes, guarded_output, one_line
 from pykraft.errors import PykraftError, is_expected, root_causes
-from pykraft.spelling import nearest
-from pykraft.terminal import GuardedBytes, guarded_output, one_line
 
 if TYPE_CHECKING:
     from pykraft.security.client import ClientSecurity

@@ -14,10 +14,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from pykraft.cli.common import CANNOT_RUN, DONE, UsageError, alias, host_port, set_up_logging
+from pykraft.common.user_files import read_text
 from pykraft.errors import is_expected, root_causes
 from pykraft.gate import KilledError
 from pykraft.server.event_loop import favour_event_loop, importing
-from pykraft.user_files import read_text
 
 if TYPE_CHECKING:
     from pykraft.controller.configs.controller_config import ControllerConfig

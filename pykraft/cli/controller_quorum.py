@@ -8,8 +8,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from pykraft.address import PORT_MAX, HostPort
 from pykraft.cli.common import UsageError
+from pykraft.common.address import PORT_MAX, HostPort
 from pykraft.config.kafka_config import BOOTSTRAP_SERVERS, VOTERS
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.log.meta_properties import read_meta_properties

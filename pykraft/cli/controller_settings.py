@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
-from pykraft.address import HostPort
 from pykraft.cli.common import UsageError, host_port
+from pykraft.common.address import HostPort
 from pykraft.config.kafka_config import BOOTSTRAP_SERVERS, VOTERS
 from pykraft.config.properties import Properties
 from pykraft.controller.configs.controller_config import ControllerConfig

@@ -6,7 +6,7 @@ import sys
 import time
 from typing import Final, Self
 
-from pykraft.terminal import show_status
+from pykraft.common.terminal import show_status
 
 BAR_AFTER_S: Final = 2.0
 BAR_INTERVAL_S: Final = 0.2

@@ -9,13 +9,13 @@ from collections.abc import Callable
 from typing import Any, Final, NoReturn, TypeVar
 
 from pykraft.cli.common import DONE, add_commands
-from pykraft.documents import DocumentError, decode_json
+from pykraft.common.documents import DocumentError, decode_json
+from pykraft.common.user_files import MIB, read_lines, size_text
 from pykraft.errors import PykraftError
 from pykraft.protocol import api, jsonconv
 from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.frame import decode_frame
 from pykraft.protocol.messages.request_header import RequestHeaderData
-from pykraft.user_files import MIB, read_lines, size_text
 
 # Room for the hex of a frame of Kafka's own limit, socket.request.max.bytes = 100 MiB.
 LINE_BYTES_MAX: Final = 201 * MIB

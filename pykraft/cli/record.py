@@ -11,7 +11,6 @@ from typing import Final
 
 import msgspec
 
-from pykraft.address import HostPort
 from pykraft.cli.common import (
     DONE,
     UsageError,
@@ -23,6 +22,7 @@ from pykraft.cli.common import (
     set_up_logging,
 )
 from pykraft.cli.signals import until_signal
+from pykraft.common.address import HostPort
 from pykraft.faults.plan import planned_rules
 from pykraft.faults.requests import RequestFaults
 from pykraft.gate import Gate

@@ -11,13 +11,13 @@ import msgspec
 
 from pykraft.cli.cluster_common import check_security_files, image_options, read_image, zookeeper, zookeeper_option
 from pykraft.cli.common import CHECK_FAILED, DONE, add_commands, alias, in_trio, json_option, say
+from pykraft.common.terminal import one_line
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.migration.operations import ZkOperation
 from pykraft.migration.passwords import password_encoder
 from pykraft.migration.zk_contents import PlainPasswords
 from pykraft.migration.znode_secrets import znode_text
 from pykraft.migration_tools.zk_survey import Compare, missing_operations
-from pykraft.terminal import one_line
 from pykraft.zookeeper.dump import FORMAT, dump_tree, tree_to_json, typed_line
 from pykraft.zookeeper.errors import ZkCode
 from pykraft.zookeeper.port import Op

@@ -6,8 +6,8 @@ import http.client
 import json
 from typing import Any, Final
 
-from pykraft.address import HostPort
-from pykraft.documents import decode_json
+from pykraft.common.address import HostPort
+from pykraft.common.documents import decode_json
 from pykraft.errors import PykraftError
 
 CONNECT_TIMEOUT_S: Final = 10.0

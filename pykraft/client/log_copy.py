@@ -21,6 +21,7 @@ from pykraft.client.metadata_log import (
     save_snapshot,
 )
 from pykraft.client.quorum import NodeClient
+from pykraft.common.user_files import MIB, size_text
 from pykraft.errors import PykraftError
 from pykraft.log.batch import iter_headers, whole_batches
 from pykraft.log.checkpoint import CheckpointWriter, checkpoint_name
@@ -28,7 +29,6 @@ from pykraft.log.epochs import OffsetAndEpoch
 from pykraft.log.files import open_private
 from pykraft.log.segment import segment_name
 from pykraft.protocol.messages.fetch_response import PartitionData
-from pykraft.user_files import MIB, size_text
 
 COPY_BYTES_MAX: Final = 8 * 1024 * MIB
 SEGMENT_BYTES: Final = 64 * MIB

@@ -12,8 +12,8 @@ from itertools import repeat
 from pathlib import Path
 from typing import Any, Final
 
-from pykraft.address import HostPort
 from pykraft.client.quorum import NodeClient, NodeRequestError, QuorumFacts
+from pykraft.common.address import HostPort
 from pykraft.errors import PykraftError
 from pykraft.image.errors import ReplayError
 from pykraft.image.metadata_image import MetadataImage

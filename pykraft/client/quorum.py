@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
 
 import trio
 
-from pykraft.address import AddressError, HostPort
 from pykraft.client.api_versions import NodeApiVersions, request_api_versions
+from pykraft.common.address import AddressError, HostPort
 from pykraft.errors import PykraftError
 from pykraft.protocol.api import ApiKey, api_name
 from pykraft.protocol.errors import ErrorCode, ProtocolError, error_name

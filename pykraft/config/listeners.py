@@ -10,7 +10,7 @@ import re
 from enum import IntEnum
 from typing import Final, NamedTuple
 
-from pykraft.address import HostPort
+from pykraft.common.address import HostPort
 from pykraft.config.errors import ConfigError
 from pykraft.config.values import parse_integer, split_list, trim
 

@@ -7,8 +7,8 @@ from collections.abc import Iterator, Mapping, MutableMapping
 from pathlib import Path
 from typing import Final, NamedTuple, Self
 
+from pykraft.common.user_files import MIB, Encoding, decode, read_bytes
 from pykraft.config.errors import ConfigError
-from pykraft.user_files import MIB, Encoding, decode, read_bytes
 
 PROPERTIES_BYTES_MAX: Final = 2 * MIB
 LATIN_1: Final = "iso-8859-1"

@@ -13,10 +13,10 @@ from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from pykraft.common.user_files import MIB, UserFileError, read_bytes
 from pykraft.config.errors import ConfigError
 from pykraft.config.properties import PROPERTIES_BYTES_MAX, Properties
 from pykraft.config.values import split_like_java, split_list
-from pykraft.user_files import MIB, UserFileError, read_bytes
 
 PROVIDERS: Final = "config.providers"
 PROVIDED_CHARACTERS_MAX: Final = 16 * MIB

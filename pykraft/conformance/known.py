@@ -11,9 +11,9 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, Self
 
+from pykraft.common.formats import check_format_version
+from pykraft.common.user_files import read_text
 from pykraft.conformance.report import Result, Target, Verdict, outcome
-from pykraft.formats import check_format_version
-from pykraft.user_files import read_text
 
 KNOWN: Final = Path(__file__).with_name("known")
 FORMAT: Final = 1

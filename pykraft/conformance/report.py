@@ -13,17 +13,17 @@ from typing import Annotated, Any, Final
 
 import msgspec
 
+from pykraft.common.documents import read_json
+from pykraft.common.formats import check_format_version
+from pykraft.common.user_files import MIB
 from pykraft.conformance.case import Case
 from pykraft.conformance.rows import Comparison, OneOf, rows_of
 from pykraft.conformance.wire import Sent, framed, frames
-from pykraft.documents import read_json
 from pykraft.errors import PykraftError
-from pykraft.formats import check_format_version
 from pykraft.journal.request import Request
 from pykraft.journal.secrets import blank_response
 from pykraft.protocol.errors import ProtocolError
 from pykraft.transport import KafkaRequest
-from pykraft.user_files import MIB
 
 SUITE: Final = "1"
 """The version of the cases. It changes when a case checks something else than before."""

@@ -12,6 +12,7 @@ from typing import Any, Final, Protocol, TypeVar
 
 import trio
 
+from pykraft.common.spelling import nearest
 from pykraft.conformance import report
 from pykraft.conformance.case import Case, FailedError, Group, Level, Option, SkippedError, decisive
 from pykraft.conformance.known import KnownFailures
@@ -20,7 +21,6 @@ from pykraft.conformance.rows import plain
 from pykraft.conformance.wire import Sent
 from pykraft.controller.releases import Release
 from pykraft.errors import PykraftError
-from pykraft.spelling import nearest
 
 CASE_TIMEOUT_S: Final = 600.0
 STALL_S: Final = 0.2

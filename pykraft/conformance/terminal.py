@@ -9,13 +9,13 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import groupby
 from typing import Any, Final, TextIO, TypeAlias
 
+from pykraft.common.terminal import one_line, show_status
 from pykraft.conformance.case import Case, Group
 from pykraft.conformance.report import Cause, CauseKind, Report, Result, Target, Verdict, differences, reason
 from pykraft.conformance.rows import table
 from pykraft.conformance.runner import Watcher
 from pykraft.conformance.transcript import text_lines
 from pykraft.image.metadata_version import MetadataVersion
-from pykraft.terminal import one_line, show_status
 
 Line: TypeAlias = Sequence[tuple[str, str]]
 """Texts with their tones: bad, good, warn, quiet, title, or empty."""

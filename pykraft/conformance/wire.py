@@ -11,7 +11,7 @@ from typing import Any, Final
 
 import trio
 
-from pykraft.address import HostPort
+from pykraft.common.address import HostPort
 from pykraft.conformance.case import FailedError
 from pykraft.protocol.api import ApiKey, api_name
 from pykraft.protocol.errors import ProtocolError

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
+from pykraft.common.spelling import nearest
 from pykraft.config.providers import PROVIDERS
 from pykraft.controller.activation import FINALIZE_FORCE
 from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS, broker_config_synonyms
 from pykraft.controller.configs.controller_config import SETTINGS, ConfigError
 from pykraft.security.support import ALL as SECURITY_SETTINGS
-from pykraft.spelling import nearest
 
 KNOWN: Final = frozenset({*BROKER_CONFIGS, FINALIZE_FORCE, PROVIDERS, *SETTINGS, *SECURITY_SETTINGS})
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 
+from pykraft.common.spelling import nearest
 from pykraft.errors import PykraftError
-from pykraft.spelling import nearest
 
 
 class FaultError(PykraftError, ValueError):

@@ -15,7 +15,7 @@ from functools import partial
 from types import MappingProxyType
 from typing import Any, Final, NamedTuple, TypeAlias, TypeVar
 
-from pykraft.documents import DocumentError, DocumentLimitError, decode_toml
+from pykraft.common.documents import DocumentError, DocumentLimitError, decode_toml
 from pykraft.faults.crash import POINTS, crash_rule
 from pykraft.faults.disk import STEPS, disk_rule
 from pykraft.faults.errors import FaultError, unknown

@@ -8,12 +8,12 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
-from pykraft.documents import read_toml
+from pykraft.common.documents import read_toml
+from pykraft.common.formats import check_format_version
+from pykraft.common.user_files import UserFileError
 from pykraft.faults.errors import FaultError, UnmetRuleError
 from pykraft.faults.kinds import kind_named
 from pykraft.faults.rule import Rules
-from pykraft.formats import check_format_version
-from pykraft.user_files import UserFileError
 
 log = logging.getLogger(__name__)
 

@@ -19,14 +19,14 @@ from typing import Annotated, BinaryIO, Final, TypeAlias
 
 import msgspec
 
-from pykraft.documents import DocumentError, decode_json
+from pykraft.common.documents import DocumentError, decode_json
+from pykraft.common.user_files import MIB, read_lines, size_text
 from pykraft.errors import PykraftError
 from pykraft.journal.request import Request
 from pykraft.log.files import open_private
 from pykraft.protocol.api import api_name
 from pykraft.protocol.errors import UnsupportedVersionError
 from pykraft.transport import FRAME_BYTES_MAX, KafkaRequest
-from pykraft.user_files import MIB, read_lines, size_text
 
 log = logging.getLogger(__name__)
 

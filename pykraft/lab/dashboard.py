@@ -22,10 +22,10 @@ from rich.table import Table
 from rich.terminal_theme import TerminalTheme
 from rich.text import Text
 
+from pykraft.common.terminal import escaped, one_line, unguarded
 from pykraft.lab.nodes import Mode
 from pykraft.lab.report import Check, Report
 from pykraft.lab.watch import Status
-from pykraft.terminal import escaped, one_line, unguarded
 
 WIDTH_MAX = 98
 MARGIN = 2

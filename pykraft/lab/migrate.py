@@ -11,6 +11,7 @@ from functools import partial
 from operator import not_
 from typing import Any
 
+from pykraft.common.polling import poll
 from pykraft.lab import jars, releases, tools
 from pykraft.lab.admin import AdminShell
 from pykraft.lab.claim import claim_problems
@@ -27,7 +28,6 @@ from pykraft.lab.report import Check, Report, RunStage
 from pykraft.lab.scenario import ALICE, JAVA_TOPIC, LIBRDKAFKA_TOPIC, WORKLOAD_PARTITIONS, Scenario
 from pykraft.lab.view import View
 from pykraft.lab.watch import Watch
-from pykraft.polling import poll
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 
 ISR_TIMEOUT_S = 120.0

@@ -8,7 +8,7 @@ from enum import StrEnum
 from pathlib import Path
 from typing import Self
 
-from pykraft.address import HostPort
+from pykraft.common.address import HostPort
 from pykraft.lab.ports import HOST
 from pykraft.lab.process import EventProcess, Process
 

@@ -13,10 +13,10 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import IO, Any, Self
 
+from pykraft.common.polling import poll
 from pykraft.lab.errors import LabError
 from pykraft.lab.guard import Guard
 from pykraft.lab.ports import is_open
-from pykraft.polling import poll
 
 POLL_INTERVAL_S = 0.05
 EVENTS_MAX = 1_000_000

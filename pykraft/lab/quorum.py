@@ -7,9 +7,9 @@ from typing import Any, Final, Self, TypeVar
 
 import trio
 
+from pykraft.common.polling import poll
 from pykraft.lab.cluster import HOST, Config, Lab, Node, PykraftNode, free_port
 from pykraft.lab.errors import LabError
-from pykraft.polling import poll
 from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.messages.describe_quorum_request import DescribeQuorumRequestData, PartitionData, TopicData
 from pykraft.protocol.messages.describe_quorum_response import DescribeQuorumResponseData

@@ -10,10 +10,10 @@ from dataclasses import dataclass, field
 from operator import not_
 from typing import Any
 
+from pykraft.common.polling import poll
 from pykraft.lab.admin import AdminShell
 from pykraft.lab.errors import LabError
 from pykraft.lab.releases import ACLS, SCRAM, TOKENS
-from pykraft.polling import poll
 
 JAVA_TOPIC, LIBRDKAFKA_TOPIC = "lab-java", "lab-librdkafka"
 """The topics of the Java and the librdkafka workload."""

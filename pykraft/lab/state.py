@@ -11,13 +11,13 @@ from typing import Annotated, Final
 
 import msgspec
 
-from pykraft.documents import read_json
-from pykraft.formats import check_format_version
+from pykraft.common.documents import read_json
+from pykraft.common.formats import check_format_version
+from pykraft.common.polling import poll
+from pykraft.common.user_files import TEXT_BYTES_MAX, UserFileError
 from pykraft.lab.cluster import Lab
 from pykraft.lab.errors import LabError
 from pykraft.lab.guard import start_time
-from pykraft.polling import poll
-from pykraft.user_files import TEXT_BYTES_MAX, UserFileError
 
 STATE_FILE: Final = "lab.json"
 FORMAT: Final = 1

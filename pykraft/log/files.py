@@ -11,8 +11,8 @@ import threading
 from pathlib import Path
 from typing import ClassVar
 
+from pykraft.common.user_files import UserFileError, read_bytes
 from pykraft.log.errors import LogLockedError, LogStateError
-from pykraft.user_files import UserFileError, read_bytes
 
 LOCK_NAME = ".lock"
 

@@ -10,12 +10,12 @@ from pathlib import Path
 
 import msgspec
 
+from pykraft.common.user_files import UserFileError
 from pykraft.config.errors import ConfigError
 from pykraft.config.properties import Properties, properties_text
 from pykraft.log.errors import LogStateError
 from pykraft.log.files import replace_file
 from pykraft.protocol.uuids import Uuid, uuid_from_text, uuid_to_text
-from pykraft.user_files import UserFileError
 
 FILE_NAME = "meta.properties"
 

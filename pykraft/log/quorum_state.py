@@ -8,7 +8,7 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-from pykraft.documents import decode_json
+from pykraft.common.documents import decode_json
 from pykraft.log.epochs import LEADER_EPOCH_MAX
 from pykraft.log.errors import LogStateError
 from pykraft.log.files import read_state_file, replace_file

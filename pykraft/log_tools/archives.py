@@ -15,9 +15,9 @@ from importlib import import_module
 from pathlib import Path, PurePosixPath
 from typing import IO, Any, Final
 
+from pykraft.common.user_files import MIB, size_text
 from pykraft.log.files import open_private
 from pykraft.log_tools.errors import NotALogError
-from pykraft.user_files import MIB, size_text
 
 UNPACKED_BYTES_MAX: Final = 8 * 1024 * MIB
 MEMBERS_MAX: Final = 100_000

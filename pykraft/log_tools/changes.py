@@ -10,6 +10,7 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
+from pykraft.common.terminal import one_line
 from pykraft.controller.secrets import HIDDEN, is_secret_config
 from pykraft.image.delta import MetadataDelta
 from pykraft.image.fast_forward import PartitionStep
@@ -31,7 +32,6 @@ from pykraft.log_tools.words import (
     quota_text,
     resource_text,
 )
-from pykraft.terminal import one_line
 
 
 class Change(msgspec.Struct, gc=False, omit_defaults=True):

@@ -14,6 +14,8 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Final
 
+from pykraft.common.spelling import nearest
+from pykraft.common.user_files import read_bytes
 from pykraft.config.properties import Properties
 from pykraft.image.snapshot import UnwritableMetadataError, snapshot_records
 from pykraft.log.batch import Batch, ControlRecordType, encode_batches, encode_control_batch
@@ -40,8 +42,6 @@ from pykraft.protocol.messages.voters_record import VotersRecord
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from pykraft.protocol.record_frame import ApiMessageAndVersion, decode_record, encode_record
 from pykraft.protocol.records.no_op_record import NoOpRecord
-from pykraft.spelling import nearest
-from pykraft.user_files import read_bytes
 
 NODE_ID_FIELDS: Final = frozenset({"broker_id", "controller_id", "leader", "leader_id", "voter_id"})
 NODE_ID_LISTS: Final = frozenset(

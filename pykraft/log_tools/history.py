@@ -6,6 +6,7 @@ import logging
 from collections.abc import Collection, Iterator
 from typing import NamedTuple
 
+from pykraft.common.spelling import nearest
 from pykraft.image.fast_forward import PartitionStep
 from pykraft.image.model import PartitionRegistration
 from pykraft.log.errors import LogError
@@ -14,7 +15,6 @@ from pykraft.log_tools.keyframes import Step
 from pykraft.log_tools.playback import Batches, Playback
 from pykraft.log_tools.points import Window
 from pykraft.log_tools.recorded import Progress, RecordedLog
-from pykraft.spelling import nearest
 
 log = logging.getLogger(__name__)
 

@@ -12,6 +12,7 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
+from pykraft.common.terminal import one_line
 from pykraft.image.fast_forward import CHANGE_HEAD, FastForward, PartitionStep, Row
 from pykraft.image.model import NO_LEADER, NO_LEADER_CHANGE, PartitionRegistration
 from pykraft.image.partition_merge import SHARED_MAX
@@ -19,7 +20,6 @@ from pykraft.log.no_ops import NO_OP_VALUE
 from pykraft.log_tools.changes import IDS, changes_of, line_of
 from pykraft.log_tools.words import clock
 from pykraft.protocol.errors import ProtocolError
-from pykraft.terminal import one_line
 
 _IDS_IN_HEAD: Final = slice(3, CHANGE_HEAD.size)
 _MILLISECONDS: Final = [f".{number:03} " for number in range(1000)]

@@ -16,7 +16,7 @@ from typing import Final
 
 import msgspec
 
-from pykraft.address import HostPort
+from pykraft.common.address import HostPort
 from pykraft.errors import PykraftError
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ZkMigrationState

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from typing import Final, NamedTuple, TypeVar
 
-from pykraft.address import HostPort
+from pykraft.common.address import HostPort
 from pykraft.config.errors import ConfigError, UnknownValueError
 from pykraft.config.kafka_config import BOOTSTRAP_SERVERS, CONTROLLER_LISTENERS, VOTERS, KafkaConfig
 from pykraft.config.listeners import SecurityProtocol

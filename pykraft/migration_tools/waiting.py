@@ -7,9 +7,9 @@ from typing import Final, NamedTuple
 
 import trio
 
+from pykraft.common.polling import async_poll
 from pykraft.errors import is_expected
 from pykraft.migration_tools.status import StageName, StageState, StatusFacts, stages
-from pykraft.polling import async_poll
 
 POLL_INTERVAL_S: Final = 1.0
 

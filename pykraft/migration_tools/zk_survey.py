@@ -12,13 +12,13 @@ import trio
 
 from pykraft.client.quorum import NodeRequestError, connected
 from pykraft.client.zk_reader import children, read_assigned, read_contents, scram_users, state_from
+from pykraft.common.polling import async_poll
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.migration.operations import ZkOperation
 from pykraft.migration.zk_contents import PasswordEncoder, PlainPasswords, ZkContents
 from pykraft.migration.zk_planner import ZkPlanner
 from pykraft.migration_tools.preflight import WRITTEN_PATHS, Survey
 from pykraft.migration_tools.status import ZooKeeperFacts
-from pykraft.polling import async_poll
 from pykraft.security.zookeeper import IN_PLAINTEXT, ZooKeeperSecurity
 from pykraft.zookeeper import kazoo_port, paths, znodes
 from pykraft.zookeeper.dump import dump_tree

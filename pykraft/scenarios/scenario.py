@@ -14,7 +14,7 @@ import trio
 
 import pykraft.scenarios
 import pykraft.testing
-from pykraft.address import HostPort
+from pykraft.common.address import HostPort
 from pykraft.errors import PykraftError
 from pykraft.protocol.messages.delete_topics_request import DeleteTopicsRequestData, DeleteTopicState
 from pykraft.protocol.messages.delete_topics_response import DeleteTopicsResponseData

@@ -12,10 +12,10 @@ import re
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from pykraft.common.user_files import UserFileError, read_bytes
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.security.login_contexts import KERBEROS_MODULE, LoginContext
 from pykraft.security.settings import FILE_BYTES_MAX, KRB5_FILE, KRB5_OVERRIDES, SecurityError, SecuritySettings
-from pykraft.user_files import UserFileError, read_bytes
 
 log = logging.getLogger(__name__)
 

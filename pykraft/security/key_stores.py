@@ -14,11 +14,11 @@ from pathlib import Path
 from tempfile import NamedTemporaryFile
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from pykraft.common.user_files import UserFileError, decode
 from pykraft.errors import require_extra
 from pykraft.security import jks
 from pykraft.security.pem import PemBlock, pem_blocks
 from pykraft.security.settings import SecurityError, SecuritySettings
-from pykraft.user_files import UserFileError, decode
 
 if TYPE_CHECKING:
     from cryptography.hazmat.primitives.serialization.pkcs12 import PKCS12Certificate, PKCS12KeyAndCertificates

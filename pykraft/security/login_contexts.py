@@ -9,10 +9,10 @@ import os
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from pykraft.common.user_files import UserFileError, decode
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.security.jaas import LoginModule, expand_properties, parse_jaas, parse_jaas_file
 from pykraft.security.settings import LOGIN_FILE, SecurityError, SecuritySettings
-from pykraft.user_files import UserFileError, decode
 
 PLAIN_MODULE: Final = "org.apache.kafka.common.security.plain.PlainLoginModule"
 SCRAM_MODULE: Final = "org.apache.kafka.common.security.scram.ScramLoginModule"

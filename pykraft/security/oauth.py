@@ -16,8 +16,8 @@ from typing import Any, Final
 
 import jwt
 
+from pykraft.common.documents import decode_json
 from pykraft.config.values import trim
-from pykraft.documents import decode_json
 from pykraft.security.provider_keys import KEY_TYPES, ProviderKeys
 from pykraft.security.sasl import SASL_NAME, Identity, LoginError
 from pykraft.security.settings import SecurityError, SecuritySettings

@@ -18,12 +18,12 @@ import jwt
 import msgspec
 import trio
 
+from pykraft.common.documents import decode_json
+from pykraft.common.user_files import UserFileError, as_utf8, read_bytes
 from pykraft.config.kafka_config import KafkaConfig
-from pykraft.documents import decode_json
 from pykraft.security.sasl import LoginError
 from pykraft.security.settings import FILE_BYTES_MAX, SecurityError, SecuritySettings
 from pykraft.security.tls_contexts import client_context
-from pykraft.user_files import UserFileError, as_utf8, read_bytes
 
 log = logging.getLogger(__name__)
 

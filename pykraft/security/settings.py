@@ -8,10 +8,10 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
+from pykraft.common.user_files import MIB, UserFileError, read_bytes
 from pykraft.config.kafka_config import KafkaConfig, listener_prefix
 from pykraft.config.listeners import SecurityProtocol as SecurityProtocol
 from pykraft.errors import PykraftError
-from pykraft.user_files import MIB, UserFileError, read_bytes
 
 ANONYMOUS: Final = "User:ANONYMOUS"
 """The principal of a peer that proves no name."""

@@ -14,8 +14,8 @@ from typing import BinaryIO, Final, Literal, NamedTuple, Protocol, TypeAlias
 
 import msgspec
 
+from pykraft.common.terminal import one_line
 from pykraft.server.shortened import shortened
-from pykraft.terminal import one_line
 
 log = logging.getLogger(__name__)
 

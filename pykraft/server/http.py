@@ -20,8 +20,8 @@ import h11
 import msgspec
 import trio
 
-from pykraft.descriptors import DESCRIPTORS_RESERVED
-from pykraft.documents import DocumentError, decode_json
+from pykraft.common.descriptors import DESCRIPTORS_RESERVED
+from pykraft.common.documents import DocumentError, decode_json
 from pykraft.errors import PykraftError
 from pykraft.server.network.accept import serve_connections
 

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 import trio
 from msgspec.structs import replace
 
-from pykraft.address import HostPort
+from pykraft.common.address import HostPort
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.controller.authorizer import Authorizer
 from pykraft.controller.configs.controller_config import ControllerConfig

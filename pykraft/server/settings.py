@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 import msgspec
 
-from pykraft.address import HostPort
+from pykraft.common.address import HostPort
 from pykraft.config.errors import ConfigError
 from pykraft.config.kafka_config import VOTERS
 from pykraft.config.listeners import parse_names, parse_voters

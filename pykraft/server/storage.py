@@ -14,6 +14,7 @@ from typing import Final
 
 import msgspec
 
+from pykraft.common.terminal import show_status
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.errors import PykraftError
 from pykraft.image.delta import MetadataDelta
@@ -25,7 +26,6 @@ from pykraft.log.epochs import OffsetAndEpoch
 from pykraft.log.meta_properties import MetaProperties, read_meta_properties, write_meta_properties
 from pykraft.log.metadata_log import LogConfig, MetadataLog
 from pykraft.protocol.uuids import Uuid, random_uuid, uuid_from_text, uuid_to_text
-from pykraft.terminal import show_status
 
 log = logging.getLogger(__name__)
 

@@ -6,8 +6,8 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from pykraft.address import HostPort
 from pykraft.broker.mode import BrokerMode, is_zookeeper_mode
+from pykraft.common.address import HostPort
 from pykraft.config.properties import properties_text
 
 if TYPE_CHECKING:

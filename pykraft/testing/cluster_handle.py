@@ -11,10 +11,10 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Final
 
-from pykraft.address import HostPort
 from pykraft.broker import broker as fake_broker
 from pykraft.broker.broker import SimulatedBroker, SimulatedBrokerError
 from pykraft.broker.settings import STORED_BYTES_MAX
+from pykraft.common.address import HostPort
 from pykraft.controller.known_keys import check_keys
 from pykraft.faults.errors import FaultError
 from pykraft.journal.journal import Journal

@@ -8,8 +8,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from fnmatch import fnmatchcase
 from typing import Final, NamedTuple
 
-from pykraft.address import PORT_MAX
 from pykraft.broker.settings import check_settings
+from pykraft.common.address import PORT_MAX
 from pykraft.config.errors import ConfigError
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.controller.configs.controller_config import STANDARD_AUTHORIZER

@@ -11,6 +11,7 @@ from itertools import permutations
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NoReturn
 
+from pykraft.common.polling import poll
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.faults.errors import FaultError, check_count
 from pykraft.faults.requests import standing_rule
@@ -18,7 +19,6 @@ from pykraft.faults.rule import Rule, Rules
 from pykraft.faults.scope import AMONG_VOTERS
 from pykraft.journal.journal import Journal
 from pykraft.journal.request import Request
-from pykraft.polling import poll
 from pykraft.protocol.uuids import random_uuid, uuid_to_text
 from pykraft.server.events import Emit
 from pykraft.server.node import Node

@@ -9,9 +9,9 @@ from contextlib import contextmanager
 from itertools import count, islice
 from typing import Any, Final, Protocol
 
-from pykraft.address import HostPort
 from pykraft.broker.broker import SimulatedBroker, running
 from pykraft.broker.mode import BrokerMode, is_zookeeper_mode
+from pykraft.common.address import HostPort
 from pykraft.controller.releases import Release
 from pykraft.faults.errors import FaultError, check_broker_id, not_a_broker, unknown
 from pykraft.testing.handle import Handle

@@ -13,7 +13,7 @@ from typing import Final
 
 import msgspec
 
-from pykraft.formats import check_format_version
+from pykraft.common.formats import check_format_version
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.acls import ZkAcls
 from pykraft.zookeeper.errors import RequestFailedError, ZkCode

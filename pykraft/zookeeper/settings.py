@@ -11,7 +11,7 @@ from contextlib import suppress
 from ipaddress import IPv6Address
 from typing import Final, NamedTuple
 
-from pykraft.address import PORT_MAX, HostPort
+from pykraft.common.address import PORT_MAX, HostPort
 from pykraft.errors import PykraftError
 from pykraft.zookeeper.port import JUTE_MAXBUFFER_BYTES
 

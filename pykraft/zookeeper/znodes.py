@@ -11,7 +11,7 @@ from typing import Final, TypeVar
 
 import msgspec
 
-from pykraft import documents
+from pykraft.common import documents
 from pykraft.errors import PykraftError
 from pykraft.zookeeper import paths
 

@@ -2,8 +2,8 @@
 
 from contextlib import contextmanager
 
-from pykraft.address import HostPort
 from pykraft.broker.broker import SimulatedBroker, running
+from pykraft.common.address import HostPort
 from pykraft.faults.requests import RequestFaults
 from pykraft.gate import Gate
 from pykraft.protocol.api import response_class

@@ -4,8 +4,8 @@ import socket
 
 import pytest
 
-from pykraft.address import HostPort
 from pykraft.broker.broker import SimulatedBroker, SimulatedBrokerError, running
+from pykraft.common.address import HostPort
 from pykraft.faults.errors import FaultError
 from pykraft.protocol.messages.broker_registration_response import BrokerRegistrationResponseData
 from pykraft.testing import controller, quorum, simulated_brokers

@@ -158,7 +158,7 @@ def test_mistakes(words: str, message: str, capsys: pytest.CaptureFixture[str]) 
 
 
 def test_a_terminal_gets_errors_in_red(capsys, monkeypatch):
-    monkeypatch.setattr("pykraft.terminal.GuardedBytes.isatty", lambda _: True)
+    monkeypatch.setattr("pykraft.common.terminal.GuardedBytes.isatty", lambda _: True)
     monkeypatch.setenv("TERM", "xterm")
     monkeypatch.delenv("NO_COLOR", raising=False)
     command = ["journal", "show", "--api", "CreateTopics", str(DATA / "journal/kafka-3.9.1.journal")]

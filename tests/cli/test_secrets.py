@@ -145,6 +145,6 @@ def test_dump_is_exact_in_a_pipe_and_escaped_on_a_terminal(log, capsys, monkeypa
     path.write_bytes(batches([(ConfigRecord(2, "a\x9b31m", "retention.ms", "1"), 0)], 0))
     assert main(["log", "dump", str(path)]) == 0
     assert "a\x9b31m" in capsys.readouterr().out
-    monkeypatch.setattr("pykraft.terminal.GuardedBytes.isatty", lambda _: True)
+    monkeypatch.setattr("pykraft.common.terminal.GuardedBytes.isatty", lambda _: True)
     assert main(["log", "dump", str(path)]) == 0
     assert "a\\u009b31m" in capsys.readouterr().out

@@ -11,8 +11,8 @@ from itertools import dropwhile
 import msgspec
 
 import pykraft
-from pykraft.address import HostPort
 from pykraft.cli.main import main
+from pykraft.common.address import HostPort
 from pykraft.controller.authorizer import AclOperation
 from pykraft.lab.process import EventProcess
 from pykraft.log_tools.keyframes import History

@@ -3,7 +3,7 @@
 from contextlib import ExitStack, contextmanager
 from itertools import count
 
-from pykraft.address import HostPort
+from pykraft.common.address import HostPort
 from pykraft.errors import PykraftError
 from pykraft.lab.cluster import Lab, new_cluster_id
 from pykraft.lab.configs import KRAFT_AUTHORIZER

@@ -4,7 +4,7 @@ import time
 
 import pytest
 
-from pykraft.address import HostPort
+from pykraft.common.address import HostPort
 from pykraft.log.crc import crc32c
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode

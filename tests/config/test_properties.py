@@ -5,9 +5,9 @@ from random import Random
 
 import pytest
 
+from pykraft.common.user_files import UserFileError
 from pykraft.config.errors import ConfigError
 from pykraft.config.properties import PROPERTIES_BYTES_MAX, Properties, properties_text
-from pykraft.user_files import UserFileError
 from tests.config.spellings import VALUES, edit, noise, spell
 
 

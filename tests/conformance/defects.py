@@ -6,8 +6,8 @@ from contextlib import suppress
 
 import trio
 
-from pykraft.address import HostPort
 from pykraft.broker.apis.init_producer_id import ProducerIds
+from pykraft.common.address import HostPort
 from pykraft.conformance.wire import framed
 from pykraft.gate import NoResponseError
 from pykraft.journal.request import Request

@@ -7,13 +7,13 @@ from pathlib import Path
 
 import pytest
 
+from pykraft.common.formats import FormatVersionError
+from pykraft.common.user_files import UserFileError
 from pykraft.conformance import controller, known
 from pykraft.conformance.known import KnownFailures
 from pykraft.conformance.report import Verdict, load, result
 from pykraft.conformance.runner import Selection, SelectionError
 from pykraft.conformance.suite import Output, run_suite
-from pykraft.formats import FormatVersionError
-from pykraft.user_files import UserFileError
 from tests.conformance.made_up import GROUP, Nothing
 
 

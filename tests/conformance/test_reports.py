@@ -11,13 +11,13 @@ from xml.etree import ElementTree as ET
 
 import pytest
 
+from pykraft.common.formats import FormatVersionError
+from pykraft.common.user_files import UserFileError
 from pykraft.conformance.matrix import Matrix
 from pykraft.conformance.pages import write_pages
 from pykraft.conformance.report import load
 from pykraft.conformance.runner import Selection
 from pykraft.conformance.suite import Output, run_suite
-from pykraft.formats import FormatVersionError
-from pykraft.user_files import UserFileError
 from tests.conformance.made_up import GROUP, MARKUP, Nothing
 
 SUMMARY = (

@@ -7,6 +7,7 @@ import msgspec
 import pytest
 
 from pykraft.cli.main import main
+from pykraft.common.user_files import UserFileError
 from pykraft.conformance.abilities import ABILITIES, abilities
 from pykraft.conformance.case import FailedError, Level, expect, expect_errors, one_of, require
 from pykraft.conformance.catalog import all_groups
@@ -17,7 +18,6 @@ from pykraft.conformance.terminal import details
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.alter_partition_response import PartitionData
 from pykraft.protocol.messages.alter_user_scram_credentials_request import ScramCredentialUpsertion
-from pykraft.user_files import UserFileError
 
 CASES = {case.id: case for group in all_groups() for case in group}
 

@@ -14,12 +14,12 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from pykraft.common.formats import FormatVersionError
 from pykraft.faults import rule
 from pykraft.faults.errors import FaultError
 from pykraft.faults.kinds import KINDS, ON, Kind
 from pykraft.faults.plan import load_plan
 from pykraft.faults.rule import Rules
-from pykraft.formats import FormatVersionError
 from pykraft.protocol.messages.fetch_request import FetchPartition, FetchRequestData, FetchTopic, ReplicaState
 from pykraft.protocol.messages.fetch_response import FetchResponseData
 from pykraft.protocol.uuids import METADATA_TOPIC_ID

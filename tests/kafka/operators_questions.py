@@ -9,7 +9,7 @@ from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, KafkaExcepti
 from confluent_kafka import admin as a
 
 from pykraft.client.quorum import connected
-from pykraft.polling import poll
+from pykraft.common.polling import poll
 from pykraft.protocol.messages import alter_client_quotas_request as quotas
 from pykraft.protocol.messages.alter_client_quotas_response import AlterClientQuotasResponseData
 from pykraft.protocol.messages.describe_client_quotas_request import DescribeClientQuotasRequestData

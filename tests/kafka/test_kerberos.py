@@ -8,10 +8,10 @@ import trio
 
 from pykraft.cli.main import main
 from pykraft.client.quorum import connected
+from pykraft.common.polling import async_poll
 from pykraft.lab.cluster import Lab
 from pykraft.lab.ports import HOST, free_port
 from pykraft.migration_tools import zk_survey
-from pykraft.polling import async_poll
 from pykraft.protocol.messages.create_topics_request import CreatableTopic, CreateTopicsRequestData
 from pykraft.protocol.messages.create_topics_response import CreateTopicsResponseData
 from pykraft.protocol.messages.metadata_request import MetadataRequestData

@@ -20,11 +20,11 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pykraft
+from pykraft.common.polling import poll
 from pykraft.lab import tools
 from pykraft.lab.admin import AdminShell
 from pykraft.lab.cluster import Lab, new_cluster_id
 from pykraft.lab.quorum import Quorum
-from pykraft.polling import poll
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 
 RELEASE = "3.9.1"

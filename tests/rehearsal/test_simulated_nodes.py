@@ -16,6 +16,7 @@ import trio
 import trio.testing
 from msgspec.structs import replace
 
+from pykraft.common.polling import async_poll
 from pykraft.log.files import replace_file
 from pykraft.migration_tools.orchestrator import agents, node_files, runner
 from pykraft.migration_tools.orchestrator.agents import Agent, AgentsCluster, AgentsExecutor
@@ -30,7 +31,6 @@ from pykraft.migration_tools.orchestrator.runner import ApprovalScope, Outcome, 
 from pykraft.migration_tools.orchestrator.steps import FORWARD, ROLLBACK, ROLLBACK_GOAL, Phase
 from pykraft.migration_tools.orchestrator.znodes import LOCK, REPORTS, ROOT
 from pykraft.migration_tools.tasks import background_tasks
-from pykraft.polling import async_poll
 from pykraft.rehearsal import commands
 from pykraft.rehearsal.simulated_nodes import SimulatedNodes
 from pykraft.zookeeper import paths, znodes

@@ -14,8 +14,8 @@ from typing import Any, cast
 import pytest
 import trio
 
+from pykraft.common.documents import DEPTH_MAX, NUMBER_DIGITS_MAX
 from pykraft.config.kafka_config import KafkaConfig
-from pykraft.documents import DEPTH_MAX, NUMBER_DIGITS_MAX
 from pykraft.security import provider_keys
 from pykraft.security.login_contexts import OAUTH_MODULE
 from pykraft.security.oauth import BearerServer

@@ -9,9 +9,9 @@ from random import Random
 import pytest
 import trio
 
-from pykraft.address import HostPort
 from pykraft.cli.controller_settings import configure
 from pykraft.cli.main import parse
+from pykraft.common.address import HostPort
 from pykraft.config.errors import ConfigError
 from pykraft.errors import PykraftError
 from pykraft.log.meta_properties import MetaProperties, write_meta_properties

@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from pykraft.address import HostPort
+from pykraft.common.address import HostPort
 from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData
 from pykraft.protocol.messages.api_versions_response import ApiVersionsResponseData
 from pykraft.transport import BlockingConnection

@@ -14,10 +14,10 @@ from typing import Any
 
 import pytest
 
-from pykraft.address import HostPort
 from pykraft.cli.controller_settings import configure
 from pykraft.cli.main import main, parse
 from pykraft.client.control import ControlRequestError, send
+from pykraft.common.address import HostPort
 from pykraft.server.container import environment, volumes
 
 pytestmark = pytest.mark.integration

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from pykraft.formats import FormatVersionError
+from pykraft.common.formats import FormatVersionError
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.acls import WORLD_ALL
 from pykraft.zookeeper.dump import (

@@ -6,9 +6,9 @@ import logging
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-from pykraft.address import HostPort
 from pykraft.broker.context import BrokerServices, ClientContext
 from pykraft.broker.registry import registry
+from pykraft.common.address import HostPort
 from pykraft.controller.errors import ApiError
 from pykraft.controller.result import Requester
 from pykraft.gate import NoResponseError, OneWayRequestError

@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING, Any, TypeAlias
 
 import trio
 
-from pykraft.address import HostPort
 from pykraft.broker.metadata.zk_replicas import CONTROL_APIS
 from pykraft.broker.state import BrokerState
+from pykraft.common.address import HostPort
 from pykraft.gate import Gate, NoResponseError, OneWayRequestError
 from pykraft.protocol.api import ApiKey, api_name, release_apis, response_class
 from pykraft.protocol.errors import EncodeError, ErrorCode, ProtocolError

@@ -15,12 +15,12 @@ from typing import Final
 import msgspec
 
 from pykraft.cli.common import say
+from pykraft.common.spelling import nearest
 from pykraft.journal.file import read_journal
 from pykraft.journal.request import Request
 from pykraft.journal.selection import ANY_ERROR, Selection
 from pykraft.protocol.api_tables import APIS
 from pykraft.protocol.errors import ErrorCode
-from pykraft.spelling import nearest
 
 FIELDS_SHOWN_MAX: Final = 10
 TEXT_MAX: Final = 300

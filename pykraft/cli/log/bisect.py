@@ -13,12 +13,12 @@ from pathlib import Path
 from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, alias, json_option, say
 from pykraft.cli.log.common import log_argument, opened, skip_unknown_option, until_option
 from pykraft.cli.progress import Bar
+from pykraft.common.terminal import one_line
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.log_tools.bisection import Images, bisect, candidates, good_point
 from pykraft.log_tools.image_json import image_to_json
 from pykraft.log_tools.lookup import offset_at
 from pykraft.log_tools.recorded import time_text
-from pykraft.terminal import one_line
 
 IMAGE_VARIABLE = "PYKRAFT_IMAGE"
 

@@ -11,6 +11,7 @@ from typing import Final
 from pykraft.cli.common import CHECK_FAILED, DONE, alias, json_option, say
 from pykraft.cli.log.common import LOG_HELP, log_path, paths, quorum_options
 from pykraft.cli.progress import Bar
+from pykraft.common.terminal import unguarded
 from pykraft.log_tools.batch_walk import UnreadableError
 from pykraft.log_tools.dump import Dump
 from pykraft.log_tools.errors import NotALogError
@@ -19,7 +20,6 @@ from pykraft.log_tools.kafka_dump import KafkaDump
 from pykraft.log_tools.locate import checkpoint_of
 from pykraft.log_tools.lookup import files_at, is_log_file
 from pykraft.log_tools.record_text import release_named
-from pykraft.terminal import unguarded
 
 DEFAULT_RELEASE: Final = "3.9"
 CHUNK_CHARACTERS: Final = 1 << 15

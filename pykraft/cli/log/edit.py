@@ -10,10 +10,10 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from pykraft.address import HostPort
 from pykraft.cli.common import DONE, UsageError, json_option, say
 from pykraft.cli.log.common import log_argument, opened, skip_unknown_option
 from pykraft.cli.progress import Bar
+from pykraft.common.address import HostPort
 from pykraft.log_tools.edit import Edits, edit
 
 NODE_ID_MAX: Final = 2**31 - 1

@@ -14,11 +14,11 @@ from pykraft.cli.common import DONE, UsageError, json_option, say
 from pykraft.cli.log.common import is_live, log_argument, opened, skip_unknown_option
 from pykraft.cli.log.history import print_entry, selection_of, selection_options
 from pykraft.cli.log.points import points_in
+from pykraft.common.spelling import nearest
 from pykraft.log_tools.follow import Wait, follow
 from pykraft.log_tools.history import Selection
 from pykraft.log_tools.points import Window, end_of
 from pykraft.log_tools.recorded import Place, RecordedLog
-from pykraft.spelling import nearest
 
 LOOK_INTERVAL_S: Final = 0.1
 STDOUT: Final = 1

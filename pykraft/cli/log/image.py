@@ -13,7 +13,7 @@ from pykraft.cli.colour import Painter
 from pykraft.cli.common import CHECK_FAILED, DONE, alias, json_option
 from pykraft.cli.log.common import log_argument, log_path, opened, skip_unknown_option, until_option
 from pykraft.cli.progress import Bar
-from pykraft.documents import read_json
+from pykraft.common.documents import read_json
 from pykraft.log_tools.difference import ABSENT, Difference, differences
 from pykraft.log_tools.image_json import image_to_json
 from pykraft.log_tools.json_text import json_text

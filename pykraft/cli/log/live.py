@@ -12,8 +12,8 @@ from pykraft.cli.common import client_security, say
 from pykraft.cli.progress import Bar
 from pykraft.client.live_log import LiveLog
 from pykraft.client.log_copy import LogCopy
+from pykraft.common.terminal import one_line
 from pykraft.log_tools.archives import private_directory
-from pykraft.terminal import one_line
 
 
 def fetched(options: argparse.Namespace, directory: Path | None = None, *, has_history: bool = True) -> LiveLog:

@@ -8,11 +8,11 @@ import tempfile
 from contextlib import closing
 from pathlib import Path
 
-from pykraft.address import HostPort
 from pykraft.cli.common import DONE, UsageError, in_trio, set_up_logging
 from pykraft.cli.log.common import log_argument, until_option
 from pykraft.cli.log.edit import mapping_options, mappings
 from pykraft.cli.signals import until_signal
+from pykraft.common.address import HostPort
 from pykraft.log_tools import lookup
 from pykraft.log_tools.edit import Edits, edit
 from pykraft.log_tools.recorded import RecordedLog

@@ -8,9 +8,9 @@ import re
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from pykraft.address import PORT_MAX, HostPort
 from pykraft.cli.cluster_common import zookeeper, zookeeper_option
 from pykraft.cli.common import DONE, alias, in_trio, json_option
+from pykraft.common.address import PORT_MAX, HostPort
 from pykraft.config.properties import Properties
 from pykraft.migration_tools.orchestrator.controller_files import LOG_DIRECTORY, Quorum
 from pykraft.migration_tools.orchestrator.first_plan import LAST_RELEASE

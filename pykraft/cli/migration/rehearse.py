@@ -13,7 +13,7 @@ import trio
 from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, alias, say, table
 from pykraft.cli.migration.run import add_run_options, result_json
 from pykraft.cli.migration.terminal import say_with_time
-from pykraft.documents import read_json
+from pykraft.common.documents import read_json
 from pykraft.faults.plan import check_plan
 from pykraft.migration_tools.orchestrator.plan import read_plan
 from pykraft.migration_tools.orchestrator.runner import Outcome

@@ -7,9 +7,9 @@ from typing import Any, Final
 
 import trio
 
-from pykraft.address import HostPort
 from pykraft.broker.broker import SimulatedBroker
 from pykraft.broker.clients import ClientService
+from pykraft.common.address import HostPort
 from pykraft.conformance.wire import CLIENT_ID
 from pykraft.controller.releases import Release
 from pykraft.gate import Gate

@@ -6,7 +6,7 @@ from typing import Any, Final
 
 import trio
 
-from pykraft.address import HostPort
+from pykraft.common.address import HostPort
 from pykraft.conformance.broker.mutants import gives_up
 from pykraft.conformance.broker.target import Broker
 from pykraft.conformance.broker.topic import Topic

@@ -12,8 +12,9 @@ from typing import Any, ClassVar, Final, Literal, Self, TypeVar
 
 import trio
 
-from pykraft.address import HostPort
 from pykraft.client.api_versions import NodeApiVersions
+from pykraft.common.address import HostPort
+from pykraft.common.polling import async_poll
 from pykraft.conformance import report
 from pykraft.conformance.broker.client import BrokerClient
 from pykraft.conformance.broker.cluster import BrokerCluster
@@ -25,7 +26,6 @@ from pykraft.conformance.needs import unmet
 from pykraft.controller.releases import RELEASES, Release
 from pykraft.image.metadata_version import FEATURE_NAME, MetadataVersion
 from pykraft.journal.request import Request
-from pykraft.polling import async_poll
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.uuids import Uuid
 from pykraft.testing.async_handle import AsyncController, AsyncRule, async_controller

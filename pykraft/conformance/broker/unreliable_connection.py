@@ -8,7 +8,7 @@ from typing import Any, Final
 
 import trio
 
-from pykraft.address import HostPort
+from pykraft.common.address import HostPort
 from pykraft.conformance.broker.forwarding import leader_of_quorum
 from pykraft.conformance.broker.mutants import defect, gives_up
 from pykraft.conformance.broker.target import Broker

@@ -14,15 +14,15 @@ from typing import Any, Final, TypeAlias
 
 import trio
 
-from pykraft.address import HostPort
 from pykraft.broker.broker import SimulatedBroker, SimulatedBrokerError
+from pykraft.common.address import HostPort
+from pykraft.common.polling import async_poll
 from pykraft.conformance.case import Case, FailedError, Group, Level, Option, SkippedError, expect, on, only, require
 from pykraft.conformance.controller.observation import Failures, Observation
 from pykraft.conformance.controller.target import BROKER_IDS, Controller
 from pykraft.conformance.controller.topics import create, topic
 from pykraft.image.metadata_version import FEATURE_NAME
 from pykraft.migration.propagator import EPOCH_DURING_DELETE
-from pykraft.polling import async_poll
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages.broker_registration_request import Feature, Listener

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from pykraft.address import AddressError, HostPort
 from pykraft.client.metadata_log import fetch_request
+from pykraft.common.address import AddressError, HostPort
 from pykraft.conformance.case import FailedError, expect, only, require
 from pykraft.conformance.controller.metadata_log import metadata_partition
 from pykraft.conformance.controller.target import Controller

@@ -15,6 +15,7 @@ import trio
 
 from pykraft.client.api_versions import NodeApiVersions
 from pykraft.client.quorum import NodeRequestError, QuorumFacts
+from pykraft.common.polling import async_poll
 from pykraft.conformance import report
 from pykraft.conformance.case import (
     Case,
@@ -37,7 +38,6 @@ from pykraft.controller.releases import RELEASES, Release
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.metadata_version import FEATURE_NAME, KRAFT_VERSION, MetadataVersion
 from pykraft.image.model import BrokerRegistration
-from pykraft.polling import async_poll
 from pykraft.protocol.api import ApiKey, request_class
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.message import Message

@@ -14,7 +14,7 @@ from typing import Any, Final
 import msgspec
 from msgspec.structs import replace
 
-from pykraft.address import HostPort
+from pykraft.common.address import HostPort
 from pykraft.config.errors import ConfigError as ConfigError
 from pykraft.config.errors import UnknownValueError
 from pykraft.config.kafka_config import PROTOCOL_MAP, KafkaConfig, parse_boolean, parse_long

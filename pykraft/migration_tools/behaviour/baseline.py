@@ -12,7 +12,7 @@ from typing import Final
 
 import msgspec
 
-from pykraft.formats import check_format_version
+from pykraft.common.formats import check_format_version
 from pykraft.migration_tools.behaviour.comparison import Difference
 from pykraft.migration_tools.behaviour.observation import Observation
 from pykraft.zookeeper.ops import ensure_paths, get_children, get_data, require_applied, set_data

@@ -7,11 +7,11 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from typing import Final
 
+from pykraft.common.terminal import one_line
 from pykraft.migration_tools.behaviour.baseline import Baseline
 from pykraft.migration_tools.behaviour.comparison import CODE, Difference
 from pykraft.migration_tools.behaviour.observation import Aspect, Observation
 from pykraft.migration_tools.findings import Acceptances, Finding, Severity, blocker, warning
-from pykraft.terminal import one_line
 
 NOT_COMPARED: Final = "not-compared"
 LISTED_MAX: Final = 10

@@ -11,13 +11,14 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from pykraft.address import HostPort
 from pykraft.client.quorum import NodeRequestError
 from pykraft.client.zk_reader import topic_names
+from pykraft.common.address import HostPort
+from pykraft.common.formats import FormatVersionError
+from pykraft.common.polling import async_poll
 from pykraft.config.errors import ConfigError
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.config.listeners import SecurityProtocol, parse_protocol
-from pykraft.formats import FormatVersionError
 from pykraft.migration_tools.behaviour import review
 from pykraft.migration_tools.behaviour.baseline import Baseline, delete_baseline, read_baseline, write_baseline
 from pykraft.migration_tools.behaviour.comparison import Difference, differences, latest_offsets, set_before
@@ -29,7 +30,6 @@ from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode
 from pykraft.migration_tools.orchestrator.state import ClusterState
 from pykraft.migration_tools.setting_readers import CONTROL_PLANE_LISTENER
 from pykraft.migration_tools.zk_survey import registered_brokers
-from pykraft.polling import async_poll
 from pykraft.zookeeper import paths, znodes
 from pykraft.zookeeper.errors import ZooKeeperError
 from pykraft.zookeeper.ops import get_data_many

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Final, NamedTuple
 
-from pykraft.address import HostPort
+from pykraft.common.address import HostPort
 from pykraft.config.kafka_config import BOOTSTRAP_SERVERS, CONTROLLER_LISTENERS, PROTOCOL_MAP, VOTERS, KafkaConfig
 from pykraft.config.listeners import SecurityProtocol
 from pykraft.config.properties import properties_text

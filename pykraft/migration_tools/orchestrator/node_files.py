@@ -13,12 +13,12 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
+from pykraft.common.user_files import UserFileError
 from pykraft.config.errors import ConfigError
 from pykraft.config.properties import LATIN_1, Properties
 from pykraft.log.files import replace_file
 from pykraft.migration_tools.orchestrator.node_properties import BEFORE_MIGRATION, Kind, Mode, NodeProperties
 from pykraft.migration_tools.orchestrator.plan import PlanError
-from pykraft.user_files import UserFileError
 
 DUE: Final = ".restart-due"
 FETCHED: Final = ".fetched"

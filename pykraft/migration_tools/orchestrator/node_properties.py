@@ -13,7 +13,7 @@ from typing import Final
 
 import msgspec
 
-from pykraft.address import HostPort
+from pykraft.common.address import HostPort
 from pykraft.config.errors import ConfigError, UnknownValueError
 from pykraft.config.kafka_config import BOOTSTRAP_SERVERS, CONTROLLER_LISTENERS, PROTOCOL_MAP, VOTERS, KafkaConfig
 from pykraft.config.listeners import DEFAULT_PROTOCOL_MAP, SecurityProtocol, parse_names, parse_protocol_map

@@ -8,9 +8,9 @@ from typing import Any, Final
 
 import msgspec
 
-from pykraft.documents import DocumentError, decode_toml, read_toml
+from pykraft.common.documents import DocumentError, decode_toml, read_toml
+from pykraft.common.formats import check_format_version
 from pykraft.errors import PykraftError
-from pykraft.formats import check_format_version
 from pykraft.migration_tools.orchestrator import placeholders
 from pykraft.migration_tools.orchestrator.node_properties import Kind
 

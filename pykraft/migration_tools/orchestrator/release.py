@@ -10,10 +10,10 @@ import trio
 
 from pykraft.client.quorum import NodeRequestError
 from pykraft.client.zk_reader import PARTITIONS_PER_READ_MAX, read_topics
+from pykraft.common.polling import async_poll
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.migration.zk_contents import PlainPasswords
 from pykraft.migration_tools.status_facts import LeadersLog, status_facts
-from pykraft.polling import async_poll
 from pykraft.protocol.uuids import uuid_to_text
 from pykraft.zookeeper import paths, znodes
 from pykraft.zookeeper.errors import ZooKeeperError

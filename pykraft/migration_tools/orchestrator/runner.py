@@ -13,8 +13,8 @@ import msgspec
 import trio
 
 from pykraft.client.quorum import NodeRequestError
+from pykraft.common.formats import FormatVersionError
 from pykraft.errors import is_expected
-from pykraft.formats import FormatVersionError
 from pykraft.migration_tools.findings import Finding, Severity, blockers
 from pykraft.migration_tools.orchestrator.behaviour_check import Occasion
 from pykraft.migration_tools.orchestrator.cluster import NodeChange, PlannedCluster

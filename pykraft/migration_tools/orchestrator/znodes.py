@@ -11,8 +11,8 @@ from typing import Final, TypeVar
 
 import msgspec
 
-from pykraft.documents import DocumentError, decode_json
-from pykraft.formats import check_format_version
+from pykraft.common.documents import DocumentError, decode_json
+from pykraft.common.formats import check_format_version
 from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode, NodeProperties
 from pykraft.zookeeper.znodes import ZnodeError
 

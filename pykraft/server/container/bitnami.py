@@ -9,12 +9,12 @@ import logging
 from pathlib import Path
 from typing import Final
 
-from pykraft.address import HostPort
+from pykraft.common.address import HostPort
+from pykraft.common.user_files import read_text
 from pykraft.config.errors import ConfigError
 from pykraft.config.kafka_config import BOOTSTRAP_SERVERS, PROTOCOL_MAP, VOTERS, KafkaConfig, listener_prefix
 from pykraft.security.settings import LOGIN_FILE
 from pykraft.server.container.variables import CLUSTER_ID, PREFIX, ImageSettings, Variables, as_line, file_content
-from pykraft.user_files import read_text
 
 log = logging.getLogger(__name__)
 

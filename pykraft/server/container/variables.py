@@ -9,11 +9,11 @@ from typing import Final
 
 import msgspec
 
+from pykraft.common.user_files import read_bytes
 from pykraft.config.errors import ConfigError
 from pykraft.config.properties import LATIN_1, PROPERTIES_BYTES_MAX, Properties
 from pykraft.controller.known_keys import check_keys
 from pykraft.security.settings import JVM_PROPERTIES
-from pykraft.user_files import read_bytes
 
 PREFIX: Final = "KAFKA_"
 CLUSTER_ID: Final = "CLUSTER_ID"

@@ -10,8 +10,8 @@ from typing import Final, TypeAlias
 
 import trio
 
-from pykraft.address import HostPort
-from pykraft.descriptors import DESCRIPTORS_RESERVED, is_reserved
+from pykraft.common.address import HostPort
+from pykraft.common.descriptors import DESCRIPTORS_RESERVED, is_reserved
 
 log = logging.getLogger(__name__)
 

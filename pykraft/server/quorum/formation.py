@@ -14,7 +14,7 @@ from typing import Final
 import msgspec
 import trio
 
-from pykraft.address import HostPort
+from pykraft.common.address import HostPort
 from pykraft.config.errors import ConfigError
 from pykraft.config.kafka_config import BOOTSTRAP_SERVERS, VOTERS
 from pykraft.controller.configs.controller_config import ControllerConfig

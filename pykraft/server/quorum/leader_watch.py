@@ -8,7 +8,7 @@ from typing import Final, NamedTuple, Protocol
 
 import trio
 
-from pykraft.address import HostPort
+from pykraft.common.address import HostPort
 from pykraft.raft.config import QuorumConfig
 from pykraft.raft.voter_set import Endpoint, VoterSet
 from pykraft.server.events import Emit

@@ -10,7 +10,7 @@ from typing import Final
 
 import trio
 
-from pykraft.address import HostPort
+from pykraft.common.address import HostPort
 from pykraft.server.settings import WILDCARD_HOSTS, NodeSettings
 
 RESOLVE_TIMEOUT_S: Final = 5.0

@@ -9,9 +9,9 @@ from typing import Annotated, Any, Final, TypeVar, get_type_hints
 import msgspec
 from msgspec import UNSET, Meta
 
+from pykraft.common.polling import async_poll
 from pykraft.faults.errors import unknown
 from pykraft.faults.kinds import value_from_text
-from pykraft.polling import async_poll
 from pykraft.server.http import HttpError
 from pykraft.testing.http.routes import Arguments, Given, Seconds, about
 

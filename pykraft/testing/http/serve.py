@@ -11,7 +11,7 @@ from typing import Annotated, Final
 
 import trio
 
-from pykraft.address import HostPort
+from pykraft.common.address import HostPort
 from pykraft.faults.plan import planned_rules
 from pykraft.server.diagnostics import run_diagnostic
 from pykraft.server.events import Emit, with_ready

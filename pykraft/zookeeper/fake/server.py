@@ -16,7 +16,7 @@ from typing import TypeVar
 import trio
 from msgspec import structs
 
-from pykraft.polling import poll
+from pykraft.common.polling import poll
 from pykraft.zookeeper.acls import ZkAcls, default_acls
 from pykraft.zookeeper.errors import (
     ConnectionLossError,

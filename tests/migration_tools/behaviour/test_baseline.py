@@ -8,7 +8,7 @@ import zlib
 
 import pytest
 
-from pykraft.formats import FormatVersionError
+from pykraft.common.formats import FormatVersionError
 from pykraft.migration_tools.behaviour.baseline import ROOT, Baseline, delete_baseline, read_baseline, write_baseline
 from pykraft.migration_tools.behaviour.comparison import differences
 from pykraft.migration_tools.behaviour.observation import EndOffsets, Observation

@@ -5,7 +5,7 @@ from __future__ import annotations
 from random import Random
 from typing import NamedTuple
 
-from pykraft.address import HostPort
+from pykraft.common.address import HostPort
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.config.properties import Properties
 from pykraft.migration_tools.findings import blockers

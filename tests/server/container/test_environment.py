@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from pykraft.address import HostPort
 from pykraft.cli import controller_settings
 from pykraft.cli.controller_settings import configure
 from pykraft.cli.main import parse
+from pykraft.common.address import HostPort
 from pykraft.config.errors import ConfigError
 from pykraft.log.meta_properties import MetaProperties, write_meta_properties
 from pykraft.server.container.environment import ROOT, read_environment

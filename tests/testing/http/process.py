@@ -9,8 +9,8 @@ import sys
 from contextlib import contextmanager
 from http.client import HTTPConnection
 
-from pykraft.address import HostPort
 from pykraft.broker.broker import SimulatedBroker, running
+from pykraft.common.address import HostPort
 
 TIMEOUT_S = 60
 

@@ -1,6 +1,6 @@
 import pytest
 
-from pykraft.formats import FormatVersionError, check_format_version
+from pykraft.common.formats import FormatVersionError, check_format_version
 
 
 def test_no_version_means_version_1():

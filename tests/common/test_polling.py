@@ -2,7 +2,7 @@ from itertools import count
 
 import trio
 
-from pykraft.polling import async_poll, poll
+from pykraft.common.polling import async_poll, poll
 
 
 def test_poll_returns_the_first_accepted_result():

@@ -8,8 +8,8 @@ import tracemalloc
 
 import pytest
 
-from pykraft import user_files
-from pykraft.user_files import MIB, UserFileError, read_bytes, read_lines, read_text
+from pykraft.common import user_files
+from pykraft.common.user_files import MIB, UserFileError, read_bytes, read_lines, read_text
 
 TEXT = "name = 'caf\u00e9 \u0a0a \U0001f600'\n\nlast"
 ENCODINGS = ("utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32")

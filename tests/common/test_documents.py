@@ -6,8 +6,15 @@ from random import Random
 
 import pytest
 
-from pykraft import documents
-from pykraft.documents import DEPTH_MAX, NUMBER_DIGITS_MAX, DocumentError, DocumentLimitError, decode_json, decode_toml
+from pykraft.common import documents
+from pykraft.common.documents import (
+    DEPTH_MAX,
+    NUMBER_DIGITS_MAX,
+    DocumentError,
+    DocumentLimitError,
+    decode_json,
+    decode_toml,
+)
 
 PIECES = ("[", "{", "]", '"', "\\", '\\"', "'", "'''", '"""', "#", "a." * 70, "9" * 301, "\n", "é")
 

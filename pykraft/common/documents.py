@@ -15,8 +15,8 @@ from typing import Any, Final, TypeVar
 
 import msgspec
 
+from pykraft.common.user_files import MIB, UserFileError, as_utf8, read_bytes, read_text
 from pykraft.errors import PykraftError
-from pykraft.user_files import MIB, UserFileError, as_utf8, read_bytes, read_text
 
 T = TypeVar("T")
 

@@ -1,6 +1,6 @@
 import pytest
 
-from pykraft.address import AddressError, HostPort
+from pykraft.common.address import AddressError, HostPort
 
 
 @pytest.mark.parametrize(

@@ -2,7 +2,7 @@
 
 import pytest
 
-from pykraft.spelling import nearest
+from pykraft.common.spelling import nearest
 
 KNOWN = ["Fetch", "FetchSnapshot", "NOT_CONTROLLER", "--until"]
 

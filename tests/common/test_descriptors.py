@@ -9,8 +9,8 @@ from urllib.request import ProxyHandler, build_opener
 
 import pytest
 
-from pykraft.address import HostPort
-from pykraft.descriptors import require_descriptors
+from pykraft.common.address import HostPort
+from pykraft.common.descriptors import require_descriptors
 from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData
 from pykraft.protocol.messages.api_versions_response import ApiVersionsResponseData
 from pykraft.protocol.messages.create_topics_request import CreatableTopic, CreateTopicsRequestData
