@@ -22,8 +22,7 @@ __all__ = [
 if TYPE_CHECKING:
     from pykraft.image.metadata_image import MetadataImage
     from pykraft.log.errors import LogError
-    from pykraft.log_tools.log import RecordedLog, open_log
-    from pykraft.log_tools.recorded import LogRecord
+    from pykraft.log_tools.recorded import LogRecord, RecordedLog, open_log
     from pykraft.protocol.errors import ProtocolError
     from pykraft.protocol.frame import Frame, decode_frame
 else:
@@ -33,9 +32,9 @@ else:
         "LogRecord": "pykraft.log_tools.recorded",
         "MetadataImage": "pykraft.image.metadata_image",
         "ProtocolError": "pykraft.protocol.errors",
-        "RecordedLog": "pykraft.log_tools.log",
+        "RecordedLog": "pykraft.log_tools.recorded",
         "decode_frame": "pykraft.protocol.frame",
-        "open_log": "pykraft.log_tools.log",
+        "open_log": "pykraft.log_tools.recorded",
     }
 
     def __getattr__(name):

@@ -10,7 +10,7 @@ from pathlib import Path
 from pykraft.cli.common import alias, client_security, command_config_option, host_port, say
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.image.metadata_image import MetadataImage
-from pykraft.log_tools.log import open_log
+from pykraft.log_tools.recorded import open_log
 from pykraft.migration_tools import zk_survey as survey
 from pykraft.migration_tools.status_facts import leaders_image
 from pykraft.security.zookeeper import ZooKeeperSecurity

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from itertools import repeat
 from pathlib import Path
-from typing import Final, Literal, NamedTuple, Self
+from typing import TYPE_CHECKING, Final, Literal, NamedTuple, Self
 
 from pykraft.image.delta import MetadataDelta
 from pykraft.image.errors import ReplayError
@@ -35,6 +35,12 @@ from pykraft.log_tools.unknown_types import REMEDY, SKIPPED, UnknownTypes, unkno
 from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.message import Message
 from pykraft.protocol.record_frame import decode_record
+
+if TYPE_CHECKING:
+    from pykraft.log_tools.changes import Change
+    from pykraft.log_tools.copies import Copy
+    from pykraft.log_tools.diagnosis import Finding
+    from pykraft.log_tools.stats import Share
 
 OFFSET_DIGITS_MAX: Final = 19
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
@@ -96,10 +102,11 @@ class LoggedBatch(_BatchInFile):
 
 @dataclass(frozen=True, slots=True)
 class RecordedLog:
-    """The segments and checkpoints of a metadata log, oldest first.
+    """A metadata log: its records, the cluster at any point, its history and its problems.
 
     Iteration yields the metadata records of the segments as LogRecord, without control records. A log without segments
     yields the records of its newest checkpoint. Raises LogError or OSError at the first unreadable record.
+    `start` and `until` take an offset, a time, or a duration before the end of the log such as `"-10m"`.
 
     The log of a running or killed controller may end with an incomplete append. Reading stops there with a warning.
     """
@@ -256,15 +263,6 @@ class RecordedLog:
             return Place(path, position, header.base_offset)
         return Place(path, position + header.size, header.next_offset)
 
-    def checkpoint_before(self, offset: int | None, time_ms: int | None = None) -> Checkpoint | None:
-        """Return the newest checkpoint from which a replay can reach `offset` (inclusive) or `time_ms`.
-
-        Returns None if the log goes back to its beginning. Raises CorruptLogError, OSError.
-        """
-        if self.segments and self.start_offset == 0:
-            return None
-        return next((found for found in self.starting_points(offset) if not _is_later(found, time_ms)), None)
-
     def starting_points(self, offset: int | None = None) -> list[Checkpoint]:
         """Return the checkpoints from which a replay can reach `offset` (inclusive), newest first."""
         # The checkpoint at offset 0 holds the records that the log begins with.
@@ -304,6 +302,53 @@ class RecordedLog:
             raise NotALogError(f"{self.root} has no offset {offset}: it ends with {replay.image.offset}")
         return replay.image
 
+    def history(
+        self,
+        *,
+        topic: str | None = None,
+        partition: int | None = None,
+        broker: int | None = None,
+        config: str | None = None,
+        start: Point | None = None,
+        until: Point | None = None,
+    ) -> Iterator[Change]:
+        """Yield the changes that concern all given subjects, oldest first, as `pykraft log history` does."""
+        from pykraft.log_tools.history import Selection, history
+        from pykraft.log_tools.points import Window
+
+        return history(self, Selection(topic, partition, broker, config), Window.of(self, start, until))
+
+    def diagnose(
+        self,
+        *,
+        topic: str | None = None,
+        start: Point | None = None,
+        until: Point | None = None,
+        min_insync_replicas: int = 1,
+    ) -> list[Finding]:
+        """Return the problems of the cluster, the worst first, as `pykraft log diagnose` does.
+
+        `min_insync_replicas` is the brokers' static setting, which is not in the log.
+        """
+        from pykraft.log_tools.diagnosis import diagnose
+        from pykraft.log_tools.points import Window
+
+        return diagnose(self, Window.of(self, start, until), topic, min_insync_replicas).findings()
+
+    def stats(self, *, start: Point | None = None, until: Point | None = None) -> list[Share]:
+        """Count records and bytes by type, topic, broker and hour, as `pykraft log stats` does."""
+        from pykraft.log_tools.points import Window
+        from pykraft.log_tools.stats import stats
+
+        return stats(self, Window.of(self, start, until))
+
+    def compare(self, *others: RecordedLog) -> list[Copy]:
+        """Return the state of this copy of a log and of each other copy, as `pykraft log compare` does."""
+        from pykraft.log_tools.copies import compare
+
+        logs = self, *others
+        return compare(logs, [str(log.root) for log in logs])
+
     def advance(self, image: MetadataImage, offset: int) -> None:
         """Bring an image of this log's segments to a later offset. Raises as `image` does."""
         replay = Replay(image)
@@ -339,6 +384,15 @@ class RecordedLog:
                 image.take_delta()  # It would keep a key for everything that was ever created.
             if offset is not None and image.offset >= offset:
                 return  # without a look at the next batch, which may be damaged
+
+
+def open_log(path: str | os.PathLike[str], *, skip_unknown: bool = False) -> RecordedLog:
+    """Open the metadata log at a path: a segment, a checkpoint, a directory with one log in or below it, or an archive.
+
+    With `skip_unknown`, records of types that Apache Kafka does not define are left out and counted in a warning.
+    Takes no lock and changes nothing. Raises LogError, OSError.
+    """
+    return RecordedLog.at(Path(path), skip_unknown=skip_unknown)
 
 
 class Replay:

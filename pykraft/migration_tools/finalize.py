@@ -17,7 +17,7 @@ from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ZkMigrationState
 from pykraft.log.meta_properties import read_meta_properties
 from pykraft.log.quorum_state import read_quorum_state
-from pykraft.log_tools.log import open_log
+from pykraft.log_tools.recorded import open_log
 from pykraft.migration_tools.status import finalize_gates
 from pykraft.migration_tools.tasks import background_tasks
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
