@@ -13,7 +13,8 @@ import struct
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple, NoReturn
 
-from pykraft.log.crc import crc32c
+from crc32c import crc32c
+
 from pykraft.log.errors import BatchTooLargeError, CorruptBatchError
 
 HEADER_SIZE = 61

@@ -12,6 +12,8 @@ from functools import cache
 from mmap import mmap
 from typing import Any, Final
 
+from crc32c import crc32c
+
 from pykraft.log.batch import (
     CRC_START,
     HEADER_SIZE,
@@ -23,7 +25,6 @@ from pykraft.log.batch import (
     encode_batch,
     read_header,
 )
-from pykraft.log.crc import crc32c
 from pykraft.log.no_ops import NO_OP_BATCH_BYTES, NO_OP_VALUE
 
 JOINED_BATCHES_MIN: Final = 3

@@ -15,7 +15,7 @@ from functools import cache
 from mmap import mmap
 from typing import Final
 
-from pykraft.log.crc import crc32c
+from crc32c import crc32c
 
 NO_OP_VALUE: Final = b"\x01\x14\x00\x00"
 NO_OP_BATCH_BYTES: Final = 72

@@ -9,11 +9,11 @@ from contextlib import suppress
 from functools import cache, partial
 
 import pytest
+from crc32c import crc32c
 from msgspec import Struct
 from msgspec.structs import replace
 
 from pykraft.journal.request import Request
-from pykraft.log.crc import crc32c
 from pykraft.protocol.api import ApiKey, api_name, request_class
 from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.frame import encode_request

@@ -3,9 +3,9 @@
 import time
 
 import pytest
+from crc32c import crc32c
 
 from pykraft.common.address import HostPort
-from pykraft.log.crc import crc32c
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.frame import decode_response

@@ -3,8 +3,9 @@
 import gzip
 import struct
 
+from crc32c import crc32c
+
 from pykraft.log.batch import iter_batches
-from pykraft.log.crc import crc32c
 from pykraft.protocol.varint import varint
 
 

@@ -8,6 +8,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
+from crc32c import crc32c
+
 from pykraft.broker.storage.compression import Compression, decompress
 from pykraft.controller.errors import ApiError
 from pykraft.log.batch import (
@@ -21,7 +23,6 @@ from pykraft.log.batch import (
     BatchHeader,
     read_header,
 )
-from pykraft.log.crc import crc32c
 from pykraft.log_tools import batch_walk
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.varint import varint
