@@ -11,8 +11,10 @@ from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestDat
 from pykraft.protocol.messages.api_versions_response import ApiVersionsResponseData
 from pykraft.transport import BlockingConnection
 
-LIBRARIES = "asyncio cryptography h11 http importlib.metadata jwt kazoo multiprocessing prometheus_client"
-PACKAGES = "client conformance fakes faults lab migration ops replay scenarios simulator testing ui zookeeper"
+LIBRARIES = "asyncio cryptography h11 http jwt kazoo multiprocessing prometheus_client"
+PACKAGES = """
+broker client conformance faults lab log_tools migration migration_tools scenarios simulator testing ui zookeeper
+"""
 MODULES = """
 controller.configs.client_metrics controller.configs.group_definitions
 controller.election controller.topics journal.file journal.journal security.client security.tls server.gated_node
