@@ -9,13 +9,16 @@ from typing import Any, TypeVar
 
 import trio
 
+from pykraft.server.running_clock import RunningClock, Stalls
+
 T = TypeVar("T")
 
 
 class BackgroundLoop:
-    """Runs tasks until it is closed. All methods are called from other threads."""
+    """Runs tasks until it is closed, and reports to `stalls`. All methods are called from other threads."""
 
-    def __init__(self, name: str) -> None:
+    def __init__(self, name: str, stalls: Stalls | None = None) -> None:
+        self._clock = RunningClock(stalls)
         self._error: BaseException | None = None
         self._ready = threading.Event()
         self._thread = threading.Thread(target=self._run, name=name, daemon=True)
@@ -24,7 +27,7 @@ class BackgroundLoop:
 
     def _run(self) -> None:
         try:
-            trio.run(self._main)
+            self._clock.run(self._main)
         except BaseException as error:
             self._error = error
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import logging
 import socket
-import sys
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
@@ -31,6 +30,7 @@ from pykraft.broker.network.listener import BrokerListener
 from pykraft.broker.replication.isr import expand_isrs
 from pykraft.broker.state import BrokerState
 from pykraft.broker.state import SimulatedBrokerError as SimulatedBrokerError
+from pykraft.broker.switch_interval import short_switch_interval
 from pykraft.common.descriptors import require_descriptors
 from pykraft.controller.releases import Release
 from pykraft.errors import root_causes
@@ -46,6 +46,7 @@ from pykraft.protocol.messages.create_topics_request import (
     CreateTopicsRequestData,
 )
 from pykraft.server.network.accept import serve_connections
+from pykraft.server.running_clock import Stalls
 from pykraft.transport import BlockingConnection
 
 if TYPE_CHECKING:
@@ -54,9 +55,6 @@ if TYPE_CHECKING:
 WAIT_TIMEOUT_S: Final = 10.0
 DESCRIPTORS_PER_CONNECTION: Final = 2
 """Both ends, since the controller is usually in the same process. A broker has a listener and two connections."""
-SWITCH_INTERVAL_S: Final = 0.0001
-"""Python's thread switch interval while brokers run in a thread. They exchange requests with a controller in the same
-process all the time; with the default of 5 ms both would mostly wait for the GIL."""
 
 log = logging.getLogger(__name__)
 
@@ -350,28 +348,26 @@ class SimulatedBroker(BrokerState):
 
 
 @contextmanager
-def running(brokers: Iterable[SimulatedBroker]) -> Iterator[None]:
+def running(brokers: Iterable[SimulatedBroker], stalls: Stalls | None = None) -> Iterator[None]:
     """Run brokers in a thread until the end of the block, where a broker's failure raises SimulatedBrokerError.
 
     Raises the process's limit of open files if necessary; DescriptorLimitError says that the hard limit is too low.
+    Python's thread switch interval is short during the block. The thread reports to `stalls`.
     """
     brokers = tuple(brokers)
     needed = sum(DESCRIPTORS_PER_CONNECTION * (1 + broker.fetches) + 1 for broker in brokers)
     require_descriptors(needed, f"{len(brokers)} simulated brokers")
     lifecycles = [broker._lifecycle for broker in brokers]
-    switch_interval_s = sys.getswitchinterval()
-    sys.setswitchinterval(SWITCH_INTERVAL_S)
-    loop = BackgroundLoop("simulated-brokers")
-    try:
+    with ExitStack() as stack:
+        stack.enter_context(short_switch_interval())
+        for broker in brokers:
+            stack.callback(broker._port_holder.close)
+        loop = BackgroundLoop("simulated-brokers", stalls)
+        stack.callback(loop.close)
         for broker in brokers:
             broker._loop, broker._peers, broker._lifecycle.peers = loop, brokers, lifecycles
         _start(loop, brokers)
         yield
-    finally:
-        loop.close()
-        sys.setswitchinterval(switch_interval_s)
-        for broker in brokers:
-            broker._port_holder.close()
     for broker in brokers:
         if broker.failure is not None or broker._last_failure is not broker._raised_failure:
             raise SimulatedBrokerError(broker.failure or broker._last_failure) from broker._error

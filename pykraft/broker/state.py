@@ -82,6 +82,8 @@ class BrokerState:
     """The address that the listener binds."""
     advertised_host: str | None = None
     """The host that the broker registers for clients and other brokers; by default `host`."""
+    advertised_port: int | None = None
+    """The port that the broker registers, such as that of a proxy; by default `port`."""
     peer_host: str | None = None
     """The host at which this broker reaches the other brokers; by default the one that each advertises."""
     is_cut_off: bool = field(init=False, default=False)
@@ -97,7 +99,7 @@ class BrokerState:
     @property
     def address(self) -> str:
         """The advertised listener as `host:port`."""
-        return str(HostPort(self.advertised_host or self.host, self.port))
+        return str(HostPort(self.advertised_host or self.host, self.advertised_port or self.port))
 
     def read(self, fn: Callable[[MetadataImage], T]) -> T:
         """Call `fn` with the metadata image that this broker has replayed from the log, and return its result.

@@ -7,6 +7,8 @@ from collections.abc import Callable
 
 import trio
 
+from pykraft.server.running_clock import RunningClock
+
 
 def monotonic_ms() -> int:
     """Trio's clock in ms, for sessions and waits; a test may stop it."""
@@ -14,6 +16,7 @@ def monotonic_ms() -> int:
 
 
 def wall_clock() -> Callable[[], int]:
-    """Wall-clock time in ms since 1970, which advances with trio's clock from now on."""
-    start_ms = time.time() * 1000 - trio.current_time() * 1000
-    return lambda: int(start_ms + trio.current_time() * 1000)
+    """Wall-clock time in ms since 1970, which advances with trio's clock from now on, and also during pauses."""
+    now_s = time.monotonic if isinstance(trio.lowlevel.current_clock(), RunningClock) else trio.current_time
+    start_ms = time.time() * 1000 - now_s() * 1000
+    return lambda: int(start_ms + now_s() * 1000)

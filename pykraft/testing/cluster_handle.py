@@ -21,6 +21,7 @@ from pykraft.journal.journal import Journal
 from pykraft.protocol.api import release_apis
 from pykraft.server.events import Emit
 from pykraft.server.node import Node
+from pykraft.server.running_clock import Stalls
 from pykraft.testing import cluster_layout as layout
 from pykraft.testing.controller_thread import START_TIMEOUT_S
 from pykraft.testing.errors import ControllerError
@@ -93,6 +94,9 @@ class Cluster(Quorum):
             broker.serve_clients(own, gate=self.broker_gate(broker_id, apis), stored_bytes_max=stored_bytes_max)
         self._state.history.external_broker_ids.update(self.brokers)
         self._broker_thread: ExitStack | None = None
+        self._broker_stalls = Stalls()
+        for thread in self._threads:
+            thread.broker_stalls = self._broker_stalls
 
     def __repr__(self) -> str:
         return f"<cluster at {self.bootstrap_servers}>"
@@ -117,7 +121,7 @@ class Cluster(Quorum):
         super().start(timeout_s)
         if self._broker_thread is None:
             self._broker_thread = ExitStack()
-            self._broker_thread.enter_context(fake_broker.running(self.brokers.values()))
+            self._broker_thread.enter_context(fake_broker.running(self.brokers.values(), self._broker_stalls))
             self._wait_for_brokers(START_TIMEOUT_S if timeout_s is None else timeout_s)
 
     def stop(self) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import threading
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
@@ -18,12 +19,15 @@ from pykraft.image.delta import MetadataDelta
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.server.gated_node import NodeRunner
 from pykraft.server.node import Node
+from pykraft.server.running_clock import RunningClock, Stalls
 from pykraft.server.settings import NodeSettings
 from pykraft.testing.errors import ControllerEndedError, ControllerError
 from pykraft.testing.state import HandleState, QuorumState
 
 START_TIMEOUT_S: Final = 30.0
 STOP_TIMEOUT_S: Final = 30.0
+VOTER_SLEEP_S_MAX: Final = 0.1
+"""A voter of a quorum sleeps in steps, or a pause of the process would last until its fetch timeout."""
 
 T = TypeVar("T")
 
@@ -65,6 +69,8 @@ class ControllerThread:
         self.data_directory = settings.data_directory
         self.state = state
         self.quorum = quorum
+        self.broker_stalls: Stalls | None = None
+        """Of the thread of the cluster's own brokers, which cannot send heartbeats while it is stalled."""
         self.address = ""
         self.cluster_id = ""
         shared = None if quorum is None else quorum.rules
@@ -178,8 +184,9 @@ class ControllerThread:
             raise ControllerEndedError(f"the controller at {self.address} ended during the call") from error
 
     def _main(self, run: _Run) -> None:
+        sleep_s_max = VOTER_SLEEP_S_MAX if len(self.config.controller_quorum_voters) != 1 else math.inf
         try:
-            trio.run(self._serve, run)
+            RunningClock(others=self.broker_stalls, sleep_s_max=sleep_s_max).run(self._serve, run)
         except BaseException as error:
             rules = (*self.state.rules, *(() if self.quorum is None else self.quorum.rules))
             run.is_end_wanted |= ends_by_rule(error, rules)

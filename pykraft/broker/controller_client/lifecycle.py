@@ -68,8 +68,8 @@ class BrokerLifecycle:
                 each.min_supported_version = each.max_supported_version = level
         self._identity = BrokerIdentity(
             broker.broker_id, broker.cluster_id, features, random_uuid(self._random), self.directory,
-            (broker.advertised_host or broker.host, broker.port), broker.rack, broker.is_zk_broker,
-            listener_name=broker.listener_name,
+            (broker.advertised_host or broker.host, broker.advertised_port or broker.port), broker.rack,
+            broker.is_zk_broker, listener_name=broker.listener_name,
         )  # fmt: skip
         await self._channel.keep_connected(self._register_and_heartbeat)
 

@@ -37,6 +37,9 @@ A fake leader counts a waiting follower as caught up, and responds as soon as it
 _WAIT: Final = "replica.fetch.wait.max.ms"
 _EARLIEST_TIMESTAMP: Final = -2
 
+_NEIGHBOURS: Final[trio.lowlevel.RunVar[dict[tuple[str, int], BrokerState]]] = trio.lowlevel.RunVar("neighbours")
+"""The brokers of this event loop, by cluster id and broker id."""
+
 
 class _Assignment(NamedTuple):
     """A leader's address, and the leader epoch of each partition that is fetched from it."""
@@ -75,6 +78,7 @@ class ReplicaFetcher:
     async def run(self) -> None:
         """Replicate until cancelled. A change of a leader's partitions interrupts the Fetch that waits there."""
         self._fetching = {}
+        _NEIGHBOURS.set(_NEIGHBOURS.get({}) | {(self._broker.cluster_id, self._broker.broker_id): self._broker})
         async with trio.open_nursery() as nursery:
             while True:
                 assignments = self._assignments()
@@ -84,7 +88,7 @@ class ReplicaFetcher:
                         del self._fetching[leader]
                 for leader in assignments.keys() - self._fetching.keys():
                     self._fetching[leader] = assignments[leader], trio.CancelScope()
-                    nursery.start_soon(self._keep_fetching, *self._fetching[leader])
+                    nursery.start_soon(self._keep_fetching, leader, *self._fetching[leader])
                 await self._replicas.changed.wait()
 
     def _assignments(self) -> dict[int, _Assignment]:
@@ -99,13 +103,14 @@ class ReplicaFetcher:
             if (known := brokers.get(leader)) and known.listeners
         }
 
-    async def _keep_fetching(self, assignment: _Assignment, scope: trio.CancelScope) -> None:
+    async def _keep_fetching(self, leader: int, assignment: _Assignment, scope: trio.CancelScope) -> None:
         endpoint, client_id = assignment.endpoint, f"broker-{self._broker.broker_id}-fetcher-0"
-        backoff = None
+        backoff, neighbour = None, _NEIGHBOURS.get().get((self._broker.cluster_id, leader))
+        port = neighbour.port if neighbour and neighbour.advertised_port else endpoint.port
         with scope:
             while True:
                 with suppress(*CONNECTION_ERRORS):
-                    async with connect(self._broker.peer_host or endpoint.host, endpoint.port, client_id) as connection:
+                    async with connect(self._broker.peer_host or endpoint.host, port, client_id) as connection:
                         versions = NodeApiVersions.of(await request_api_versions(partial(_send, connection), 0))
                         await self._fetch(connection, versions, assignment.epochs)
                 backoff = self._next_backoff(backoff)

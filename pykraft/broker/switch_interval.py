@@ -1,0 +1,46 @@
+"""Shortens Python's thread switch interval while brokers run in a thread, and restores it afterwards."""
+
+from __future__ import annotations
+
+import sys
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Final
+
+SWITCH_INTERVAL_S: Final = 0.0001
+"""After each system call a thread waits this long for the GIL if another thread computes. With Python's 5 ms, a request
+would take tens of milliseconds while the test or the controller is busy."""
+
+
+class _SwitchInterval:
+    """Counts the users of the short interval, which may end in any order and in any thread."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._users = 0
+        self._original_s = self._shortened_s = 0.0
+
+    @contextmanager
+    def shortened(self) -> Iterator[None]:
+        """Keep the interval short during the block. An interval that someone else sets meanwhile stays."""
+        with self._lock:
+            if not self._users:
+                self._original_s = sys.getswitchinterval()
+                _set(min(self._original_s, SWITCH_INTERVAL_S))
+                self._shortened_s = sys.getswitchinterval()
+            self._users += 1
+        try:
+            yield
+        finally:
+            with self._lock:
+                self._users -= 1
+                if not self._users and sys.getswitchinterval() == self._shortened_s:
+                    _set(self._original_s)
+
+
+def _set(interval_s: float) -> None:
+    sys.setswitchinterval(interval_s + 5e-7)  # Python cuts the value down to whole microseconds.
+
+
+short_switch_interval: Final = _SwitchInterval().shortened
