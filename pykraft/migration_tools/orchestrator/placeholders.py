@@ -1,15 +1,17 @@
 """Puts values into the commands of a plan so that no shell reads them as code. Pure.
 
-Quoting a value is not enough: the user's own quotes around a placeholder undo it, and `ssh` hands its arguments to a
-second shell. So a host or a path may have only characters that mean nothing to a shell. A message can be any text: it
-is on standard input, and `{message}` becomes a variable, which is allowed only for programs that start no shell.
+Quoting a value is not enough where `ssh` or `sh -c` hands its arguments to a second shell. So a host may have only
+characters that mean nothing to a shell, and any other path is quoted and allowed only in a local command. A message can
+be any text: it is on standard input, and `{message}` becomes a variable, which no second shell may get.
 """
 
 from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterator, Mapping
+import shlex
+from collections.abc import Mapping
+from itertools import pairwise
 from pathlib import PurePath
 from typing import Final
 
@@ -21,12 +23,13 @@ TEXT_PROGRAMS: Final = (
 )  # fmt: skip
 """Programs that never pass an argument to a shell."""
 
-_SHELL_PROGRAMS: Final = re.compile(
-    r"\b(ssh|rsh|(ba|da|k|z)?sh|su|eval|xargs|watch|parallel|ansible)(?![\w.-])(?<!\.sh)"
-)
+_SHELLS: Final = frozenset({"sh", "bash", "dash", "ksh", "zsh"})
+_RELAYS: Final = frozenset({"ssh", "rsh", "su", "eval", "xargs", "watch", "parallel", "ansible"})
+"""Programs that make a command line of their arguments."""
 _PLAIN: Final = re.compile(r"(?!-)[\w.,:/@%+=-]+|([\w.-]+@)?\[[0-9A-Fa-f:.]+(%\w+)?\]")
 _PLACEHOLDER: Final = re.compile(r"(?<!\$)\{(\w+)\}")
 _MESSAGE: Final = re.compile(r"(?<!\$)\{(message|message_json)\}")
+_PROPERTIES: Final = re.compile(r"(?<!\$)\{properties\}")
 _TOKEN: Final = re.compile(
     r"""(?P<comment>(?<![^\s;&|])\#.*) | (?P<single>'[^']*') | (?P<double>"(?:\\[\s\S]|[^"\\])*")
     | (?P<bare>(?:\\[\s\S]|[<>]&|[^\s'";&|\\])+) | (?P<separator>[;&|\n]) | (?P<blank>\s) | (?P<unbalanced>.)""",
@@ -34,6 +37,8 @@ _TOKEN: Final = re.compile(
 )
 _NESTED: Final = re.compile(r"`|<<|[<>]\(|\$(?!\w|\{\w+\})")
 """Shell syntax in which quotes follow other rules."""
+_SIMPLE_SUBSTITUTION: Final = re.compile(r"\$\([\w ./+%:-]*\)")
+"""A command substitution without quotes and placeholders, such as `$(hostname)`."""
 _QUOTED_VARIABLE: Final = {"bare": '"${{{}}}"', "double": "${{{}}}", "single": "'\"${{{}}}\"'"}
 
 
@@ -75,26 +80,106 @@ def may_run_message(command: str) -> bool:
     """Return whether a command has a placeholder for the message and might pass the message to a shell."""
     if _MESSAGE.search(command) is None:
         return False
-    return _NESTED.search(command) is not None or any(name not in TEXT_PROGRAMS for name in _programs(command))
+    commands = _commands(command)
+    if commands is not None and all(_name(words[0]) in TEXT_PROGRAMS for words in commands):
+        return False
+    # In quotes the message may be part of a script for any interpreter.
+    is_quoted = any(
+        token.lastgroup in ("single", "double") and _is_in_text(token[0]) for token in _TOKEN.finditer(command)
+    )
+    return is_quoted or _reaches_shell(commands, _MESSAGE) or any(_runs_its_input(words) for words in commands or ())
+
+
+def may_run_path(command: str) -> bool:
+    """Return whether a command might pass {properties} to a second shell, which would undo its quotes."""
+    if _PROPERTIES.search(command) is None:
+        return False
+    is_remote = re.search(r":\S*\{properties\}", command) is not None  # as in scp's HOST:PATH
+    commands = _commands(command)
+    # The first shell itself opens the file of a redirection.
+    arguments = commands and [
+        [word for before, word in pairwise(["", *words]) if before not in ("<", ">") and word[0] not in "<>"]
+        for words in commands
+    ]
+    return is_remote or _reaches_shell(arguments, _PROPERTIES)
+
+
+def filled_command(command: str, values: Mapping[str, str]) -> str:
+    """Like `filled`, but a value that is not plain is quoted, so that it stays one word inside the quotes around it."""
+
+    def replace(token: re.Match[str]) -> str:
+        quote = {"single": "'", "double": '"'}.get(token.lastgroup or "", "")
+        quoted = {name: each if is_plain(each) else quote + shlex.quote(each) + quote for name, each in values.items()}
+        return token[0] if token.lastgroup == "comment" else filled(token[0], quoted)
+
+    return _TOKEN.sub(replace, command)
 
 
 def reading_message(command: str) -> str:
     """Return a command that reads the message from standard input, to suggest in the place of `command`."""
-    if _SHELL_PROGRAMS.search(command) or _NESTED.search(command) or len(_MESSAGE.findall(command)) > 1:
+    commands = _commands(command)
+    has_shell = commands is None or any(_name(word) in _SHELLS | _RELAYS for words in commands for word in words)
+    if has_shell or len(_MESSAGE.findall(command)) > 1:
         remote = re.match(r"ssh \w[\w@.-]* ", command)
         return f"{remote[0]}logger -t pykraft" if remote else "curl -fsS --data-binary @- https://hooks.example.com/"
     return re.sub(r"\$\{PYKRAFT_MESSAGE\w*\}", "$(cat)", with_message_variables(command))
 
 
-def _programs(command: str) -> Iterator[str]:
-    """Yield the first word of each command in a list or a pipeline, without its directory."""
-    word, is_first = "", True
+def _is_in_text(quoted: str) -> bool:
+    """Return whether a quoted word has the message beside other text."""
+    return _MESSAGE.search(quoted) is not None and _MESSAGE.fullmatch(quoted[1:-1]) is None
+
+
+def _reaches_shell(commands: list[list[str]] | None, placeholder: re.Pattern[str]) -> bool:
+    """Return whether a placeholder is a shell's script, or an argument of a program that makes a command line of it."""
+    if commands is None:
+        return True
+    for words in commands:
+        for position, name in enumerate(map(_name, words), 1):
+            rest = words[position:]
+            if name in _SHELLS:
+                rest = _operands(rest)[:1]  # The later ones are the script's arguments.
+            elif name not in _RELAYS and not (name == "sudo" and {"-i", "-s", "--login", "--shell"} & set(rest)):
+                continue
+            if any(map(placeholder.search, rest)):
+                return True
+    return False
+
+
+def _runs_its_input(words: list[str]) -> bool:
+    """Return whether a command may run its standard input: xargs, a shell without a script, ssh without a command."""
+    needed = dict.fromkeys(_SHELLS, 1) | {"ssh": 2, "rsh": 2, "su": 2}
+    return any(
+        name in ("xargs", "parallel") or len(_operands(words[position:])) < needed.get(name, 0)
+        for position, name in enumerate(map(_name, words), 1)
+    )
+
+
+def _operands(words: list[str]) -> list[str]:
+    """Return a program's arguments without its options, and without the value of `-o`."""
+    return [word for before, word in pairwise(["", *words]) if word[0] != "-" and before != "-o"]
+
+
+def _name(word: str) -> str:
+    return word if "=" in word else PurePath(word.strip("()\"'")).name
+
+
+def _commands(command: str) -> list[list[str]] | None:
+    """Return the words of each command in a list or a pipeline, or None for syntax in which quotes are uncertain."""
+    command = _SIMPLE_SUBSTITUTION.sub("word", command)
+    if _NESTED.search(command):
+        return None
+    commands: list[list[str]] = [[]]
+    word = ""
     for token in _TOKEN.finditer(f"{command}\n"):
         if token.lastgroup == "unbalanced":
-            yield token[0]
-        elif token.lastgroup in _QUOTED_VARIABLE:
+            return None
+        if token.lastgroup in _QUOTED_VARIABLE:
             word += token[0]
-        else:
-            if word and is_first:
-                yield word if "=" in word else PurePath(word).name
-            is_first, word = token.lastgroup == "separator" or (is_first and not word), ""
+            continue
+        if word:
+            commands[-1].append(word)
+        if token.lastgroup == "separator":
+            commands.append([])
+        word = ""
+    return [words for words in commands if words]

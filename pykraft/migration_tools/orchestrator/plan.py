@@ -55,12 +55,13 @@ class Nodes(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tru
                 f"the host {host!r} of node {node_id} goes into a command, so it {rule}: write"
                 f' {node_id} = "HOST" with its name, its address or an alias from ~/.ssh/config'
             )
-        if "properties" in used and not placeholders.is_plain(path):
+        if not placeholders.is_plain(path) and placeholders.may_run_path(text):
             raise PlanError(
-                f"the path {path!r} goes into a command, so it {rule}: move the files, with their side files, next to"
-                ' the plan, and write properties = "nodes/{id}.properties"'
+                f"the path {path!r} goes to a second shell, so it {rule}: move the files, with their side files, next"
+                ' to the plan, and write properties = "nodes/{id}.properties"'
             )
-        return placeholders.filled(text, {"id": str(node_id), "host": host, "properties": path + suffix})
+        path = f"./{path}" if path.startswith("-") else path
+        return placeholders.filled_command(text, {"id": str(node_id), "host": host, "properties": path + suffix})
 
 
 class Controllers(Nodes, frozen=True, forbid_unknown_fields=True, kw_only=True):
@@ -138,7 +139,8 @@ def _check_commands(plan: Plan, nodes: Nodes) -> None:
     if isinstance(nodes, Controllers):
         commands += [nodes.stop, nodes.format]
     for node_id in nodes.hosts:
-        nodes.command(" ".join(filter(None, commands)), node_id)
+        for command in filter(None, commands):
+            nodes.command(command, node_id)
     if nodes.fetch is not None and plan.agents:
         raise PlanError("an agent reads its node's own file: remove `fetch`, and set `properties` to that file")
     if nodes.fetch is not None and "properties" not in placeholders.names_in(nodes.fetch):

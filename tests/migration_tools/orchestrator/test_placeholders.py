@@ -1,6 +1,7 @@
 """Values reach the commands of a plan as text, whatever quotes and shells the plan has."""
 
 import json
+import subprocess
 import tomllib
 
 import pytest
@@ -49,7 +50,8 @@ async def test_a_message_can_be_a_json_string(tmp_path):
     'ssh pager "echo {message}"', "ssh pager echo {message}", "sh -c 'echo {message}'", "echo {message} | sh",
     "eval echo {message}", "true&&sudo -i echo {message}", "echo $(echo {message})", "echo `echo {message}`",
     "cat <<END\n{message}\nEND", "A=/usr/bin/echo sh -c {message}", "(sh -c {message})", "echo 'a {message}",
-    "echo {message} \\\n | sh", "./page {message_json}",
+    "echo {message} \\\n | sh", "python3 -c 'print({message_json})'", "echo {message} | ssh pager",
+    "timeout 5 ssh -p 22 pager page {message}", "bash -o pipefail -c {message}", "echo {message} | xargs",
 ])  # fmt: skip
 def test_a_message_for_what_may_be_a_shell_is_refused_with_a_line_that_is_accepted(notify):
     with pytest.raises(PlanError, match="standard input: write notify = ") as error:
@@ -57,12 +59,26 @@ def test_a_message_for_what_may_be_a_shell_is_refused_with_a_line_that_is_accept
     plan(**tomllib.loads(str(error.value).partition(": write ")[2]))
 
 
-async def test_the_line_that_is_suggested_for_a_script_works(tmp_path):
+@pytest.fixture
+def script(tmp_path):
     (script := tmp_path / "page.sh").write_text('#!/bin/sh\nprintf %s "$2" > out')
     script.chmod(0o700)
+
+
+@pytest.mark.usefixtures("script")
+@pytest.mark.parametrize("notify", [
+    "./page.sh --text {message}", './page.sh --text "{message}"', "sh page.sh $(date +%s) {message}",
+    "timeout 60 ./page.sh ssh.log {message}", """sh -c 'printf %s "$1" > out' _ {message}""",
+])  # fmt: skip
+async def test_any_program_gets_the_message_as_one_word(tmp_path, notify):
+    assert await notified(tmp_path, notify) == MESSAGE
+
+
+@pytest.mark.usefixtures("script")
+async def test_the_line_that_is_suggested_for_a_script_works(tmp_path):
     with pytest.raises(PlanError) as error:
-        plan("./page.sh --text {message}")
-    assert await notified(tmp_path, **tomllib.loads(str(error.value).partition(": write ")[2])) == MESSAGE
+        plan("./page.sh --text 'Kafka: {message}'")
+    assert await notified(tmp_path, **tomllib.loads(str(error.value).partition(": write ")[2])) == f"Kafka: {MESSAGE}"
 
 
 @pytest.mark.parametrize(
@@ -73,10 +89,24 @@ def test_a_host_that_is_not_one_plain_word_is_refused(host):
         plan(host=host)
 
 
-def test_a_path_is_refused_only_if_a_command_gets_it():
+@pytest.mark.parametrize("restart", [
+    "ssh {host} cat {properties}", "sh -c 'cat {properties}'", "scp a {host}:{properties}", "cat $(ls {properties})",
+    "ssh {host} 'cat < {properties}'", "ssh {host} 'cat < {properties}; true'",
+])  # fmt: skip
+def test_a_path_with_a_space_is_refused_for_a_second_shell(restart):
     with pytest.raises(PlanError, match="write properties = "):
-        plan(properties="my nodes/{id}")
-    assert plan(properties="my nodes/{id}", restart="restart {id}").brokers.path(1) == "my nodes/1"
+        plan(properties="my nodes/{id}", restart=restart)
+
+
+@pytest.mark.parametrize("name", ["my nodes", 'it\'s $(touch hit) "*"', "-n"])
+@pytest.mark.parametrize("restart", [
+    "cat {properties}", 'cat "{properties}"', "cat '{properties}'", "eval cat < {properties} && eval true",
+])  # fmt: skip
+def test_any_path_is_one_word_of_a_local_command(tmp_path, name, restart):
+    (tmp_path / f"{name}1").write_text("content")
+    command = plan(properties=name + "{id}", restart=restart).brokers.command(restart, 1)
+    assert subprocess.check_output(command, shell=True, cwd=tmp_path) == b"content"
+    assert not (tmp_path / "hit").exists()
 
 
 @pytest.mark.parametrize("host", ["b-1.example.com", "admin@10.0.0.1", "[fe80::1%eth0]", "::1", "büro"])
