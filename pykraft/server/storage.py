@@ -25,6 +25,7 @@ from pykraft.log.checkpoint import DAMAGED_SUFFIX, checkpoint_name, iter_checkpo
 from pykraft.log.epochs import OffsetAndEpoch
 from pykraft.log.meta_properties import MetaProperties, read_meta_properties, write_meta_properties
 from pykraft.log.metadata_log import LogConfig, MetadataLog
+from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from pykraft.protocol.uuids import Uuid, random_uuid, uuid_from_text, uuid_to_text
 
 log = logging.getLogger(__name__)
@@ -66,6 +67,12 @@ def open_storage(
     """
     if cluster_id is not None:
         _check_cluster_id(cluster_id)
+    if METADATA_DIRECTORY in (resolved := directory.resolve()).parts and read_meta_properties(directory) is None:
+        parent = Path(*resolved.parts[: resolved.parts.index(METADATA_DIRECTORY)])
+        raise StorageError(
+            f"{directory} is in the metadata log of another data directory, and is not formatted: give {parent}, which"
+            " a controller changes, or use `pykraft log serve` to replay the log unchanged"
+        )
     opened = MetadataLog.open(
         directory,
         LogConfig(config.metadata_log_segment_bytes, config.metadata_log_segment_ms),

@@ -59,6 +59,15 @@ def test_a_cluster_id_that_is_no_uuid_is_taken(tmp_path: Path) -> None:
     assert open_once(tmp_path, "my-old-cluster") == "my-old-cluster"
 
 
+@pytest.mark.parametrize("given", ["data/__cluster_metadata-0", "data/__cluster_metadata-0/new", "link"])
+def test_a_directory_in_a_recorded_log_is_not_formatted(tmp_path, given):
+    (log := tmp_path / "data/__cluster_metadata-0").mkdir(parents=True)
+    (tmp_path / "link").symlink_to(log)
+    with pytest.raises(StorageError, match="is not formatted"):
+        open_storage(tmp_path / given, ControllerConfig(), None, Random(1))
+    assert list(log.iterdir()) == []
+
+
 def test_a_log_without_meta_properties_is_left_alone(tmp_path: Path) -> None:
     open_once(tmp_path)
     with MetadataLog.open(tmp_path) as log:
