@@ -19,6 +19,7 @@ from pykraft.faults.rule import Rule, Rules
 from pykraft.faults.scope import AMONG_VOTERS
 from pykraft.journal.journal import Journal
 from pykraft.journal.request import Request
+from pykraft.log.meta_properties import read_meta_properties
 from pykraft.protocol.uuids import random_uuid, uuid_to_text
 from pykraft.server.events import Emit
 from pykraft.server.node import Node
@@ -169,7 +170,8 @@ def quorum(controllers: int = 3, *, node_id: int = 1, seed: int | None = None, *
 
     Their ids count from `node_id`; `options` are those of `pykraft.testing.controller`. Elections are quicker than
     Kafka's defaults unless options say otherwise. With `zookeeper` they migrate that cluster and take its id. A
-    `data_directory` gets a directory for each node id. Raises the errors of `controller`.
+    `data_directory` gets a directory for each node id, unless it already has the data of the quorum's only controller.
+    Raises the errors of `controller`.
 
     >>> with quorum(3) as q:
     ...     q.kill_leader()
@@ -191,11 +193,14 @@ def quorum_nodes(
     host = options.get("host", HOST)
     ports = dict(enumerate(free_ports(host, controllers), node_id))
     voters = ",".join(f"{each}@{host}:{port}" for each, port in ports.items())
-    is_known = "zookeeper" in options or (directory / str(node_id) / "meta.properties").exists()
+    directories = {each: directory / str(each) for each in ports}
+    if controllers == 1 and (stored := read_meta_properties(directory)) is not None and stored.node_id == node_id:
+        directories[node_id] = directory
+    is_known = "zookeeper" in options or (directories[node_id] / "meta.properties").exists()
     cluster_id = None if is_known else uuid_to_text(random_uuid(random.Random(seed)))
     shared: dict[str, Any] = {"controller_quorum_voters": voters, "cluster_id": cluster_id, **QUICK, **options}
     return [
-        node_of(directory / str(each), node_id=each, port=port, seed=None if seed is None else seed + each, **shared)
+        node_of(directories[each], node_id=each, port=port, seed=None if seed is None else seed + each, **shared)
         for each, port in ports.items()
     ]
 

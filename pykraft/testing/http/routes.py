@@ -103,6 +103,8 @@ class Route:
 
     def read(self, request: HttpRequest, in_path: Mapping[str, str]) -> tuple[Arguments, Given]:
         """Return the checked arguments of a request, and its query or body. Raises FaultError."""
+        if self.method == "GET" and not self.fields and not self.is_open:
+            return self.arguments(), {}  # Released programs send `wait_s` to such routes, where it cannot matter.
         body = {} if request.body is None else request.body
         if not isinstance(body, Mapping):
             raise FaultError("the body must be an object")
