@@ -12,6 +12,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from random import Random
 from typing import Any, Final, Generic, Protocol, TypeVar
+from weakref import WeakSet
 
 import trio
 
@@ -194,6 +195,8 @@ class Rules:
         self.scope: Scope | None = None
         self.rng = Random(seed)
         self.on_change: Callable[[], None] = lambda: None
+        self.cleared: WeakSet[Rule[Any]] = WeakSet()
+        """The rules that `clear` has removed, which the pytest plugin still checks."""
         self._added = 0
         self._rules: tuple[Rule[Any], ...] = ()
         self._lock = threading.Lock()
@@ -223,6 +226,7 @@ class Rules:
     def clear(self) -> None:
         """Remove all rules and release the held messages."""
         for rule in self._rules:
+            self.cleared.add(rule)
             rule.remove()
 
     def check(self, rules: Iterable[Rule[Any]] | None = None) -> None:

@@ -6,13 +6,14 @@
 | `kraft_controller_factory` | session | starts controllers for fixtures of any scope |
 | `kraft_quorum` | test | a quorum of three controllers |
 | `kraft_cluster` | test | a controller and brokers that serve Kafka clients |
+| `kraft_cluster_factory` | session | starts such clusters for fixtures of any scope |
 | `simulated_brokers` | test | starts simulated brokers |
 | `zookeeper`, `kafka_broker`, `kafka_cluster` | test | real servers, shared by tests with the same options |
 | `zookeeper_factory`, `kafka_cluster_factory` | session | start real servers for fixtures of any scope |
 
 Marks with the same names set options, such as
 `@pytest.mark.kraft_controller(release="3.8-IV0", broker_session_timeout_ms=1000)`.
-The fixtures of one test belong to one cluster. They import pykraft on first use, so that the plugin loads fast.
+Brokers join the cluster of their test. The fixtures import pykraft on first use, so that the plugin loads fast.
 Jedi completes the members of a fixture that is annotated as a `Generator`, but not as an `Iterator`.
 """
 
@@ -99,6 +100,22 @@ def kraft_cluster(request: pytest.FixtureRequest) -> Generator[Cluster, None, No
 
     with _logs(), cluster(**_cluster_options(request, "kraft_cluster")) as handle:
         yield handle
+
+
+@pytest.fixture(scope="session")
+def kraft_cluster_factory() -> Generator[Callable[..., Cluster], None, None]:
+    """A function that starts a cluster with the arguments of `pykraft.testing.cluster`.
+
+    The cluster runs until the end of the session, or until its `stop()`.
+    """
+    with _logs(), ExitStack() as stack:
+
+        def start(*arguments: Any, **options: Any) -> Cluster:
+            from pykraft.testing.cluster_handle import cluster
+
+            return stack.enter_context(cluster(*arguments, **options))
+
+        yield start
 
 
 @pytest.fixture
@@ -243,7 +260,7 @@ def _marked(request: pytest.FixtureRequest, name: str) -> dict[str, Any]:
     return dict(marker.kwargs)
 
 
-# -- one cluster for a test --------------------------------------------------------------------------------------
+# -- the cluster of a test ---------------------------------------------------------------------------------------
 
 
 def _named(request: pytest.FixtureRequest) -> list[str]:
@@ -251,16 +268,11 @@ def _named(request: pytest.FixtureRequest) -> list[str]:
 
 
 def _cluster_options(request: pytest.FixtureRequest, name: str) -> dict[str, Any]:
-    """Return the options for one of `_CLUSTERS`. Fails a test that has another one too, or the mark of another one."""
-    if len(_named(request)) > 1:
-        pytest.fail(
-            f"{' and '.join(_named(request))} are separate clusters, so the rules and waits of one would miss the"
-            " brokers of the other. Use one of them, which has the same members; for a second cluster on purpose,"
-            " call kraft_controller_factory()",
-            pytrace=False,
-        )
-    for mark in request.node.own_markers:
-        if mark.name in _CLUSTERS and mark.name != name:
+    """Return the options for one of `_CLUSTERS`. Fails a test that gives its options to an unused one instead."""
+    # A parametrized test can use the other fixture in another of its runs.
+    is_exempt = hasattr(request.node, "callspec") or request.node.get_closest_marker(name) is not None
+    for mark in () if is_exempt else request.node.own_markers:
+        if mark.name in _CLUSTERS and mark.name not in request.fixturenames:
             pytest.fail(
                 f"@pytest.mark.{mark.name} would have no effect, because this test uses {name}: give the options to"
                 f" @pytest.mark.{name}, or use the fixture {mark.name}",
@@ -271,11 +283,10 @@ def _cluster_options(request: pytest.FixtureRequest, name: str) -> dict[str, Any
 
 def _cluster_of(request: pytest.FixtureRequest) -> Handle | None:
     """Return the handle of the test's cluster, if it has one. Fails a test that has several."""
-    if names := _named(request):
-        handle: Handle = request.getfixturevalue(names[0])
-        return handle
     watching = _loaded()
-    found: list[Handle] = watching.clusters_of_test(request.node.funcargs.values()) if watching else []
+    found: list[Handle] = [request.getfixturevalue(name) for name in _named(request)]
+    if not found and watching:
+        found = watching.clusters_of_test(request.node.funcargs.values())
     if len(found) > 1:
         pytest.fail(
             f"this test has several clusters, {' and '.join(sorted(map(repr, found)))}: say with controller= which one"
@@ -312,13 +323,26 @@ def _loaded() -> ModuleType | None:
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_setup() -> None:
     if watching := _loaded():
-        watching.forget_stopped()
+        watching.begin_set_up()
 
 
-@pytest.hookimpl(tryfirst=True)
-def pytest_runtest_call() -> None:
+@pytest.hookimpl(hookwrapper=True)
+def pytest_fixture_setup(fixturedef: pytest.FixtureDef[object]) -> Iterator[None]:
+    """Note the handles that a fixture starts, and the rules that it adds for more than one test."""
+    before = set(watching.started) if (watching := _loaded()) else set()
+    yield
     if watching := _loaded():
-        watching.begin_test()
+        watching.note_fixture(fixturedef.argname, before, is_shared=fixturedef.scope != "function")
+
+
+@pytest.hookimpl(hookwrapper=True)
+def pytest_runtest_call() -> Iterator[None]:
+    """Note the rules that the test adds, before a fixture's `reset()` removes them."""
+    if watching := _loaded():
+        watching.begin_call()
+    yield
+    if watching := _loaded():
+        watching.end_call()
 
 
 @pytest.hookimpl(trylast=True)
@@ -334,13 +358,14 @@ def pytest_runtest_makereport(item: pytest.Item) -> Iterator[None]:
     outcome: Any = yield
     report: pytest.TestReport = outcome.get_result()
     if report.failed and (watching := _loaded()):
-        uses_shared = any(name in _FIXTURES for name in getattr(item, "fixturenames", ()))
-        report.sections += watching.sections(uses_shared=uses_shared)
+        fixtures = getattr(item, "fixturenames", ())
+        report.sections += watching.sections(fixtures, uses_shared=any(name in _FIXTURES for name in fixtures))
 
 
 _FIXTURES: Final = (
     *MARKS,
     "kraft_controller_factory",
+    "kraft_cluster_factory",
     "simulated_brokers",
     "zookeeper_factory",
     "kafka_cluster_factory",

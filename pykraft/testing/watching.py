@@ -19,19 +19,40 @@ REQUESTS_SHOWN_MAX: Final = 30
 EVENTS_SHOWN_MAX: Final = 30
 LOG_LINES_SHOWN_MAX: Final = 30
 
-_rules: Final[WeakKeyDictionary[Handle, tuple[Rule[Any], ...]]] = WeakKeyDictionary()
-"""The rules that each running controller had when the test began."""
 _earlier: Final[WeakSet[Handle]] = WeakSet()
 """The handles that were started before the set-up of this test."""
+_started_by: Final[WeakKeyDictionary[Handle, str]] = WeakKeyDictionary()
+"""The name of the fixture that started a handle."""
+_shared_rules: Final[set[Rule[Any]]] = set()
+"""The rules from before this test, and those that fixtures have added for several tests."""
+_fixture_rules: Final[set[Rule[Any]]] = set()
+"""The rules that existed when the test function began."""
+_test_rules: Final[dict[Handle, list[Rule[Any]]]] = {}
+"""The rules of the test function and of its function-scoped fixtures that existed when the function returned."""
 
 
-def forget_stopped() -> None:
-    """Forget the controllers that earlier tests have stopped."""
+def _all_rules() -> set[Rule[Any]]:
+    return {rule for handle in started for rule in handle.rules}
+
+
+def begin_set_up() -> None:
+    """Forget the rules of the previous test, and the controllers that earlier tests have stopped."""
     for controller in list(started):
         if not controller.is_running:
             started.discard(controller)
-    _earlier.clear()
+    for each in (_earlier, _shared_rules, _fixture_rules, _test_rules):
+        each.clear()
     _earlier.update(started)
+    _shared_rules.update(_all_rules())
+
+
+def note_fixture(name: str, started_before: Collection[Handle], *, is_shared: bool) -> None:
+    """Attribute the new handles to a fixture that has just been set up. A shared fixture's rules belong to no test."""
+    for handle in started:
+        if handle not in started_before:
+            _started_by.setdefault(handle, name)
+    if is_shared:
+        _shared_rules.update(_all_rules())
 
 
 def clusters_of_test(fixture_values: Collection[object]) -> list[Handle]:
@@ -43,31 +64,40 @@ def clusters_of_test(fixture_values: Collection[object]) -> list[Handle]:
     return list({each.cluster_id: each for each in handles if each.is_running}.values())
 
 
-def begin_test() -> None:
+def begin_call() -> None:
     """Remember the rules that fixtures have added, which outlive the test."""
-    _rules.clear()
-    for controller in started:
-        _rules[controller] = tuple(controller.rules)
+    _fixture_rules.update(_all_rules())
+
+
+def end_call() -> None:
+    """Remember the rules that this test has added."""
+    for handle in started:
+        if own := [rule for rule in handle.rules if rule not in _shared_rules]:
+            _test_rules[handle] = own
 
 
 def end_test() -> None:
-    """Remove the rules that the test added to controllers that keep running.
+    """Remove and check the rules of the test function, and check all rules of the test that `reset` or `stop` dropped.
 
     Raises UnmetRuleError, or the error of a rule's function, as stopping a controller does.
     """
     with ExitStack() as cleanup:
-        for handle, before in list(_rules.items()):
-            if handle.is_running:
-                own = [rule for rule in handle.rules if rule not in before]
-                for rule in own:
-                    cleanup.callback(rule.remove)
-                cleanup.callback(handle.rules.check, own)
+        for handle, own in _test_rules.items():
+            left = [rule for rule in handle.rules if rule in own and rule not in _fixture_rules]
+            for rule in left:
+                cleanup.callback(rule.remove)
+            cleanup.callback(handle.rules.check, [rule for rule in own if rule in left or rule in handle.rules.cleared])
 
 
-def sections(*, uses_shared: bool) -> Iterator[tuple[str, str]]:
-    """Yield (title, text) sections for a failure report; with `uses_shared` also for nodes that are still running."""
+def sections(fixture_names: Collection[str], *, uses_shared: bool) -> Iterator[tuple[str, str]]:
+    """Yield (title, text) sections on the clusters of a failed test; with `uses_shared`, on all running nodes."""
+    used = {
+        each.cluster_id
+        for each in started
+        if uses_shared or each not in _earlier or each in _test_rules or _started_by.get(each) in fixture_names
+    }
     for controller in sorted((each for each in started if isinstance(each, Controller)), key=lambda each: each.address):
-        if uses_shared or not controller.is_running:
+        if controller.cluster_id in used or not controller.is_running:
             yield from _of_controller(controller)
     real_kafka = sys.modules.get("pykraft.testing.real_kafka")
     if uses_shared and real_kafka is not None:

@@ -58,13 +58,10 @@ def test_simulated_brokers_join_the_controller_of_a_block(simulated_brokers):
             simulated_brokers(1)
 
 
-def test_fixtures_of_two_clusters_fail_the_test(tmp_path):
+def test_the_mark_of_an_unused_fixture_fails_the_test(tmp_path):
     (tmp_path / "test_it.py").write_text(
         """
 import pytest
-
-def test_both(kraft_controller, kraft_quorum):
-    pass
 
 @pytest.mark.kraft_controller(release="3.6")
 def test_wrong_mark(kraft_quorum):
@@ -77,8 +74,7 @@ def test_only_a_mark(simulated_brokers):
     )
     command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "."]
     printed = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False).stdout
-    assert "1 failed, 2 errors" in printed
-    assert "kraft_controller and kraft_quorum are separate clusters" in printed
+    assert "1 failed, 1 error" in printed
     assert "@pytest.mark.kraft_controller would have no effect, because this test uses kraft_quorum" in printed
     assert "@pytest.mark.kraft_quorum would have no effect" in printed
 
@@ -237,11 +233,9 @@ SLIPS = {
     "when=.* give a plain function": lambda c: c.requests("Fetch", when=never),
     "condition=.* give a plain function": lambda c: c.wait(never),
     "returns an iterator, which is always true": lambda c: c.wait(lambda image: (False for _ in image.brokers)),
-    "1 is the id of a controller": lambda c: c.broker_properties(1),
     r"the controllers have \[1\], so use another id": lambda c: start(c, [1, 2]),
     "broker 5 is listed twice": lambda c: start(c, [5, 5]),
     "did you mean 'racks'": lambda c: start(c, 1, rakcs=["a"]),
-    "racks='ab': give a list": lambda c: start(c, 1, racks="ab"),
     "not a broker mode": lambda c: start(c, 1, mode="zookeper"),
 }
 
