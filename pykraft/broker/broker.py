@@ -220,7 +220,10 @@ class SimulatedBroker(BrokerState):
         self._set_replication(is_enabled=False)
 
     def resume_replication(self) -> None:
-        """Fetch from leaders again; the broker rejoins their ISRs when it has caught up."""
+        """Fetch from leaders again; the broker rejoins their ISRs when it has caught up.
+
+        In a cluster from a log, this also releases the broker's replicas that were out of sync in the log.
+        """
         self._set_replication(is_enabled=True)
 
     def _set_replication(self, *, is_enabled: bool) -> None:

@@ -89,6 +89,9 @@ def simulated_brokers(
         )
         for position, each in enumerate(keys.values())
     ]
+    recorded = controller.read(lambda image: {key: each.directories for key, each in image.brokers.items()})
+    for broker in started:  # With other directories, the broker's replicas would be offline.
+        broker._lifecycle.take_directories(recorded.get(broker.broker_id, ()))
     if "heartbeat_interval_s" not in settings:
         interval_s_max = controller.broker_session_timeout_ms / 1000 / HEARTBEATS_IN_SESSION_MIN
         for broker in started:

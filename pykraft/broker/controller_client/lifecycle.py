@@ -40,11 +40,16 @@ class BrokerLifecycle:
         if not broker.seed:
             self._random = random.Random()  # Two brokers with one id are two incarnations.
         self.on_registered: Callable[[], None] = lambda: None
-        self.more_directories: dict[Uuid, Path] = {}
+        self.more_directories: dict[Uuid, Path | None] = {}
         self.peers: Sequence[BrokerLifecycle] = ()
         self._previous_epoch = -1
         self._is_shutting_down = self._has_caught_up = False
         self._heartbeat_due, self._unfenced = trio.Event(), trio.Event()
+
+    def take_directories(self, directories: Sequence[Uuid]) -> None:
+        """Have the log directories of a recorded registration, if it names any. Call this before the first start."""
+        if directories:
+            self.directory, self.more_directories = directories[0], dict.fromkeys(directories[1:])
 
     def reset(self) -> None:
         """Forget the previous incarnation, before a start."""
@@ -138,7 +143,7 @@ class BrokerLifecycle:
             current_metadata_offset=broker.metadata_log.committed_offset if broker.fetches else CAUGHT_UP_OFFSET,
             want_fence=broker.fetches and not self._has_caught_up,
             want_shut_down=self._is_shutting_down,
-            offline_log_dirs=[each for each, path in self.more_directories.items() if not path.is_dir()],
+            offline_log_dirs=[each for each, path in self.more_directories.items() if path and not path.is_dir()],
         )
         response: BrokerHeartbeatResponseData = await self._channel.send(connection, request)
         self._channel.require_leader(response.error_code)

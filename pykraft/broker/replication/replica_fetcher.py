@@ -73,6 +73,8 @@ class ReplicaFetcher:
     @is_enabled.setter
     def is_enabled(self, value: bool) -> None:
         self._broker.is_replication_paused = not value
+        if value:
+            self._replicas.held.clear()
         self._replicas.changed.notify()
 
     async def run(self) -> None:
@@ -94,7 +96,7 @@ class ReplicaFetcher:
     def _assignments(self) -> dict[int, _Assignment]:
         epochs: dict[int, dict[TopicPartition, int]] = {}
         for key, replica in self._replicas.partitions.items():
-            if self.is_enabled and not replica.is_leader:
+            if self.is_enabled and not replica.is_leader and key not in self._replicas.held:
                 epochs.setdefault(replica.state.leader, {})[key] = replica.state.leader_epoch
         brokers = self._broker.metadata_log.image.brokers
         return {

@@ -46,6 +46,8 @@ class ReplicaManager:
         self.lag_time_max_s = number(config, "replica.lag.time.max.ms") / 1000
         self.storage, self.stored_bytes_max = Storage(), stored_bytes_max
         self.partitions: dict[TopicPartition, SimulatedPartition] = {}
+        self.held: set[TopicPartition] = set()
+        """The replicas that do not fetch, so that they stay out of sync. The hold ends when one leads or is removed."""
         self.topic_ids: dict[str, Uuid] = {}
         self.changed = Wakeup()
         self._broker, self._config = broker, config
@@ -146,11 +148,14 @@ class ReplicaManager:
         before = _led_epoch(replica)
         replica.config = config or replica.config
         replica.update(state)
+        if replica.is_leader:
+            self.held.discard(key)
         self._report(replica, before)
 
     def remove(self, key: TopicPartition) -> None:
         """Delete a replica and its records, if the broker has it."""
         if (replica := self.partitions.pop(key, None)) is not None:
+            self.held.discard(key)
             before = _led_epoch(replica)
             replica.stop()
             replica.log.restart_at(0)
