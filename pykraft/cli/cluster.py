@@ -10,7 +10,8 @@ from contextlib import closing
 from pathlib import Path
 from typing import NamedTuple
 
-from pykraft.cli.common import DONE, UsageError, host_port, json_option, set_up_logging
+from pykraft.cli.cluster_from_log import from_log_options, shape_of
+from pykraft.cli.common import DONE, UsageError, alias, host_port, json_option, set_up_logging
 from pykraft.cli.controller import key_value
 from pykraft.server.event_loop import favour_event_loop, importing
 
@@ -33,18 +34,21 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )
     parser.epilog = (
         "example: pykraft cluster --brokers 3 --topic orders:6:3\n"
-        "example: pykraft cluster --port 0 --control 127.0.0.1:0 --override min.insync.replicas=2 --json"
+        "example: pykraft cluster --port 0 --control 127.0.0.1:0 --override min.insync.replicas=2 --json\n"
+        "example: pykraft cluster --from-log /var/kafka/metadata --until 03:15:00"
     )
     option = parser.add_argument
     one_of = parser.add_mutually_exclusive_group().add_argument
     one_of("--brokers", type=int, metavar="N", help="number of brokers, with ids from 1 (default: 3)")
     one_of("--broker-ids", type=_numbers, metavar="ID,…", help="the ids of the brokers")
+    from_log_options(parser)
     option(
         "--controllers", type=int, default=1, metavar="N", help="number of controllers, with ids from 3000 (default: 1)"
     )
     option(
-        "--release", default="3.9-IV0", metavar="RELEASE",
-        help="the Kafka release to behave like, and the metadata.version, such as 4.1 or 3.6-IV1 (default: 3.9-IV0)",
+        "--release", metavar="RELEASE",
+        help="the Kafka release to behave like, and the metadata.version, such as 4.1 or 3.6-IV1 (default: 3.9-IV0,"
+        " or those of --from-log)",
     )  # fmt: skip
     option("--cluster-id", metavar="ID", help="the cluster id (default: random)")
     option(
@@ -101,6 +105,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--ui", type=host_port, metavar="HOST:PORT",
         help="serve a web page with the cluster's metadata, requests and responses",
     )  # fmt: skip
+    alias(parser, "--faults", "--f")  # Abbreviations from before --from-log and --until.
+    alias(parser, "--ui", "--u")
     json_option(parser, "print events as JSON lines; the first is `ready`, with bootstrap_servers")
     parser.set_defaults(func=run)
 
@@ -133,6 +139,7 @@ def run(options: argparse.Namespace) -> int:
     set_up_logging()
     if "PYKRAFT_LOG" not in os.environ:
         logging.getLogger("pykraft").setLevel(logging.WARNING)  # The controller's log would bury the addresses.
+    options.shape = shape_of(options)
     with closing(Output(sys.stdout.buffer, as_json=options.json)) as emit:
         trio.run(serve, options, emit)
     return DONE

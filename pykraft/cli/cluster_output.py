@@ -35,9 +35,12 @@ def _how_to_connect(ready: Mapping[str, Any]) -> str:
     rows = [
         ("bootstrap.servers", ready["bootstrap_servers"]),
         ("broker ids", ", ".join(str(each["id"]) for each in ready["brokers"])),
+        *([("down, as in the log", ", ".join(map(str, ready["down"])))] if ready["down"] else []),
         ("controllers", ready["voters"]),
         ("cluster id", ready["cluster_id"]),
         *([("topics", ", ".join(ready["topics"]))] if ready["topics"] else []),
         *((label, ready[name]) for name, label in _LABELS.items() if name in ready),
     ]
-    return f"The cluster is ready. Ctrl-C ends it and discards its records.\n{table(rows)}"
+    text = f"The cluster is ready. Ctrl-C ends it and discards its records.\n{table(rows)}"
+    differences = "".join(f"\n  {one_line(each)}" for each in ready["left_out"])
+    return f"{text}\nUnlike the recorded cluster:{differences}" if differences else text

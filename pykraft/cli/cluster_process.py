@@ -42,7 +42,8 @@ async def serve(options: argparse.Namespace, emit: Emit) -> None:
             else:
                 from pykraft.ui.beside import Shown, run_with_pages
 
-                shown = Shown("cluster", directory / str(first_controller_id(options.broker_ids or ())))
+                broker_ids = options.shape.brokers if options.shape else options.broker_ids or ()
+                shown = Shown("cluster", directory / str(first_controller_id(broker_ids)))
                 nursery.start_soon(run_with_pages, shown, options.ui, journal, run, emit)
 
 
@@ -89,11 +90,11 @@ def _assemble(
     options: argparse.Namespace, directory: Path, journal: Journal, emit: Emit, on_start: Callable[[Node], None] | None
 ) -> Cluster:
     given = {"brokers": options.broker_ids or options.brokers, "stored_bytes_max": options.max_stored_bytes}
+    given |= {"release": options.release, "shape": options.shape}
     return Cluster(
         directory,
         dict(options.override),
         controllers=options.controllers,
-        release=options.release,
         cluster_id=options.cluster_id,
         host=options.host,
         advertised_host=options.advertised_host,
@@ -119,4 +120,6 @@ def _description(cluster: Cluster) -> dict[str, object]:
         "cluster_id": cluster.cluster_id,
         "brokers": [{"id": key, "address": each.address, "rack": each.rack} for key, each in cluster.brokers.items()],
         "voters": cluster.voters,
+        "down": [key for key, each in cluster.brokers.items() if not each.running],
+        "left_out": cluster.left_out,
     }

@@ -4,17 +4,19 @@ from __future__ import annotations
 
 import errno
 import inspect
+import logging
 import socket
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from pykraft.broker import broker as fake_broker
 from pykraft.broker.broker import SimulatedBroker, SimulatedBrokerError
 from pykraft.broker.settings import STORED_BYTES_MAX
 from pykraft.common.address import HostPort
+from pykraft.config.errors import ConfigError
 from pykraft.controller.known_keys import check_keys
 from pykraft.faults.errors import FaultError
 from pykraft.journal.journal import Journal
@@ -28,7 +30,15 @@ from pykraft.testing.errors import ControllerError
 from pykraft.testing.quorum_handle import HOST, Quorum, quorum_nodes
 from pykraft.testing.start import directory_or_temporary, running
 
+if TYPE_CHECKING:
+    from pykraft.image.metadata_image import MetadataImage
+    from pykraft.log_tools.recorded import Point
+    from pykraft.testing.from_log.shape import Shape
+    from pykraft.testing.from_log.source import LogSource
+
 METADATA_TIMEOUT_S: Final = 30.0
+
+log = logging.getLogger(__name__)
 
 
 class Cluster(Quorum):
@@ -58,10 +68,16 @@ class Cluster(Quorum):
         journal: Journal | None = None,
         emit: Emit | None = None,
         on_start: Callable[[Node], None] | None = None,
+        shape: Shape | None = None,
     ) -> None:
         """Assemble a cluster without starting it, for commands; `on_start` gets the first controller's node at each of
-        its starts. Raises ConfigError. Not a stable API: tests use `cluster`."""
-        places, kafka = layout.broker_places(brokers, port, racks), layout.release_named(release)
+        its starts, and a `shape` replaces `brokers`, `racks` and `release`. Raises ConfigError. Not a stable API: tests
+        use `cluster`."""
+        if shape is None:
+            places = layout.broker_places(brokers, port, racks)
+        else:
+            places, release, settings = shape.places(port), shape.release, shape.settings_with(settings)
+        kafka = layout.release_named(release)
         layout.check_number("the number of controllers", controllers, 1, layout.CONTROLLERS_MAX)
         layout.check_hosts(host, advertised_host)
         layout.check_number("the limit of stored bytes", stored_bytes_max, 1, sys.maxsize)
@@ -97,6 +113,9 @@ class Cluster(Quorum):
         self._broker_stalls = Stalls()
         for thread in self._threads:
             thread.broker_stalls = self._broker_stalls
+        self._shape = shape
+        self.left_out: Sequence[str] = () if shape is None else shape.left_out
+        """For a cluster from a log, a sentence for each thing that differs from the recorded cluster."""
 
     def __repr__(self) -> str:
         return f"<cluster at {self.bootstrap_servers}>"
@@ -120,9 +139,14 @@ class Cluster(Quorum):
                 _check_address(each)
         super().start(timeout_s)
         if self._broker_thread is None:
+            shape, self._shape = self._shape, None
+            if shape is not None:
+                shape.prepare(self.brokers)
             self._broker_thread = ExitStack()
             self._broker_thread.enter_context(fake_broker.running(self.brokers.values(), self._broker_stalls))
             self._wait_for_brokers(START_TIMEOUT_S if timeout_s is None else timeout_s)
+            if shape is not None:
+                self._load(shape)
 
     def stop(self) -> None:
         """End the brokers and the controllers, and remove all rules. Raises the error of a node that failed."""
@@ -156,15 +180,24 @@ class Cluster(Quorum):
             if each.failure is not None:
                 raise ControllerError(each.failure)
 
+    def _load(self, shape: Shape) -> None:
+        """Give the empty cluster a recorded shape. Its brokers are up first, since a registration changes ISRs."""
+        from pykraft.testing.from_log.load import load_shape
+
+        for each in shape.fenced:
+            self.brokers[each].shut_down(START_TIMEOUT_S)
+        self._call(lambda node: node.writer.write(lambda ctx: load_shape(ctx, shape), name="load"))
+        self._after_change(METADATA_TIMEOUT_S + self.broker_session_timeout_ms / 1000)
+
     def _wait_for_brokers(self, timeout_s: float) -> None:
         wanted = self.brokers.keys()
         for each in self.brokers.values():
             each.wait(lambda broker: not broker.fenced and broker.live_brokers >= wanted, timeout_s)
 
-    def _after_change(self) -> None:
+    def _after_change(self, timeout_s: float = METADATA_TIMEOUT_S) -> None:
         offset = self.read(lambda image: image.offset)
         for each in self.brokers.values():
-            each.wait(lambda b: b.fetched_offset > offset or not b.running or b.is_cut_off, METADATA_TIMEOUT_S)
+            each.wait(lambda b: b.fetched_offset > offset or not b.running or b.is_cut_off, timeout_s)
 
 
 def _check_address(broker: SimulatedBroker) -> None:
@@ -194,6 +227,8 @@ def cluster(
     authorizer: bool = False,
     stored_bytes_max: int = STORED_BYTES_MAX,
     seed: int | None = None,
+    from_log: LogSource | MetadataImage | None = None,
+    until: Point | None = None,
     **overrides: object,
 ) -> Iterator[Cluster]:
     """Run a cluster for real Kafka clients until the end of the block, which begins when all brokers serve.
@@ -203,6 +238,11 @@ def cluster(
     the first of consecutive ports, or has one for each broker; by default they are free ones. `racks` are assigned
     round-robin. With `authorizer`, ACLs are enforced on the resources that have any. Each broker keeps at most
     `stored_bytes_max` of records. `overrides` are Kafka's keys with `_` for `.`, such as `min_insync_replicas=2`.
+
+    With `from_log` the cluster has the release, brokers, topics, leaders, ISRs, configs, ACLs and quotas of a recorded
+    one, and empty partitions. It is a path as for `pykraft.open_log`, the `HOST:PORT` of a running controller, a raw
+    ZooKeeper dump or an image; `until` is an offset or a time in the log. Fenced brokers are down until their `start`,
+    and replicas outside the ISR stay behind until their broker's `resume_replication`. `left_out` lists the rest.
 
     Raises ConfigError for an invalid option or a setting that the cluster would not obey, SimulatedBrokerError for a
     port that is taken, and UnmetRuleError at the end of the block for a rule that never applied.
@@ -216,11 +256,23 @@ def cluster(
         name.replace("_", "."): str(value).lower() if isinstance(value, bool) else str(value)
         for name, value in overrides.items()
     }
+    shape = None
+    if from_log is not None:
+        from pykraft.testing.from_log.shape import Shape
+        from pykraft.testing.from_log.source import recorded_image
+
+        if brokers != 3 or racks:
+            raise ConfigError("the log has the brokers and their racks: leave out `brokers` and `racks`")
+        shape = Shape(recorded_image(from_log, until), None if release == "3.9-IV0" else release, authorizer=authorizer)
+        for each in shape.left_out:
+            log.warning("%s", each)
+    elif until is not None:
+        raise ConfigError("`until` is a point in a log: give `from_log`, too")
     with directory_or_temporary(None) as directory:
         handle = Cluster(
             Path(directory), settings, brokers=brokers, controllers=controllers, release=release, cluster_id=cluster_id,
             host=host, advertised_host=advertised_host, port=port, racks=racks, authorizer=authorizer,
-            stored_bytes_max=stored_bytes_max, seed=seed,
+            stored_bytes_max=stored_bytes_max, seed=seed, shape=shape,
         )  # fmt: skip
         with running(handle, *handle.controllers.values()):
             yield handle

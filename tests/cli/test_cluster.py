@@ -18,6 +18,7 @@ from pykraft.cli.main import main
 from pykraft.journal.file import read_journal
 from pykraft.testing.http.brokers import BROKERS
 from tests.clients.factories import Clients
+from tests.log_tools.samples import CONTROLLER_DATA
 from tests.waiting import until
 
 pytestmark = pytest.mark.integration
@@ -209,3 +210,29 @@ main(sys.argv[1:])
     libraries = ["asyncio", "cryptography", "h11", "kazoo", "multiprocessing", "cramjam"]
     packages = ["conformance", "control", "lab", "ops", "ui", "journal.file", "security.client", "server.migration"]
     assert modules & {*libraries, *(f"pykraft.{name}" for name in packages)} == set()
+
+
+def test_a_cluster_from_a_log_says_what_differs_and_serves_the_recorded_topics():
+    with started("--from-log", CONTROLLER_DATA, "--until", "-1s", "--json") as process:
+        ready = json.loads(process.stdout.readline())
+        assert [(each["id"], each["rack"]) for each in ready["brokers"]] == [
+            (0, "rack-0"),
+            (1, "rack-1"),
+            (2, "rack-0"),
+        ]
+        assert any("SCRAM" in each for each in ready["left_out"])
+        with closing(Clients(ready["bootstrap_servers"], "g")) as clients:
+            assert "payments.v1" in clients.confluent_admin().list_topics(timeout=WAIT_S).topics
+
+
+@pytest.mark.parametrize(
+    "arguments",
+    [
+        ["--until", "5"],
+        ["--from-log"],
+        ["--from-log", "missing"],
+        ["--from-log", str(CONTROLLER_DATA), "--brokers", "3"],
+    ],
+)
+def test_options_of_a_log_that_cannot_be_obeyed(arguments):
+    assert subprocess.run([*COMMAND, *arguments], capture_output=True, timeout=WAIT_S, check=False).returncode == 2

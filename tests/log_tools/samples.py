@@ -26,6 +26,12 @@ SEGMENT = "00000000000000000000.log"
 TIMESTAMP_MS = 1_795_255_047_007
 
 
+def kafka_logs() -> list[Path]:
+    """The directory of each log in tests/data that Kafka wrote."""
+    found = {path.parent for path in DATA.rglob(SEGMENT) if "released" not in path.parts}
+    return sorted(each.parent if each.name.startswith("__") else each for each in found)
+
+
 def recorded(release: str) -> list[Path]:
     """A segment and a checkpoint that a controller of that release wrote."""
     folder = DATA / "replay" / release

@@ -1,0 +1,79 @@
+"""Writes a shape into the metadata log of a cluster that has just started, in bulk."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import islice
+from typing import Final
+
+from msgspec.structs import replace
+
+from pykraft.controller.authorizer import (
+    CLUSTER_NAME,
+    WILDCARD,
+    AclOperation,
+    AclPermission,
+    AclResourceType,
+    PatternType,
+)
+from pykraft.controller.configs.elr import elr_safety_records
+from pykraft.controller.result import ControllerResult, OperationContext
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.image.metadata_version import ELR_VERSION, FEATURE_NAME
+from pykraft.image.model import Acl, PartitionRegistration
+from pykraft.image.snapshot import snapshot_records
+from pykraft.protocol.record_frame import ApiMessageAndVersion
+from pykraft.protocol.records.config_record import ConfigRecord
+from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
+from pykraft.protocol.records.zk_migration_state_record import ZkMigrationStateRecord
+from pykraft.protocol.uuids import random_uuid
+from pykraft.security.settings import ANONYMOUS
+from pykraft.testing.from_log.shape import Shape
+
+BROKER_ACL: Final = Acl(
+    AclResourceType.CLUSTER, CLUSTER_NAME, PatternType.LITERAL, ANONYMOUS, WILDCARD, AclOperation.CLUSTER_ACTION,
+    AclPermission.ALLOW,
+)  # fmt: skip
+
+
+def load_shape(ctx: OperationContext, shape: Shape) -> ControllerResult[None]:
+    """Return the records that give an empty cluster, whose brokers are registered, the features, topics, configs,
+    quotas and ACLs of a shape."""
+    wanted = MetadataImage()
+    wanted.features = dict(ctx.image.features)
+    if shape.features is not None:
+        wanted.features = {FEATURE_NAME: ctx.image.features[FEATURE_NAME], **shape.features}
+    wanted.configs, wanted.client_quotas = shape.configs, shape.image.client_quotas
+    # The brokers must have their permission before the first ACL of the cluster would take it away.
+    wanted.acls = ({random_uuid(ctx.rng): BROKER_ACL} if shape.adds_broker_acl else {}) | shape.acls
+    for topic in shape.image.topics_by_id.values():
+        partitions = {number: _adapted(state, wanted) for number, state in topic.partitions.items()}
+        wanted.topics_by_id[topic.id] = replace(topic, partitions=partitions)
+    records = [*_bootstrap_undone(ctx.image, wanted)]
+    # The first record is the metadata.version, which the cluster has.
+    records += [
+        each for each in islice(snapshot_records(wanted), 1, None) if type(each.message) is not ZkMigrationStateRecord
+    ]
+    if wanted.is_elr_enabled:
+        records += elr_safety_records(wanted, ctx.config)
+    return ControllerResult(None, records)
+
+
+def _bootstrap_undone(image: MetadataImage, wanted: MetadataImage) -> Iterator[ApiMessageAndVersion]:
+    """Yield the records that remove the features and configs that a new cluster has, and the recorded one had not."""
+    for name in image.features.keys() - wanted.features.keys():
+        yield ApiMessageAndVersion(FeatureLevelRecord(name=name, feature_level=0), 0)
+    for resource, configs in image.configs.items() if not wanted.features.get(ELR_VERSION) else ():
+        for name in configs:
+            record = ConfigRecord(resource_type=resource.type, resource_name=resource.name, name=name, value=None)
+            yield ApiMessageAndVersion(record, 0)
+
+
+def _adapted(state: PartitionRegistration, wanted: MetadataImage) -> PartitionRegistration:
+    """Return a recorded partition as the cluster's features can hold it."""
+    if (state.elr or state.last_known_elr) and not wanted.is_elr_enabled:
+        # Without the feature, the last replicas that had all committed records stay in the ISR.
+        state = replace(state, isr=state.isr or state.elr or state.last_known_elr, elr=(), last_known_elr=())
+    if state.directories and not wanted.metadata_version.is_directory_assignment_supported:
+        state = replace(state, directories=())
+    return state

@@ -1,0 +1,95 @@
+"""Reads the state that a cluster is to start with: from a log, a running quorum, or a raw ZooKeeper dump."""
+
+from __future__ import annotations
+
+import os
+import tempfile
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import TYPE_CHECKING, Final, TypeAlias, TypeVar
+
+import trio
+
+from pykraft.common.address import AddressError, HostPort
+from pykraft.config.errors import ConfigError
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.log_tools.points import resolve
+from pykraft.log_tools.recorded import Point, Progress, RecordedLog
+
+if TYPE_CHECKING:
+    from pykraft.security.client import ClientSecurity
+
+LogSource: TypeAlias = "str | os.PathLike[str] | RecordedLog"
+"""A path as for `pykraft.open_log`, its result, or the `HOST:PORT,…` of running controllers."""
+
+_HEAD_BYTES: Final = 64
+
+T = TypeVar("T")
+
+
+def recorded_image(
+    source: LogSource | MetadataImage,
+    until: Point | None = None,
+    *,
+    skip_unknown: bool = False,
+    security: ClientSecurity | None = None,
+    progress: Progress | None = None,
+) -> MetadataImage:
+    """Return the metadata at the end of a log or at `until`, without an open transaction; or that of a ZooKeeper dump.
+
+    Raises ConfigError, LogError, NodeRequestError, ZnodeError, OSError.
+    """
+    if isinstance(source, MetadataImage) or (isinstance(source, str | os.PathLike) and _is_dump(Path(source))):
+        if until is not None:
+            raise ConfigError(f"until {until}: {source} is one state and has no history; leave the point out")
+        if isinstance(source, MetadataImage):
+            return source
+        from pykraft.testing.from_log.zookeeper_dump import image_of_dump
+
+        return _in_other_thread(lambda: trio.run(image_of_dump, Path(source)))
+    with tempfile.TemporaryDirectory(prefix="pykraft-") as directory:
+        log = opened(source, Path(directory), skip_unknown=skip_unknown, security=security)
+        image = log.image(None if until is None else resolve(log, until), progress=progress)
+        return log.image(image.last_stable_offset) if image.in_transaction and image.last_stable_offset >= 0 else image
+
+
+def opened(
+    source: LogSource, directory: Path, *, skip_unknown: bool = False, security: ClientSecurity | None = None
+) -> RecordedLog:
+    """Open a log. That of a running quorum is copied into the empty `directory`. Raises as `recorded_image` does."""
+    if isinstance(source, RecordedLog):
+        return source
+    if not isinstance(source, str | os.PathLike):
+        raise ConfigError(f"{source!r} is not a log: give its path, or the HOST:PORT of a running controller")
+    if not (isinstance(source, str) and (addresses := controller_addresses(source))):
+        return RecordedLog.at(Path(source), skip_unknown=skip_unknown)
+    from pykraft.client.live_log import LiveLog
+    from pykraft.client.log_copy import LogCopy
+
+    live = LiveLog(addresses, security, LogCopy(directory, has_history=True))
+    _in_other_thread(lambda: trio.run(live.catch_up))
+    return RecordedLog.at(live.copy.directory, skip_unknown=skip_unknown)
+
+
+def controller_addresses(text: str) -> list[str]:
+    """Return the addresses in a text that is `HOST:PORT,…` and names no file; otherwise none."""
+    try:
+        return [] if "/" in text or Path(text).exists() else [str(HostPort.parse(each)) for each in text.split(",")]
+    except AddressError:
+        return []
+
+
+def _is_dump(path: Path) -> bool:
+    """Return whether a file is a JSON object whose first key is the path of a znode, or a line of a typed dump."""
+    if not path.is_file():
+        return False
+    with path.open("rb") as file:
+        head = file.read(_HEAD_BYTES).translate(None, b" \t\r\n\0\xff\xfe\xef\xbb\xbf")  # any Unicode
+    return head.startswith((b'{"/', b'{"path":"/'))
+
+
+def _in_other_thread(function: Callable[[], T]) -> T:
+    """Call a function that runs an event loop: the caller's thread may have one already."""
+    with ThreadPoolExecutor(1) as pool:
+        return pool.submit(function).result()

@@ -1,0 +1,226 @@
+"""A cluster from a log: real clients see the recorded state, and what was wrong stays wrong until the test mends it."""
+
+import json
+import shutil
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+from confluent_kafka import KafkaError, TopicCollection
+from confluent_kafka import admin as confluent
+from msgspec.structs import replace
+
+from pykraft import open_log
+from pykraft.config.errors import ConfigError
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.image.model import ConfigResource, ResourceType
+from pykraft.image.replay import apply_messages
+from pykraft.protocol.messages.describe_client_quotas_request import DescribeClientQuotasRequestData
+from pykraft.protocol.messages.describe_client_quotas_response import DescribeClientQuotasResponseData
+from pykraft.protocol.records.access_control_entry_record import AccessControlEntryRecord
+from pykraft.protocol.records.config_record import ConfigRecord
+from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
+from pykraft.protocol.records.register_broker_record import BrokerFeature, RegisterBrokerRecord
+from pykraft.testing import cluster, controller, simulated_brokers
+from pykraft.testing.from_log.shape import Shape
+from pykraft.transport import BlockingConnection
+from tests.clients.factories import Clients
+from tests.log_tools.samples import CONTROLLER_DATA, DATA, kafka_logs
+
+pytestmark = pytest.mark.integration
+
+WAIT_S = 60
+PATIENT = {"broker_session_timeout_ms": 60_000, "replica_lag_time_max_ms": 60_000}
+INCIDENT = DATA / "incident/follower"
+DYNAMIC = {confluent.ConfigSource.DYNAMIC_TOPIC_CONFIG.value, confluent.ConfigSource.DYNAMIC_BROKER_CONFIG.value}
+
+
+def partitions_of(image):
+    return {
+        (topic.name, topic.id, number): replace(state, directories=state.all_directories())
+        for topic in image.topics_by_id.values()
+        for number, state in topic.partitions.items()
+    }
+
+
+def only(futures):
+    [future] = futures.values()
+    return future.result(WAIT_S)
+
+
+@pytest.mark.parametrize("path", kafka_logs(), ids=lambda path: "/".join(path.parts[-2:]))
+def test_clients_see_the_recorded_cluster_and_can_write(path):
+    image = open_log(path).image()
+    up = {key: each.rack for key, each in image.brokers.items() if not each.fenced}
+    with cluster(from_log=path, **PATIENT) as c, closing(Clients(c.bootstrap_servers, "g")) as clients:
+        admin = clients.confluent_admin()
+        assert {each.id: each.rack for each in admin.describe_cluster().result(WAIT_S).nodes} == up
+        listed = admin.list_topics(timeout=WAIT_S).topics
+        assert listed.keys() == image.topics_by_name.keys()
+        for name, topic in image.topics_by_name.items():
+            seen = {n: (p.leader, tuple(p.replicas), tuple(p.isrs)) for n, p in listed[name].partitions.items()}
+            assert seen == {n: (p.leader, p.replicas, p.isr) for n, p in topic.partitions.items()}
+            topic_id = only(admin.describe_topics(TopicCollection([name]))).topic_id
+            assert (topic_id.get_most_significant_bits() % 2**64).to_bytes(8) == topic.id[:8]
+        for (kind, name), configs in image.configs.items():
+            if kind == ResourceType.TOPIC or (kind == ResourceType.BROKER and name and int(name) in up):
+                found = only(admin.describe_configs([confluent.ConfigResource(ResourceType(kind).name, name)]))
+                assert {key: each.value for key, each in found.items() if each.source in DYNAMIC} == configs
+        if image.acls:
+            anything = confluent.AclBindingFilter("any", None, "any", None, None, "any", "any")
+            found = admin.describe_acls(anything).result(WAIT_S)
+            assert sorted((each.name, each.principal, each.host, each.operation.value) for each in found) == sorted(
+                (each.resource_name, each.principal, each.host, each.operation) for each in image.acls.values()
+            )
+        assert quotas_at(c.broker(min(up))) == image.client_quotas
+        assert set(write_everywhere(clients, image).values()) <= {None}
+        assert c.read(partitions_of) == partitions_of(image)
+        assert c.read(lambda now: (now.features, now.configs)) == (image.features, image.configs)
+
+
+def quotas_at(broker):
+    with BlockingConnection(broker.host, broker.port, "test", WAIT_S) as connection:
+        response = connection.ask(DescribeClientQuotasRequestData(), 1, DescribeClientQuotasResponseData)
+    return {
+        tuple(sorted((e.entity_type, e.entity_name) for e in each.entity)): {v.key: v.value for v in each.values}
+        for each in response.entries
+    }  # fmt: skip
+
+
+def write_everywhere(clients, image):
+    """Return the error of a write with acks=all to each partition that has enough replicas in sync."""
+    producer, errors = clients.confluent_producer({"acks": "all"}), {}
+    default = image.configs.get(ConfigResource(ResourceType.BROKER, ""), {})
+    for (name, _, number), state in partitions_of(image).items():
+        needed = int({**default, **image.topic_configs(name)}.get("min.insync.replicas", 1))
+        if state.leader >= 0 and len(state.isr) >= min(needed, len(state.replicas)) and not name.startswith("__"):
+            errors[name, number] = "no response"
+            report = lambda error, message: errors.update({(message.topic(), message.partition()): error})  # noqa: E731
+            producer.produce(name, b"value", b"key", number, on_delivery=report)
+    producer.flush(WAIT_S)
+    return errors
+
+
+def test_a_reassignment_stays_under_way_until_the_new_replica_is_released(tmp_path):
+    def state(image):
+        return image.topics_by_name["orders"].partitions[0]
+
+    with controller(data_directory=tmp_path, broker_session_timeout_ms=60_000) as c, simulated_brokers(c, 3):
+        c.create_topic("orders", assignments=[[2, 3], [2, 4]])
+        c.reassign("orders", 0, [2, 4])
+        offset, moving = c.read(lambda image: (image.offset, state(image)))
+        c.delete_topic("orders")
+    with (
+        cluster(from_log=tmp_path, until=offset, **PATIENT) as c,
+        closing(Clients(c.bootstrap_servers, "g")) as clients,
+    ):
+        # The write to orders-1 shows that broker 4 replicates its other partitions from the same leader.
+        assert write_everywhere(clients, c.read(lambda image: image)) == {("orders", 0): None, ("orders", 1): None}
+        assert c.read(state) == moving
+        c.broker(4).resume_replication()
+        c.wait(lambda image: state(image).replicas == (2, 4), WAIT_S)
+
+
+def test_fenced_brokers_are_down_and_catch_up_when_they_start():
+    with cluster(from_log=INCIDENT, **PATIENT) as c:
+        assert [key for key, each in c.brokers.items() if not each.running] == [14, 15]
+        c.reset()
+        c.wait(lambda image: all(set(p.isr) == set(p.replicas) for p in partitions_of(image).values()), WAIT_S)
+
+
+def test_secrets_and_addresses_stay_out_and_are_listed():
+    image = open_log(CONTROLLER_DATA).image()
+    private = {"listener.name.a.ssl.key.password": "swordfish", "advertised.listeners": "A://127.0.0.9:1"}
+    records = [ConfigRecord(ResourceType.BROKER, "1", key, value) for key, value in private.items()]
+    apply_messages(image, [*records, ConfigRecord(ResourceType.TOPIC, "orders", "retention.ms", "x")], 200, 1)
+    with cluster(from_log=image, **PATIENT) as c:
+        stored = b"".join(each.read_bytes() for each in c.data_directory.rglob("*.log"))
+        assert b"orders" in stored
+        assert not any(each in stored for each in (b"swordfish", b"127.0.0.9", *(v.salt for v in image.scram.values())))
+        assert all(each in " ".join(c.left_out) for each in (*private, "retention.ms", "SCRAM", "migration"))
+
+
+@pytest.mark.parametrize("authorizer", [False, True])
+def test_acls_are_enforced_only_with_the_authorizer_and_never_lock_the_brokers_out(authorizer):
+    image = open_log(INCIDENT).image()
+    cluster_acl = {"resource_type": 4, "resource_name": "kafka-cluster", "pattern_type": 3, "host": "*", "operation": 2}
+    acls = [
+        AccessControlEntryRecord(id=b"a" * 16, principal="User:kafka", permission_type=3, **cluster_acl),
+        AccessControlEntryRecord(id=b"b" * 16, principal="User:*", permission_type=2, **cluster_acl),
+    ]
+    apply_messages(image, acls, 1000, 9)
+    with cluster(from_log=image, authorizer=authorizer, **PATIENT) as c:
+        c.broker(14).start()
+        c.broker(14).wait_unfenced(WAIT_S)
+        with closing(Clients(c.bootstrap_servers, "g")) as clients:
+            admin = clients.confluent_admin()
+            [created] = admin.create_acls(
+                [confluent.AclBinding("topic", "t", "literal", "User:a", "*", "read", "allow")]
+            ).values()
+            error = created.exception(WAIT_S)
+        assert (error and error.args[0].code()) == (KafkaError.CLUSTER_AUTHORIZATION_FAILED if authorizer else None)
+
+
+def test_a_zookeeper_dump_gives_the_cluster_that_kafka_migrated(tmp_path):
+    migrated = open_log(CONTROLLER_DATA).image()
+    tree = json.loads((DATA / "zookeeper/zookeeper-after-dual-writes.json").read_text())
+    del tree["/brokers/ids/2"]
+    (tmp_path / "dump.json").write_text(json.dumps(tree, indent=2), "utf-16")
+    with cluster(from_log=tmp_path / "dump.json", **PATIENT) as c:
+        assert {key: (each.rack, each.running) for key, each in c.brokers.items()} == {
+            0: ("rack-0", True), 1: ("rack-1", True), 2: (None, False),
+        }  # fmt: skip
+
+        def facts(image):
+            states = {key: (p.replicas, p.leader, set(p.isr)) for key, p in partitions_of(image).items()}
+            return states, image.configs, image.client_quotas, set(image.acls.values())
+
+        assert c.read(facts) == facts(migrated)
+
+
+def test_a_running_quorum_with_another_release():
+    with controller(release="4.1") as c, simulated_brokers(c, [7, 8], racks=["a", "b"]):
+        c.create_topic("orders", 4, 2)
+        with cluster(from_log=c.address, release="3.6", **PATIENT) as copy:
+            assert copy.read(lambda image: image.metadata_version.release) == "3.6"
+            assert {key: p.replicas for key, p in copy.read(partitions_of).items()} == {
+                key: p.replicas for key, p in c.read(partitions_of).items()
+            }
+
+
+def test_the_release_is_the_oldest_of_the_brokers_and_the_metadata_version_stays():
+    image = MetadataImage()
+    brokers = [
+        RegisterBrokerRecord(broker_id=key, fenced=False, features=[BrokerFeature("metadata.version", 1, highest)])
+        for key, highest in ((1, 21), (2, 20))
+    ]
+    apply_messages(image, [FeatureLevelRecord("metadata.version", 14), *brokers], 0, 1)
+    assert Shape(image).release == "3.8"
+    with cluster(from_log=image) as c:
+        assert (c.broker(1).release, c.read(lambda now: now.metadata_version.text)) == ("3.8.1", "3.6-IV2")
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        {"until": 5},
+        {"from_log": INCIDENT, "brokers": 2},
+        {"from_log": INCIDENT, "racks": ["a"]},
+        {"from_log": INCIDENT, "until": 1},
+        {"from_log": 3},
+        {"from_log": DATA / "zookeeper/zookeeper-before.json", "until": 5},
+    ],
+)
+def test_options_that_cannot_be_obeyed_are_refused(options):
+    with pytest.raises(ConfigError), cluster(**options):
+        pass
+
+
+def test_simulated_brokers_with_recorded_ids_take_the_recorded_directories(tmp_path: Path):
+    with controller(data_directory=tmp_path / "first") as c, simulated_brokers(c, [11, 12], seed=1):
+        c.create_topic("orders", 4, 2)
+    first = open_log(tmp_path / "first").image()
+    tree = shutil.copytree(tmp_path / "first", tmp_path / "copy")
+    with controller(data_directory=tree) as c, simulated_brokers(c, [11, 12], seed=2):
+        c.wait(lambda image: not image.leaderless, WAIT_S)
+        assert c.read(lambda image: image.brokers[11].directories) == first.brokers[11].directories
