@@ -57,6 +57,7 @@ nav:
   - Test:
       - A cluster without Java: cluster.md
       - Test with a controller: testing.md
+      - Migration tests: migration-testing.md
       - Fault injection: faults.md
       - HTTP control interface: control-api.md
       - Go, Java and other languages: other-languages.md
@@ -78,20 +79,18 @@ nav:
           - conformance/rules/broker-failures.md
           - conformance/rules/broker-zookeeper.md
   - Run:
-      - Run a controller: command-line.md
+      - Run a controller: controller.md
+      - In a container: container.md
       - Configuration files: configuration.md
       - Quorum and failover: quorum.md
       - TLS and SASL: security.md
       - Metrics: metrics.md
       - Handover to Kafka: handover.md
   - Migrate from ZooKeeper:
-      - Automated: migration-automated.md
-      - Commands of a plan: migration-commands.md
-      - Preflight and rehearsal: migration-preflight.md
-      - Settings: migration-settings.md
-      - Comparing behaviour: migration-comparison.md
-      - Manual: migration-manual.md
-      - In a test: migration-testing.md
+      - Guide: migration.md
+      - The plan: migration-plan.md
+      - Checks: migration-checks.md
+      - By hand: migration-manual.md
   - Debug:
       - Troubleshooting: troubleshooting.md
       - Metadata logs: recorded-logs.md

@@ -33,7 +33,7 @@ def blocks(page: str) -> list[Block]:
 
 def migration_commands() -> list[list[str]]:
     """The arguments of each `pykraft` command in the page about the automated migration, in order."""
-    lines = [line for block in blocks("migration-automated.md") for line in block.text.splitlines()]
+    lines = [line for block in blocks("migration.md") for line in block.text.splitlines()]
     return [shlex.split(line)[1:] for line in lines if line.startswith("pykraft ")]
 
 

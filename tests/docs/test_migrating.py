@@ -1,4 +1,4 @@
-"""The examples of docs/migration-automated.md work as printed. tests/kafka runs its commands on a real cluster."""
+"""The examples of docs/migration.md work as printed. tests/kafka runs its commands on a real cluster."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ from pykraft.migration_tools.orchestrator.plan import parse_plan
 from pykraft.migration_tools.preflight_properties import check_properties
 from tests.docs.checkout import blocks, migration_commands
 
-PAGE = "migration-automated.md"
+PAGE = "migration.md"
 
 
-def shown(language: str) -> list[str]:
+def shown(language: str, page: str = PAGE) -> list[str]:
     """The text of each block of the page in this language."""
-    return [block.text for block in blocks(PAGE) if block.language == language]
+    return [block.text for block in blocks(page) if block.language == language]
 
 
 def test_each_command_has_the_options_shown() -> None:
@@ -27,7 +27,8 @@ def test_each_command_has_the_options_shown() -> None:
 def test_the_parts_of_a_plan_are_right() -> None:
     written = first_plan("zk:2181", "id", {3000: "c1"}, {1: "b1"})
     own = written[written.index("[brokers]") : written.index("[brokers.hosts]")]
-    *brokers, accept, agents = shown("toml")
+    *brokers, agents = shown("toml")
+    accept = shown("toml", "migration-checks.md")[0]
     for text in brokers:
         nodes = parse_plan(written.replace(own, text)).brokers
         assert "{id}" not in nodes.command(nodes.restart + nodes.check, 1)
@@ -36,7 +37,7 @@ def test_the_parts_of_a_plan_are_right() -> None:
 
 
 def test_a_controller_with_the_settings_shown_can_migrate() -> None:
-    [text] = shown("properties")
+    text = shown("properties", "migration-plan.md")[0]
     settings = parse_properties(text)
     migrating = in_mode(Mode.MIGRATION, Kind.CONTROLLER, text, text, settings, "zk:2181")
     found = check_properties({"controller.properties": parse_properties(migrating)}, None, "zk:2181")
@@ -45,6 +46,6 @@ def test_a_controller_with_the_settings_shown_can_migrate() -> None:
 
 def test_the_commands_shown_are_accepted() -> None:
     written = first_plan("zk:2181", "id", {3000: "c1"}, {1: "b1"})
-    *notifies, fetch = (block.text for block in blocks("migration-commands.md") if block.language == "toml")
+    *notifies, fetch = shown("toml", "migration-plan.md")
     assert [bool(parse_plan(notify + written).notify) for notify in notifies] == [True, True]
     assert parse_plan(written.replace("[brokers.hosts]", f"{fetch}[brokers.hosts]")).brokers.fetch

@@ -1,4 +1,4 @@
-"""The table and the examples of docs/migration-settings.md agree with the code."""
+"""The table and the examples of docs/migration-plan.md agree with the code."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from pykraft.migration_tools.setting_readers import GROUPS, Carry
 from tests.docs.checkout import ROOT, blocks
 from tests.migration_tools.orchestrator.generated_clusters import ACL_AUTHORIZER, ZOOKEEPER, cluster_of
 
-PAGE = "migration-settings.md"
+PAGE = "migration-plan.md"
 
 
 def table():
@@ -22,7 +22,7 @@ def test_the_page_has_the_table():
 
 
 def test_the_controller_with_authentication_passes_the_dry_run():
-    controller, client = (block.text for block in blocks(PAGE) if block.language == "properties")
+    _, controller, client = (block.text for block in blocks(PAGE) if block.language == "properties")
     broker = (
         f"broker.id=1\nzookeeper.connect={ZOOKEEPER}\nlisteners=PLAINTEXT://b:9092\ninter.broker.protocol.version=3.9\n"
         f"authorizer.class.name={ACL_AUTHORIZER}\nsuper.users=User:admin\n"

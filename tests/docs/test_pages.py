@@ -115,7 +115,7 @@ def test_a_broker_starts_with_the_settings_shown(version: str, tmp_path: Path, k
     from pykraft.lab.process import Process
 
     class_path = jars.ensure(version)
-    [settings] = blocks(PAGES["docs/command-line.md"], "properties")
+    [settings] = blocks(PAGES["docs/controller.md"], "properties")
     with Lab(tmp_path, version) as lab, pykraft.testing.controller() as c:
         for shown, own in {
             "127.0.0.1:9093": c.address,

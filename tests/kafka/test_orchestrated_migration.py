@@ -26,7 +26,7 @@ def answer(monkeypatch: pytest.MonkeyPatch, *words: str) -> None:
 
 @pytest.mark.skipif(not NIGHTLY, reason="test_operators_migration.py migrates in every build: PYKRAFT_PROFILE=nightly")
 def test_from_zookeeper_to_kraft_as_documented(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """With the commands of docs/migration-automated.md and a controller of Apache Kafka's."""
+    """With the commands of docs/migration.md and a controller of Apache Kafka's."""
     path = tmp_path / "written.toml"
     with orchestrated(tmp_path / "lab", path) as cluster:
         workload = cluster.start_clients()

@@ -134,7 +134,7 @@ def test_the_leading_agent_is_killed_at_each_step(cluster: Cluster, plan: Path) 
 def test_the_network_to_zookeeper_is_cut_in_each_stage(cluster: Cluster, plan: Path) -> None:
     """For orchestrator and controller, during the first restart of the stage, until the lock has expired.
 
-    Kafka's controller may not go on after that: see "Resume after an interruption" in docs/migration-automated.md.
+    Kafka's controller may not go on after that: see "Resume after an interruption" in docs/migration.md.
     """
     is_cut = threading.Event()
 
