@@ -174,6 +174,16 @@ def add_subcommands(parser: argparse.ArgumentParser, subcommands: Mapping[str, t
         command.source = subcommands[name][0], f"add_{name}"
 
 
+def group_commands(parser: argparse.ArgumentParser, groups: Mapping[str, Container[str]]) -> None:
+    """List the subcommands in the help under these headings, before the options, instead of in one list."""
+    [commands] = (each for each in parser._actions if isinstance(each, argparse._SubParsersAction))
+    others = [group for group in parser._action_groups if commands not in group._group_actions]
+    parser._action_groups = []
+    for title, names in groups.items():
+        parser.add_argument_group(title)._group_actions = [a for a in commands._choices_actions if a.dest in names]
+    parser._action_groups += others
+
+
 def in_trio(command: Callable[[argparse.Namespace], Awaitable[int]]) -> Callable[[argparse.Namespace], int]:
     """Wrap an asynchronous command for use as `func`."""
 

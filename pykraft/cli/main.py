@@ -12,25 +12,35 @@ from importlib import import_module
 from typing import Any, Final
 
 from pykraft import __version__
-from pykraft.cli.common import Parser, run
+from pykraft.cli.common import Parser, group_commands, run
 from pykraft.errors import MissingExtraError
 
-COMMANDS: Final = {
-    "cluster": "run a Kafka cluster for tests: controllers, and in-memory brokers for real clients",
-    "conformance": "test any controller or broker implementation against the KRaft protocol",
-    "controller": "run a KRaft controller",
-    "faults": "inject faults into a running controller and inspect its requests",
-    "journal": "print, count, compare and replay recorded controller requests and responses",
-    "lab": "run local Apache Kafka clusters, and a ZooKeeper migration end to end",
-    "log": "dump, verify, compare, edit, export and serve a metadata log",
-    "migration": "check, run or roll back a migration from ZooKeeper to KRaft",
-    "outgrow": "hand a running cluster over from pykraft to Apache Kafka controllers",
-    "protocol": "decode and encode Kafka messages, records and frames",
-    "record": "proxy any controller and record its requests and responses in a journal",
-    "scenario": "reproduce known migration failures and their fixes",
-    "simulate": "simulate controller quorums with fault injection on a virtual clock",
-    "zk": "dump ZooKeeper, or compare it with the metadata log",
+TASKS: Final = {
+    "investigate or replay a cluster": {
+        "log": "diagnose a metadata log, print its history, replay it to brokers, or recover a quorum from it",
+        "record": "proxy any controller and record its requests and responses in a journal",
+        "journal": "print, count, compare and replay recorded requests and responses",
+        "protocol": "decode and encode Kafka messages, records and frames",
+    },
+    "migrate from ZooKeeper": {
+        "migration": "check, run or roll back a migration from ZooKeeper to KRaft",
+        "lab": "run local Apache Kafka clusters, and a ZooKeeper migration end to end",
+        "scenario": "reproduce known migration failures and their fixes",
+        "zk": "dump ZooKeeper, or compare it with the metadata log",
+    },
+    "test clients, brokers and controllers": {
+        "cluster": "run a Kafka cluster for tests: controllers, and in-memory brokers for real clients",
+        "conformance": "test any controller or broker implementation against the KRaft protocol",
+        "faults": "inject faults into a running controller and inspect its requests",
+        "simulate": "simulate controller quorums with fault injection on a virtual clock",
+    },
+    "run a controller": {
+        "controller": "run a KRaft controller, also for ZooKeeper-mode brokers",
+        "outgrow": "hand a running cluster over from pykraft to Apache Kafka controllers",
+    },
 }
+"""The commands with their summaries, under the headings of `pykraft --help`."""
+COMMANDS: Final = {name: summary for commands in TASKS.values() for name, summary in commands.items()}
 """Each is a module of pykraft.cli with `add_arguments(parser)`, which sets `func`: from options to an exit code."""
 
 CLUSTER_ID: Final = "--cluster-id"
@@ -54,9 +64,12 @@ def make_parser(commands: Collection[str]) -> argparse.ArgumentParser:
     """Build the parser of `pykraft` for these commands. Without any, it lists all commands but imports none."""
     parser = Parser(
         prog="pykraft",
-        description="A Kafka cluster or a KRaft controller for tests, and tools for metadata logs and migrations.",
-        epilog="example: pykraft cluster --brokers 3\n"
-        "example: pykraft controller --listen 127.0.0.1:9093 --data ./pykraft-data\n"
+        description="A KRaft controller for tests. It stands in for the controller of ZooKeeper-mode brokers, tests"
+        " protocol conformance and replays recorded metadata logs. With its in-memory brokers it is also a Kafka"
+        " cluster without Java.",
+        epilog="example: pykraft log diagnose /var/kafka/metadata\n"
+        "example: pykraft lab migrate\n"
+        "example: pykraft cluster --brokers 3\n"
         "`pykraft COMMAND --help` describes a command.\n"
         "Exit code: 0 success, 1 a check failed, 2 invalid arguments or an error.",
     )
@@ -71,6 +84,7 @@ def make_parser(commands: Collection[str]) -> argparse.ArgumentParser:
         subparser = subparsers.add_parser(name, help=COMMANDS[name])
         if commands:
             import_module(f"pykraft.cli.{name}").add_arguments(subparser)
+    group_commands(parser, TASKS)
     return parser
 
 
@@ -80,7 +94,18 @@ def parse(given: Sequence[str]) -> argparse.Namespace:
     if CLUSTER_ID in words[:-1]:
         at = words.index(CLUSTER_ID)
         words[at : at + 2] = [f"{CLUSTER_ID}={words[at + 1]}"]
-    return make_parser([name for name in given[:1] if name in COMMANDS]).parse_args(words)
+    parser = make_parser([name for name in given[:1] if name in COMMANDS])
+    if given and given[0].isalpha() and given[0] not in COMMANDS and (meant := _commands_named(given[0])):
+        parser.error(f"invalid choice: {given[0]!r}; did you mean {' or '.join(map(repr, meant))}?")
+    return parser.parse_args(words)
+
+
+def _commands_named(word: str) -> list[str]:
+    """Return the subcommands with this name, such as `log diagnose` for `diagnose`."""
+    from pykraft.cli.completion import subparsers  # needs every command
+
+    names = (each.prog.split()[1:] for each in subparsers(make_parser(COMMANDS)))
+    return [" ".join(name) for name in names if name[1:] == [word]]
 
 
 def main(arguments: Sequence[str] | None = None) -> int:

@@ -126,6 +126,8 @@ def test_a_bare_group_lists_its_commands(name: str, capsys) -> None:
     ("words", "message"),
     [
         ("contoller", "invalid choice: 'contoller'; did you mean 'controller'?"),
+        ("diagnose x", "invalid choice: 'diagnose'; did you mean 'log diagnose'?"),
+        ("dump", "did you mean 'log dump' or 'zk dump'?"),
         ("log veiw x", "invalid choice: 'veiw'; did you mean 'view'?"),
         ("lab xyz", "invalid choice: 'xyz'; choose from migrate, up, down"),
         ("lab up --mode kraf", "did you mean 'kraft'?"),
@@ -139,6 +141,12 @@ def test_a_bare_group_lists_its_commands(name: str, capsys) -> None:
 )
 def test_a_slip_gets_a_suggestion(words: str, message: str, capsys) -> None:
     assert error_of(words, capsys).endswith(f"{message}\n")
+
+
+def test_the_help_groups_the_commands_by_task() -> None:
+    sections = {text.partition(":")[0]: text for text in PARSER.format_help().split("\n\n")}
+    for title, names in main.TASKS.items():
+        assert [line.split()[0] for line in sections[title].splitlines()[1:] if line[2] != " "] == list(names)
 
 
 def test_table_pads_columns() -> None:

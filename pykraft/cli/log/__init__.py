@@ -5,27 +5,34 @@ from __future__ import annotations
 import argparse
 from typing import Final
 
-from pykraft.cli.common import add_subcommands
+from pykraft.cli.common import add_subcommands, group_commands
 
-SUBCOMMANDS: Final = {
-    "diagnose": ("log.diagnose", "say what is wrong with the cluster, since when, why, and what would repair it"),
-    "history": ("log.history", "print what changed, for the cluster or one topic, partition, broker or config"),
-    "follow": ("log.follow", "print changes as they happen, from a running quorum or a node's directory"),
-    "stats": ("log.stats", "count records and bytes by type, topic, broker and hour"),
-    "compare": ("log.compare", "find the most advanced of several nodes' copies of a log, and where they diverge"),
-    "fetch": ("log.fetch", "save a copy of the log of a running quorum"),
-    "recover": ("log.recover", "write a controller's directory from what is left of a quorum without a majority"),
-    "dump": ("log.dump", "print the records like kafka-dump-log, or as JSON"),
-    "verify": ("log.verify", "check every CRC, offset, epoch and record"),
-    "explain": ("log.explain", "print a record batch field by field, with its bytes"),
-    "image": ("log.image", "print the cluster metadata at an offset or a time, as JSON"),
-    "diff": ("log.image", "compare the cluster metadata of two logs, or of one log at two points"),
-    "bisect": ("log.bisect", "find the first offset at which a given command fails"),
-    "edit": ("log.edit", "copy a log and drop records, change node ids or hosts, or anonymise it"),
-    "export": ("log.export", "write a Parquet table for each record type"),
-    "view": ("log.view", "browse the cluster's history in a web browser"),
-    "serve": ("log.serve", "serve a recorded log to live brokers, as a read-only controller"),
+TASKS: Final = {
+    "investigate an incident": {
+        "diagnose": ("log.diagnose", "say what is wrong with the cluster, since when, why, and what would repair it"),
+        "history": ("log.history", "print what changed, for the cluster or one topic, partition, broker or config"),
+        "follow": ("log.follow", "print changes as they happen, from a running quorum or a node's directory"),
+        "stats": ("log.stats", "count records and bytes by type, topic, broker and hour"),
+        "compare": ("log.compare", "find the most advanced of several nodes' copies of a log, and where they diverge"),
+        "view": ("log.view", "browse the cluster's history in a web browser"),
+    },
+    "replay, copy and recover": {
+        "serve": ("log.serve", "serve a recorded log to live brokers, as a read-only controller"),
+        "fetch": ("log.fetch", "save a copy of the log of a running quorum"),
+        "recover": ("log.recover", "write a controller's directory from what is left of a quorum without a majority"),
+        "edit": ("log.edit", "copy a log and drop records, change node ids or hosts, or anonymise it"),
+    },
+    "inspect records": {
+        "dump": ("log.dump", "print the records like kafka-dump-log, or as JSON"),
+        "verify": ("log.verify", "check every CRC, offset, epoch and record"),
+        "explain": ("log.explain", "print a record batch field by field, with its bytes"),
+        "image": ("log.image", "print the cluster metadata at an offset or a time, as JSON"),
+        "diff": ("log.image", "compare the cluster metadata of two logs, or of one log at two points"),
+        "bisect": ("log.bisect", "find the first offset at which a given command fails"),
+        "export": ("log.export", "write a Parquet table for each record type"),
+    },
 }
+SUBCOMMANDS: Final = {name: each for commands in TASKS.values() for name, each in commands.items()}
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -33,5 +40,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.description = (
         "Read a __cluster_metadata log of Kafka 3.4 or later, from files or a running quorum. No command modifies it."
     )
-    parser.epilog = "example: pykraft log dump /var/kafka/__cluster_metadata-0/00000000000000000000.log"
+    parser.epilog = "example: pykraft log diagnose /var/kafka/metadata"
     add_subcommands(parser, SUBCOMMANDS)
+    group_commands(parser, TASKS)
