@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any, Final
@@ -14,6 +15,7 @@ from pykraft.conformance.catalog import all_groups
 from pykraft.conformance.commands import command
 from pykraft.conformance.matrix import escape_markdown
 from pykraft.conformance.report import Verdict, releases, result
+from pykraft.controller.releases import RELEASES
 
 DIRECTORY: Final = Path(__file__).parents[1] / "docs" / "conformance" / "rules"
 TOPICS: Final = Path(__file__).with_name("conformance_topics.toml")
@@ -41,9 +43,9 @@ write a controller, begin with [the wire protocol](controller-protocol.md).
 | MUST | otherwise a broker or client breaks, or loses data |
 | SHOULD | a careful implementation does this; the suite only warns |
 | KAFKA | what Apache Kafka does; only an exact replacement for one of its releases needs it |
-| releases | the Kafka releases to which the rule applies; the suite begins at 3.4 |
+| releases | the Kafka releases to which the rule applies, unless that is all from 3.4 on |
 | source | the class and method of Kafka that has or tests the behaviour, or the KIP |
-| command | tests this rule alone. Replace `HOST:PORT` with your controller's or ZooKeeper's address, `START_COMMAND` with what [starts your broker](../../conformance.md#test-a-broker), `COMMAND` with what restarts your controller, and the value of `--release` with the release that you replace. |
+| command | tests one rule. It stands at the top of the page, and at each rule that needs other options. Replace `HOST:PORT` with your controller's or ZooKeeper's address, `START_COMMAND` with what [starts your broker](../../conformance.md#test-a-broker), `COMMAND` with what restarts your controller, and the value of `--release` with the release that you replace. |
 
 Names such as BrokerEpoch are fields of Kafka's [message schemas](../../messages.md), and names such as `NOT_CONTROLLER` are
 its error codes. A *top-level* error is that of the whole response, not of a topic or partition in it.
@@ -91,10 +93,17 @@ def _part(part: str, planned: Sequence[Page], cases: dict[str, list[Case[Any]]])
 
 def _page(page: Page, cases: dict[str, list[Case[Any]]]) -> Iterator[str]:
     yield f"# {page.part}: {page.title}"
-    yield f"{page.about} See also [how to read a rule](README.md#how-to-read-a-rule)."
-    for topic in page.group:
+    ordered = [_in_reading_order(topic, cases[topic.id]) for topic in page.group]
+    [(usual, _)] = Counter(_with_any_id(case) for each in ordered for case in each).most_common(1)
+    yield f"{page.about} See also [how to read a rule](README.md#how-to-read-a-rule). This tests one rule:"
+    yield f"```sh\n{usual}\n```"
+    for topic, in_topic in zip(page.group, ordered, strict=True):
         yield from (f"## {topic.title}", topic.about)
-        yield from map(_rule, _in_reading_order(topic, cases[topic.id]))
+        yield from (_rule(case, with_command=_with_any_id(case) != usual) for case in in_topic)
+
+
+def _with_any_id(case: Case[Any]) -> str:
+    return command(case).replace(case.id, "ID")
 
 
 def _in_reading_order(topic: Topic, cases: Sequence[Case[Any]]) -> list[Case[Any]]:
@@ -102,17 +111,18 @@ def _in_reading_order(topic: Topic, cases: Sequence[Case[Any]]) -> list[Case[Any
     return sorted(cases, key=lambda case: (list(Level).index(case.level), order.index(case.id)))
 
 
-def _rule(case: Case[Any]) -> str:
+def _rule(case: Case[Any], *, with_command: bool) -> str:
     pieces = _LITERAL.split(case.rule)
     sentence = "".join(f"`{each}`" if index % 2 else escape_markdown(each) for index, each in enumerate(pieces))
     sources = (
         f"`{each}`" if _KAFKA_NAME.fullmatch(each) else escape_markdown(each) for each in case.source.split("; ")
     )
-    facts = (
-        f"[{case.id}](#{case.id}) · **{case.level}** · {releases(result(case, Verdict.SKIP))} · {', '.join(sources)}"
-    )
+    facts = [f"[{case.id}](#{case.id})", f"**{case.level}**", ", ".join(sources)]
+    if (case.since, case.until) != (RELEASES[0], None):
+        facts.insert(2, releases(result(case, Verdict.SKIP)))
+    own_command = f"<br>\n`{command(case)}`" if with_command else ""
     start = f'<div class="rule" id="{case.id}" markdown>'
-    return "\n\n".join((start, sentence, f"<small>{facts}<br>\n`{command(case)}`</small>", "</div>"))
+    return "\n\n".join((start, sentence, f"<small>{' · '.join(facts)}{own_command}</small>", "</div>"))
 
 
 def main() -> None:

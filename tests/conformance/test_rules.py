@@ -23,12 +23,17 @@ def test_the_pages_are_generated_from_the_cases():
 
 
 def test_every_rule_is_there_once_with_its_facts():
-    blocks = re.findall(r'<div class="rule" id="(.+?)" markdown>(.+?)</div>', "".join(pages().values()), re.DOTALL)
+    pages_now = pages().values()
+    blocks = re.findall(r'<div class="rule" id="(.+?)" markdown>(.+?)</div>', "".join(pages_now), re.DOTALL)
     assert sorted(id_ for id_, _ in blocks) == sorted(case.id for case in CASES)
     texts = {id_: re.sub(r"[`\\]", "", text) for id_, text in blocks}
     for case in CASES:
-        facts = case.rule, case.level, f"Kafka {case.since}", *case.source.split("; "), f"--case {case.id}"
+        facts = [case.rule, case.level, *case.source.split("; ")]
+        if str(case.since) != "3.4" or case.until is not None:
+            facts.append(f"Kafka {case.since}")
         assert [each for each in facts if each not in texts[case.id]] == [], case.id
+        [page] = (text for text in pages_now if f'id="{case.id}"' in text)
+        assert command(case) in texts[case.id] or command(case).replace(case.id, "ID") + "\n" in page, case.id
 
 
 def test_a_new_group_needs_a_topic(monkeypatch):
