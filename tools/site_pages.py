@@ -23,6 +23,8 @@ from pykraft.cli.main import COMMANDS, make_parser
 ROOT: Final = Path(__file__).parents[1]
 BESIDE_THE_CODE: Final = ("README.md", "CONTRIBUTING.md", "CHANGELOG.md")
 _LINK: Final = re.compile(r"\[([^\]]*)\]\((?!\w+:|#)([^)#]*)(#[^)]*)?\)")
+_CODE: Final = re.compile(r"<code>[^<]*</code>")
+_OPTION: Final = re.compile(r"(?<![\w-])--[a-z][a-z-]*")
 _LONG_NAME: Final = re.compile(r"<code>\w{30,}")
 
 
@@ -51,7 +53,8 @@ def on_page_markdown(markdown: str, page: Page, config: MkDocsConfig, files: Fil
 
 
 def on_page_content(html: str, **rest: Any) -> str:
-    """Let long identifiers break after underscores, so that they do not widen a table."""
+    """Let long identifiers break after underscores, so that they do not widen a table, and keep options whole."""
+    html = _CODE.sub(lambda code: _OPTION.sub(r'<span class="option">\g<0></span>', code[0]), html)
     return _LONG_NAME.sub(lambda name: name[0].replace("_", "_<wbr>"), html)
 
 

@@ -221,6 +221,14 @@ def test_a_running_controller_takes_the_commands_shown(tmp_path: Path) -> None:
                     run_with_control(control, tmp_path, ["bash", "-e", "-o", "pipefail", "-c", commands])
 
 
+@pytest.mark.integration
+def test_the_readmes_conformance_command_passes(capsys) -> None:
+    [command] = re.findall(r"^pykraft conformance .*", ALL["README.md"], re.MULTILINE)
+    with pykraft.testing.controller() as c:
+        assert main.main(command.replace("127.0.0.1:9093", c.address).split()[1:]) == 0
+    assert " passed" in capsys.readouterr().out
+
+
 @pytest.mark.parametrize("language", ["go", "java"])
 def test_go_and_java_blocks_are_parts_of_the_examples_that_run(language: str) -> None:
     sources = [path.read_text("utf-8") for path in (ROOT / "docs/examples").rglob(f"*.{language}")]
