@@ -1,6 +1,6 @@
 # The pages of docs/ as a site: `tools/docs` builds it, `tools/docs serve` shows it while you write.
 site_name: pykraft
-site_description: A Kafka cluster and a KRaft controller you can start in a test
+site_description: A KRaft controller that starts inside a test, for ZooKeeper migrations, conformance and log replay
 docs_dir: docs
 site_dir: .site
 strict: true
@@ -116,6 +116,7 @@ nav:
       - Design decisions: internals/decisions.md
       - State machines: internals/states.md
       - Codec: internals/codec.md
+      - Internal limits: internals/limits.md
       - KIP-866 fixes: internals/kip-866.md
       - Add an API: internals/adding-an-api.md
       - Add a record: internals/adding-a-record.md

@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from pykraft.broker.groups import group
 from pykraft.controller.heartbeats import EXPIRY_MOVES, HEARTBEAT_MOVES, BrokerControlState, Guard, Move, Wish
 from pykraft.migration import states
 from pykraft.raft import roles
@@ -59,10 +60,16 @@ def quorum_role() -> Iterator[Arrow]:
                 yield Arrow(role.name, next_role.name, roles.CAUSES[next_role])
 
 
+def consumer_group() -> Iterator[Arrow]:
+    for (state, event), next_state in group.TRANSITIONS.items():
+        yield Arrow(state.name, next_state.name, event.name.lower().replace("_", " "))
+
+
 MACHINES: Final = {
     "broker life": (BrokerControlState, broker_life),
     "migration driver": (states.MigrationDriverState, migration_driver),
     "quorum role": (roles.Role, quorum_role),
+    "consumer group": (group.GroupState, consumer_group),
 }
 
 

@@ -1,4 +1,4 @@
-"""Writes the options of fault rules into docs/faults.md, and the HTTP routes into docs/control-api.md.
+"""Writes the options of fault rules into docs/faults.md, and the HTTP routes into docs/control-api.md and cluster.md.
 
 python -m tools.fault_words            write the tables
 python -m tools.fault_words --check    exit with 1 if they are out of date
@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from pykraft.faults.kinds import KINDS, RuleOptions
+from pykraft.testing.http.brokers import BROKERS
 from pykraft.testing.http.routes import Route
 from pykraft.testing.http.serve import all_tables
 from tools import page_parts
@@ -44,6 +45,11 @@ def render_routes(page: str) -> str:
     return page_parts.put(page, "requests", "\n\n".join(tables))
 
 
+def render_broker_routes(page: str) -> str:
+    """Return the page with the current routes of a cluster's brokers."""
+    return page_parts.put(page, "requests", table("route | arguments | effect", map(_route, BROKERS)))
+
+
 def _route(route: Route) -> tuple[str, str, str]:
     names = [f"`{name}`" for name in route.fields if not route.is_in_path(name)]
     if route.path.strip("/") in KINDS:
@@ -54,5 +60,9 @@ def _route(route: Route) -> tuple[str, str, str]:
 
 
 if __name__ == "__main__":
-    pages = {DOCS / "faults.md": render_options, DOCS / "control-api.md": render_routes}
+    pages = {
+        DOCS / "faults.md": render_options,
+        DOCS / "control-api.md": render_routes,
+        DOCS / "cluster.md": render_broker_routes,
+    }
     sys.exit(page_parts.main("tools.fault_words", pages))

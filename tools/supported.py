@@ -124,9 +124,9 @@ def probe(keys: Iterable[str]) -> tuple[set[str], set[str]]:
 
 
 def listed(keys: Iterable[str]) -> str:
-    """Return a table of the keys, with one row for each first word."""
+    """Return a list of the keys, with one item for each first word."""
     groups = groupby(sorted(keys), lambda key: key.partition(".")[0])
-    return table("prefix | settings", ((word, " ".join(f"`{key}`" for key in group)) for word, group in groups))
+    return "\n".join(f"- {' '.join(f'`{key}`' for key in group)}" for _, group in groups)
 
 
 def render(page: str) -> str:
@@ -141,7 +141,7 @@ def render(page: str) -> str:
         "obeyed": listed(obeyed),
         "defaults": listed(defaults),
         "refused": table("setting | refused", ((f"`{key}`", when) for key, when in sorted(refused.items()))),
-        "warned": "\n".join(f"- `{key}`" for key in sorted(warned)),
+        "warned": listed(warned),
         "ignored": listed(KNOWN - obeyed - defaults - refused.keys() - warned),
     }
     for title, part in parts.items():

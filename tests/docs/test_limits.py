@@ -1,4 +1,4 @@
-"""docs/limits.md has the value of each constant that it names, and every limit at which pykraft raises an error."""
+"""Both limits.md have the value of each constant that they name, and every limit at which pykraft raises an error."""
 
 import ast
 import re
@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[2]
-PAGE = (ROOT / "docs/limits.md").read_text()
+PAGE = (ROOT / "docs/limits.md").read_text() + (ROOT / "docs/internals/limits.md").read_text()
 ROWS = re.findall(r"^\|[^|]+\| ([\d,]+) ?(KiB|MiB|GiB|)[^|]*\|.*<!-- ([\w.]+) -->", PAGE, re.MULTILINE)
 UNITS = {"": 1, "KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30}
 NOT_ON_INPUT = ("conformance/", "simulator/", "lab/", "protocol/")

@@ -9,6 +9,7 @@ import pytest
 from playwright.sync_api import sync_playwright
 
 from tests.docs.checkout import ROOT
+from tools.diagrams import MACHINES
 from tools.screenshots import browser_path, launched
 
 pytestmark = pytest.mark.integration
@@ -43,7 +44,7 @@ def test_the_site_is_complete_and_loads_nothing_from_elsewhere(site):
     assert "--anonymise" in pages["reference/commands.html"]
     assert "broker_session_timeout_ms=1000" in pages["reference/python.html"]
     assert "broker_refused" in pages["events.html"]
-    assert len(re.findall(r'<div class="diagram default"><svg', pages["internals/states.html"])) == 3
+    assert len(re.findall(r'<div class="diagram default"><svg', pages["internals/states.html"])) == len(MACHINES)
     assert "orders" in (site / "search/search_index.json").read_text("utf-8")
 
 
@@ -58,4 +59,4 @@ def test_tables_fit_and_diagrams_follow_the_colour_scheme(site):
         for scheme, colour in {"light": "rgb(51, 51, 51)", "dark": "rgb(204, 204, 204)"}.items():
             page = browser.new_page(color_scheme=scheme)
             page.goto((site / "internals/states.html").as_uri())
-            assert page.evaluate(_DIAGRAM_TEXT_COLOURS) == [colour] * 3
+            assert page.evaluate(_DIAGRAM_TEXT_COLOURS) == [colour] * len(MACHINES)

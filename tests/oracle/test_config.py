@@ -92,7 +92,7 @@ def test_same_values_or_same_rejection(version, tmp_path, caplog):
             different.append((path.name, reason, kafka.get("rejected")))
         elif reason is None and (found := differences(ours, kafka["values"])):
             different.append((path.name, found))
-    print(f"Kafka {version}, {FILES} files: {dict(outcomes)}")  # noqa: T201 - the figures of docs/configuration.md
+    print(f"Kafka {version}, {FILES} files: {dict(outcomes)}")  # noqa: T201 - shown with -s
     assert not different, "\n".join(map(str, different))
     assert outcomes["same values"] > FILES / 2
     assert outcomes["rejected"] > FILES / 10
