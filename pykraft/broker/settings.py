@@ -30,6 +30,7 @@ _POSITIVE: Final = (
 )  # fmt: skip
 _CHOICES: Final = {
     "log.message.timestamp.type": {"CreateTime", "LogAppendTime"},
+    "compression.type": {"producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"},
     "log.cleanup.policy": {"compact", "delete"},
 }
 OBEYED: Final = frozenset({
@@ -47,13 +48,17 @@ WITHOUT_EFFECT: Final[Mapping[str, tuple[str, ...]]] = {
         "log.segment.*", "log.roll.*", "log.index.*", "log.flush.*", "log.preallocate", "offsets.topic.segment.bytes",
         "replica.high.watermark.checkpoint.interval.ms",
     ),
-    "batches are stored as producers send them": (
-        "compression.*", "log.message.downconversion.enable", "offsets.topic.compression.codec",
+    "the brokers compress at their codecs' default levels, and never their own records": (
+        "compression.*.level", "offsets.topic.compression.codec",
     ),
+    "no client from before Kafka 0.11 is served": ("log.message.downconversion.enable",),
     "there are no transactions": ("transaction.*", "transactional.*"),
     "the brokers have no thread pools and no buffers to tune": (
         "num.*.threads*", "num.replica.fetchers", "background.threads", "queued.max.*", "*socket.*.buffer.bytes",
         "*.purgatory.purge.interval.requests", "offsets.load.buffer.size",
+    ),
+    "no client authenticates": (
+        "connections.max.reauth.ms", "connection.failed.authentication.delay.ms", "delegation.token.*",
     ),
     "only the controller limits its connections": ("max.connections*", "connections.max.idle.ms"),
 }  # fmt: skip

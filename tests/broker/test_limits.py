@@ -1,6 +1,5 @@
 """The limits, settings and permissions of a broker that serves clients."""
 
-import gzip
 import logging
 
 import pytest
@@ -146,10 +145,3 @@ def test_records_that_decompress_past_the_limit_are_not_read(monkeypatch, codec)
     assert [each.value for each in decode_records(batch(b"x" * 40_000, codec=codec))] == [b"x" * 40_000]
     with pytest.raises(ApiError, match="more than 50000 bytes"):
         decode_records(batch(b"x" * 60_000, codec=codec))
-
-
-def test_only_gzip_is_read_without_the_extra(monkeypatch):
-    monkeypatch.setattr("pykraft.errors.find_spec", lambda _: None)
-    assert compression.decompress(compression.Compression.GZIP, gzip.compress(b"a")) == b"a"
-    with pytest.raises(ApiError, match=r"UNSUPPORTED_COMPRESSION_TYPE.*pykraft\[compression\]"):
-        compression.decompress(compression.Compression.LZ4, b"")

@@ -169,7 +169,8 @@ class SimulatedPartition:
             )
         now_ms = self._host.wall_time_ms()
         log, append_time_ms = self.log, now_ms if self.config.has_log_append_time else -1
-        stored = log.producers.check(validate(batch, self.config, str(self), now_ms), str(self))
+        batch = validate(batch, self.config, str(self), now_ms)
+        stored = log.producers.check(read_header(batch), str(self))
         if stored is not None:
             return Appended(stored.base_offset, stored.next_offset, stored.max_timestamp_ms)
         self._host.check_room(self.topic, len(batch))
@@ -177,7 +178,7 @@ class SimulatedPartition:
         for follower in self.followers.values():
             if follower.waiting:
                 self.note_caught_up(follower)
-        log.append(stamped(batch, base_offset, self.state.leader_epoch, append_time_ms))
+        log.append(stamped(batch, base_offset, self.state.leader_epoch))
         if self.followers:
             self._host.check_isrs_by(self._host.now_s() + self._host.lag_time_max_s / 2)
         self.advance()

@@ -1,23 +1,28 @@
-"""Decompresses the records of a batch, for the few requests that look inside. Source: CompressionType.java."""
+"""Compresses and decompresses the records of a batch, in the framings that Kafka reads and writes.
+
+cramjam is imported on first use, which keeps it out of a cluster's start. Source: clients/.../common/compress.
+"""
 
 from __future__ import annotations
 
 import mmap
-import sys
 import zlib
 from enum import IntEnum
-from importlib.util import find_spec
 from typing import Final
 
 from pykraft.controller.errors import ApiError
-from pykraft.errors import MissingExtraError, require_extra
 from pykraft.protocol.errors import ErrorCode
 
-DECOMPRESSED_BYTES_MAX: Final = 64 * 1024 * 1024
+DECOMPRESSED_BYTES_MAX: Final = 256 * 1024 * 1024
 """The size of the records of one batch."""
 _XERIAL_MAGIC: Final = b"\x82SNAPPY\x00"
-_XERIAL_HEADER_BYTES: Final = 16
+_XERIAL_HEADER: Final = _XERIAL_MAGIC + b"\0\0\0\1\0\0\0\1"
+_XERIAL_BLOCK_BYTES: Final = 32 * 1024
+_GZIP_MAGIC: Final = b"\x1f\x8b"
 _GZIP_WINDOW_BITS: Final = 31
+_GZIP_MEMBERS_MAX: Final = 1_000
+_LZ4_MAGIC: Final = b"\x04\x22\x4d\x18"
+_LZ4_INDEPENDENT_BLOCKS, _LZ4_BLOCK_CHECKSUM, _LZ4_CONTENT_SIZE, _LZ4_CONTENT_CHECKSUM = 0x20, 0x10, 0x08, 0x04
 
 
 class Compression(IntEnum):
@@ -30,65 +35,112 @@ class Compression(IntEnum):
     ZSTD = 4
 
 
-def can_decompress(codec: Compression) -> bool:
-    """Return whether the library for a codec is installed."""
-    return codec <= Compression.GZIP or "cramjam" in sys.modules or find_spec("cramjam") is not None
+def compress(codec: Compression, records: bytes) -> bytes:
+    """Return the records of a batch as Java's producer frames them."""
+    if codec is Compression.NONE:
+        return records
+    if codec is Compression.GZIP:
+        return zlib.compress(records, wbits=_GZIP_WINDOW_BITS)
+    import cramjam
+
+    if codec is Compression.SNAPPY:
+        starts = range(0, len(records), _XERIAL_BLOCK_BYTES)
+        blocks = (bytes(cramjam.snappy.compress_raw(records[at : at + _XERIAL_BLOCK_BYTES])) for at in starts)
+        return _XERIAL_HEADER + b"".join(len(each).to_bytes(4) + each for each in blocks)
+    if codec is Compression.ZSTD:
+        return bytes(cramjam.zstd.compress(records))
+    stream = cramjam.lz4.Compressor(content_checksum=False, block_linked=False)
+    stream.compress(records)
+    return bytes(stream.finish())
 
 
 def decompress(codec: Compression, data: bytes) -> bytes:
     """Return the records of a batch.
 
-    Raises ApiError: CORRUPT_MESSAGE, also past the size limit, and UNSUPPORTED_COMPRESSION_TYPE without the library.
+    Raises ApiError: UNKNOWN_SERVER_ERROR for data that Kafka cannot read, as it does, and MESSAGE_TOO_LARGE past
+    DECOMPRESSED_BYTES_MAX.
     """
     if codec is Compression.NONE:
         return data
-    if codec is Compression.GZIP:
-        return _gunzip(data)
-    try:
-        require_extra("cramjam", "compression", f"Reading the records of a batch with {codec.name.lower()} compression")
-    except MissingExtraError as error:
-        raise ApiError(ErrorCode.UNSUPPORTED_COMPRESSION_TYPE, str(error)) from None
+    records = _gunzip(data) if codec is Compression.GZIP else _decompress_with_cramjam(codec, data)
+    if len(records) > DECOMPRESSED_BYTES_MAX:
+        raise _too_large()
+    return records
+
+
+def _decompress_with_cramjam(codec: Compression, data: bytes) -> bytes:
     import cramjam
 
-    with mmap.mmap(-1, DECOMPRESSED_BYTES_MAX) as output:  # Only the pages that are written take memory.
+    with mmap.mmap(-1, DECOMPRESSED_BYTES_MAX + 1) as output:  # Only the pages that are written take memory.
         try:
             if codec is Compression.SNAPPY:
                 size = 0
                 for block in _snappy_blocks(data):
+                    if size + cramjam.snappy.decompress_raw_len(block) > DECOMPRESSED_BYTES_MAX:
+                        raise _too_large()
                     with memoryview(output)[size:] as rest:
                         size += cramjam.snappy.decompress_raw_into(block, rest)
+            elif codec is Compression.LZ4:
+                size = cramjam.lz4.decompress_into(_lz4_frame(data), output)
             else:
-                size = (cramjam.lz4 if codec is Compression.LZ4 else cramjam.zstd).decompress_into(data, output)
-        except cramjam.DecompressionError:
-            raise _unreadable(codec) from None
+                size = cramjam.zstd.decompress_into(data, output)
+        except cramjam.DecompressionError as error:
+            raise (_too_large() if "whole buffer" in str(error) else _unreadable(codec, str(error))) from None
         return output[:size]
 
 
 def _gunzip(data: bytes) -> bytes:
-    stream = zlib.decompressobj(_GZIP_WINDOW_BITS)
-    try:
-        records = stream.decompress(data, DECOMPRESSED_BYTES_MAX)
-    except zlib.error:
-        raise _unreadable(Compression.GZIP) from None
-    if not stream.eof:
-        raise _unreadable(Compression.GZIP)
-    return records
+    """Like Java, read one member after the other, and ignore other bytes behind them."""
+    records = bytearray()
+    for _ in range(_GZIP_MEMBERS_MAX):
+        stream = zlib.decompressobj(_GZIP_WINDOW_BITS)
+        try:
+            records += stream.decompress(data, DECOMPRESSED_BYTES_MAX + 1 - len(records))
+        except zlib.error as error:
+            raise _unreadable(Compression.GZIP, str(error)) from None
+        if len(records) > DECOMPRESSED_BYTES_MAX:
+            break
+        if not stream.eof:
+            raise _unreadable(Compression.GZIP, "it ends too early")
+        if not (data := stream.unused_data).startswith(_GZIP_MAGIC):
+            return bytes(records)
+    raise _too_large()
 
 
 def _snappy_blocks(data: bytes) -> list[bytes]:
     """Split the framing of Java's Snappy library; librdkafka sends one block without it."""
     if not data.startswith(_XERIAL_MAGIC):
         return [data]
-    blocks, position = [], _XERIAL_HEADER_BYTES
-    while position < len(data):
+    blocks, position = [], len(_XERIAL_HEADER)
+    while position + 4 <= len(data):
         start = position + 4
         position = start + int.from_bytes(data[position:start])
         blocks.append(data[start:position])
     return blocks
 
 
-def _unreadable(codec: Compression) -> ApiError:
+def _lz4_frame(data: bytes) -> bytes:
+    """Return the first frame, which is all that Kafka reads. Raises ApiError for a frame that it does not support."""
+    if not data.startswith(_LZ4_MAGIC) or len(data) <= len(_LZ4_MAGIC):
+        raise _unreadable(Compression.LZ4, "it does not begin with a frame")
+    flags = data[len(_LZ4_MAGIC)]
+    if not flags & _LZ4_INDEPENDENT_BLOCKS:
+        raise _unreadable(Compression.LZ4, "Kafka reads only frames of independent blocks, not of linked ones")
+    position, size = 15 if flags & _LZ4_CONTENT_SIZE else 7, -1
+    while size and position <= len(data):
+        size = int.from_bytes(data[position : position + 4], "little") & 0x7FFFFFFF
+        position += 4 + size + (4 if flags & (_LZ4_BLOCK_CHECKSUM if size else _LZ4_CONTENT_CHECKSUM) else 0)
+    if position > len(data):
+        raise _unreadable(Compression.LZ4, "it ends too early")
+    return data[:position]
+
+
+def _unreadable(codec: Compression, reason: str) -> ApiError:
+    return ApiError(ErrorCode.UNKNOWN_SERVER_ERROR, f"The records are not valid {codec.name.lower()} data: {reason}.")
+
+
+def _too_large() -> ApiError:
     return ApiError(
-        ErrorCode.CORRUPT_MESSAGE,
-        f"The records are not valid {codec.name.lower()} data, or have more than {DECOMPRESSED_BYTES_MAX} bytes.",
+        ErrorCode.MESSAGE_TOO_LARGE,
+        f"The records have more than {DECOMPRESSED_BYTES_MAX} bytes after decompression: send smaller batches.",
     )

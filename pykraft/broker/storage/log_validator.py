@@ -1,4 +1,4 @@
-"""Checks a producer's batch against the format and the topic's configs; no IO.
+"""Checks every record of a producer's batch against the format and the topic's configs; no IO.
 
 Sources: ProduceRequest.validateRecords, UnifiedLog.analyzeAndValidateRecords, LogValidator.java.
 """
@@ -8,13 +8,15 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 
-from pykraft.broker.storage.compression import Compression, can_decompress
-from pykraft.broker.storage.record_batch import decode_records
+from pykraft.broker.storage.compression import Compression, compress
+from pykraft.broker.storage.record_batch import read_records, records_of, renumbered, summarize, with_crc
 from pykraft.config.values import parse_integer, trim
 from pykraft.controller.errors import ApiError
 from pykraft.log.batch import (
     COMPRESSION_MASK,
     HEADER_SIZE,
+    LENGTH_OVERHEAD,
+    LOG_APPEND_TIME_ATTRIBUTE,
     MAGIC,
     TRANSACTIONAL_ATTRIBUTE,
     BatchHeader,
@@ -27,6 +29,11 @@ NO_TRANSACTIONS: Final = "pykraft's brokers do not support transactions: remove 
 _UNLIMITED_MS: Final = 2**63 - 1
 _ZSTD_SINCE: Final = 7
 """The version of Produce. Source: ProduceRequest.json."""
+_COMPRESSION_TYPES: Final = {"uncompressed": Compression.NONE, **{each.name.lower(): each for each in Compression}}
+_NO_TIMESTAMP: Final = -1
+_MAGIC_POSITION: Final = 16
+_LENGTH_MIN: Final = 14
+"""That of a message in format 0."""
 
 
 class LogConfig(NamedTuple):
@@ -39,6 +46,9 @@ class LogConfig(NamedTuple):
     timestamp_after_max_ms: int = _UNLIMITED_MS
     is_compacted: bool = False
     allows_deletion: bool = True
+    segment_bytes: int = 1 << 30
+    compression: Compression | None = None
+    """None keeps the producer's."""
 
     @classmethod
     def of(cls, configs: Mapping[str, str]) -> LogConfig:
@@ -59,6 +69,8 @@ class LogConfig(NamedTuple):
             difference_ms if after_ms == _UNLIMITED_MS else after_ms,
             "compact" in policies,
             policies != {"compact"},
+            number("internal.segment.bytes" if configs.get("internal.segment.bytes") else "segment.bytes"),
+            _COMPRESSION_TYPES.get(trim(configs["compression.type"]).lower()),
         )
 
 
@@ -70,58 +82,100 @@ class InvalidRecordsError(ApiError):
         self.records = records
 
 
+def _batch_size(records: bytes, position: int = 0) -> int | None:
+    """Return the size of the batch at a position, or None if it is not whole. Raises ApiError CORRUPT_MESSAGE."""
+    left = len(records) - position
+    if left < LENGTH_OVERHEAD:
+        return None
+    length = int.from_bytes(records[position + LENGTH_OVERHEAD - 4 : position + LENGTH_OVERHEAD], signed=True)
+    if length < _LENGTH_MIN:
+        raise ApiError(ErrorCode.CORRUPT_MESSAGE, f"Record size {length} is less than the minimum record overhead")
+    if left > _MAGIC_POSITION and (magic := records[position + _MAGIC_POSITION]) > MAGIC:
+        raise ApiError(ErrorCode.CORRUPT_MESSAGE, f"Invalid magic found in record: {magic}")
+    return LENGTH_OVERHEAD + length if LENGTH_OVERHEAD + length <= left else None
+
+
+def is_transactional(records: bytes) -> bool:
+    """Return whether a partition's records in a Produce request begin with a transactional batch. Raises ApiError."""
+    is_whole = (_batch_size(records) or 0) >= HEADER_SIZE and records[_MAGIC_POSITION] == MAGIC
+    return is_whole and bool(read_header(records).attributes & TRANSACTIONAL_ATTRIBUTE)
+
+
 def only_batch(records: bytes, version: int) -> bytes:
     """Return the one batch that a partition has in a Produce request. Raises ApiError."""
     requests = f"Produce requests with version {version}"
-    if len(records) < HEADER_SIZE or (header := read_header(records)).size > len(records):
+    if (size := _batch_size(records)) is None:
         raise ApiError(ErrorCode.INVALID_RECORD, f"{requests} must have at least one record batch per partition")
-    if header.magic != MAGIC:
+    if records[_MAGIC_POSITION] != MAGIC:
         raise ApiError(
             ErrorCode.INVALID_RECORD, f"{requests} are only allowed to contain record batches with magic version 2"
         )
-    if header.size < HEADER_SIZE or header.attributes & COMPRESSION_MASK > max(Compression):
-        raise ApiError(ErrorCode.CORRUPT_MESSAGE, "The record batch has an invalid size or compression type.")
-    if version < _ZSTD_SINCE and header.attributes & COMPRESSION_MASK == Compression.ZSTD:
+    if size < HEADER_SIZE:
+        raise ApiError(ErrorCode.CORRUPT_MESSAGE, f"The record batch has only {size} bytes, less than its header.")
+    if version < _ZSTD_SINCE and read_header(records).attributes & COMPRESSION_MASK == Compression.ZSTD:
         raise ApiError(
             ErrorCode.UNSUPPORTED_COMPRESSION_TYPE, f"{requests} are not allowed to use ZStandard compression"
         )
-    if len(records) - header.size >= HEADER_SIZE:
+    if _batch_size(records, size) is not None:
         raise ApiError(
             ErrorCode.INVALID_RECORD, f"{requests} are only allowed to contain exactly one record batch per partition"
         )
-    return records[: header.size]
+    return records[:size]
 
 
-def validate(batch: bytes, config: LogConfig, partition: str, now_ms: int) -> BatchHeader:
-    """Return the header of a batch that a leader may append to `partition`, such as `orders-0`. Raises ApiError.
+def validate(batch: bytes, config: LogConfig, partition: str, now_ms: int) -> bytes:
+    """Return a batch as a leader appends it to `partition`, such as `orders-0`, but for its offset and leader epoch.
 
-    The records are read only where the topic's configs restrict them, and their codec is installed.
+    It then has the largest timestamp of its records or the log append time, and the topic's compression. Raises
+    ApiError.
     """
     header = read_header(batch)
+    if header.base_offset:
+        raise ApiError(
+            ErrorCode.INVALID_RECORD,
+            f"The baseOffset of the record batch in the append to {partition} should be 0, but it is"
+            f" {header.base_offset}",
+        )
+    _check_size(batch, config, partition)
+    if batch_crc(batch, 0, len(batch)) != header.crc:
+        raise ApiError(
+            ErrorCode.CORRUPT_MESSAGE, f"Record is corrupt (stored crc = {header.crc}) in topic partition {partition}."
+        )
+    if (codec := header.attributes & COMPRESSION_MASK) > Compression.ZSTD:
+        raise ApiError(ErrorCode.UNKNOWN_SERVER_ERROR, f"Unknown compression type id: {codec}")
+    if (problem := _header_problem(header)) is not None:
+        raise ApiError(ErrorCode.INVALID_RECORD, f"{problem} in topic partition {partition}")
+    records = records_of(header, batch)
+    latest_ms, are_consecutive = _check_records(header, records, config, partition, now_ms)
+    target = Compression(codec) if config.compression is None else config.compression
+    attributes = header.attributes & ~(COMPRESSION_MASK | LOG_APPEND_TIME_ATTRIBUTE) | target
+    stored = header._replace(attributes=attributes, max_timestamp_ms=latest_ms)
+    if config.has_log_append_time:
+        stored = header._replace(attributes=attributes | LOG_APPEND_TIME_ATTRIBUTE, max_timestamp_ms=now_ms)
+    if target != codec or (codec and not are_consecutive):  # Kafka leaves the offsets in an uncompressed batch alone.
+        batch = with_crc(stored, compress(target, records if are_consecutive else renumbered(records)))
+        _check_size(batch, config, partition)
+    elif stored != header:
+        batch = with_crc(stored, batch[HEADER_SIZE:])
+    if len(batch) > config.segment_bytes:
+        raise ApiError(
+            ErrorCode.RECORD_LIST_TOO_LARGE,
+            f"Message batch size is {len(batch)} bytes in append to partition {partition}, which exceeds the maximum"
+            f" configured segment size of {config.segment_bytes}.",
+        )
+    return batch
+
+
+def _check_size(batch: bytes, config: LogConfig, partition: str) -> None:
     if len(batch) > config.max_message_bytes:
         raise ApiError(
             ErrorCode.MESSAGE_TOO_LARGE,
             f"The record batch size in the append to {partition} is {len(batch)} bytes which exceeds the maximum"
             f" configured value of {config.max_message_bytes}.",
         )
-    if batch_crc(batch, 0, len(batch)) != header.crc:
-        raise ApiError(
-            ErrorCode.CORRUPT_MESSAGE, f"Record is corrupt (stored crc = {header.crc}) in topic partition {partition}."
-        )
-    if (problem := _header_problem(header)) is not None:
-        raise ApiError(ErrorCode.INVALID_RECORD, f"{problem} in topic partition {partition}")
-    latest_ms = header.max_timestamp_ms if header.max_timestamp_ms >= 0 else _UNLIMITED_MS  # Some producers send -1.
-    may_be_untimely = not config.has_log_append_time and (
-        config.timestamp_before_max_ms < now_ms or latest_ms - now_ms > config.timestamp_after_max_ms
-    )
-    if (config.is_compacted or may_be_untimely) and can_decompress(Compression(header.attributes & COMPRESSION_MASK)):
-        _validate_records(batch, config, partition, now_ms)
-    return header
 
 
 def _header_problem(header: BatchHeader) -> str | None:
-    if header.base_offset:
-        return f"The baseOffset of the record batch should be 0, but it is {header.base_offset}"
     if header.record_count <= 0:
         return f"Invalid reported count for record batch: {header.record_count}"
     if header.last_offset_delta != header.record_count - 1:
@@ -131,26 +185,43 @@ def _header_problem(header: BatchHeader) -> str | None:
         )
     if header.is_control:
         return "Clients are not allowed to write control records"
-    if header.attributes & TRANSACTIONAL_ATTRIBUTE:
-        return f"{NO_TRANSACTIONS} The batch is transactional"
     if header.producer_id >= 0 and header.base_sequence < 0:
         return f"Invalid sequence number {header.base_sequence} in record batch with producerId {header.producer_id}"
     return None
 
 
-def _validate_records(batch: bytes, config: LogConfig, partition: str, now_ms: int) -> None:
+def _check_records(
+    header: BatchHeader, records: bytes, config: LogConfig, partition: str, now_ms: int
+) -> tuple[int, bool]:
+    """Return the largest timestamp of the records, and whether their offsets are consecutive. Raises ApiError."""
     earliest_ms, latest_ms = now_ms - config.timestamp_before_max_ms, now_ms + config.timestamp_after_max_ms
-    invalid, code = [], ErrorCode.INVALID_RECORD
-    for index, timestamp_ms, key, _ in decode_records(batch):
+    claims_append_time, base_ms = header.attributes & LOG_APPEND_TIME_ATTRIBUTE, header.base_timestamp_ms
+    summary = None if claims_append_time else summarize(records, header.record_count)
+    if (
+        summary is not None
+        and not (config.is_compacted and summary.lacks_keys)
+        and earliest_ms <= base_ms + summary.earliest_delta_ms
+        and base_ms + summary.latest_delta_ms <= min(latest_ms, _UNLIMITED_MS)
+    ):
+        return max(_NO_TIMESTAMP, base_ms + summary.latest_delta_ms), True
+    invalid, code, largest_ms, are_consecutive = [], ErrorCode.INVALID_RECORD, _NO_TIMESTAMP, True
+    for index, (offset, unwrapped_ms, key, _) in enumerate(read_records(header, records)):
+        timestamp_ms = (unwrapped_ms + 2**63) % 2**64 - 2**63  # As Java adds.
+        largest_ms, are_consecutive = max(largest_ms, timestamp_ms), are_consecutive and offset == index
         if config.is_compacted and key is None:
             invalid.append((index, f"Compacted topic cannot accept message without key in topic partition {partition}"))
-        elif not config.has_log_append_time and timestamp_ms != -1 and not earliest_ms <= timestamp_ms <= latest_ms:
+        elif config.has_log_append_time or timestamp_ms == _NO_TIMESTAMP:
+            if claims_append_time:
+                code = ErrorCode.INVALID_TIMESTAMP
+                invalid.append((index, "Producer should not set timestamp type to LogAppendTime."))
+        elif not earliest_ms <= timestamp_ms <= latest_ms:
             code = ErrorCode.INVALID_TIMESTAMP
             reason = (
-                f"Timestamp {timestamp_ms} of message with offset {index} is out of range. The timestamp should be"
+                f"Timestamp {timestamp_ms} of message with offset {offset} is out of range. The timestamp should be"
                 f" within [{earliest_ms}, {latest_ms}]"
             )
             invalid.append((index, reason))
     if invalid:
         cause = " due to invalid timestamp" if code is ErrorCode.INVALID_TIMESTAMP else f": {invalid[0][1]}"
         raise InvalidRecordsError(code, f"One or more records have been rejected{cause}", invalid)
+    return largest_ms, are_consecutive

@@ -18,17 +18,18 @@ from pykraft.log.batch import (
     HEADER,
     HEADER_SIZE,
     LENGTH_OVERHEAD,
-    LOG_APPEND_TIME_ATTRIBUTE,
     MAGIC,
     BatchHeader,
     read_header,
 )
 from pykraft.log_tools import batch_walk
 from pykraft.protocol.errors import ErrorCode
-from pykraft.protocol.varint import varint
+from pykraft.protocol.varint import long_varint, read_varint, varint
 
-RECORDS_READ_MAX: Final = 250_000
-"""The number of records in a batch that is looked into; 1 MB holds at most 150,000 without compression."""
+RECORDS_READ_MAX: Final = 1_000_000
+"""The number of records in a batch: the most that librdkafka can be told to send."""
+_TIMESTAMP_SPAN_MS: Final = 2**31
+"""More than any delta that `summarize` reads."""
 
 
 class Record(NamedTuple):
@@ -47,28 +48,25 @@ def encode_batch(records: Sequence[tuple[bytes | None, bytes | None]], timestamp
         for delta, (key, value) in enumerate(records)
     ]
     body = b"".join(map(_encode_bytes, bodies))
-    length, count = HEADER_SIZE - LENGTH_OVERHEAD + len(body), len(records)
-    return _with_crc(
-        BatchHeader(0, length, -1, MAGIC, 0, 0, count - 1, timestamp_ms, timestamp_ms, -1, -1, -1, count), body
-    )
+    count = len(records)
+    return with_crc(BatchHeader(0, 0, -1, MAGIC, 0, 0, count - 1, timestamp_ms, timestamp_ms, -1, -1, -1, count), body)
 
 
 def _encode_bytes(data: bytes | None) -> bytes:
     return b"\x01" if data is None else varint(2 * len(data)) + data
 
 
-def _with_crc(header: BatchHeader, body: bytes) -> bytes:
+def with_crc(header: BatchHeader, body: bytes) -> bytes:
+    """Return a batch of a header and the bytes of its records, with the length and the CRC that fit them."""
+    header = header._replace(batch_length=HEADER_SIZE - LENGTH_OVERHEAD + len(body))
     crc = crc32c(HEADER.pack(*header)[CRC_START:] + body)
     return HEADER.pack(*header._replace(crc=crc)) + body
 
 
-def stamped(batch: bytes, base_offset: int, leader_epoch: int, append_time_ms: int = -1) -> bytes:
-    """Return a producer's batch as the leader stores it, with the log append time if that is not -1."""
+def stamped(batch: bytes, base_offset: int, leader_epoch: int) -> bytes:
+    """Return a validated batch as the leader stores it. The CRC covers neither field."""
     header = read_header(batch)._replace(base_offset=base_offset, leader_epoch=leader_epoch)
-    if append_time_ms < 0:
-        return HEADER.pack(*header) + batch[HEADER_SIZE:]  # The CRC covers neither field.
-    attributes = header.attributes | LOG_APPEND_TIME_ATTRIBUTE
-    return _with_crc(header._replace(attributes=attributes, max_timestamp_ms=append_time_ms), batch[HEADER_SIZE:])
+    return HEADER.pack(*header) + memoryview(batch)[HEADER_SIZE:]
 
 
 def split_batches(data: bytes) -> Iterator[bytes]:
@@ -83,23 +81,119 @@ def split_batches(data: bytes) -> Iterator[bytes]:
 
 
 def decode_records(batch: bytes) -> list[Record]:
-    """Return the records of a batch with a known codec. Raises ApiError as `decompress` does, and INVALID_RECORD."""
+    """Return the records of a batch with a known codec. Raises ApiError as `records_of` and `read_records` do."""
     header = read_header(batch)
+    return list(read_records(header, records_of(header, batch)))
+
+
+def records_of(header: BatchHeader, batch: bytes) -> bytes:
+    """Return the bytes of a batch's records, decompressed. Raises ApiError, also past RECORDS_READ_MAX."""
     if header.record_count > RECORDS_READ_MAX:
-        raise ApiError(ErrorCode.INVALID_RECORD, f"A batch of more than {RECORDS_READ_MAX} records cannot be read.")
-    data = decompress(Compression(header.attributes & COMPRESSION_MASK), batch[HEADER_SIZE:])
-    has_append_time = header.attributes & LOG_APPEND_TIME_ATTRIBUTE
-    records, position = [], 0
+        raise ApiError(ErrorCode.MESSAGE_TOO_LARGE, f"A batch may have at most {RECORDS_READ_MAX} records.")
+    return decompress(Compression(header.attributes & COMPRESSION_MASK), batch[HEADER_SIZE:])
+
+
+def read_records(header: BatchHeader, records: bytes) -> Iterator[Record]:
+    """Yield the records in the result of `records_of`. Raises ApiError INVALID_RECORD."""
+    plain = header._replace(attributes=header.attributes & ~COMPRESSION_MASK)
     try:
-        for offset in range(header.base_offset, header.next_offset):
-            record, position = batch_walk.nullable_bytes(data, position)
-            record = record or b""
-            delta_ms, at = batch_walk.varint(record, 1, bytes_max=10)
-            _, at = batch_walk.varint(record, at)  # The offset delta.
-            key, at = batch_walk.nullable_bytes(record, at)
-            value, _ = batch_walk.nullable_bytes(record, at)
-            timestamp_ms = header.max_timestamp_ms if has_append_time else header.base_timestamp_ms + delta_ms
-            records.append(Record(offset, timestamp_ms, key, value))
-    except batch_walk.UnreadableError:
-        raise ApiError(ErrorCode.INVALID_RECORD, f"Record {len(records)} of the batch cannot be read.") from None
-    return records
+        for each, _ in batch_walk.records(records, plain, 0):
+            yield Record(*each[:4])
+    except batch_walk.UnreadableError as error:
+        raise ApiError(ErrorCode.INVALID_RECORD, str(error)) from None
+
+
+class Summary(NamedTuple):
+    """What validation has to know of all records of a batch; timestamps are relative to its base timestamp."""
+
+    earliest_delta_ms: int
+    latest_delta_ms: int
+    lacks_keys: bool
+
+
+def summarize(records: bytes, count: int) -> Summary | None:  # noqa: C901 - calls would double its time
+    """Check the structure of every record, several times as fast as `read_records`, which has the last word.
+
+    Returns None unless the records are well-formed and have consecutive offsets.
+    """
+    at, earliest, latest, lacks_keys, seen = 0, _TIMESTAMP_SPAN_MS, -_TIMESTAMP_SPAN_MS, False, -1
+    try:
+        for expected in range(0, 2 * count, 2):  # Varints stay in their zigzag form, where n >= 0 is 2n.
+            size = records[at]
+            if size < 128:
+                at += 2
+            elif (high := records[at + 1]) < 128:
+                size += (high << 7) - 128
+                at += 3
+            else:
+                size, at = long_varint(records, at + 1, size)
+                at += 1
+            if size & 1:
+                return None
+            end = at + (size >> 1) - 1
+            delta = records[at]
+            if delta > 127:
+                delta, at = long_varint(records, at + 1, delta)
+                at -= 1
+            if delta != seen:
+                seen, delta = delta, (delta >> 1) ^ -(delta & 1)
+                earliest, latest = min(earliest, delta), max(latest, delta)
+            offset = records[at + 1]
+            if offset < 128:
+                at += 2
+            elif (high := records[at + 2]) < 128:
+                offset += (high << 7) - 128
+                at += 3
+            else:
+                offset, at = long_varint(records, at + 2, offset)
+            size = records[at]
+            if size == 1:
+                lacks_keys = True
+                at += 1
+            else:
+                size, at = (size, at + 1) if size < 128 else long_varint(records, at + 1, size)
+                if size & 1:
+                    return None
+                at += size >> 1
+            size = records[at]
+            if size < 128:
+                at += 1
+            elif (high := records[at + 1]) < 128:
+                size += (high << 7) - 128
+                at += 2
+            else:
+                size, at = long_varint(records, at + 1, size)
+            if not size & 1:
+                at += size >> 1
+            at = _after_headers(records, at) if records[at] else at + 1
+            if at != end or offset != expected:
+                return None
+    except (IndexError, ValueError):
+        return None
+    return Summary(earliest, latest, lacks_keys) if at == len(records) else None
+
+
+def _after_headers(records: bytes, at: int) -> int:
+    """Return the position after the headers of a record. Raises IndexError and ValueError."""
+    count, at = read_varint(records, at)
+    if count & 1:
+        raise ValueError("a negative number of headers")
+    for _ in range(count >> 1):
+        key_size, at = read_varint(records, at)
+        if key_size & 1:
+            raise ValueError("a header without a key")
+        size, at = read_varint(records, at + (key_size >> 1))
+        at += 0 if size & 1 else size >> 1
+    return at
+
+
+def renumbered(records: bytes) -> bytes:
+    """Return well-formed records with the offsets 0, 1, 2 and so on."""
+    parts, at = list[bytes](), 0
+    while at < len(records):
+        size, start = batch_walk.varint(records, at)
+        _, before = batch_walk.varint(records, start + 1, bytes_max=10)
+        _, after = batch_walk.varint(records, before)
+        at = start + size
+        parts.append(_encode_bytes(records[start:before] + varint(2 * len(parts)) + records[after:at]))
+    return b"".join(parts)

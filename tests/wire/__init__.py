@@ -1,0 +1,1 @@
+"""The same generated requests to pykraft's brokers and to Apache Kafka's."""
