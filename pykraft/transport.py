@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 import socket
 import struct
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
 
@@ -58,7 +58,8 @@ class KafkaRequest(msgspec.Struct, frozen=True):
     `peer` is the other side as `host:port`; `is_incoming` is True for a request to this node, False for one it sends.
     `broker_id` is the broker that it is sent to or, for a request in an Envelope, the one that forwards it, if known.
     With an `error`, an interceptor rejects it: the response has that error, where Kafka places it.
-    `faults` says what interceptors did to it.
+    `faults` says what interceptors did to it. `error_topic` and `error_partition` limit the error. A broker that serves
+    clients gives its `topic_ids` by name.
     """
 
     frame: bytes
@@ -67,6 +68,9 @@ class KafkaRequest(msgspec.Struct, frozen=True):
     broker_id: int | None = None
     error: ErrorCode = ErrorCode.NONE
     faults: list[str] = msgspec.field(default_factory=list)
+    error_topic: str | None = None
+    error_partition: int | None = None
+    topic_ids: Mapping[str, bytes] | None = None
 
 
 class Traffic(msgspec.Struct):

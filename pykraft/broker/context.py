@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import Any, TypeVar, cast
+from typing import Any, NamedTuple, TypeVar, cast
 
 import trio
 
@@ -17,7 +17,7 @@ from pykraft.controller.authorizer import CLUSTER_NAME, AclOperation, AclResourc
 from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.controller.configs.effective import broker_configs
-from pykraft.controller.errors import default_error
+from pykraft.controller.errors import ApiError, default_error
 from pykraft.controller.result import Requester
 from pykraft.image.delta import MetadataDelta
 from pykraft.image.metadata_image import MetadataImage
@@ -93,6 +93,18 @@ class BrokerServices:
         self.metadata_changed.notify()
 
 
+class InjectedError(NamedTuple):
+    """The error that a fault rule gives a request: everywhere, at a topic, or at one partition of it."""
+
+    code: ErrorCode
+    topic: str | None
+    partition: int | None
+
+    def as_error(self) -> ApiError:
+        """Return the exception for handlers to raise."""
+        return ApiError(self.code, f"{self.code.name} was injected by a fault rule.")
+
+
 @dataclass(slots=True)
 class ClientContext:
     """A request as a handler sees it. `wait_disconnected` returns when the client closes its connection."""
@@ -103,6 +115,7 @@ class ClientContext:
     requester: Requester
     frame: bytes
     wait_disconnected: Callable[[], Awaitable[None]] = trio.sleep_forever
+    injected: InjectedError | None = None
 
     @property
     def image(self) -> MetadataImage:
@@ -112,6 +125,18 @@ class ClientContext:
     def part(self, cls: type[PartT]) -> PartT:
         """Return the broker's instance of a registered part."""
         return self.services.part(cls)
+
+    def injected_error(self, topic: str | None, partition: int | None = None) -> ErrorCode:
+        """Return the error that a fault rule gives a partition, or without one a whole topic; otherwise NONE."""
+        injected = self.injected
+        if injected is None or injected.topic not in (None, topic) or injected.partition not in (None, partition):
+            return ErrorCode.NONE
+        return injected.code
+
+    def check_injected(self, topic: str | None, partition: int | None = None) -> None:
+        """Raise the ApiError that a fault rule gives a partition or a whole topic, if any."""
+        if self.injected is not None and self.injected_error(topic, partition):
+            raise self.injected.as_error()
 
     def authorize(self, operation: AclOperation, resource_type: AclResourceType, name: str) -> bool:
         """Return whether the client may do the operation on a resource."""

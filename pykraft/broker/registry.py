@@ -29,6 +29,7 @@ class ClientHandler(NamedTuple):
     min_version: int
     max_version: int
     versions: range | None
+    injects: bool
 
 
 @dataclass
@@ -51,18 +52,22 @@ def handles(
     max_version: int = _ANY_VERSION,
     versions: range | None = None,
     settings: Iterable[str] = (),
+    injects: bool = False,
 ) -> Callable[[HandleT], HandleT]:
     """Register `handle(context, request)`, which returns the response or raises ApiError.
 
     `place_error(context, request, error)` builds the response for an error of the whole request; by default the error
     is where the controller has it for a forwarded API, and otherwise at the top. `needs` is the cluster operation
     that the client must be allowed. `min_version` and `max_version` narrow the versions of the release, and
-    `versions` replaces them. `settings` are the Kafka settings that the handler obeys.
+    `versions` replaces them. `settings` are the Kafka settings that the handler obeys. A handler that `injects` is
+    also called for a request with an injected error, and applies `context.injected` itself.
     """
 
     def register(handle: HandleT) -> HandleT:
         for key in keys:
-            _registry.handlers[key] = ClientHandler(handle, place_error, needs, min_version, max_version, versions)
+            _registry.handlers[key] = ClientHandler(
+                handle, place_error, needs, min_version, max_version, versions, injects
+            )
         _registry.settings.update(settings)
         return handle
 

@@ -1,4 +1,4 @@
-"""Which topic names are legal.
+"""Which topic names are legal, and which are Kafka's own.
 
 Source: clients/src/main/java/org/apache/kafka/common/internals/Topic.java.
 """
@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 from typing import Final
 
+INTERNAL_TOPICS: Final = frozenset({"__consumer_offsets", "__transaction_state", "__share_group_state"})
 TOPIC_NAME_CHARACTERS_MAX: Final = 249
 _LEGAL: Final = re.compile(r"[a-zA-Z0-9._-]+", re.ASCII)
 

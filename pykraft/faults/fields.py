@@ -1,4 +1,4 @@
-"""Fields of a message as a table, where Python has a function: what a request must have, or what a response gets."""
+"""Fields of a message as a table or a dictionary: what a request must have, or what a response gets."""
 
 from __future__ import annotations
 
@@ -103,6 +103,10 @@ def field_value(field: Field, value: object) -> Any:
         return None
     if field.struct is not None or field.is_array:
         raise FaultError(f"{field.attr}: expected {'array' if field.is_array else 'table of fields'}, got {value!r}")
+    if isinstance(value, bytes) and field.kind in ("uuid", "bytes", "records"):
+        return value
+    if field.attr.endswith("error_code") and isinstance(value, ErrorCode):
+        return int(value)
     if field.attr.endswith("error_code") and isinstance(value, str):
         if value not in ErrorCode.__members__:
             raise unknown("error", value, ErrorCode.__members__)

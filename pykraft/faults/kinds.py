@@ -19,11 +19,11 @@ from pykraft.common.documents import DocumentError, DocumentLimitError, decode_t
 from pykraft.faults.crash import POINTS, crash_rule
 from pykraft.faults.disk import STEPS, disk_rule
 from pykraft.faults.errors import FaultError, unknown
-from pykraft.faults.fields import ChangedFields, Fields, FixedResponse, field_named, field_value
+from pykraft.faults.fields import field_named, field_value
 from pykraft.faults.requests import Match, api_key, match_requests, request_rule
 from pykraft.faults.rule import Rule, Rules
 from pykraft.faults.zookeeper import OPS, zookeeper_rule
-from pykraft.protocol.api import request_class, response_class
+from pykraft.protocol.api import request_class
 
 T = TypeVar("T")
 
@@ -137,18 +137,6 @@ def value_from_text(text: str) -> object:
     return value
 
 
-def _request_rule(rules: Rules, /, api: str, **options: Any) -> Rule[Any]:
-    """`request_rule` with tables of fields instead of functions."""
-    request, answer = request_class(api_key(api)), response_class(api_key(api))
-    if "respond" in options:
-        options["respond"] = FixedResponse(Fields(answer, options["respond"]))
-    if "change" in options:
-        options["change"] = ChangedFields(Fields(answer, options["change"]))
-    if "change_request" in options:
-        options["change_request"] = ChangedFields(Fields(request, options["change_request"]))
-    return request_rule(rules, api, **options)
-
-
 def _with_fields(words: RuleOptions, options: Mapping[str, object]) -> dict[str, object]:
     """The options with fields of the request as they are in Python. Raises FaultError."""
     if not isinstance(api := options.get("api"), str):
@@ -173,6 +161,8 @@ REQUESTS: Final[RuleOptions] = {
     "broker": RuleOption(Form.WHOLE, "the broker that sends the request, or that it is sent to"),
     "version": RuleOption(Form.WHOLE, "the version of the request"),
     "client_id": RuleOption(Form.TEXT, "the client id of the request"),
+    "topic": RuleOption(Form.TEXT, "a topic that the request concerns; an `error` then hits only this topic"),
+    "partition": RuleOption(Form.WHOLE, "a partition of `topic`; an `error` then hits only this partition"),
     "when": RuleOption(Form.FUNCTION, "a predicate that is called with the request"),
 }
 """The options that select requests."""
@@ -197,15 +187,16 @@ OPTIONAL: Final[RuleOptions] = {
 
 ON: Final = Kind(
     "on",
-    "Requests that the controller receives, and requests that it sends to ZooKeeper-mode brokers.",
-    _request_rule,
+    "Requests that a controller or a broker receives, and those that a controller sends to ZooKeeper-mode brokers.",
+    request_rule,
     {
         **REQUESTS,
         **FREQUENCY,
         **COMMON,
         "error": RuleOption(Form.TEXT, "respond with this Kafka error, such as `NOT_CONTROLLER`"),
-        "drop": RuleOption(Form.FLAG, "never respond, and leave the connection open"),
-        "close": RuleOption(Form.FLAG, "close the connection instead of responding"),
+        "drop": RuleOption(Form.FLAG, "neither handle the request nor respond, and leave the connection open"),
+        "close": RuleOption(Form.FLAG, "close the connection instead of handling the request"),
+        "lose_response": RuleOption(Form.FLAG, "let the request take effect, then close instead of responding"),
         "truncate": RuleOption(Form.WHOLE, "send only this many bytes of the response, length included, then close"),
         "corrupt": RuleOption(
             Form.TEXT, "damage the `crc`, `length`, `offset` or `epoch` of the first batch in a Fetch response"

@@ -14,6 +14,8 @@ from pykraft.common.user_files import UserFileError
 from pykraft.faults.errors import FaultError, UnmetRuleError
 from pykraft.faults.kinds import kind_named
 from pykraft.faults.rule import Rules
+from pykraft.faults.scope import Scope
+from pykraft.protocol.api import ApiKey
 
 log = logging.getLogger(__name__)
 
@@ -42,7 +44,9 @@ def planned_rules(path: Path | None, rules: Rules | None = None) -> Iterator[Rul
 def check_plan(path: Path | None) -> None:
     """Raise as `load_plan` does, for a command that starts other things before it needs the plan."""
     if path is not None:
-        load_plan(path, Rules())
+        rules = Rules()
+        rules.scope = Scope(frozenset(), set(ApiKey))  # The plan may be for a cluster with brokers.
+        load_plan(path, rules)
 
 
 def load_plan(path: Path, rules: Rules) -> None:

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import dataclasses
 import inspect
+import logging
 import struct
 import time
 from collections.abc import Awaitable, Callable, Iterable, Mapping
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass, field, fields
 from functools import partial
 from types import GeneratorType
@@ -16,16 +18,20 @@ import trio
 from msgspec.structs import replace
 
 from pykraft.faults.corruption import Corruption, corrupt_records
+from pykraft.faults.editable import editable, refreeze
 from pykraft.faults.errors import FaultError, check_broker_id, not_a_broker, unknown
-from pykraft.faults.fields import check_wanted_value, field_named
+from pykraft.faults.fields import ChangedFields, Fields, FixedResponse, check_wanted_value, field_named, field_value
+from pykraft.faults.kafkas_errors import kafkas_errors
 from pykraft.faults.options import FREQUENCY, Delay, description, frequency, take
 from pykraft.faults.rule import Rule, Rules, RulesInForce
 from pykraft.faults.scope import AMONG_VOTERS, Scope
-from pykraft.gate import NoResponseError
+from pykraft.faults.topics import check_selection, concerns
+from pykraft.gate import NoResponseError, OneWayRequestError
 from pykraft.journal.request import Request, RequestT, ResponseT, decode_response_to_with_version
 from pykraft.protocol.api import ApiKey, api_name, request_class, response_class
 from pykraft.protocol.errors import ErrorCode, ProtocolError
 from pykraft.protocol.frame import encode_request, encode_response
+from pykraft.protocol.layout import fields_by_name, layout
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages.request_header import RequestHeaderData
 from pykraft.transport import KafkaRequest
@@ -37,6 +43,8 @@ When: TypeAlias = Callable[[Request], bool]
 Respond: TypeAlias = Callable[[Request], Any]
 Change: TypeAlias = Callable[[Request, Any], Any]
 
+log = logging.getLogger(__name__)
+
 _LENGTH: Final = struct.Struct(">i")
 APIS: Final = {api_name(key): key for key in ApiKey}
 """The keys of all APIs by Kafka's names, such as `BrokerHeartbeat`."""
@@ -45,7 +53,8 @@ APIS: Final = {api_name(key): key for key in ApiKey}
 @dataclass(frozen=True, slots=True)
 class Match:
     """Selects requests for a rule or a test: by `api`, `broker`, `version` and `client_id`, by the values in `fields`,
-    and by the predicate `when`. A `scope` leaves out requests that do not count for a whole cluster."""
+    by the `topic` and its `partition` that they concern, and by the predicate `when`. A `scope` leaves out requests
+    that do not count for a whole cluster."""
 
     api: ApiKey | None = None
     broker: int | None = None
@@ -54,6 +63,8 @@ class Match:
     when: When | None = None
     fields: Mapping[str, object] = field(default_factory=dict)
     scope: Scope | None = None
+    topic: str | None = None
+    partition: int | None = None
 
     def __post_init__(self) -> None:
         """Raises FaultError for a field that the request does not have, and for a value that could never match."""
@@ -65,6 +76,8 @@ class Match:
             raise FaultError(f"client_id={self.client_id!r}: give a text")
         if self.when is not None:
             check_function("when", self.when)
+        if self.topic is not None or self.partition is not None:
+            check_selection(self.api, self.topic, self.partition)
         if not self.fields:
             return
         if self.api is None:
@@ -91,6 +104,7 @@ class Match:
             and self.version in (None, request.version)
             and self.client_id in (None, request.client_id)
             and all(getattr(request.message, name) == value for name, value in self.fields.items())
+            and (self.topic is None or concerns(request, self.topic, self.partition))
             and (self.when is None or bool(self.when(request)))
         )
 
@@ -103,7 +117,7 @@ class Action:
     Kafka puts it. `drop` never responds and leaves the connection open. `close` closes the connection. `respond`
     supplies the whole response. Otherwise the request is handled as usual: `change_request` edits the request, `change`
     edits the response, `corrupt` damages the first record batch of a Fetch response, and `truncate` sends only that
-    many bytes of the response, its length included, and closes the connection.
+    many bytes of the response, its length included, and closes the connection. `lose_response` sends none of them.
     """
 
     delay_s: float = 0.0
@@ -116,6 +130,7 @@ class Action:
     respond: Respond | None = None
     change: Change | None = None
     change_request: Respond | None = None
+    lose_response: bool = False
 
     def __post_init__(self) -> None:
         """Raises FaultError for actions that exclude each other, and for none."""
@@ -126,13 +141,11 @@ class Action:
             )
         instead = [name for name in given if name in _INSTEAD]
         usual = [name for name in given if name not in (*_INSTEAD, "delay_s", "hold")]
-        if len(instead) > 1 or (instead and usual):
+        if len(instead) > 1 or (instead and usual) or (self.lose_response and self.truncate is not None):
             raise FaultError(f"{' and '.join(instead + usual)} exclude each other: give one of them")
         for name in ("respond", "change", "change_request"):
             if name in given and not callable(getattr(self, name)):
-                raise FaultError(
-                    f"{name}={getattr(self, name)!r}: give a function; a table of fields works only in a fault plan"
-                )
+                raise FaultError(f"{name}={getattr(self, name)!r}: give a function, or a dictionary of fields")
             if name in given:
                 check_function(name, getattr(self, name))
         Delay(self.delay_s, self.hold)
@@ -140,9 +153,14 @@ class Action:
             raise FaultError(f"truncate={self.truncate}: give the number of bytes to send")
 
 
+_FROM_TABLES: Final[Mapping[str, tuple[Callable[[int], type[Message]], Callable[[Fields], object]]]] = {
+    "respond": (response_class, FixedResponse),
+    "change": (response_class, ChangedFields),
+    "change_request": (request_class, ChangedFields),
+}
 _INSTEAD: Final = ("error", "drop", "close", "respond")
 ACTIONS: Final = tuple(Action.__dataclass_fields__)
-OPTIONS: Final = ("broker", "version", "client_id", "when", *FREQUENCY, *ACTIONS, "optional")
+OPTIONS: Final = ("broker", "version", "client_id", "topic", "partition", "when", *FREQUENCY, *ACTIONS, "optional")
 """The options of `request_rule`. Every other option names a field of the request."""
 
 
@@ -198,10 +216,26 @@ def match_requests(
     version: int | None = None,
     client_id: str | None = None,
     when: When | None = None,
-    **fields: object,
+    **fields: Any,
 ) -> Match:
-    """Build the Match of a test or a rule. Raises FaultError for an unknown API or field, with the closest name."""
-    return Match(None if api is None else api_key(api), broker, version, client_id, when, fields)
+    """Build the Match of a test or a rule; `fields` are those of the request, and `topic` and `partition`.
+
+    Raises FaultError for an unknown API or field, with the closest name.
+    """
+    topic, partition = fields.pop("topic", None), fields.pop("partition", None)
+    key = None if api is None else api_key(api)
+    if key is not None:
+        fields = dict(_wanted(request_class(key), name, value) for name, value in fields.items())
+    return Match(key, broker, version, client_id, when, fields, None, topic, partition)
+
+
+def _wanted(request: type[Message], name: str, value: object) -> tuple[str, object]:
+    """Return a field's name in Python, and its value with `Fields` for a dictionary. Raises FaultError."""
+    found = fields_by_name(request).get(name) or next((each for each in layout(request) if each.attr == name), None)
+    if found is None:
+        return name, value
+    has_table = isinstance(value, Mapping) or (isinstance(value, list) and any(isinstance(e, Mapping) for e in value))
+    return found.attr, field_value(found, value) if has_table else value
 
 
 def request_rule(rules: Rules, /, api: Api, *, optional: bool = False, **options: Any) -> RequestRule:
@@ -214,12 +248,30 @@ def request_rule(rules: Rules, /, api: Api, *, optional: bool = False, **options
     match = match_requests(api, **options).within(rules.scope)
     if actions.get("error") is not None:
         actions["error"] = error_named(actions["error"])
+        _check_error(words, match, actions["error"])
+    for name, (message, from_table) in _FROM_TABLES.items():
+        if isinstance(actions.get(name), Mapping):
+            actions[name] = from_table(Fields(message(api_key(api)), actions[name]))
     if actions.get("corrupt") is not None:
         actions["corrupt"] = _corruption(actions["corrupt"], match.api)
     given = {name: value for name, value in actions.items() if value is not None}
     rule: RequestRule = RequestRule(rules, words, frequency(times), optional=optional)
     rule.match, rule.action = match, Action(**given)
     return rules.add(rule)
+
+
+def _check_error(description: str, match: Match, error: ErrorCode) -> None:
+    """Raise FaultError for an error that cannot be limited as `match` says; warn of one that Kafka never returns."""
+    assert match.api is not None
+    if match.topic is not None and (match.scope is None or match.api not in match.scope.broker_apis):
+        raise FaultError(
+            f"topic={match.topic!r}: only the brokers of a cluster limit an error to a topic; otherwise use change"
+        )
+    if (known := kafkas_errors(match.api)) is not None and error not in known:
+        log.warning(
+            "%s: Kafka never returns %s for %s, so a client need not handle it. Kafka's errors are %s",
+            description, error.name, api_name(match.api), ", ".join(sorted(each.name for each in known)),
+        )  # fmt: skip
 
 
 def standing_rule(rules: Rules, api: ApiKey, **options: Any) -> RequestRule:
@@ -328,7 +380,10 @@ async def _apply(rule: RequestRule, request: Request, deliver: Deliver) -> bytes
     if action.drop or action.close:
         raise NoResponseError(closes=action.close)
     if action.error:
-        return await _delivered(deliver, replace(sent, error=action.error))
+        return await _delivered(
+            deliver,
+            replace(sent, error=action.error, error_topic=rule.match.topic, error_partition=rule.match.partition),
+        )
     if action.respond is not None:
         response = _call(rule, action.respond, response_class(header.request_api_key), None, request)
         return _encoded(rule, request, response, _version(header, response))
@@ -337,6 +392,10 @@ async def _apply(rule: RequestRule, request: Request, deliver: Deliver) -> bytes
         sent = replace(sent, frame=_written(rule, lambda: encode_request(header, changed)))
     if action.truncate is not None and not sent.is_incoming:
         raise NoResponseError(closes=True, beginning=_with_length(sent.frame)[: action.truncate])
+    if action.lose_response:
+        with suppress(OneWayRequestError):
+            request.answer = await _delivered(deliver, sent)
+        raise NoResponseError(closes=True)
     answer = request.answer = await _delivered(deliver, sent)
     if action.change is not None:
         response, version = decode_response_to_with_version(header, answer)
@@ -392,11 +451,13 @@ def _call(
     If the function fails or returns another type, the connection closes and `Rule.wait` raises the error in the test.
     """
     try:
-        result = function(*args)
+        with nullcontext() if if_none is None or isinstance(function, ChangedFields) else editable(if_none):
+            result = function(*args)
         result = if_none if result is None else result
         if not isinstance(result, wanted):
             name = getattr(function, "__name__", "the function")
             raise TypeError(f"{rule.description}: {name} must return a {wanted.__name__}, not {result!r}")
+        refreeze(result)
     except Exception as error:
         rule.fail(error)
         raise NoResponseError(closes=True) from error

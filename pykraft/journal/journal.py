@@ -15,7 +15,7 @@ import trio
 from msgspec.structs import replace
 
 from pykraft.journal.request import Request, current_request
-from pykraft.journal.secrets import blank_request, blank_response
+from pykraft.journal.secrets import blank_brokers_request, blank_brokers_response, blank_request, blank_response
 from pykraft.transport import KafkaRequest
 
 REQUESTS_KEPT_MAX: Final = 10_000
@@ -141,7 +141,8 @@ class Journal:
         if not isinstance(message, KafkaRequest):
             return await deliver(message)
         begun_s, kept = time.monotonic(), None
-        frame = blank_request(message.frame)
+        topic_ids = message.topic_ids
+        frame = (blank_request if topic_ids is None else blank_brokers_request)(message.frame)
         sent = message if frame is message.frame else replace(message, frame=frame)
         request: Request = Request(
             sent, time.time_ns() // 1_000_000, node_id=self._node_id, at_standby=self._is_standby()
@@ -150,7 +151,9 @@ class Journal:
         around = current_request.set(request)
         try:
             answer: bytes = await deliver(message)
-            kept = blank_response(frame, answer)
+            kept = (
+                blank_response(frame, answer) if topic_ids is None else blank_brokers_response(frame, answer, topic_ids)
+            )
         except BaseException as error:
             request.unanswered = "cancelled" if isinstance(error, trio.Cancelled) else str(error) or repr(error)
             raise

@@ -1,16 +1,18 @@
 """Blanks secrets in frames before they are kept: they become zeros or asterisks of the same length.
 
 Secret are the fields in SECRET_FIELDS, wherever they stand, and the values of the configs for which
-`is_secret_config` holds. What cannot be decoded and could hold a secret is blanked as a whole.
+`is_secret_config` holds. What cannot be decoded and could hold a secret is blanked as a whole. The records that
+a broker of `pykraft cluster` receives and sends stay, except those that it sends of Kafka's internal topics.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from functools import cache
 from typing import Any, Final
 
 from pykraft.controller.secrets import SECRET_FIELDS, is_secret_config
+from pykraft.controller.topic_names import INTERNAL_TOPICS
 from pykraft.image.model import ResourceType
 from pykraft.log.batch import CRC_START, HEADER_SIZE, LENGTH_OVERHEAD, decode_batch, encode_batch, read_header
 from pykraft.log.errors import LogError
@@ -33,6 +35,31 @@ HARMLESS_MAX: Final = 10_000
 _harmless: Final[set[bytes]] = set()
 """Offset, size, epoch and CRC of batches without secrets: every broker fetches the same ones."""
 _concerned: Final[dict[type[AnyStruct], bool]] = {}
+
+
+def blank_brokers_request(frame: bytes) -> bytes:
+    """As `blank_request`, for a request to a broker that serves clients."""
+    return frame if _api_key(frame) == ApiKey.PRODUCE else blank_request(frame)
+
+
+def blank_brokers_response(request: bytes, frame: bytes, topic_ids: Mapping[str, bytes]) -> bytes:
+    """As `blank_response`, for the response of a broker that serves clients and knows these topics."""
+    if _api_key(request) != ApiKey.FETCH:
+        return blank_response(request, frame)
+    internal = {name: topic_ids[name] for name in INTERNAL_TOPICS if name in topic_ids}
+    if not any(name.encode() in frame or topic_id in frame for name, topic_id in internal.items()):
+        return frame
+    try:
+        version = decode_request_header(request)[0].request_api_version
+        body: Any
+        header, header_version, body = decode_response(frame, ApiKey.FETCH, version)
+        for topic in body.responses:
+            if topic.topic in internal or topic.topic_id in internal.values():
+                for partition in topic.partitions:
+                    partition.records = partition.records and bytes(len(partition.records))
+        return bytes(header.encode(header_version) + body.encode(version))
+    except ProtocolError:
+        return _blanked_whole(frame)
 
 
 def blank_request(frame: bytes) -> bytes:

@@ -81,7 +81,7 @@ def as_json(request: Request) -> dict[str, Any]:
     try:
         found |= {"broker": request.broker, "client_id": request.client_id}
         found |= {"api": request.api, "version": request.version}
-        found["request"] = to_json(request.message, request.version)
+        found["request"] = to_json(request.message, request.version, records=is_at_broker(request))
         found["response"] = response_json(request)
         found["errors"] = request.errors
     except ProtocolError as error:
@@ -97,4 +97,4 @@ def response_json(request: Request) -> dict[str, Any] | None:
     version = request.version
     if request.header.request_api_key == ApiKey.API_VERSIONS and version > response.MAX_VERSION:
         version = 0  # a version that is not offered is answered in version 0 (KIP-511)
-    return to_json(response, version)
+    return to_json(response, version, records=is_at_broker(request))

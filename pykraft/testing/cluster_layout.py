@@ -121,6 +121,8 @@ def local_host(host: str) -> str:
 
 def release_named(text: str) -> Release:
     """Return the release for a name such as `4.1`. Raises ConfigError."""
+    if not isinstance(text, str):
+        raise ConfigError(f"release={text!r}: give the name of one release as a text, such as '4.1'")
     try:
         return Release.from_text(text)
     except UnknownMetadataVersionError as error:

@@ -120,6 +120,8 @@ class Handle(ABC):
         broker: int | None = None,
         version: int | None = None,
         client_id: str | None = None,
+        topic: str | None = None,
+        partition: int | None = None,
         when: Callable[[Request[RequestT, ResponseT]], bool] | None = None,
         times: int | None = 1,
         nth: int | None = None,
@@ -130,11 +132,14 @@ class Handle(ABC):
         hold: bool = False,
         drop: bool = False,
         close: bool = False,
+        lose_response: bool = False,
         truncate: int | None = None,
         corrupt: Literal["crc", "length", "offset", "epoch"] | None = None,
-        respond: Callable[[Request[RequestT, ResponseT]], ResponseT | None] | None = None,
-        change: Callable[[Request[RequestT, ResponseT], ResponseT], ResponseT | None] | None = None,
-        change_request: Callable[[Request[RequestT, ResponseT]], RequestT | None] | None = None,
+        respond: Callable[[Request[RequestT, ResponseT]], ResponseT | None] | Mapping[str, object] | None = None,
+        change: Callable[[Request[RequestT, ResponseT], ResponseT], ResponseT | None]
+        | Mapping[str, object]
+        | None = None,
+        change_request: Callable[[Request[RequestT, ResponseT]], RequestT | None] | Mapping[str, object] | None = None,
         optional: bool = False,
         **fields: object,
     ) -> RequestRule[RequestT, ResponseT]:
@@ -144,14 +149,16 @@ class Handle(ABC):
         The rule applies to incoming requests, and to the requests that the controller sends to ZooKeeper-mode brokers.
         A rule of a quorum fires at whichever controller is active.
 
-        Select requests by `broker` (its id), `version`, `client_id`, the values of request `fields`, or a predicate
+        Select requests by `broker` (its id), `version`, `client_id`, the `topic` and its `partition` that they concern,
+        the values of request `fields` (a dictionary for a struct, or for any element of an array), or a predicate
         `when(request)`. Apply the rule from the `nth` match on, to one match in `every`, or with a `probability`.
 
-        Faults: respond with an `error` (or its name); wait `delay_s` seconds before handling the request, or `hold` it
-        until `release()`; `drop` the request without a response; `close` the connection; send `truncate` bytes of the
-        response and close; `corrupt` the records of a Fetch response. `respond(request)` returns the whole response,
-        `change(request, response)` a changed response, and `change_request(request)` a changed request; a function that
-        returns None has changed its argument in place.
+        Faults: respond with an `error` (or its name), only at `topic` and `partition` if these are given; wait
+        `delay_s` seconds before handling the request, or `hold` it until `release()`; `drop` the request without a
+        response; `close` the connection; let the request take effect and then `lose_response`; send `truncate` bytes of
+        the response and close; `corrupt` the records of a Fetch response. `respond(request)` returns the whole
+        response, `change(request, response)` a changed response, and `change_request(request)` a changed request; a
+        function that returns None has changed its argument in place. Each also takes a dictionary of fields.
 
         Only the first matching rule applies: rules with limited `times` come first, then older before newer. A rule
         that never applied fails the test at its end, unless the rule is `optional`.
@@ -161,6 +168,7 @@ class Handle(ABC):
         """
         options: dict[str, Any] = {
             "broker": broker, "version": version, "client_id": client_id, "when": when,
+            "topic": topic, "partition": partition, "lose_response": lose_response,
             "times": times, "nth": nth, "every": every, "probability": probability,
             "error": error, "delay_s": delay_s, "hold": hold, "drop": drop, "close": close, "truncate": truncate,
             "corrupt": corrupt, "respond": respond, "change": change, "change_request": change_request,

@@ -212,7 +212,7 @@ def test_records_are_corrupted(c: Controller, corrupt: Any) -> None:
         ("BrokerHeartbeat", {"corrupt": "crc"}, "only the records in the response to a Fetch"),
         ("Fetch", {}, "the rule does nothing"),
         ("Fetch", {"drop": True, "close": True}, "drop and close exclude each other"),
-        ("Fetch", {"change": {"error_code": 6}}, "give a function"),
+        ("Fetch", {"change": 6}, "give a function"),
         ("Fetch", {"drop": True, "times": 0}, "times=0: give a whole number of at least 1"),
         ("Fetch", {"drop": True, "probability": 2}, "above 0, at most 1"),
     ],

@@ -33,20 +33,25 @@ def _place_error(
     )
 
 
-@handles(ApiKey.DELETE_RECORDS, place_error=_place_error)
+@handles(ApiKey.DELETE_RECORDS, place_error=_place_error, injects=True)
 async def handle(context: ClientContext, request: DeleteRecordsRequestData) -> m.DeleteRecordsResponseData:
     response = _place_error(context, request, RequestError(ErrorCode.REQUEST_TIMED_OUT, None))
     deleted: list[tuple[SimulatedPartition, int, m.DeleteRecordsPartitionResult]] = []
     for topic, results in zip(request.topics, response.topics, strict=True):
         for wanted, result in zip(topic.partitions, results.partitions, strict=True):
+            injected = context.injected_error(topic.name, wanted.partition_index)
             try:
+                if injected is not ErrorCode.REQUEST_TIMED_OUT:  # That error comes after the leader has deleted.
+                    context.check_injected(topic.name, wanted.partition_index)
                 context.check_topic_operation(AclOperation.DELETE, topic.name)
                 replica = context.services.replicas.find(topic.name, wanted.partition_index)
                 if topic.name in INTERNAL_TOPICS:
                     raise ApiError(ErrorCode.INVALID_TOPIC_EXCEPTION, f"{topic.name} is an internal topic.")
-                deleted.append((replica, replica.delete_records(wanted.offset), result))
+                offset = replica.delete_records(wanted.offset)
+                if not injected:
+                    deleted.append((replica, offset, result))
             except ApiError as error:
-                result.error_code = error.code
+                result.error_code = injected or error.code
 
     def is_complete() -> bool:
         for replica, offset, result in deleted:

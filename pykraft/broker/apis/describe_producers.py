@@ -24,10 +24,11 @@ def _place_error(
     )
 
 
-@handles(ApiKey.DESCRIBE_PRODUCERS, place_error=_place_error)
+@handles(ApiKey.DESCRIBE_PRODUCERS, place_error=_place_error, injects=True)
 async def handle(context: ClientContext, request: DescribeProducersRequestData) -> m.DescribeProducersResponseData:
     def result(topic: str, index: int) -> m.PartitionResponse:
         try:
+            context.check_injected(topic, index)
             context.check_topic_operation(AclOperation.READ, topic)
             batches = context.services.replicas.find(topic, index).log.producers.latest
         except ApiError as error:

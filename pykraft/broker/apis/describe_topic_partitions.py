@@ -36,7 +36,7 @@ def _place_error(
     return DescribeTopicPartitionsResponseData(topics=[Topic(error.code, each.name) for each in request.topics])
 
 
-@handles(ApiKey.DESCRIBE_TOPIC_PARTITIONS, place_error=_place_error, settings=(PAGE_SIZE,))
+@handles(ApiKey.DESCRIBE_TOPIC_PARTITIONS, place_error=_place_error, settings=(PAGE_SIZE,), injects=True)
 async def handle(
     context: ClientContext, request: DescribeTopicPartitionsRequestData
 ) -> DescribeTopicPartitionsResponseData:
@@ -47,6 +47,9 @@ async def handle(
     remaining = max(1, min(number(context.services.config, PAGE_SIZE), request.response_partition_limit))
     alive, response = nodes(image, context.requester.listener), DescribeTopicPartitionsResponseData()
     for name in sorted(name for name in wanted or image.topics_by_name if name >= first_name):
+        if injected := context.injected_error(name):
+            response.topics.append(Topic(injected, name))
+            continue
         if not context.authorize(AclOperation.DESCRIBE, AclResourceType.TOPIC, name):
             response.topics += [Topic(ErrorCode.TOPIC_AUTHORIZATION_FAILED, name)] if wanted else []
             continue
@@ -62,6 +65,8 @@ async def handle(
         indexes = range(first_index if name == first_name else 0, len(topic.partitions))
         described.topic_id = topic.id
         described.partitions = [_partition(image, alive, each, topic.partitions[each]) for each in indexes[:remaining]]
+        for each in described.partitions if context.injected else ():
+            each.error_code = context.injected_error(name, each.partition_index)
         if len(indexes) > remaining:
             response.next_cursor = Cursor(name, indexes[remaining])
             break

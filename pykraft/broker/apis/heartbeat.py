@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pykraft.broker.context import ClientContext
 from pykraft.broker.groups.coordinator import authorized_shard
+from pykraft.broker.groups.injected import raise_injected
 from pykraft.broker.registry import handles
 from pykraft.controller.authorizer import AclOperation
 from pykraft.protocol.api import ApiKey
@@ -11,8 +12,9 @@ from pykraft.protocol.messages.heartbeat_request import HeartbeatRequestData
 from pykraft.protocol.messages.heartbeat_response import HeartbeatResponseData
 
 
-@handles(ApiKey.HEARTBEAT)
+@handles(ApiKey.HEARTBEAT, injects=True)
 async def handle(context: ClientContext, request: HeartbeatRequestData) -> HeartbeatResponseData:
+    raise_injected(context, request)
     with authorized_shard(context, AclOperation.READ, request.group_id).changing(request.group_id) as (group, now_s):
         error = group.heartbeat(request.member_id, request.group_instance_id, request.generation_id, now_s)
     return HeartbeatResponseData(error_code=error)

@@ -8,6 +8,7 @@ from uuid import uuid4
 from pykraft.broker.context import ClientContext
 from pykraft.broker.groups.coordinator import authorized_shard
 from pykraft.broker.groups.group import Group, Join, join_error
+from pykraft.broker.groups.injected import raise_injected
 from pykraft.broker.registry import handles
 from pykraft.broker.settings import number
 from pykraft.controller.authorizer import AclOperation
@@ -32,8 +33,9 @@ def _place_error(context: ClientContext, request: JoinGroupRequestData, error: R
     return _for_version(join_error(error.code, request.member_id), context.api_version)
 
 
-@handles(ApiKey.JOIN_GROUP, place_error=_place_error, settings=SESSION_TIMEOUTS)
+@handles(ApiKey.JOIN_GROUP, place_error=_place_error, settings=SESSION_TIMEOUTS, injects=True)
 async def handle(context: ClientContext, request: JoinGroupRequestData) -> JoinGroupResponseData:
+    raise_injected(context, request)
     shard = authorized_shard(context, AclOperation.READ, request.group_id)
     lowest_ms, highest_ms = (number(context.services.config, key) for key in SESSION_TIMEOUTS)
     if not lowest_ms <= request.session_timeout_ms <= highest_ms:

@@ -1,12 +1,11 @@
 """ListOffsets (2), from v1: the earliest and the latest offset, and offsets by time.
 
-- A search by time reads the records of one batch; for snappy, lz4 and zstd it needs the extra `compression`.
 Sources: Partition.fetchOffsetForTimestamp, UnifiedLog.fetchOffsetByTimestamp.
 """
 
 from __future__ import annotations
 
-import logging
+import math
 from collections import Counter
 from typing import Final
 
@@ -22,12 +21,15 @@ from pykraft.protocol.messages.list_offsets_request import ListOffsetsPartition,
 from pykraft.server.services import RequestError
 
 _LATEST, _EARLIEST, _MAX_TIMESTAMP, _EARLIEST_LOCAL = -1, -2, -3, -4
+_LATEST_TIERED, _EARLIEST_PENDING_UPLOAD = -5, -6
+_SINCE: Final = {
+    _LATEST: 1, _EARLIEST: 1, _MAX_TIMESTAMP: 7, _EARLIEST_LOCAL: 8, _LATEST_TIERED: 9, _EARLIEST_PENDING_UPLOAD: 11,
+}  # fmt: skip
+"""The first version with each special timestamp."""
 _CONSUMER_ID: Final = -1
 _LEADER_EPOCH_SINCE: Final = 4
 _OFFSET_NOT_AVAILABLE_SINCE: Final = 5
 _NOT_FOUND: Final = -1, -1, -1
-
-log = logging.getLogger(__name__)
 
 
 def _place_error(
@@ -44,23 +46,24 @@ def _place_error(
     )
 
 
-@handles(ApiKey.LIST_OFFSETS, place_error=_place_error, min_version=1)
+@handles(ApiKey.LIST_OFFSETS, place_error=_place_error, min_version=1, injects=True)
 async def handle(context: ClientContext, request: ListOffsetsRequestData) -> m.ListOffsetsResponseData:
     counts = Counter((topic.name, each.partition_index) for topic in request.topics for each in topic.partitions)
 
     def result(topic: str, wanted: ListOffsetsPartition) -> m.ListOffsetsPartitionResponse:
         index = wanted.partition_index
         try:
+            context.check_injected(topic, index)
             context.check_topic_operation(AclOperation.DESCRIBE, topic)
             if counts[topic, index] > 1:
                 raise ApiError(ErrorCode.INVALID_REQUEST, f"{topic}-{index} is in the request twice.")
+            if wanted.timestamp < 0 and context.api_version < _SINCE.get(wanted.timestamp, math.inf):
+                raise ApiError(ErrorCode.UNSUPPORTED_VERSION, f"This version has no timestamp {wanted.timestamp}.")
             replica = context.services.replicas.leader(topic, index, wanted.current_leader_epoch)
             timestamp_ms, offset, epoch = _find(replica, wanted.timestamp, request.replica_id == _CONSUMER_ID)
         except ApiError as error:
             code = error.code
-            if code is ErrorCode.UNSUPPORTED_COMPRESSION_TYPE:
-                log.warning("ListOffsets by time fails for %s-%d: %s", topic, index, error.message)
-            elif code is ErrorCode.OFFSET_NOT_AVAILABLE and context.api_version < _OFFSET_NOT_AVAILABLE_SINCE:
+            if code is ErrorCode.OFFSET_NOT_AVAILABLE and context.api_version < _OFFSET_NOT_AVAILABLE_SINCE:
                 code = ErrorCode.LEADER_NOT_AVAILABLE
             return m.ListOffsetsPartitionResponse(index, code)
         epoch = epoch if context.api_version >= _LEADER_EPOCH_SINCE else -1

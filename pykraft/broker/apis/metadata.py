@@ -42,7 +42,7 @@ def _place_error(context: object, request: MetadataRequestData, error: RequestEr
     return m.MetadataResponseData(topics=topics, error_code=error.code)
 
 
-@handles(ApiKey.METADATA, place_error=_place_error, settings=(AUTO_CREATE,))
+@handles(ApiKey.METADATA, place_error=_place_error, settings=(AUTO_CREATE,), injects=True)
 async def handle(context: ClientContext, request: MetadataRequestData) -> m.MetadataResponseData:
     image, broker, version = context.image, context.services.broker, context.api_version
     alive = nodes(image, context.requester.listener)
@@ -63,6 +63,9 @@ async def handle(context: ClientContext, request: MetadataRequestData) -> m.Meta
     missing = []
     for name in names:
         topic = _describe(image, alive, name, version)
+        if context.injected is not None and _inject(context, topic):
+            response.topics.append(topic)
+            continue
         if topic.error_code and creates and not _may_create(context, name):
             topic.error_code = ErrorCode.TOPIC_AUTHORIZATION_FAILED
         elif request.include_topic_authorized_operations:
@@ -70,9 +73,27 @@ async def handle(context: ClientContext, request: MetadataRequestData) -> m.Meta
         if creates and topic.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
             missing.append(name)
         response.topics.append(topic)
+    if context.injected is not None and context.injected.topic is None:
+        for topic in response.topics:
+            topic.error_code = context.injected.code
+        if not response.topics or context.injected.code is ErrorCode.REBOOTSTRAP_REQUIRED:
+            response.error_code = context.injected.code
     if missing:
         await context.part(TopicCreator).create(context, missing)
     return response
+
+
+def _inject(context: ClientContext, topic: m.MetadataResponseTopic) -> bool:
+    """Apply an injected error, and return whether it concerns the whole topic, which is then not created either."""
+    if code := context.injected_error(topic.name):
+        topic.error_code, topic.partitions = code, []
+        return True
+    for partition in topic.partitions:
+        if code := context.injected_error(topic.name, partition.partition_index):
+            partition.error_code = code
+            if code in (ErrorCode.LEADER_NOT_AVAILABLE, ErrorCode.LISTENER_NOT_FOUND):
+                partition.leader_id = NO_LEADER
+    return False
 
 
 def _may(context: ClientContext, operation: AclOperation, topic: str) -> bool:

@@ -10,6 +10,7 @@ from typing import Final
 
 from pykraft.broker.context import ClientContext
 from pykraft.broker.groups.coordinator import GroupCoordinator
+from pykraft.broker.groups.injected import raise_injected
 from pykraft.broker.groups.shard import PartitionName
 from pykraft.broker.groups.topics import partition_error, topic_name
 from pykraft.broker.registry import handles
@@ -45,8 +46,9 @@ def _place_error(context: object, request: OffsetCommitRequestData, error: Reque
     return _response(request, lambda *_: error.code)
 
 
-@handles(ApiKey.OFFSET_COMMIT, place_error=_place_error, min_version=1, settings=(METADATA_BYTES,))
+@handles(ApiKey.OFFSET_COMMIT, place_error=_place_error, min_version=1, settings=(METADATA_BYTES,), injects=True)
 async def handle(context: ClientContext, request: OffsetCommitRequestData) -> OffsetCommitResponseData:
+    raise_injected(context, request)
     if not context.authorize(AclOperation.READ, AclResourceType.GROUP, request.group_id):
         raise default_error(ErrorCode.GROUP_AUTHORIZATION_FAILED)
     names = {(each.name, each.topic_id): topic_name(context, each.name, each.topic_id) for each in request.topics}

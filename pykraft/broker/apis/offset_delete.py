@@ -5,6 +5,8 @@ Needs DELETE on the group and READ on the topic.
 
 from __future__ import annotations
 
+from typing import Final
+
 from pykraft.broker.context import ClientContext
 from pykraft.broker.groups.coordinator import authorized_shard
 from pykraft.broker.groups.members import CONSUMER_PROTOCOL_TYPE, subscribed_topics
@@ -21,9 +23,16 @@ from pykraft.protocol.messages.offset_delete_response import (
     OffsetDeleteResponseTopic,
 )
 
+_OF_PARTITIONS: Final = (
+    ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.TOPIC_AUTHORIZATION_FAILED, ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC,
+)  # fmt: skip
+"""The errors that Kafka has at each partition; the others concern the whole group."""
 
-@handles(ApiKey.OFFSET_DELETE)
+
+@handles(ApiKey.OFFSET_DELETE, injects=True)
 async def handle(context: ClientContext, request: OffsetDeleteRequestData) -> OffsetDeleteResponseData:
+    if context.injected is not None and context.injected.topic is None and context.injected.code not in _OF_PARTITIONS:
+        raise context.injected.as_error()
     shard = authorized_shard(context, AclOperation.DELETE, request.group_id)
     if not shard.has_group(request.group_id):
         raise ApiError(ErrorCode.GROUP_ID_NOT_FOUND, "The group does not exist.")

@@ -30,6 +30,11 @@ GROUP_ERROR_SINCE: Final = 2
 BATCHES_SINCE: Final = 8
 TOPIC_IDS_SINCE: Final = 10
 _NO_OFFSET: Final = OffsetCommitValue(offset=-1)
+_OF_PARTITIONS: Final = (
+    ErrorCode.UNSTABLE_OFFSET_COMMIT, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.UNKNOWN_TOPIC_ID,
+    ErrorCode.TOPIC_AUTHORIZATION_FAILED,
+)  # fmt: skip
+"""The errors that Kafka has at each partition; the others concern the whole group."""
 
 
 def _groups(context: ClientContext, request: OffsetFetchRequestData) -> list[OffsetFetchRequestGroup]:
@@ -68,8 +73,10 @@ def _place_error(
     return _response(context, [_failed(context, group, error.code) for group in _groups(context, request)])
 
 
-@handles(ApiKey.OFFSET_FETCH, place_error=_place_error, min_version=1)
+@handles(ApiKey.OFFSET_FETCH, place_error=_place_error, min_version=1, injects=True)
 async def handle(context: ClientContext, request: OffsetFetchRequestData) -> r.OffsetFetchResponseData:
+    if context.injected is not None and context.injected.topic is None and context.injected.code not in _OF_PARTITIONS:
+        raise context.injected.as_error()
     return _response(context, [_fetch(context, group) for group in _groups(context, request)])
 
 
@@ -84,6 +91,10 @@ def _fetch(context: ClientContext, group: OffsetFetchRequestGroup) -> r.OffsetFe
         error = topic_error(context, AclOperation.DESCRIBE, name)
         if not error or group.topics is not None:
             response.topics.append(_topic(topic, name or "", {} if error else offsets, error))
+            partitions = response.topics[-1].partitions
+            for position, each in enumerate(partitions if context.injected else ()):
+                if injected := context.injected_error(name, each.partition_index):
+                    partitions[position] = r.OffsetFetchResponsePartitions(each.partition_index, -1, -1, "", injected)
     return response
 
 

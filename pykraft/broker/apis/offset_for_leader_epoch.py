@@ -31,12 +31,13 @@ def _place_error(
     )
 
 
-@handles(ApiKey.OFFSET_FOR_LEADER_EPOCH, place_error=_place_error)
+@handles(ApiKey.OFFSET_FOR_LEADER_EPOCH, place_error=_place_error, injects=True)
 async def handle(
     context: ClientContext, request: OffsetForLeaderEpochRequestData
 ) -> m.OffsetForLeaderEpochResponseData:
     def result(topic: str, wanted: OffsetForLeaderPartition) -> m.EpochEndOffset:
         try:
+            context.check_injected(topic, wanted.partition)
             if not context.may_on_cluster(AclOperation.CLUSTER_ACTION):
                 context.check_topic_operation(AclOperation.DESCRIBE, topic)
             replica = context.services.replicas.leader(topic, wanted.partition, wanted.current_leader_epoch)

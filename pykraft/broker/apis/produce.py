@@ -1,4 +1,4 @@
-"""Produce (0), from v3: appends one batch to each partition, as it comes.
+"""Produce (0), from v3: appends one batch to each partition, after it has checked every record.
 
 - acks=all waits for the high watermark. acks=0 gets no response, and any error closes the connection.
 Sources: KafkaApis.handleProduceRequest, ReplicaManager.appendRecords.
@@ -6,14 +6,15 @@ Sources: KafkaApis.handleProduceRequest, ReplicaManager.appendRecords.
 
 from __future__ import annotations
 
-from typing import Final
+import logging
+from typing import Final, NamedTuple
 
 from pykraft.broker.context import ClientContext
 from pykraft.broker.leader_hints import LeaderHints
 from pykraft.broker.registry import handles
-from pykraft.broker.replication.partition import Appended, SimulatedPartition
+from pykraft.broker.replication.partition import SimulatedPartition
 from pykraft.broker.replication.replica_manager import INTERNAL_TOPICS, wait_for_commits
-from pykraft.broker.storage.log_validator import NO_TRANSACTIONS, InvalidRecordsError, only_batch
+from pykraft.broker.storage.log_validator import NO_TRANSACTIONS, InvalidRecordsError, is_transactional, only_batch
 from pykraft.controller.authorizer import AclOperation
 from pykraft.controller.errors import ApiError, default_error
 from pykraft.gate import NoResponseError, OneWayRequestError
@@ -21,11 +22,28 @@ from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import produce_response as m
 from pykraft.protocol.messages.produce_request import PartitionProduceData, ProduceRequestData
+from pykraft.protocol.uuids import Uuid
 from pykraft.server.services import RequestError
 
 _ACKS_ALL: Final = -1
 _LEADER_HINTS_SINCE: Final = 10
 _TOPIC_IDS_SINCE: Final = 13
+_AFTER_APPEND: Final = (ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND, ErrorCode.REQUEST_TIMED_OUT)
+"""The errors that Kafka returns for a batch that the leader has stored."""
+_WITHOUT_START_OFFSET: Final = (
+    ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.MESSAGE_TOO_LARGE, ErrorCode.RECORD_LIST_TOO_LARGE,
+    ErrorCode.CORRUPT_MESSAGE, ErrorCode.KAFKA_STORAGE_ERROR,
+)  # fmt: skip
+
+log = logging.getLogger(__name__)
+
+
+class _Write(NamedTuple):
+    """The result for a partition and, if its batch was appended, the replica and the offset after the batch."""
+
+    topic: str
+    result: m.PartitionProduceResponse
+    appended: tuple[SimulatedPartition, int] | None
 
 
 def _rejected(index: int, code: ErrorCode, message: str | None) -> m.PartitionProduceResponse:
@@ -45,56 +63,69 @@ def _place_error(context: ClientContext, request: ProduceRequestData, error: Req
     )
 
 
-@handles(ApiKey.PRODUCE, place_error=_place_error, min_version=3)
+@handles(ApiKey.PRODUCE, place_error=_place_error, min_version=3, injects=True)
 async def handle(context: ClientContext, request: ProduceRequestData) -> m.ProduceResponseData:
-    if request.transactional_id is not None:
+    if any(is_transactional(each.records or b"") for topic in request.topic_data for each in topic.partition_data):
         raise ApiError(ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED, NO_TRANSACTIONS)
-    if request.acks not in (_ACKS_ALL, 0, 1):
-        raise ApiError(ErrorCode.INVALID_REQUIRED_ACKS, f"acks is {request.acks}: give 0, 1 or -1 (all).")
-    response = m.ProduceResponseData()
-    results: list[tuple[str, m.PartitionProduceResponse]] = []
-    appends: list[tuple[SimulatedPartition, int]] = []
+    topics: dict[tuple[str, Uuid], dict[int, PartitionProduceData]] = {}
     for topic in request.topic_data:
-        response.responses.append(m.TopicProduceResponse(topic.name, topic.topic_id))
-        for data in topic.partition_data:
-            name = topic.name
-            try:
-                if context.api_version >= _TOPIC_IDS_SINCE:
-                    name = context.services.replicas.topic_name(topic.topic_id)
-                replica, (base_offset, end_offset, time_ms) = _append(context, name, data, request.acks)
-            except ApiError as error:
-                result = _rejected(data.index, error.code, error.message)
-                if isinstance(error, InvalidRecordsError):
-                    result.record_errors = [m.BatchIndexAndErrorMessage(*each) for each in error.records]
-            else:
-                result = m.PartitionProduceResponse(data.index, 0, base_offset, time_ms, replica.log.start_offset)
-                appends.append((replica, end_offset))
-            response.responses[-1].partition_responses.append(result)
-            results.append((name, result))
-    if request.acks == 0:
-        raise OneWayRequestError("acks=0") if len(appends) == len(results) else NoResponseError(closes=True)
+        for data in topic.partition_data:  # As in Kafka, the last entry of a repeated partition counts.
+            topics.setdefault((topic.name, topic.topic_id), {})[data.index] = data
+    response, writes = m.ProduceResponseData(), list[_Write]()
+    for key, partitions in topics.items():
+        own = [_write(context, *key, data, request.acks) for data in partitions.values()]
+        response.responses.append(m.TopicProduceResponse(*key, [each.result for each in own]))
+        writes += own
     if request.acks == _ACKS_ALL:
-        accepted = [result for _, result in results if not result.error_code]
-        for result, code in zip(accepted, await wait_for_commits(appends, request.timeout_ms / 1000), strict=True):
+        appended = [(each.result, each.appended) for each in writes if each.appended is not None]
+        codes = await wait_for_commits([each for _, each in appended], request.timeout_ms / 1000)
+        for (result, _), code in zip(appended, codes, strict=True):
             result.error_code = code
-    if context.api_version >= _LEADER_HINTS_SINCE:
+    for name, result, _ in writes if context.injected else ():
+        result.error_code = context.injected_error(name, result.index) or result.error_code
+    failed = [each for each in writes if each.result.error_code]
+    if request.acks == 0:
+        raise NoResponseError(closes=True) if failed else OneWayRequestError("acks=0")
+    if failed and context.api_version >= _LEADER_HINTS_SINCE:
         hints = LeaderHints(context.services)
-        for name, result in results:
+        for name, result, _ in failed:
             result.current_leader = m.LeaderIdAndEpoch(*hints.leader(name, result.index, result.error_code))
         response.node_endpoints = [m.NodeEndpoint(*each) for each in hints.endpoints]
     return response
 
 
-def _append(
-    context: ClientContext, topic: str, data: PartitionProduceData, acks: int
-) -> tuple[SimulatedPartition, Appended]:
-    """Raises ApiError."""
-    replicas = context.services.replicas
+def _write(context: ClientContext, topic: str, topic_id: Uuid, data: PartitionProduceData, acks: int) -> _Write:
+    replicas, replica = context.services.replicas, None
+    try:
+        if context.api_version >= _TOPIC_IDS_SINCE:
+            topic = replicas.topic_name(topic_id)
+        if context.injected_error(topic, data.index) not in _AFTER_APPEND:
+            context.check_injected(topic, data.index)
+        batch = _checked_batch(context, topic, data, acks)
+        replica = replicas.find(topic, data.index)
+        base_offset, end_offset, time_ms = replica.append(batch, needs_min_isr=acks == _ACKS_ALL)
+    except ApiError as error:
+        result = _rejected(data.index, error.code, error.message)
+        if replica is not None and error.code not in _WITHOUT_START_OFFSET:
+            result.log_start_offset = replica.log.start_offset
+        if replica is not None and error.code is ErrorCode.UNKNOWN_SERVER_ERROR:  # Most clients hide the message.
+            log.warning("Produce to %s fails: %s", replica, error.message)
+        if isinstance(error, InvalidRecordsError):
+            result.record_errors = [m.BatchIndexAndErrorMessage(*each) for each in error.records]
+        return _Write(topic, result, None)
+    result = m.PartitionProduceResponse(data.index, 0, base_offset, time_ms, replica.log.start_offset)
+    return _Write(topic, result, (replica, end_offset))
+
+
+def _checked_batch(context: ClientContext, topic: str, data: PartitionProduceData, acks: int) -> bytes:
+    """Return a partition's batch after the checks that need no replica. Raises ApiError."""
+    services = context.services
     context.check_topic_operation(AclOperation.WRITE, topic)
-    if topic not in replicas.topic_ids:
+    if not services.broker.is_zk_broker and services.replicas.state_of(topic, data.index) is None:
         raise default_error(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
     batch = only_batch(data.records or b"", context.api_version)
+    if acks not in (_ACKS_ALL, 0, 1):
+        raise ApiError(ErrorCode.INVALID_REQUIRED_ACKS, f"acks is {acks}: give 0, 1 or -1 (all).")
     if topic in INTERNAL_TOPICS:
         raise ApiError(ErrorCode.INVALID_TOPIC_EXCEPTION, f"Cannot append to internal topic {topic}")
-    replica = replicas.find(topic, data.index)
-    return replica, replica.append(batch, needs_min_isr=acks == _ACKS_ALL)
+    return batch

@@ -6,6 +6,7 @@ from typing import Final
 
 from pykraft.broker.context import ClientContext
 from pykraft.broker.groups.coordinator import authorized_shard
+from pykraft.broker.groups.injected import raise_injected
 from pykraft.broker.registry import handles
 from pykraft.controller.authorizer import AclOperation
 from pykraft.controller.errors import ApiError
@@ -17,8 +18,9 @@ from pykraft.protocol.messages.sync_group_response import SyncGroupResponseData
 PROTOCOL_REQUIRED_SINCE: Final = 5
 
 
-@handles(ApiKey.SYNC_GROUP)
+@handles(ApiKey.SYNC_GROUP, injects=True)
 async def handle(context: ClientContext, request: SyncGroupRequestData) -> SyncGroupResponseData:
+    raise_injected(context, request)
     if context.api_version >= PROTOCOL_REQUIRED_SINCE and None in (request.protocol_type, request.protocol_name):
         raise ApiError(ErrorCode.INCONSISTENT_GROUP_PROTOCOL, "The request lacks the protocol's type or name.")
     shard = authorized_shard(context, AclOperation.READ, request.group_id)

@@ -251,6 +251,11 @@ class Group:
         self._complete_join_if_all_joined(now_s)
         return ErrorCode.NONE
 
+    def force_rebalance(self, now_s: float) -> None:
+        """Make the members join again, as if one had changed its subscription."""
+        if self.members:
+            self._rebalance(now_s)
+
     def expire(self, now_s: float) -> None:
         """Remove the members whose time is up, and end a phase of a rebalance that has timed out."""
         self._pending = {member_id: end_s for member_id, end_s in self._pending.items() if end_s > now_s}

@@ -28,4 +28,4 @@ def partition_error(context: ClientContext, name: str | None, index: int) -> Err
     """Return the error for a partition whose offset the client may not change, or that does not exist."""
     topic = context.image.topics_by_name.get(name or "")
     missing = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION if topic is None or index not in topic.partitions else ErrorCode.NONE
-    return topic_error(context, AclOperation.READ, name) or missing
+    return context.injected_error(name, index) or topic_error(context, AclOperation.READ, name) or missing

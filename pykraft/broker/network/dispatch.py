@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from typing import Any
 
-from pykraft.broker.context import BrokerServices, ClientContext
+from pykraft.broker.context import BrokerServices, ClientContext, InjectedError
 from pykraft.broker.registry import registry
 from pykraft.common.address import HostPort
 from pykraft.controller.errors import ApiError
@@ -30,6 +30,11 @@ class Dispatcher:
     def __init__(self, services: BrokerServices) -> None:
         self._services = services
         self._handlers = registry().handlers
+
+    @property
+    def topic_ids(self) -> Mapping[str, bytes]:
+        """The ids of the topics that the broker knows, by name."""
+        return self._services.replicas.topic_ids
 
     def versions(self, api: ApiSpec) -> range:
         """Return the versions that are served: the release's stable ones, within the handler's and the controller's."""
@@ -60,16 +65,20 @@ class Dispatcher:
         )
         context = ClientContext(services, key, header.request_api_version, requester, request.frame, wait_disconnected)
         handler = self._handlers.get(key)
+        if request.error:
+            context.injected = InjectedError(request.error, request.error_topic, request.error_partition)
         try:
-            if request.error:
-                raise ApiError(request.error, f"{request.error.name} was injected by a fault rule.")
+            if context.injected is not None and (handler is None or not handler.injects):
+                raise context.injected.as_error()
             if handler is None:
                 return await services.forwarder.forward(request.frame, requester)
             if handler.needs is not None:
                 context.check_cluster_operation(handler.needs)
             response: Message = await handler.handle(context, body)
         except ApiError as error:
-            response = self._reject(context, body, RequestError(error.code, error.message))
+            injected = context.injected
+            cause = injected.as_error() if injected is not None and injected.topic is None else error
+            response = self._reject(context, body, RequestError(cause.code, cause.message))
         except (NoResponseError, OneWayRequestError):
             raise
         except Exception:

@@ -66,7 +66,8 @@ class BrokerListener:
         with suppress(trio.BrokenResourceError):
             try:
                 while (frame := await frames.read()) is not None:
-                    request = KafkaRequest(frame, peer, is_incoming=True, broker_id=broker.broker_id)
+                    topic_ids = None if self.dispatcher is None else self.dispatcher.topic_ids
+                    request = KafkaRequest(frame, peer, True, broker.broker_id, topic_ids=topic_ids)
                     with suppress(OneWayRequestError):
                         await frames.write(await self.gate.pass_on(request, respond, is_incoming=True))
                     broker.notify()

@@ -1,0 +1,29 @@
+"""What an injected error says has happened to a member of a group does happen, as it would have in Kafka."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Any
+
+from pykraft.broker.context import ClientContext
+from pykraft.broker.groups.coordinator import GroupCoordinator
+from pykraft.controller.errors import ApiError
+from pykraft.protocol.errors import ErrorCode
+
+
+def raise_injected(context: ClientContext, request: Any) -> None:
+    """Raise the injected ApiError of a member's whole request, if there is one.
+
+    Before that, UNKNOWN_MEMBER_ID removes the member, and REBALANCE_IN_PROGRESS begins a rebalance.
+    """
+    injected = context.injected
+    if injected is None or injected.topic is not None:
+        return
+    with suppress(ApiError):  # NOT_COORDINATOR: this broker has no group to change.
+        shard = context.part(GroupCoordinator).shard(request.group_id)
+        with shard.changing(request.group_id) as (group, now_s):
+            if injected.code is ErrorCode.UNKNOWN_MEMBER_ID and request.member_id:
+                group.leave(request.member_id, request.group_instance_id, now_s)
+            elif injected.code is ErrorCode.REBALANCE_IN_PROGRESS:
+                group.force_rebalance(now_s)
+    raise injected.as_error()

@@ -1,0 +1,74 @@
+"""Selects requests by the topic or the partition that they concern, whatever their API calls these fields."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any, Final
+
+from pykraft.faults.errors import FaultError
+from pykraft.journal.request import Request
+from pykraft.protocol.api import ApiKey, api_name
+
+WITH_PARTITIONS: Final = frozenset({
+    ApiKey.PRODUCE, ApiKey.FETCH, ApiKey.LIST_OFFSETS, ApiKey.METADATA, ApiKey.OFFSET_COMMIT, ApiKey.OFFSET_FETCH,
+    ApiKey.OFFSET_DELETE, ApiKey.DELETE_RECORDS, ApiKey.OFFSET_FOR_LEADER_EPOCH, ApiKey.DESCRIBE_PRODUCERS,
+    ApiKey.DESCRIBE_TOPIC_PARTITIONS,
+})  # fmt: skip
+"""The APIs whose responses have an error for each partition."""
+WITH_TOPICS: Final = WITH_PARTITIONS | {ApiKey.CREATE_TOPICS, ApiKey.DELETE_TOPICS, ApiKey.CREATE_PARTITIONS}
+_GROUP_BATCHES_SINCE: Final = 8
+"""The version of OffsetFetch."""
+
+
+def check_selection(api: ApiKey | None, topic: object, partition: object) -> None:
+    """Raise FaultError unless requests of `api` can be selected by this topic and partition, of which one is given."""
+    if not isinstance(topic, str) or not topic:
+        raise FaultError(f"topic={topic!r}: give the name of a topic" + " with the partition" * (topic is None))
+    if partition is not None and (isinstance(partition, bool) or not isinstance(partition, int) or partition < 0):
+        raise FaultError(f"partition={partition!r}: give the index of a partition, from 0")
+    option, apis = ("topic", WITH_TOPICS) if partition is None else ("partition", WITH_PARTITIONS)
+    if api not in apis:
+        raise FaultError(
+            f"{option} selects only requests of {', '.join(sorted(map(api_name, apis)))}: name one of them"
+        )
+
+
+def concerns(request: Request, topic: str, partition: int | None) -> bool:
+    """Return whether a request of one of WITH_TOPICS names a topic or its partition, or stands for all of them.
+
+    Raises ProtocolError.
+    """
+    topic_id = (request.sent.topic_ids or {}).get(topic)
+    for entry in _topics(request):
+        if entry is None or entry == topic:
+            return True
+        is_named = topic in (getattr(entry, "name", None), getattr(entry, "topic", None))
+        if is_named or (topic_id is not None and getattr(entry, "topic_id", None) == topic_id):
+            indexes = _indexes(entry)
+            if partition is None or indexes is None or partition in indexes:
+                return True
+    return False
+
+
+def _topics(request: Request) -> Iterator[Any]:
+    """Yield the request's entry for each topic, a struct or a name, and None where it stands for all topics."""
+    message, key = request.message, request.header.request_api_key
+    if key == ApiKey.PRODUCE:
+        yield from message.topic_data
+    elif key == ApiKey.DELETE_TOPICS:
+        yield from (*message.topics, *message.topic_names)
+    elif key == ApiKey.DESCRIBE_TOPIC_PARTITIONS or (key == ApiKey.METADATA and request.version == 0):
+        yield from message.topics or [None]
+    else:
+        has_groups = key == ApiKey.OFFSET_FETCH and request.version >= _GROUP_BATCHES_SINCE
+        for each in message.groups if has_groups else [message]:
+            yield from [None] if each.topics is None else each.topics
+
+
+def _indexes(entry: Any) -> list[int] | None:
+    """Return the partitions in a topic's entry, or None if the API has none there."""
+    if hasattr(entry, "partition_data"):
+        return [each.index for each in entry.partition_data]
+    if hasattr(entry, "partitions"):
+        return [each.partition if hasattr(each, "partition") else each.partition_index for each in entry.partitions]
+    return getattr(entry, "partition_indexes", None)
