@@ -6,23 +6,31 @@ import re
 import shutil
 import subprocess
 import tomllib
+import zlib
 from pathlib import Path
 from xml.etree import ElementTree as ET
 
+import msgspec
 import pytest
 
 import pykraft
+from pykraft.config.kafka_config import KafkaConfig
 from pykraft.journal.file import read_journal
+from pykraft.migration_tools.behaviour.baseline import read_baseline
 from pykraft.migration_tools.orchestrator import znodes
 from pykraft.migration_tools.orchestrator.node_files import NodeFile
 from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode
-from pykraft.testing import controller
+from pykraft.migration_tools.orchestrator.plan import read_plan
+from pykraft.testing import controller, quorum
+from pykraft.testing.fake_zookeeper import FakeZooKeeper
+from pykraft.zookeeper.port import Create
 from tools.surface.samples import DATA, TREE, in_memory_zookeeper, rehearsal_arguments, run, started
 from tools.surface.stored import CLUSTER_ID, PROPERTIES, create_topic
 
 RELEASES = sorted(path.name for path in (DATA / "released").iterdir())
 every_release = pytest.mark.parametrize("stored", RELEASES, indirect=True)
 since_9c3c5b1 = pytest.mark.parametrize("stored", [name for name in RELEASES if name != "f04b79b"], indirect=True)
+since_0_2_0 = pytest.mark.parametrize("stored", sorted({*RELEASES} - {"f04b79b", "9c3c5b1"}), indirect=True)
 
 
 @pytest.fixture
@@ -211,3 +219,39 @@ def test_an_exported_page_needs_no_other_file(stored):
     page = gzip.decompress((stored / "page.html.gz").read_bytes()).decode()
     assert "orders" in page
     assert not re.search(r'<(script|link|img)[^>]* (src|href)="(?!data:)', page)
+
+
+@since_0_2_0
+@pytest.mark.parametrize("name", ["fetched", "recovered"])
+def test_fetched_and_recovered_logs(stored, name):
+    assert_is_the_sample_cluster(pykraft.open_log(stored / name).image(), "broker")
+    assert run("log", "verify", stored / name).code == 0
+
+
+@pytest.mark.integration
+@since_0_2_0
+@pytest.mark.parametrize(("start", "name"), [(controller, "recovered"), (quorum, "quorum")])
+def test_controllers_continue_on_their_directories(stored, start, name):
+    with start(data_directory=stored / name) as handle:
+        assert handle.cluster_id == CLUSTER_ID
+        handle.read(lambda image: assert_is_the_sample_cluster(image, "broker"))
+
+
+@since_0_2_0
+async def test_baseline_of_a_migration(stored):
+    znodes = {path: bytes.fromhex(data) for path, data in json.loads((stored / "baseline.json").read_text()).items()}
+    port = FakeZooKeeper().connect()
+    await port.multi([Create(path, data) for path, data in sorted(znodes.items())])
+    written = json.loads(zlib.decompress(znodes[max(znodes)]))
+    assert written["observation"]["end_offsets"]["orders"]["offsets"] == [5, -1]
+    assert includes(msgspec.to_builtins(await read_baseline(port)), written)
+
+
+@pytest.mark.integration
+@since_0_2_0
+def test_a_migration_is_rehearsed_with_generated_files(stored):
+    plan = stored / "generated" / "plan.toml"
+    generated = KafkaConfig.read(plan.parent / read_plan(plan).controllers.path(3000))
+    assert generated["default.replication.factor"] == "2"
+    result = run("migration", "rehearse", plan, "--json", *rehearsal_arguments(stored / "zk-raw.json", stored))
+    assert includes(result.documents(), [{"reached": True}])

@@ -14,7 +14,7 @@ from typing import Final, TypeAlias
 
 Listing: TypeAlias = dict[str, str]
 
-PARTS: Final = ("commands", "handles", "messages", "names", "outputs", "server")
+PARTS: Final = ("cluster", "commands", "handles", "messages", "names", "outputs", "server")
 """Each is a module of this package with a function `listing()`."""
 
 

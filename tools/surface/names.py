@@ -28,7 +28,7 @@ NAMES: Final = (
     "pykraft.lab.process:Process",
     "pykraft.lab.quorum:Quorum",
     "pykraft.protocol.errors:ErrorCode",
-    "pykraft.testing.fake_zookeeper:FakeZooKeeper",
+    *(f"pykraft.testing.fake_zookeeper:{name}" for name in ("FakeZooKeeper", "Fault", "FaultKind", "On")),
 )
 
 RETURNED: Final = {

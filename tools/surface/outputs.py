@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import inspect
+import re
 import shutil
 import tempfile
 from collections.abc import Iterator
@@ -25,6 +26,7 @@ from tools.surface.samples import (
 
 JOURNAL: Final = DATA / "journal" / "kafka-3.9.1.journal"
 SEGMENT: Final = RECORDED_LOG / "__cluster_metadata-0" / "00000000000000000000.log"
+INCIDENT: Final = DATA / "incident"
 Command = tuple[object, ...]
 
 
@@ -33,7 +35,14 @@ def listing() -> Listing:
 
     with tempfile.TemporaryDirectory() as name, in_memory_zookeeper(TREE) as (_, zookeeper), controller() as c:
         found = printed(*_on_files(zookeeper, Path(name)), *_on_controller(c.address, zookeeper, Path(name)))
-    return found | _ids("case", "id", "conformance") | _ids("scenario", "name", "scenario") | _lab_report() | _seed()
+    return (
+        found
+        | _ids("case", "id", "conformance")
+        | _ids("scenario", "name", "scenario")
+        | _lab_report()
+        | _seed()
+        | _container()
+    )
 
 
 def printed(*lines: Command) -> Listing:
@@ -46,7 +55,18 @@ def printed(*lines: Command) -> Listing:
             result = run(*name.split(), *["--json"] * (f"pykraft {name} --json" in known), *arguments)
             assert result.code in (0, 1), f"pykraft {command} cannot run"
             found |= {f"{command} exit code": f"= {result.code}"} | keys(str(command), result.documents())
+            found |= dict.fromkeys(_values(str(command), result.documents()), "")
     return found
+
+
+def _values(command: str, documents: list[Any]) -> Iterator[str]:
+    """Yield the values by which programs select lines of the log commands, and plans accept findings."""
+    for document in documents:
+        if command.startswith("log "):
+            yield from (f"{command} .{key} {document[key]}" for key in ("kind", "state") if key in document)
+        elif command == "migration preflight":
+            ids = [each["id"] for each in document.get("findings", [document]) if "id" in each]
+            yield from (f"{command} .id {re.sub(r':/.*/', ':', each)}" for each in ids)  # without the directory
 
 
 def _on_files(zookeeper: str, directory: Path) -> Iterator[Command]:
@@ -56,6 +76,21 @@ def _on_files(zookeeper: str, directory: Path) -> Iterator[Command]:
     properties.write_text("broker.id=0\nzookeeper.connect=zk:2181\n")
     yield "log bisect", RECORDED_LOG, "--", "sh", "-c", '! grep -q orders "$0"', "{}"
     yield "log diff", f"{RECORDED_LOG}@80", f"{RECORDED_LOG}@120"
+    yield "log compare", INCIDENT / "follower", INCIDENT / "behind"
+    yield "log diagnose", INCIDENT / "follower"
+    yield "log history", INCIDENT / "follower"
+    yield "log history (all records)", DATA / "replay" / "4.4.0"
+    yield (
+        "log recover",
+        INCIDENT / "follower",
+        "--to",
+        directory / "recovered",
+        "--node-id",
+        100,
+        "--cluster-id",
+        "MkU3OEVBNTcwNTJENDM2Qg",
+    )
+    yield "log stats", INCIDENT / "follower"
     yield "log dump", SEGMENT
     yield "log edit", "--anonymise", RECORDED_LOG, directory / "edited"
     yield "log explain", 75, RECORDED_LOG
@@ -118,3 +153,10 @@ def _seed() -> Listing:
     """`simulate` prints only seeds that fail, so this lists the fields of what it would print."""
     outcome = find("pykraft.simulator.seeds:Outcome")
     return {} if outcome is None else keys("simulate", [outcome(1)._asdict()])
+
+
+def _container() -> Listing:
+    """List the environment variables that the container image names."""
+    package = find("pykraft.server.container")
+    texts = [path.read_text() for path in Path(package.__file__).parent.glob("*.py")] if package else []
+    return {f"variable {name}": "" for text in texts for name in re.findall(r'"((?:PYKRAFT|KAFKA|CLUSTER)_\w+)"', text)}

@@ -10,6 +10,7 @@ import subprocess
 import sys
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager, redirect_stdout
+from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -63,6 +64,18 @@ def started(*words: object) -> Iterator[Iterator[Any]]:
             yield map(json.loads, process.stdout)
         finally:
             process.terminate()
+
+
+def send(address: str, method: str, path: str, body: object = None) -> tuple[int, bytes]:
+    """Send an HTTP request with a JSON body, and return the status and the content of its response."""
+    connection = HTTPConnection(address, timeout=TIMEOUT_S)
+    try:
+        content = None if body is None else json.dumps(body)
+        connection.request(method, path, content, {"Content-Type": "application/json"})
+        response = connection.getresponse()
+        return response.status, response.read()
+    finally:
+        connection.close()
 
 
 @contextmanager

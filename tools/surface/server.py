@@ -7,7 +7,6 @@ import inspect
 import json
 import tempfile
 from collections.abc import Iterator
-from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any, Final, TypeAlias
 from urllib.parse import urlsplit
@@ -17,7 +16,7 @@ import trio
 from tools.surface import Listing, commands
 from tools.surface.members import find
 from tools.surface.outputs import printed
-from tools.surface.samples import TIMEOUT_S, keys, started
+from tools.surface.samples import TIMEOUT_S, keys, send, started
 
 Options: TypeAlias = dict[str, Any]
 
@@ -126,22 +125,11 @@ async def _with_broker(ready: dict[str, str]) -> Listing:
     return found
 
 
-def _send(address: str, method: str, path: str, body: object = None) -> tuple[int, bytes]:
-    connection = HTTPConnection(address, timeout=TIMEOUT_S)
-    try:
-        content = None if body is None else json.dumps(body)
-        connection.request(method, path, content, {"Content-Type": "application/json"})
-        response = connection.getresponse()
-        return response.status, response.read()
-    finally:
-        connection.close()
-
-
 def _metrics(address: str) -> Listing:
     from prometheus_client.parser import text_string_to_metric_families
 
-    found = {f"GET {path}": f"= {_send(address, 'GET', path)[0]}" for path in ("/metrics", "/healthz", "/readyz")}
-    for family in text_string_to_metric_families(_send(address, "GET", "/metrics")[1].decode()):
+    found = {f"GET {path}": f"= {send(address, 'GET', path)[0]}" for path in ("/metrics", "/healthz", "/readyz")}
+    for family in text_string_to_metric_families(send(address, "GET", "/metrics")[1].decode()):
         for sample in family.samples:
             found[f"metric {sample.name}"] = f"= {family.type}"
             found |= {f"metric {sample.name} {{{label}}}": "" for label in sample.labels}
@@ -150,8 +138,8 @@ def _metrics(address: str) -> Listing:
 
 def _links(url: str) -> Listing:
     page = urlsplit(url)
-    assert _send(page.netloc, "GET", f"{page.path}view?unknown=1")[0] == 400, "the page accepts any link"
-    return {f"link ?{link}": f"= {_send(page.netloc, 'GET', f'{page.path}view?{link}')[0]}" for link in LINKS}
+    assert send(page.netloc, "GET", f"{page.path}view?unknown=1")[0] == 400, "the page accepts any link"
+    return {f"link ?{link}": f"= {send(page.netloc, 'GET', f'{page.path}view?{link}')[0]}" for link in LINKS}
 
 
 def _rules(address: str) -> Listing:
@@ -165,33 +153,33 @@ def _rules(address: str) -> Listing:
         assert not (missing := options.difference(shared, *samples)), f"add a sample of {missing} to RULES[{kind!r}]"
         for sample in samples:
             rule = {name: value for name, value in (shared | sample).items() if value is not None}
-            if _send(address, "POST", f"/{kind}", rule)[0] == 200:
+            if send(address, "POST", f"/{kind}", rule)[0] == 200:
                 found[f"rule {kind} {json.dumps(rule, sort_keys=True)}"] = ""
-            _send(address, "DELETE", "/rules")
+            send(address, "DELETE", "/rules")
     return found
 
 
 def _routes(address: str) -> Listing:
     found: Listing = {}
 
-    def send(method: str, path: str, body: object = None, number: object = None) -> Any:
-        status, content = _send(address, method, path.replace("N", str(number)), body)
+    def listed(method: str, path: str, body: object = None, number: object = None) -> Any:
+        status, content = send(address, method, path.replace("N", str(number)), body)
         document = json.loads(content or "null")
         found.update({f"{method} {path}": f"= {status}"} | keys(f"{method} {path}", [document]))
         return document
 
     for kind, (shared, samples) in RULES.items():
-        number = send("POST", f"/{kind}", shared | samples[0])["rule"]
+        number = listed("POST", f"/{kind}", shared | samples[0])["rule"]
     for path in ("/", "/rules", "/requests", "/events", "/brokers", "/topics"):
-        send("GET", path)
-    send("POST", "/rules/N/release", number=number)
-    send("DELETE", "/rules/N", number=number)
-    send("DELETE", "/rules")
-    send("POST", "/fence", {"broker": 0, "hold": True})
-    send("POST", "/unfence", {"broker": 0})
-    send("POST", "/migration/hold", {"before": "DUAL_WRITE"})
+        listed("GET", path)
+    listed("POST", "/rules/N/release", number=number)
+    listed("DELETE", "/rules/N", number=number)
+    listed("DELETE", "/rules")
+    listed("POST", "/fence", {"broker": 0, "hold": True})
+    listed("POST", "/unfence", {"broker": 0})
+    listed("POST", "/migration/hold", {"before": "DUAL_WRITE"})
     for path in ("/migration/step", "/migration/go", "/restart"):
-        send("POST", path)
+        listed("POST", path)
     return found
 
 

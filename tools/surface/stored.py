@@ -25,6 +25,14 @@ from tools.surface.samples import TIMEOUT_S, TREE, in_memory_zookeeper, run, sta
 CLUSTER_ID: Final = "MkU3OEVBNTcwNTJENDM2Qg"
 FAULT_PLAN: Final = '[[on]]\napi = "CreateTopics"\nerror = "NOT_CONTROLLER"\n\n[[crash]]\nat = "fsync"\nnth = 1000\n'
 PROPERTIES: Final = "# Zürich\nbroker.id=0\nzookeeper.connect=zk:2181\n"
+BROKER_IDS: Final = (0, 1, 2)
+BROKER_PROPERTIES: Final = """\
+broker.id={id}
+zookeeper.connect=zk:2181
+listeners=PLAINTEXT://127.0.0.1:1
+inter.broker.protocol.version=3.9
+default.replication.factor=2
+"""
 
 
 def main() -> None:
@@ -46,6 +54,9 @@ def main() -> None:
                 trio.run(_migration, server.connect())
             _must("log", "view", "--export", "page.html", "data")
             _compress(Path("page.html")).unlink()
+        if "pykraft log recover" in commands.listing():
+            _logs_of_a_quorum()
+            _generated_files(server, zookeeper)
         for lock in Path().rglob(".lock"):
             lock.unlink()
 
@@ -137,9 +148,9 @@ def _conformance() -> None:
 
 async def _migration(port: Any) -> None:
     """Begin to restart broker 0 in migration mode. No command stops at that moment, so this calls internals,
-    under their names in 9c3c5b1 or under the current ones."""
+    under their names in each release."""
     files, agents, lock = (
-        find(f"pykraft.client.{old}") or find(f"pykraft.migration_tools.orchestrator.{new}")
+        find(f"pykraft.client.{old}") or _migration_tool(f"orchestrator.{new}")
         for old, new in (("node_files", "node_files"), ("agents", "agents"), ("conductors", "lock"))
     )
     await trio.Path("server.properties").write_text(PROPERTIES, "latin-1")
@@ -158,6 +169,50 @@ async def _migration(port: Any) -> None:
     tree = await find("pykraft.zookeeper.dump:dump_tree")(port)
     znodes = {path: node.data.decode() for path, node in tree.items() if path.startswith("/pykraft") and node.data}
     await trio.Path("znodes.json").write_text(json.dumps(znodes, indent=1) + "\n")
+
+
+def _migration_tool(name: str) -> Any:
+    return find(f"pykraft.ops.{name}") or find(f"pykraft.migration_tools.{name}")
+
+
+def _logs_of_a_quorum() -> None:
+    """Store the directories of a quorum with the topic `orders`, a log fetched from it, and a recovered one."""
+    from pykraft.testing import quorum
+
+    with quorum(data_directory="quorum", cluster_id=CLUSTER_ID, controller_quorum_fetch_timeout_ms=60_000) as q:
+        create_topic(q.leader.address)
+        _must("log", "fetch", "--bootstrap-controller", q.address, "--to", "fetched")
+    _must("log", "recover", "data", "--to", "recovered")
+
+
+def _generated_files(server: Any, zookeeper: str) -> None:
+    """Store a plan with its generated files, and the znodes of a baseline."""
+    brokers = [Path(f"broker-{each}.properties") for each in BROKER_IDS]
+    for broker_id, path in zip(BROKER_IDS, brokers, strict=True):
+        path.write_text(BROKER_PROPERTIES.format(id=broker_id))
+    Path("generated").mkdir()
+    voters = ("--voters", "3000@127.0.0.1:1")
+    _must("migration", "plan", "generated/plan.toml", "--zookeeper", zookeeper, *voters, "--properties", *brokers)
+    for path in brokers:
+        path.unlink()
+    baseline, observation = _migration_tool("behaviour.baseline"), _migration_tool("behaviour.observation")
+    observed = observation.Observation(
+        listener="PLAINTEXT",
+        facts={aspect: {"orders": {"key": "value"}} for aspect in observation.Aspect},
+        end_offsets={"orders": observation.EndOffsets(CLUSTER_ID, [5, -1])},
+        gaps={"acl": "not authorized"},
+        wrong_ids={"payments": "broker 1"},
+    )
+    fallen = [_migration_tool("behaviour.comparison").Difference("end-offset", "orders", "0", "9", "5")]
+    sample = baseline.Baseline(observation=observed, recorded_s=1.5, is_late=True, fallen=fallen)
+
+    async def store() -> str:
+        dump, port = find("pykraft.zookeeper.dump"), server.connect()
+        await baseline.write_baseline(port, sample)
+        tree = await dump.dump_tree(port)
+        return json.dumps({path: node.data.hex() for path, node in tree.items() if path.startswith(baseline.ROOT)})
+
+    Path("baseline.json").write_text(trio.run(store) + "\n")
 
 
 if __name__ == "__main__":

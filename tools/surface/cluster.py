@@ -1,0 +1,76 @@
+"""The interfaces of `pykraft cluster`: its first line, its default settings, the OpenAPI document of its routes, and
+the commands that need a running cluster."""
+
+from __future__ import annotations
+
+import json
+import tempfile
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+from tools.surface import Listing, commands
+from tools.surface.members import find
+from tools.surface.outputs import printed
+from tools.surface.samples import keys, run, send, started
+
+
+def listing() -> Listing:
+    if "pykraft cluster" not in commands.listing():
+        return {}
+    arguments = ("--port", 0, "--control", "127.0.0.1:0", "--topic", "orders", "--json")
+    with tempfile.TemporaryDirectory() as directory, started("cluster", *arguments) as events:
+        ready = next(event for event in events if event["event"] == "ready")
+        control = ("--control", ready["control"])
+        live = ("--bootstrap-controller", json.loads(send(ready["control"], "GET", "/")[1])["listener"])
+        run("faults", "add", *control, "on", "api=Produce", "drop=true", "optional=true")
+        found = printed(
+            ("faults wait", *control, 1),
+            *((f"faults {name}", *control) for name in ("mark", "check", "reset")),
+            ("log fetch", *live, "--to", Path(directory, "fetched")),
+        )
+        document = json.loads(send(ready["control"], "GET", "/openapi.json")[1])
+    return found | keys("cluster event ready", [ready]) | _defaults() | dict(_routes(document))
+
+
+def _defaults() -> Listing:
+    layout = find("pykraft.testing.cluster_layout")
+    defaults = {**layout.DEFAULTS, "broker.session.timeout.ms": layout.SESSION_TIMEOUT_MS}
+    return {f"default {key}": f"= {value}" for key, value in defaults.items()}
+
+
+def _routes(document: dict[str, Any]) -> Iterator[tuple[str, str]]:
+    """Yield each route with its required arguments, then its parameters, and the fields of its body and response."""
+    for path, methods in document["paths"].items():
+        for method, operation in methods.items():
+            route = f"{method.upper()} {path}"
+            parameters = operation.get("parameters", ())
+            body = _schema(operation.get("requestBody", {}), document)
+            required = [each["name"] for each in parameters if each.get("required")] + body.get("required", [])
+            yield route, " ".join(["requires", *sorted(required)])
+            yield from ((f"{route} ?{each['name']}", "") for each in parameters)
+            yield from ((f"{route} body {each}", "") for each in _fields(body, document))
+            response = _schema(operation["responses"].get("200", {}), document)
+            yield from ((f"{route} response {each}", "") for each in _fields(response, document))
+
+
+def _schema(message: dict[str, Any], document: dict[str, Any]) -> dict[str, Any]:
+    return _resolved(message.get("content", {}).get("application/json", {}).get("schema", {}), document)
+
+
+def _resolved(schema: dict[str, Any], document: dict[str, Any]) -> dict[str, Any]:
+    name = schema.get("$ref", "").rpartition("/")[2]
+    return dict(document["components"]["schemas"][name]) if name else schema
+
+
+def _fields(schema: dict[str, Any], document: dict[str, Any], path: str = "") -> Iterator[str]:
+    """Yield the path of every field of a schema as jq writes it, and each value of a field that has a choice."""
+    schema = _resolved(schema, document)
+    yield from (f"{path} {value}" for value in schema.get("enum", ()))
+    for each in schema.get("anyOf", ()):
+        yield from _fields(each, document, path)
+    if isinstance(items := schema.get("items"), dict):
+        yield from _fields(items, document, f"{path}[]")
+    for name, each in schema.get("properties", {}).items():
+        yield f"{path}.{name}"
+        yield from _fields(each, document, f"{path}.{name}")
