@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+import logging
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
@@ -16,6 +17,8 @@ from pykraft.controller.releases import Release
 from pykraft.faults.errors import FaultError, check_broker_id, not_a_broker, unknown
 from pykraft.testing.handle import Handle
 from pykraft.testing.quorum_handle import Quorum
+
+log = logging.getLogger(__name__)
 
 START_TIMEOUT_S: Final = 60.0
 START_TIMEOUT_S_EACH: Final = 0.5
@@ -64,7 +67,7 @@ def simulated_brokers(
     if not isinstance(controller, Handle):
         raise FaultError(f"controller={controller!r}: give a controller or quorum, as in simulated_brokers(c, 3)")
     if isinstance(racks, str):
-        raise FaultError(f"racks={racks!r}: give a list of racks")
+        log.warning("racks=%r: each character is a rack; for longer names, give a list", racks)
     _check_settings(settings)
     cluster, address, history = controller.cluster_id, controller.address, controller._state.history
     external = history.external_broker_ids
