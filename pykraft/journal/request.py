@@ -44,6 +44,11 @@ class Request(msgspec.Struct, Generic[RequestT, ResponseT], eq=False, dict=True)
     node_id: int | None = None
     at_standby: bool = False
 
+    def __repr__(self) -> str:
+        from pykraft.journal.text import one_line
+
+        return f"<{one_line(self)}>"
+
     @property
     def faults(self) -> list[str]:
         """The descriptions of the fault rules that fired on this request."""

@@ -1,0 +1,74 @@
+"""A cluster that tests share has the checks and the report of a function-scoped one."""
+
+import re
+import subprocess
+import sys
+
+import pytest
+
+pytestmark = pytest.mark.integration
+
+TESTS = """
+import pytest
+from pykraft.testing import cluster
+
+NEVER = {"api": "UnregisterBroker", "error": "NOT_CONTROLLER"}
+
+@pytest.fixture(scope="session")
+def shared(kraft_controller_factory):
+    controller = kraft_controller_factory()
+    controller.on(**NEVER)
+    return controller
+
+@pytest.fixture
+def c(shared):
+    yield shared
+    shared.reset()
+
+@pytest.fixture
+def with_rule(c):
+    c.on(**NEVER)
+
+@pytest.fixture(scope="module")
+def servers():
+    with cluster(1) as handle:
+        yield handle.bootstrap_servers
+
+def test_rule_of_a_wider_fixture(c): pass
+def test_unmet(c): c.on(**NEVER)
+def test_unmet_of_a_fixture(with_rule): pass
+def test_removed(c): c.on(**NEVER).remove()
+def test_optional(c): c.on(**NEVER, optional=True)
+def test_fired(c, simulated_brokers):
+    c.on("BrokerHeartbeat", error="NOT_CONTROLLER")
+    simulated_brokers(1)
+def test_unmet_of_the_factory(kraft_cluster_factory): kraft_cluster_factory(1).on("Produce", close=True)
+def test_report(servers): assert not servers
+def test_unrelated(): assert False
+def test_unmet_at_the_end(c): c.on(**NEVER)
+"""
+
+
+@pytest.fixture(scope="module")
+def printed(tmp_path_factory):
+    directory = tmp_path_factory.mktemp("shared")
+    (directory / "test_it.py").write_text(TESTS)
+    command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "."]
+    return subprocess.run(command, cwd=directory, capture_output=True, text=True, check=False).stdout
+
+
+def test_exactly_the_tests_with_an_unmet_rule_fail(printed):
+    unmet = {"test_unmet", "test_unmet_of_a_fixture", "test_unmet_of_the_factory", "test_unmet_at_the_end"}
+    assert set(re.findall(r"^ERROR test_it.py::(\w+)", printed, re.MULTILINE)) == unmet
+    assert set(re.findall(r"^FAILED test_it.py::(\w+)", printed, re.MULTILINE)) == {"test_report", "test_unrelated"}
+
+
+def test_a_failure_has_the_report_of_the_cluster_that_the_test_used(printed):
+    _, used, unrelated = re.split(r"_ test_(?:report|unrelated) _", printed)
+    assert used.count("- journal of controller") == used.count("- events of controller") == 1
+    assert "journal of" not in unrelated
+
+
+def test_a_request_prints_as_its_line_in_the_journal(kraft_controller, simulated_brokers):
+    simulated_brokers(1)
+    assert re.search(r"broker 2 +→ BrokerRegistration v\d: ok", repr(kraft_controller.requests("BrokerRegistration")))
