@@ -6,6 +6,7 @@ these methods in a thread.
 
 from __future__ import annotations
 
+import logging
 import math
 import time
 from abc import ABC, abstractmethod
@@ -49,6 +50,8 @@ if TYPE_CHECKING:
     from pykraft.protocol.message import Message, RequestMessage
     from pykraft.server.events import EventName
     from pykraft.testing.broker_properties import BrokerProperties
+
+log = logging.getLogger(__name__)
 
 LEADER_TIMEOUT_S: Final = 30.0
 ENDING_TIMEOUT_S: Final = 10.0
@@ -582,7 +585,7 @@ class Handle(ABC):
 
         check_broker_id(node_id, "node_id")
         if node_id in self._state.history.controller_ids:
-            raise not_a_broker(node_id, self._state.history.controller_ids)
+            log.warning("%s", not_a_broker(node_id, self._state.history.controller_ids))
         directory = self._state.broker_directory(node_id)
         properties = broker_properties(self._threads[0].node.services, directory, node_id, mode, overrides)
         self._state.history.external_broker_ids.add(node_id)

@@ -1,0 +1,84 @@
+"""Programs of a release whose behaviour a listing of names cannot show."""
+
+import json
+import logging
+import subprocess
+import sys
+import urllib.request
+
+import pytest
+
+import pykraft.testing
+from tools.surface.samples import started
+
+pytestmark = pytest.mark.integration
+
+
+def topics(handle):
+    return handle.read(lambda image: set(image.topics_by_name))
+
+
+@pytest.mark.parametrize("layout", [".", "1"], ids=["9c3c5b1", "7d269d4d"])
+def test_a_quorum_of_one_finds_its_topics(tmp_path, layout):
+    with pykraft.testing.controller(data_directory=tmp_path / layout) as c, pykraft.testing.simulated_brokers(c):
+        c.create_topic("orders")
+    with pykraft.testing.quorum(1, data_directory=tmp_path, seed=5) as q:
+        assert (q.cluster_id, topics(q)) == (c.cluster_id, {"orders"})
+
+
+def test_a_test_may_have_several_clusters_until_brokers_must_guess(tmp_path):
+    (tmp_path / "test_it.py").write_text(
+        """
+import pytest
+
+def test_both(kraft_controller, kraft_quorum, simulated_brokers):
+    for each in kraft_controller, kraft_quorum:
+        assert simulated_brokers(1, controller=each)[0].cluster_id == each.cluster_id
+
+class TestUnderAutouse:
+    @pytest.fixture(autouse=True)
+    def _controller(self, kraft_controller):
+        pass
+
+    @pytest.mark.kraft_controller(node_id=7)
+    def test_quorum(self, kraft_quorum):
+        assert kraft_quorum.leader
+
+@pytest.mark.kraft_controller(node_id=7)
+@pytest.mark.kraft_quorum(controllers=1, node_id=7)
+@pytest.mark.parametrize("name", ["kraft_controller", "kraft_quorum"])
+def test_parametrized(request, name):
+    assert request.getfixturevalue(name).node_id == 7
+
+def test_guess(kraft_controller, kraft_quorum, simulated_brokers):
+    with pytest.raises(pytest.fail.Exception, match="controller="):
+        simulated_brokers(1)
+"""
+    )
+    command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "."]
+    result = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert "5 passed" in result.stdout, result.stdout
+
+
+def test_a_route_that_only_reads_ignores_an_argument(tmp_path):
+    with started("controller", "--listen", "127.0.0.1:0", "--control", "127.0.0.1:0", "--data", tmp_path) as events:
+        ready = next(event for event in events if event["event"] == "ready")
+        with urllib.request.urlopen(f"http://{ready['control']}/?wait_s=5", timeout=60) as response:
+            assert json.load(response)["cluster_id"] == ready["cluster_id"]
+
+
+def test_the_argument_of_inject_is_importable():
+    from pykraft.testing.fake_zookeeper import FakeZooKeeper, Fault, FaultKind, On
+
+    FakeZooKeeper().inject(Fault(next(iter(FaultKind)), on=next(iter(On))))
+
+
+def test_racks_as_one_text_are_its_letters(kraft_controller, simulated_brokers, caplog):
+    simulated_brokers(2, racks="abc")
+    assert kraft_controller.read(lambda image: [image.brokers[each].rack for each in (2, 3)]) == ["a", "b"]
+    assert any(each.levelno == logging.WARNING and "racks=" in each.message for each in caplog.records)
+
+
+def test_a_brokers_properties_may_have_the_controllers_id(kraft_controller, caplog):
+    assert kraft_controller.broker_properties(node_id=1)["node.id"] == "1"
+    assert any(each.levelno == logging.WARNING and "id of a controller" in each.message for each in caplog.records)
