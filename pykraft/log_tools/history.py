@@ -2,19 +2,31 @@
 
 from __future__ import annotations
 
+import heapq
 import logging
 from collections.abc import Collection, Iterator
-from typing import NamedTuple
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from pykraft.common.spelling import nearest
 from pykraft.image.fast_forward import PartitionStep
-from pykraft.image.model import PartitionRegistration
+from pykraft.image.model import NO_LEADER, PartitionRegistration
 from pykraft.log.errors import LogError
 from pykraft.log_tools.changes import Change, changes, changes_of, partition_change
 from pykraft.log_tools.keyframes import Step
 from pykraft.log_tools.playback import Batches, Playback
 from pykraft.log_tools.points import Window
 from pykraft.log_tools.recorded import Progress, RecordedLog
+from pykraft.log_tools.text.source import early_changes
+from pykraft.log_tools.words import BAD
+
+if TYPE_CHECKING:
+    from pykraft.log_tools.text.excerpt import EarlyChange
+
+_EARLY_WORDS: Final = {
+    "leader": "leader", "isr": "in sync", "replicas": "replicas", "adding_replicas": "adding",
+    "removing_replicas": "removing",
+}  # fmt: skip
 
 log = logging.getLogger(__name__)
 
@@ -81,6 +93,51 @@ def entries(
 
     With `as_lines` they may come as their lines of text instead, which is faster.
     """
+    early = [change for each in early_changes(source.root) if (change := _early(each, selection, window))]
+    found = _entries(source, selection, window, progress, batches, as_lines and not early)
+    return _merged(early, found) if early else found
+
+
+def _early(early: EarlyChange, selection: Selection, window: Window) -> Change | None:
+    """Describe the change of a partition whose earlier state an excerpt lacks, if the change is selected."""
+    offset, time_ms, topic, number, new = early
+    named = (new.get("leader"), *new.get("isr", ()), *new.get("replicas", ()))
+    if not (
+        window.first <= offset <= window.last
+        and window.first_ms <= time_ms <= window.last_ms
+        and selection.topic in (None, topic)
+        and selection.partition in (None, number)
+        and (selection.broker is None or selection.broker in named)
+        and selection.config is None
+    ):
+        return None
+    is_offline = new.get("leader") == NO_LEADER
+    values = {"leader": "none"} if is_offline else {}
+    values = {
+        name: ",".join(map(str, each)) if isinstance(each, list) else str(each) for name, each in new.items()
+    } | values
+    text = ", ".join(f"{word} ? → {values[name] or 'none'}" for name, word in _EARLY_WORDS.items() if name in values)
+    kind, tone = ("partition-offline", BAD) if is_offline else ("partition-changed", "")
+    text = f"{topic}-{number}: {text or 'the leader has recovered'}"
+    return Change(kind, text, tone, topic, number, new=new, offset=offset, timestamp_ms=time_ms)
+
+
+def _merged(early: list[Change], found: Iterator[Change | list[PartitionStep] | str]) -> Iterator[Change]:
+    def others() -> Iterator[Change]:
+        with suppress(SubjectError):  # The early changes have the subject.
+            yield from (change for entry in found if not isinstance(entry, str) for change in changes_of(entry))
+
+    return heapq.merge(early, others(), key=lambda change: change.offset)
+
+
+def _entries(
+    source: RecordedLog,
+    selection: Selection,
+    window: Window,
+    progress: Progress | None,
+    batches: Batches | None,
+    as_lines: bool,
+) -> Iterator[Change | list[PartitionStep] | str]:
     topic, partition, broker, _ = selection
     if partition is not None and topic is None:
         raise SubjectError(f"partition {partition} of which topic? Name the topic too")

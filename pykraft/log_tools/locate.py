@@ -1,4 +1,4 @@
-"""Finds the segments and snapshots of a metadata log in a path: a file, a directory above them, or an archive."""
+"""Finds the segments and snapshots of a metadata log in a path: a file, a directory, an archive or a text."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from pykraft.log.epochs import OffsetAndEpoch
 from pykraft.log.errors import CorruptBatchError
 from pykraft.log_tools.archives import HEAD_BYTES, is_archive, unpacked
 from pykraft.log_tools.errors import NotALogError, warn_once
+from pykraft.log_tools.text.source import converted, is_text
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 
 SEGMENT_NAME: Final = re.compile(r"(\d{20})\.log")
@@ -29,9 +30,6 @@ _MACOS_PREFIX: Final = "._"
 _MACOS_MAGIC: Final = b"\x00\x05\x16\x07"
 # After the length of a batch's first record: attributes, two deltas, and the key of a SnapshotHeaderRecord.
 _SNAPSHOT_HEADER: Final = b"\0\0\0\x08\0\0\0\x03"
-_DUMP_TEXT: Final = re.compile(
-    rb"^(Dumping |Log starting offset: |Starting offset: |baseOffset: |\| offset: )", re.MULTILINE
-)
 _WHAT_TO_NAME: Final = f"name the data directory of a controller or broker, or a file of its {METADATA_DIRECTORY}"
 
 
@@ -70,7 +68,8 @@ def log_files(path: Path) -> LogFiles:
 def log_root(path: Path) -> Path:
     """Return the file or the directory with segments that `path` stands for.
 
-    An archive is unpacked, and `ARCHIVE/DIRECTORY` selects a part of one. Raises NotALogError, OSError.
+    An archive is unpacked, and `ARCHIVE/DIRECTORY` selects a part of one. The text of a dump is converted to a
+    directory. Raises NotALogError, OSError.
     """
     archive = next((each for each in (path, *path.parents) if each.is_file()), None)
     if archive is not None and not SEGMENT_NAME.fullmatch(archive.name) and is_archive(_head(archive)):
@@ -87,11 +86,7 @@ def log_root(path: Path) -> Path:
     head = _head(found)
     if head.startswith(_MACOS_MAGIC):
         raise NotALogError(f"{path} holds macOS's attributes of another file: name the file without {_MACOS_PREFIX}")
-    if not _is_batch(head) and _DUMP_TEXT.search(head.translate(None, b"\0\xff\xfe\xef\xbb\xbf")):  # any Unicode
-        raise NotALogError(
-            f"{path} is the text that kafka-dump-log prints, and the binary file is needed: {_WHAT_TO_NAME}"
-        )
-    return found
+    return converted(found, path) if not _is_batch(head) and _may_be_text(head) and is_text(found) else found
 
 
 def checkpoint_of(path: Path) -> Checkpoint | None:
@@ -145,6 +140,11 @@ def _is_batch(head: bytes) -> bool:
     except CorruptBatchError:
         return False
     return True
+
+
+def _may_be_text(head: bytes) -> bool:
+    """A segment with a damaged first batch still begins with the zeros of an offset."""
+    return not head.startswith(bytes(3))
 
 
 def _is_left_out(name: str) -> bool:

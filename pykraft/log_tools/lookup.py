@@ -55,4 +55,4 @@ def last_leader(log: RecordedLog) -> int | None:
         if ControlRecordType.LEADER_CHANGE in batch.control_types:
             value = batch.values[batch.control_types.index(ControlRecordType.LEADER_CHANGE)]
             found = LeaderChangeMessage.decode(value, int.from_bytes(value[:2], "big")).leader_id
-    return found
+    return None if found == -1 else found  # The text of an older kafka-dump-log does not name the leader.

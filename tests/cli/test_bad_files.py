@@ -68,7 +68,7 @@ READERS = [
     Reader("preflight", f"migration plan new.toml --voters 9@c {ZOOKEEPER} --properties BAD"),
     *each(
         "client", "--command-config BAD", STATUS, WAIT, FINALIZE, CONFORMANCE, RECORD, DIFF,
-        *(f"log {line} {QUORUM}" for line in LIVE),
+        *(f"log {line} {QUORUM}" for line in LIVE), f"{CLUSTER} {QUORUM}",
         f"outgrow {QUORUM} --leaving 1", f"journal replay journal --to {ADDRESS}",
         f"conformance replay {RELEASED}/report.json --case C-MUP-01 --to {ADDRESS}",
     ),

@@ -28,7 +28,7 @@ from pykraft.protocol.records.partition_record import PartitionRecord
 from pykraft.protocol.records.producer_ids_record import ProducerIdsRecord
 from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
 from pykraft.protocol.records.topic_record import TopicRecord
-from tests.log_tools.samples import SEGMENT, TIMESTAMP_MS, dump_text, leader_change
+from tests.log_tools.samples import SEGMENT, TIMESTAMP_MS, leader_change
 
 DIRECTORY = "__cluster_metadata-0"
 SNAPSHOT = checkpoint_name(OffsetAndEpoch(9, 1))
@@ -182,9 +182,6 @@ def test_no_part_of_a_cut_archive_is_taken_for_the_log(log, tmp_path, run):
 
 @pytest.mark.parametrize("command", ["image", "dump", "verify"])
 def test_other_files_are_named(log, tmp_path, run, command):
-    for encoding in ("utf-8", "utf-16"):
-        (tmp_path / "dump.log").write_text(dump_text(log / SEGMENT, "3.9"), encoding)
-        assert "the binary file is needed" in run(command, tmp_path / "dump.log", code=2)[1]
     assert "macOS" in run(command, log / f"._{SEGMENT}", code=2)[1]
     (tmp_path / "a.zst").write_bytes(b"\x28\xb5\x2f\xfd" + bytes(99))
     assert "Zstandard format; unpack it" in run(command, tmp_path / "a.zst", code=2)[1]

@@ -8,6 +8,7 @@ from pykraft.cli.common import CHECK_FAILED, DONE, json_option, say
 from pykraft.cli.log.common import log_argument, opened
 from pykraft.cli.progress import Bar
 from pykraft.log_tools.json_text import json_text
+from pykraft.log_tools.text.source import require_binary
 from pykraft.log_tools.verify import Verifier
 
 
@@ -26,6 +27,7 @@ def add_verify(parser: argparse.ArgumentParser) -> None:
 def run_verify(options: argparse.Namespace) -> int:
     """Print each error in the log, and a summary on stderr."""
     log = opened(options)
+    require_binary(log.root, "a check of its bytes")
     found = 0
     with Bar("verify") as bar:
         verifier = Verifier(log, bar)

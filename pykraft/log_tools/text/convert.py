@@ -1,0 +1,230 @@
+"""Turns the text of a dump into segments and snapshots in a private directory, and says what the text lacks.
+
+Offsets stay as they are: a NoOpRecord stands in for each record that is missing or cannot be used.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from itertools import groupby, pairwise
+from pathlib import Path
+from typing import Final
+
+from pykraft.common.user_files import read_lines
+from pykraft.image.metadata_version import FEATURE_NAME
+from pykraft.log.batch import ControlRecordType, encode_batch, encode_batches, encode_control_batch
+from pykraft.log.checkpoint import CheckpointWriter
+from pykraft.log.epochs import OffsetAndEpoch
+from pykraft.log.files import open_private
+from pykraft.log.no_ops import NO_OP_VALUE
+from pykraft.log.segment import segment_name
+from pykraft.log_tools.errors import NotALogError
+from pykraft.log_tools.text.excerpt import EarlyChange, Excerpt
+from pykraft.log_tools.text.parser import ENTRY_CHARACTERS_MAX, UNKNOWN, Parser, TextRecord, TextSnapshot
+from pykraft.protocol.messages.snapshot_header_record import SnapshotHeaderRecord
+
+RECORDS_MAX: Final = 10_000_000
+"""The limit of the entries of a text, and of the offsets from its first record to its last."""
+_OF_THE_QUORUM: Final = (ControlRecordType.KRAFT_VERSION, ControlRecordType.KRAFT_VOTERS)
+_OFFSET_BYTES: Final = 8
+
+
+class Conversion:
+    """The log in a text file. `lacks` has a sentence for each thing that the text lacks, and `early_changes` are the
+    changes of partitions that the log cannot hold."""
+
+    def __init__(self, path: Path, shown: Path, directory: Path) -> None:
+        """Write the log into `directory`; errors name the file as `shown`. Raises NotALogError, LogError, OSError."""
+        self.lacks: list[str] = []
+        self.early_changes: Sequence[EarlyChange] = ()
+        self._shown, self._directory = shown, directory
+        parser = self._parse(path)
+        records = self._in_order(parser.records)
+        snapshots = sorted(self._placed(parser.snapshots, records), key=lambda pair: pair[0])
+        if not records and not snapshots:
+            raise NotALogError(f"{shown} has only a part of a snapshot, which does not tell its offset")
+        first = records[0].offset if records else snapshots[-1][0].offset
+        # Of a log that begins later than at offset 0, only what follows a snapshot can be replayed.
+        base = next((each for each in snapshots[::-1] if each[0].offset <= first), snapshots[0] if snapshots else None)
+        if first == 0 and records:
+            base = None
+        start = first if base is None else min(first, base[0].offset)
+        is_whole = self._check(start, records, [] if base is None else base[1], parser)
+        if not is_whole or (base is None and first > 0):
+            records, base = self._mend(records, base)
+            snapshots = [] if base is None else [base]
+        for end, content in snapshots:
+            self._write_snapshot(end, content)
+        if records:
+            with open(directory / segment_name(start), "xb", opener=open_private) as file:
+                file.writelines(_batches(start, records))
+
+    def _parse(self, path: Path) -> Parser:
+        parser = Parser()
+        with path.open("rb") as file:
+            lines = (each.decode(errors="replace") for each in read_lines(file, ENTRY_CHARACTERS_MAX) if each)
+            for count, _ in enumerate(parser.read(lines)):
+                if count > 2 * RECORDS_MAX:
+                    raise self._too_large()
+        every = (each for records in (parser.records, *(s.records for s in parser.snapshots)) for each in records)
+        if not any(each.value is not None and each.control_type is None for each in every):
+            raise NotALogError(
+                f"{self._shown} has no metadata record that can be read: run kafka-dump-log with"
+                " --cluster-metadata-decoder, on a file of __cluster_metadata-0"
+            )
+        return parser
+
+    def _too_large(self) -> NotALogError:
+        return NotALogError(
+            f"{self._shown} spans more than {RECORDS_MAX:,} records, the limit for a text: read a part of it at a"
+            " time, or the binary files"
+        )
+
+    def _in_order(self, records: list[TextRecord]) -> list[TextRecord]:
+        """Return the records by offset, each once, with epochs that never go back."""
+        found: list[TextRecord] = []
+        records.sort(key=lambda each: (each.offset, each.value is None))
+        epoch, conflicts = next((each.epoch for each in records if each.epoch != UNKNOWN), 0), list[int]()
+        for each in records:
+            if found and found[-1].offset == each.offset:
+                conflicts += [each.offset] * (each.value not in (None, found[-1].value))
+                continue
+            epoch = max(epoch, each.epoch)
+            found.append(each if each.epoch == epoch else each._replace(epoch=epoch))
+        if conflicts:
+            raise NotALogError(
+                f"{self._shown} has different records at offset {conflicts[0]}: put the text of each log or snapshot"
+                " into a file of its own"
+            )
+        return found
+
+    def _placed(
+        self, snapshots: Sequence[TextSnapshot], records: Sequence[TextRecord]
+    ) -> Iterator[tuple[OffsetAndEpoch, list[TextRecord]]]:
+        """Yield each snapshot that can be used, with its end. The bootstrap snapshot only stands for an empty log."""
+        found: dict[OffsetAndEpoch, list[TextRecord]] = {}
+        for each in snapshots:
+            end = each.end or _end_by_time(each.records, records)
+            if each.records and (end.offset or not records):
+                found[end] = max(each.records, found.get(end, []), key=len)
+        complete = {end: content for end, content in found.items() if _is_complete(content)}
+        yield from (complete if complete or (records and not records[0].offset) else found).items()
+
+    def _check(self, start: int, records: Sequence[TextRecord], base: Sequence[TextRecord], parser: Parser) -> bool:
+        """Note what is missing after the beginning, and return whether nothing is."""
+        if records and records[-1].offset - start > RECORDS_MAX:
+            raise self._too_large()
+        if parser.damaged_batches:
+            self.lacks.append(f"{parser.damaged_batches} batch(es) had a wrong CRC, so their records may be wrong")
+        if parser.unnumbered:
+            self.lacks.append(f"{parser.unnumbered} record(s) have no offset and no time: they are numbered in order")
+        known = len(self.lacks)
+        offsets = pairwise((start - 1, *(each.offset for each in records)))
+        if holes := [(before + 1, after - 1) for before, after in offsets if after > before + 1]:
+            count = sum(last - first + 1 for first, last in holes)
+            self.lacks.append(f"{count} record(s) are missing between offsets {holes[0][0]} and {holes[-1][1]}")
+        if unread := [each.offset for each in records if each.value is None]:
+            self.lacks.append(f"{len(unread)} record(s) are cut off or cannot be read, the first at offset {unread[0]}")
+        if base and not _is_complete(base):
+            self.lacks.append("the snapshot is incomplete")
+        return len(self.lacks) == known
+
+    def _mend(
+        self, records: list[TextRecord], base: tuple[OffsetAndEpoch, list[TextRecord]] | None
+    ) -> tuple[list[TextRecord], tuple[OffsetAndEpoch, list[TextRecord]] | None]:
+        """Return records and a snapshot that can be replayed, although others are missing."""
+        first = records[0] if records else None
+        lacks_beginning = first is not None and first.offset > 0 if base is None else not _is_complete(base[1])
+        if base is None and first is not None and lacks_beginning:
+            base = OffsetAndEpoch(first.offset, first.epoch), []
+            self.lacks.insert(0, f"it begins at offset {first.offset}, and lacks what earlier records created")
+        later = [each for each in records if base is None or each.offset >= base[0].offset]
+        every = [*(base[1] if base else ()), *later]
+        excerpt = Excerpt(every, lacks_beginning=lacks_beginning)
+        if base is not None:
+            time_ms = _contained_time_ms(base[1]) or (first.timestamp_ms if first else 0)
+            header = SnapshotHeaderRecord(last_contained_log_timestamp=time_ms).encode(0)
+            content = [TextRecord(0, 0, time_ms, 0, ControlRecordType.SNAPSHOT_HEADER, header)]
+            content += [TextRecord(0, 0, time_ms, 0, None, each) for each in excerpt.stand_ins]
+            base = base[0], [*content, *map(excerpt.mended, base[1])]
+        records = [*records[: len(records) - len(later)], *map(excerpt.mended, later)]
+        self.early_changes = excerpt.early_changes
+        self.lacks += _consequences(excerpt)
+        if not any(each.value and FEATURE_NAME.encode() in each.value[:32] for each in every):
+            self.lacks.append("metadata.version is unknown, and is shown as the lowest")
+        return records, base
+
+    def _write_snapshot(self, end: OffsetAndEpoch, records: Sequence[TextRecord]) -> None:
+        quorum = [(kind, value) for *_, kind, value in records if kind in _OF_THE_QUORUM and value]
+        writer = CheckpointWriter(
+            self._directory, end, last_contained_timestamp_ms=_contained_time_ms(records),
+            timestamp_ms=records[0].timestamp_ms, quorum_records=quorum,
+        )  # fmt: skip
+        if values := [each.value for each in records if each.value is not None and each.control_type is None]:
+            writer.append(values)
+        writer.finish()
+
+
+def _consequences(excerpt: Excerpt) -> Iterator[str]:
+    if excerpt.unknown_brokers:
+        brokers = ", ".join(map(str, excerpt.unknown_brokers))
+        yield f"broker(s) {brokers} registered before it: each counts as running until a record says otherwise"
+    if excerpt.unknown_topics:
+        yield f"the names of {excerpt.unknown_topics} topic(s) are missing: they are shown by their ids"
+    if excerpt.unknown_partitions:
+        yield (
+            f"the earlier states of {len(excerpt.unknown_partitions)} partition(s) are missing: each appears once its"
+            " leader and ISR are known, with only the replicas that the text shows, and without its epochs"
+        )
+    if excerpt.left_out:
+        yield f"{excerpt.left_out} record(s) that depend on missing ones are left out"
+
+
+def _is_complete(snapshot: Sequence[TextRecord]) -> bool:
+    return (
+        snapshot[-1].control_type == ControlRecordType.SNAPSHOT_FOOTER
+        and [each.offset for each in snapshot] == [*range(len(snapshot))]
+        and all(each.value is not None for each in snapshot)
+    )
+
+
+def _contained_time_ms(snapshot: Sequence[TextRecord]) -> int:
+    """Return the time of the last record that a snapshot contains; without its header, when it was written."""
+    for each in snapshot[:1]:
+        if each.control_type == ControlRecordType.SNAPSHOT_HEADER and each.value is not None:
+            return SnapshotHeaderRecord.decode(each.value, 0).last_contained_log_timestamp
+        return each.timestamp_ms
+    return 0
+
+
+def _end_by_time(snapshot: Sequence[TextRecord], records: Sequence[TextRecord]) -> OffsetAndEpoch:
+    """Return where a snapshot ends, from the time of its last record: the JSON lines do not tell the offset."""
+    time_ms, epoch = _contained_time_ms(snapshot), max(0, snapshot[0].epoch)
+    if not records or not time_ms:
+        return OffsetAndEpoch(0, epoch)
+    contained = next((each for each in reversed(records) if each.timestamp_ms <= time_ms), None)
+    return OffsetAndEpoch(records[0].offset if contained is None else contained.offset + 1, epoch)
+
+
+def _batches(offset: int, records: Sequence[TextRecord]) -> Iterator[bytes]:
+    """Yield the batches of a segment that begins at `offset`."""
+
+    def batch_of(pair: tuple[int, TextRecord]) -> tuple[object, ...]:
+        index, each = pair
+        return each.offset - index, *each[1:4], each.control_type is not None and each.value is not None
+
+    before = records[0]
+    for (*_, is_control), pairs in groupby(enumerate(records), batch_of):
+        batch = [each for _, each in pairs]
+        first = batch[0]
+        if offset < first.offset:  # The CRC does not cover the offset, so the rest is the same for all.
+            no_op = encode_batch(
+                [NO_OP_VALUE], base_offset=0, leader_epoch=before.epoch, timestamp_ms=before.timestamp_ms
+            )
+            yield from (each.to_bytes(_OFFSET_BYTES) + no_op[_OFFSET_BYTES:] for each in range(offset, first.offset))
+        place = {"base_offset": first.offset, "leader_epoch": first.epoch, "timestamp_ms": first.timestamp_ms}
+        if is_control:
+            yield encode_control_batch([(each.control_type or 0, each.value or b"") for each in batch], **place)
+        else:
+            yield from encode_batches([each.value or NO_OP_VALUE for each in batch], atomic=False, **place)
+        offset, before = batch[-1].offset + 1, first

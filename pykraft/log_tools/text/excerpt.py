@@ -1,0 +1,183 @@
+"""Makes the records of an excerpt replayable, although they concern brokers, topics and partitions that it lacks.
+
+Brokers and topics get stand-ins in a snapshot before the excerpt. A partition appears with the record after which its
+leader and its ISR are known. Any other record that does not fit is left out of the log.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import groupby
+from operator import attrgetter
+from typing import Any, Final, NamedTuple
+
+from pykraft.image.errors import ReplayError
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.image.model import NO_LEADER, NO_LEADER_CHANGE, TopicPartition
+from pykraft.log.no_ops import NO_OP_VALUE
+from pykraft.log_tools.text.parser import UNKNOWN, TextRecord
+from pykraft.protocol.record_frame import decode_record, encode_record
+from pykraft.protocol.records.broker_registration_change_record import BrokerRegistrationChangeRecord
+from pykraft.protocol.records.fence_broker_record import FenceBrokerRecord
+from pykraft.protocol.records.partition_change_record import PartitionChangeRecord
+from pykraft.protocol.records.partition_record import PartitionRecord
+from pykraft.protocol.records.register_broker_record import RegisterBrokerRecord
+from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
+from pykraft.protocol.records.topic_record import TopicRecord
+from pykraft.protocol.records.unfence_broker_record import UnfenceBrokerRecord
+from pykraft.protocol.records.unregister_broker_record import UnregisterBrokerRecord
+from pykraft.protocol.uuids import Uuid, uuid_to_text
+
+_EPOCH_FIELDS: Final[dict[type, tuple[str, str]]] = {
+    BrokerRegistrationChangeRecord: ("broker_id", "broker_epoch"),
+    UnregisterBrokerRecord: ("broker_id", "broker_epoch"),
+    FenceBrokerRecord: ("id", "epoch"),
+    UnfenceBrokerRecord: ("id", "epoch"),
+}
+"""The records that change a registration, with the names of their broker id and broker epoch."""
+
+
+class EarlyChange(NamedTuple):
+    """A change of a partition whose state is not known yet. `fields` has the new values."""
+
+    offset: int
+    timestamp_ms: int
+    topic: str
+    partition: int
+    fields: dict[str, Any]
+
+
+class Excerpt:
+    """Mends records one after the other.
+
+    `stand_ins` are the records of the snapshot that has to come before them, for the `unknown_brokers` and for
+    `unknown_topics`. `unknown_partitions` appear without their creation, `early_changes` are their changes before
+    that, and `left_out` counts the other records that do not fit.
+    """
+
+    def __init__(self, records: Sequence[TextRecord], *, lacks_beginning: bool) -> None:
+        self.stand_ins: list[bytes] = []
+        self.unknown_brokers: list[int] = []
+        self.unknown_topics = self.left_out = 0
+        self.unknown_partitions: dict[TopicPartition, dict[str, Any]] = {}
+        self.early_changes: list[EarlyChange] = []
+        self._image = MetadataImage()
+        self._holders = defaultdict[TopicPartition, dict[int, None]](dict)
+        self._stopping: dict[int, int] = {}
+        """By batch, the broker that stops in it: the batch takes this broker out of its partitions."""
+        self._survey(records)
+        if lacks_beginning:
+            self._stand_in(each for _, each in _messages(records))
+
+    def mended(self, record: TextRecord) -> TextRecord:
+        """Return a record that fits after the earlier ones; it has no value if it is left out."""
+        if record.control_type is not None or record.value in (None, NO_OP_VALUE):
+            return record
+        message, version = decode_record(record.value or b"")
+        if isinstance(message, PartitionChangeRecord) and self._is_unknown(message):
+            if (first := self._first_state(record, message)) is None:
+                return record._replace(value=None)
+            message, version = first, 0
+        elif type(message) in _EPOCH_FIELDS:  # A registration may be among the missing records.
+            id_field, epoch_field = _EPOCH_FIELDS[type(message)]
+            if (known := self._image.brokers.get(getattr(message, id_field))) is not None:
+                setattr(message, epoch_field, known.epoch)
+        try:
+            self._image.apply(message, record.offset, record.epoch)
+        except ReplayError:
+            self.left_out += 1
+            return record._replace(value=None)
+        return record._replace(value=encode_record(message, version))
+
+    def _is_unknown(self, change: PartitionChangeRecord) -> bool:
+        return self._image.partition(change.topic_id, change.partition_id) is None
+
+    def _first_state(self, record: TextRecord, change: PartitionChangeRecord) -> PartitionRecord | None:
+        key = TopicPartition(change.topic_id, change.partition_id)
+        known, fields = self.unknown_partitions.setdefault(key, {}), _fields(change)
+        known |= fields
+        if known.get("leader") == NO_LEADER and "isr" not in known and record.batch in self._stopping:
+            known["isr"] = [self._stopping[record.batch]]  # The last replica in sync stays in the ISR.
+        if "leader" not in known and len(known.get("isr", ())) == 1:
+            known["leader"] = known["isr"][0]
+        topic, replicas = self._image.topics_by_id.get(key.topic_id), known.get("replicas") or [*self._holders[key]]
+        if topic is not None and replicas and "leader" in known and "isr" in known:
+            state = {**known, "replicas": replicas}
+            return PartitionRecord(key.partition, key.topic_id, leader_epoch=UNKNOWN, partition_epoch=0, **state)
+        name = uuid_to_text(key.topic_id) if topic is None else topic.name
+        if fields:
+            self.early_changes.append(EarlyChange(record.offset, record.timestamp_ms, name, key.partition, fields))
+        return None
+
+    def _survey(self, records: Sequence[TextRecord]) -> None:
+        """Find the brokers that the excerpt shows to have a replica of each partition, up to its first reassignment."""
+        reassigned = set[TopicPartition]()
+        for batch, pairs in groupby(_messages(records), lambda pair: pair[0]):
+            messages = [message for _, message in pairs]
+            stopping = {getattr(each, _EPOCH_FIELDS[type(each)][0]) for each in messages if _stops(each)}
+            if len(stopping) == 1:
+                self._stopping[batch] = min(stopping)
+            for each in messages:
+                if isinstance(each, PartitionChangeRecord):
+                    key = TopicPartition(each.topic_id, each.partition_id)
+                    if each.replicas is not None:
+                        reassigned.add(key)
+                    named = [each.leader, *(each.isr or ()), self._stopping.get(batch, NO_LEADER)]
+                    if key not in reassigned:
+                        self._holders[key] |= dict.fromkeys(one for one in named if one >= 0)
+
+    def _stand_in(self, messages: Iterable[Any]) -> None:
+        """Give the image each broker and topic that a record needs before another one has created it."""
+        topics, brokers, changed = (
+            dict[Uuid, TopicRecord | None](),
+            dict[int, RegisterBrokerRecord | None](),
+            set[int](),
+        )
+        for each in messages:
+            if isinstance(each, TopicRecord):
+                topics.setdefault(each.topic_id, None)
+            elif isinstance(each, PartitionRecord | PartitionChangeRecord | RemoveTopicRecord):
+                topics.setdefault(each.topic_id, TopicRecord(uuid_to_text(each.topic_id), each.topic_id))
+                named = (
+                    ()
+                    if isinstance(each, RemoveTopicRecord)
+                    else (each.leader, *(each.replicas or ()), *(each.isr or ()))
+                )
+                for key in (one for one in named if one >= 0 and one not in brokers):
+                    brokers[key] = RegisterBrokerRecord(broker_id=key, broker_epoch=UNKNOWN, fenced=False)
+            elif isinstance(each, RegisterBrokerRecord):
+                brokers.setdefault(each.broker_id, None)
+                changed.add(each.broker_id)
+            elif type(each) in _EPOCH_FIELDS:
+                key, epoch = attrgetter(*_EPOCH_FIELDS[type(each)])(each)
+                if key not in changed:
+                    was_fenced = isinstance(each, UnfenceBrokerRecord) or getattr(each, "fenced", 0) < 0
+                    brokers[key] = RegisterBrokerRecord(broker_id=key, broker_epoch=epoch, fenced=was_fenced)
+                changed.add(key)
+        self.unknown_brokers = sorted(key for key, each in brokers.items() if each is not None)
+        self.unknown_topics = sum(each is not None for each in topics.values())
+        for each in filter(None, (*brokers.values(), *topics.values())):
+            self._image.apply(each, -1, 0)
+            self.stand_ins.append(encode_record(each, 0))
+
+
+def _messages(records: Iterable[TextRecord]) -> Iterator[tuple[int, Any]]:
+    """Yield the batch and the message of each metadata record that changes something."""
+    for each in records:
+        if each.control_type is None and each.value is not None and each.value != NO_OP_VALUE:
+            yield each.batch, decode_record(each.value).message
+
+
+def _stops(message: Any) -> bool:
+    if isinstance(message, BrokerRegistrationChangeRecord):
+        return message.fenced > 0 or message.in_controlled_shutdown > 0
+    return isinstance(message, FenceBrokerRecord | UnregisterBrokerRecord)
+
+
+def _fields(change: PartitionChangeRecord) -> dict[str, Any]:
+    """Return the values that a record sets, by the names that a PartitionRecord has for them."""
+    lists = {name: getattr(change, name) for name in ("isr", "replicas", "adding_replicas", "removing_replicas")}
+    leader = {} if change.leader == NO_LEADER_CHANGE else {"leader": change.leader}
+    recovering = {"leader_recovery_state": change.leader_recovery_state} if change.leader_recovery_state >= 0 else {}
+    return leader | {name: value for name, value in lists.items() if value is not None} | recovering

@@ -1,0 +1,64 @@
+"""Recognises the text of a dump, and converts each such file once. The conversion is imported only for a text."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from functools import cache
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from pykraft.log_tools.archives import private_directory
+from pykraft.log_tools.errors import NotALogError, warn_once
+
+if TYPE_CHECKING:
+    from pykraft.log_tools.text.convert import Conversion
+    from pykraft.log_tools.text.excerpt import EarlyChange
+
+SEARCHED_BYTES: Final = 1024 * 1024
+"""The first record may come after this much other text."""
+_RECORD: Final = re.compile(
+    rb'baseOffset: [0-9]+\s|\| offset: [0-9]|payload: \{"type"|\{\s*"offset": ?[0-9]+,\s*"epoch"|tarting offset: [0-9]'
+)
+_conversions: Final[dict[Path, Conversion]] = {}
+
+
+def is_text(path: Path) -> bool:
+    """Return whether a file that does not begin with a batch has lines of a dump, in any Unicode. Raises OSError."""
+    with path.open("rb") as file:
+        return _RECORD.search(file.read(SEARCHED_BYTES).replace(b"\0", b"")) is not None
+
+
+def converted(path: Path, shown: Path) -> Path:
+    """Return a private directory with the log in a text, and warn of what the text lacks.
+
+    Raises NotALogError, LogError, OSError.
+    """
+    status = path.stat()
+    return _converted(path.absolute(), shown, (status.st_ino, status.st_size, status.st_mtime_ns))
+
+
+@cache  # A command may open one text several times.
+def _converted(path: Path, shown: Path, _identity: tuple[int, ...]) -> Path:
+    from pykraft.log_tools.text.convert import Conversion
+
+    directory = private_directory() / path.name
+    directory.mkdir(mode=0o700)
+    conversion = _conversions[directory] = Conversion(path, shown, directory)
+    for each in conversion.lacks:
+        warn_once(f"{shown} is not the whole log: {each}")
+    return directory
+
+
+def require_binary(root: Path, needed_by: str) -> None:
+    """Raise NotALogError if the log at `root` was made from a text, which lacks CRCs and may lack records."""
+    if root in _conversions:
+        raise NotALogError(
+            f"{root.name} is the text of a log, and for {needed_by} the binary file is needed: name the data directory"
+            " of a controller or broker"
+        )
+
+
+def early_changes(root: Path) -> Sequence[EarlyChange]:
+    """Return the changes of an excerpt that its log cannot hold, since the partition's state was not known yet."""
+    return _conversions[root].early_changes if root in _conversions else ()
