@@ -60,6 +60,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
                 item.add_marker(tier)
         if tier_of(item) == "kafka" and item.get_closest_marker("timeout") is None:
             item.add_marker(pytest.mark.timeout(KAFKA_TIMEOUT_S))
+        if item.get_closest_marker("nightly") and os.environ.get("PYKRAFT_PROFILE") != "nightly":
+            item.add_marker(pytest.mark.skip(reason="runs with PYKRAFT_PROFILE=nightly"))
         item.user_properties.append(("tier", tier_of(item)))
     wanted = config.getoption("--tier") or TIERS
     if left_out := [item for item in items if tier_of(item) not in wanted]:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from pathlib import Path
 from typing import Any, Final
 
@@ -31,9 +30,7 @@ OPTIONS: Final[dict[str, Any]] = {
     "metadata_max_idle_interval_ms": 200,  # A NoOpRecord comes within RESPONSE_TIMEOUT_S.
 }
 
-pytestmark = pytest.mark.skipif(
-    os.environ.get("PYKRAFT_PROFILE") != "nightly", reason="takes half an hour: PYKRAFT_PROFILE=nightly"
-)
+pytestmark = pytest.mark.nightly  # takes half an hour
 
 
 async def failures(case: Case[Controller]) -> list[str]:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from pathlib import Path
 from typing import Final
 
@@ -21,9 +20,7 @@ ALTERED: Final[dict[str, Mutant]] = {
 }
 """By the case that has to find it."""
 
-pytestmark = pytest.mark.skipif(
-    os.environ.get("PYKRAFT_PROFILE") != "nightly", reason="takes a minute: PYKRAFT_PROFILE=nightly"
-)
+pytestmark = pytest.mark.nightly  # takes a minute
 
 
 @pytest.mark.parametrize("case", ALTERED)

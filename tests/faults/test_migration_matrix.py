@@ -41,7 +41,7 @@ REFUSALS: Final[list[dict[str, Any]]] = [
 ]
 
 
-@pytest.fixture(params=["fake", pytest.param("real", marks=pytest.mark.kafka)])
+@pytest.fixture(params=["fake", pytest.param("real", marks=[pytest.mark.kafka, pytest.mark.nightly])])
 def address(request: pytest.FixtureRequest) -> str | None:
     """Of a real ZooKeeper; None for a fake one."""
     if request.param == "fake":

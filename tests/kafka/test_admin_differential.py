@@ -1,5 +1,5 @@
-"""pykraft compared with Apache Kafka's controllers of 3.9.1 and 3.6.2, each with one real broker of the same release;
-in the nightly profile also with those of 4.0.2 to 4.4.0.
+"""pykraft compared with Apache Kafka's controller of 3.9.1, each with one real broker of the same release;
+in the nightly profile also with those of 3.6.2 and of 4.0.2 to 4.4.0.
 
 The same requests get the same answers, write the same records and give the same image, whether they are sent to the
 controller's listener or through the broker, one by one or many at once. Error messages of pykraft begin with Kafka's.
@@ -37,7 +37,7 @@ from tests.kafka.case import Case, through_broker
 from tests.kafka.own_process import chosen
 from tests.kafka.racing_cases import Race
 
-VERSIONS: Final = chosen("3.9.1", "3.6.2", nightly=("4.4.0", "4.3.2", "4.2.2", "4.1.2", "4.0.2"))
+VERSIONS: Final = chosen("3.9.1", nightly=("3.6.2", "4.4.0", "4.3.2", "4.2.2", "4.1.2", "4.0.2"))
 SETTINGS: Final = {
     "delegation.token.secret.key": "secret",
     "delegation.token.max.lifetime.ms": 100_000_000,

@@ -47,7 +47,7 @@ def undisturbed(lab: Lab, broker: Node, controllers: list[str], topic: str) -> I
     assert facts_when(controllers, "a controller leads").image.brokers[BROKER_ID].epoch == epoch, "it registered again"
 
 
-@pytest.mark.parametrize("version", UPGRADES)
+@pytest.mark.parametrize("version", [pytest.param("3.9.1", marks=pytest.mark.nightly), "4.4.0"])
 def test_kafkas_controllers_take_a_running_cluster_over(version: str, tmp_path: Path, kafka_class_path: str) -> None:
     jars.ensure(version)
     with Lab(tmp_path, version) as lab:

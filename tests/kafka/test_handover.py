@@ -339,6 +339,7 @@ def test_the_controller_changes_hands_and_comes_back(release: Release, tmp_path:
 
 
 @pytest.mark.parametrize("release", DYNAMIC_QUORUMS, ids=lambda release: release.version)
+@pytest.mark.nightly
 def test_a_quorum_whose_voters_are_in_the_log_changes_hands(
     release: Release, tmp_path: Path, kafka_class_path: str
 ) -> None:
@@ -354,6 +355,7 @@ def test_a_quorum_whose_voters_are_in_the_log_changes_hands(
         finish(cluster, workload)
 
 
+@pytest.mark.nightly
 def test_a_controller_of_3_4_takes_over_until_a_kraft_broker_has_replicas(
     tmp_path: Path, kafka_class_path: str
 ) -> None:

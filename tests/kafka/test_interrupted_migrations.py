@@ -16,13 +16,13 @@ from pykraft.lab.admin import AdminShell
 from pykraft.lab.cluster import HOST, Lab, free_port
 from pykraft.migration.states import MigrationDriverState
 from tests.faults.migrating_cluster import MigratingCluster
-from tests.kafka.own_process import CONTROLLER_ID, NIGHTLY, until
+from tests.kafka.own_process import CONTROLLER_ID, until
 
 BROKERS = (0, 1)
 DEADLINE_S = 120.0
 
 
-@pytest.mark.skipif(not NIGHTLY, reason="a whole migration for each state: PYKRAFT_PROFILE=nightly")
+@pytest.mark.nightly  # a whole migration for each state
 @pytest.mark.parametrize("state", [state.name for state in MigrationDriverState])
 def test_a_crash_at_each_point_in_each_state(state: str, lab: Lab, tmp_path: Path) -> None:
     port = free_port()

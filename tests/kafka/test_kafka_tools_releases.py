@@ -11,6 +11,8 @@ import pytest
 from tests.kafka.own_process import chosen
 from tests.kafka.tool_sides import CONTROLLER_ID, ToolSides, changed_acls, followed, tool_sides
 
+pytestmark = pytest.mark.nightly
+
 B: Final = ("--bootstrap-server", "{broker}")
 C: Final = ("--bootstrap-controller", "{controller}")
 RELEASES: Final = {"3.6.2": "3.6", "4.1.2": "4.1"}

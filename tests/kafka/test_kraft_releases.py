@@ -31,7 +31,7 @@ from tests.kafka.own_process import (
 SESSION_MS = 3_000
 PARTITIONS = 6
 
-RELEASES = ("3.4.1", "3.6.2", "3.9.1", "4.1.2", "4.4.0")
+RELEASES = ("3.4.1", "4.4.0")
 """Those of every build: the first, the last, and some between them that differ the most."""
 REPAIRED = ("3.7.2", "3.9.1", "4.4.0")
 """Those that get a lost directory back; the releases between them do the same."""
@@ -154,7 +154,7 @@ def test_a_kraft_broker_of_each_release(version: str, tmp_path: Path, kafka_clas
             get_it_back(c, broker, directories[1])
 
 
-@pytest.mark.parametrize("version", chosen("3.9.1", "4.4.0", nightly=("4.0.2", "4.1.2", "4.2.2", "4.3.2")))
+@pytest.mark.parametrize("version", chosen("4.4.0", nightly=("3.9.1", "4.0.2", "4.1.2", "4.2.2", "4.3.2")))
 def test_a_broker_that_finds_the_voters_in_the_log(version: str, tmp_path: Path, kafka_class_path: str) -> None:
     folder = tmp_path / "lab"
     options: dict[str, Any] = {

@@ -133,6 +133,7 @@ def test_a_cluster_goes_up_all_levels(tmp_path: Path, kafka_class_path: str) -> 
 
 
 @pytest.mark.parametrize("version", chosen("4.4.0", nightly=("4.2.2", "4.3.2")))
+@pytest.mark.nightly
 def test_a_running_cluster_goes_up_from_4_1(version: str, tmp_path: Path, kafka_class_path: str) -> None:
     """To the last level of its release, by Kafka's own tool; the broker starts again with it, and the tool prints the
     log as pykraft does."""

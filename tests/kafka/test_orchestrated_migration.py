@@ -51,6 +51,7 @@ def test_from_zookeeper_to_kraft_as_documented(tmp_path: Path, monkeypatch: pyte
         require_whole(workload.finish())
 
 
+@pytest.mark.nightly
 def test_rollback_from_a_broker_in_kraft_mode(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """With a controller of pykraft's. The topic that was created in the migration is still there after it."""
     plan = tmp_path / "PLAN.toml"

@@ -7,7 +7,7 @@ import pytest
 from pykraft.lab import jars
 from pykraft.lab.jvm import jvm_command
 from pykraft.lab.process import Process
-from tests.kafka.own_process import NIGHTLY, chosen
+from tests.kafka.own_process import chosen
 
 pytestmark = pytest.mark.kafka
 
@@ -58,7 +58,7 @@ def test_a_rule_made_before_the_kill_fires_at_the_new_leader(kraft_quorum, versi
         broker.kill()
 
 
-@pytest.mark.skipif(not NIGHTLY, reason="one more broker: PYKRAFT_PROFILE=nightly")
+@pytest.mark.nightly  # one more broker
 @pytest.mark.kraft_quorum(**STEADY)
 def test_real_and_simulated_brokers_join_the_quorum_of_their_test(kafka_broker, simulated_brokers, kraft_quorum):
     [simulated] = simulated_brokers(1)

@@ -6,10 +6,9 @@ import pytest
 
 from pykraft.scenarios.cluster import real_cluster
 from pykraft.scenarios.scenario import ScenarioRun, ScenarioStep, scenarios
-from tests.kafka.own_process import NIGHTLY
 
 
-@pytest.mark.skipif(not NIGHTLY, reason="three JVMs for each scenario: PYKRAFT_PROFILE=nightly")
+@pytest.mark.nightly  # three JVMs for each scenario
 @pytest.mark.parametrize("name", [name for name, each in scenarios().items() if each.only_simulated is None])
 def test_it_ends_well_with_real_brokers(name: str, kafka_class_path: str) -> None:
     steps: list[ScenarioStep] = []

@@ -13,10 +13,8 @@ from pykraft.migration_tools.orchestrator.first_plan import first_plan
 from pykraft.zookeeper.dump import ZnodeDump, tree_to_json
 from tools.benchmarks import tree
 
-from .own_process import NIGHTLY
 
-
-@pytest.mark.skipif(not NIGHTLY, reason="minutes for each: PYKRAFT_PROFILE=nightly")
+@pytest.mark.nightly  # minutes for each
 @pytest.mark.parametrize(("partitions", "options"), [
     pytest.param(100_000, (), id="simulated"),
     pytest.param(2_000, ("--kafka", "3.9.1"), id="real"),

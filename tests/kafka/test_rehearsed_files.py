@@ -9,10 +9,8 @@ from pykraft.cli.main import main
 from pykraft.lab.cluster import HOST
 from tests.rehearsal.secured_cluster import write_cluster
 
-from .own_process import NIGHTLY
 
-
-@pytest.mark.skipif(not NIGHTLY, reason="a minute: PYKRAFT_PROFILE=nightly")
+@pytest.mark.nightly  # a minute
 def test_real_nodes_start_from_the_files_of_a_secured_cluster(tmp_path, capsys):
     with socket.socket() as unused:
         unused.bind((HOST, 0))

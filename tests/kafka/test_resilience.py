@@ -23,6 +23,8 @@ from pykraft.lab.errors import LabError
 from pykraft.lab.facts import LogImage, differences, facts_of_tree, read_tree
 from tests import waiting
 
+pytestmark = pytest.mark.nightly
+
 DEADLINE_S = 120.0
 ZOOKEEPER_AWAY_S = 30.0
 CONTROLLER_ID = 3000

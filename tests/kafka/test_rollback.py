@@ -26,6 +26,8 @@ from pykraft.lab.facts import read_tree, zookeeper_client
 from tests import waiting
 from tests.kafka.own_process import chosen
 
+pytestmark = pytest.mark.nightly
+
 DEADLINE_S = 120.0
 CONTROLLER_ID = 3000
 TOPIC = "way"

@@ -108,7 +108,7 @@ def format_with_scram(folder: Path, cluster_id: str, version: str) -> Path:
         for version in (DEFAULT_VERSION, *(("3.4.1", "4.4.0") if NIGHTLY else ()))
         for protocol, settings in (
             ("SSL", with_certificates),
-            ("SASL_PLAINTEXT", with_plain),
+            *([("SASL_PLAINTEXT", with_plain)] if NIGHTLY else []),
             ("SASL_PLAINTEXT", with_tokens),
             ("SASL_SSL", with_scram),
         )

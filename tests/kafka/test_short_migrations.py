@@ -26,7 +26,6 @@ from pykraft.protocol.messages.metadata_request import MetadataRequestData, Meta
 from pykraft.protocol.messages.metadata_response import MetadataResponseData
 from pykraft.transport import BlockingConnection
 from tests import waiting
-from tests.kafka.own_process import NIGHTLY
 
 MIGRATIONS = 60
 AT_ONCE = 2
@@ -45,7 +44,7 @@ DEADLINE_S = 240.0
 METADATA_VERSION = 12
 
 
-@pytest.mark.skipif(not NIGHTLY, reason="takes an hour: PYKRAFT_PROFILE=nightly")
+@pytest.mark.nightly  # takes an hour
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("first", range(0, MIGRATIONS, AT_ONCE))
 def test_every_message_is_received(first: int, tmp_path: Path, kafka_class_path: str) -> None:

@@ -27,7 +27,7 @@ from tests.log_tools.samples import (
 pytestmark = [pytest.mark.oracle, pytest.mark.timeout(600)]
 
 
-@pytest.mark.parametrize("release", [*RELEASES, *(sorted(NIGHTLY_ONLY) if NIGHTLY else ())])
+@pytest.mark.parametrize("release", [*RELEASES, *sorted(NIGHTLY_ONLY)] if NIGHTLY else [RELEASES[0], RELEASES[-1]])
 def test_a_log_that_the_releases_controller_writes(release: str, tmp_path: Path) -> None:
     data = record(tmp_path, release)
     names = sorted(
