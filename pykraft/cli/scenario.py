@@ -6,11 +6,10 @@ import argparse
 import json
 import logging
 import sys
-from contextlib import nullcontext
 from typing import Final
 
 from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, add_subcommands, alias, json_option, table
-from pykraft.scenarios.cluster import real_cluster
+from pykraft.scenarios.cluster import scenario_cluster
 from pykraft.scenarios.scenario import ScenarioError, ScenarioRun, ScenarioStep, scenarios
 
 SUBCOMMANDS: Final = {
@@ -90,7 +89,7 @@ def run(options: argparse.Namespace) -> int:
     if not options.json:
         print(f"{scenario.title}\n\nApache Kafka: {scenario.kafka}\n")
     try:
-        with real_cluster(options.release) if options.release else nullcontext() as cluster:
+        with scenario_cluster(options.release) as cluster:
             scenario.run(ScenarioRun(show, cluster))
     except ScenarioError as error:
         print(error, file=sys.stderr if options.json else sys.stdout)

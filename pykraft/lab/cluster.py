@@ -204,10 +204,10 @@ class Lab:
         self._format_once(node, config, cluster_id, version, release)
         return self._start(node, wait)
 
-    def format(self, node: Node, cluster_id: str, release: str) -> None:
+    def format(self, node: Node, cluster_id: str, release: str, *, version: str | None = None) -> None:
         """Erase and format the data directory of a stopped Apache Kafka node. Raises LabError."""
         shutil.rmtree(node.folder / "data", ignore_errors=True)
-        _format(node, cluster_id, self.version, release)
+        _format(node, cluster_id, version or self.version, release)
 
     def pykraft(
         self,

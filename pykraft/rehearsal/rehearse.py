@@ -11,31 +11,26 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-import msgspec
 import trio
 
 from pykraft.faults.plan import load_plan
 from pykraft.lab.cluster import Lab
 from pykraft.migration.preconditions import RESTART_BROKERS
 from pykraft.migration_tools.findings import blockers
-from pykraft.migration_tools.orchestrator.cluster import PlannedCluster
-from pykraft.migration_tools.orchestrator.executor import Executor
-from pykraft.migration_tools.orchestrator.runner import Outcome, PhaseTotals, Reporter, Runner, RunResult, approve_all
+from pykraft.migration_tools.orchestrator.runner import Outcome, PhaseTotals, Reporter, RunResult
 from pykraft.migration_tools.orchestrator.steps import GOALS
-from pykraft.migration_tools.status import StatusFacts
 from pykraft.rehearsal import simulated_behaviour
-from pykraft.rehearsal.commands import execute
-from pykraft.rehearsal.local_copy import EXPLANATIONS
-from pykraft.rehearsal.real_nodes import RealNodes
-from pykraft.rehearsal.simulated_nodes import SimulatedNodes
 from pykraft.rehearsal.source import Source
 from pykraft.server.migration import runner as migration_runner
+from pykraft.testing.migration.local_copy import EXPLANATIONS
+from pykraft.testing.migration.real_nodes import RealNodes
+from pykraft.testing.migration.simulated_nodes import SimulatedNodes
+from pykraft.testing.migration.stages import Stages
 from pykraft.testing.real_kafka import require_kafka
-from pykraft.testing.zookeeper_access import ZooKeeper, connected
+from pykraft.testing.zookeeper_access import connected
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.dump import TreeDump, ZnodeDump, load_tree
 from pykraft.zookeeper.fake.server import FakeZooKeeper
-from pykraft.zookeeper.port import ZooKeeperPort
 
 NOT_COMPARED: Final = (
     "simulated brokers hold no messages and serve no clients, so end offsets, advertised addresses and the responses to"
@@ -43,15 +38,14 @@ NOT_COMPARED: Final = (
 )
 
 
-class _LabCluster(PlannedCluster):
-    """A cluster whose source has passed the preflight. A second preflight would judge only the replaced settings."""
-
-    async def _preflight(self, port: ZooKeeperPort, status: StatusFacts | None) -> tuple[list[str], list[str]]:
-        return [], []
+SIMULATED_POLL_INTERVAL_S: Final = 0.05
+LONG_TIMEOUTS: Final = {"controller_quorum_fetch_timeout_ms": 20_000, "controller_quorum_request_timeout_ms": 20_000}
+"""All nodes share one interpreter. With 100 000 partitions one node blocks the others for seconds, and each
+resulting election adds to the load."""
 
 
 def rehearse(
-    source: Source, lab: AbstractContextManager[PlannedCluster], goal: str, reporter: Reporter, timeout_s: float
+    source: Source, lab: AbstractContextManager[Stages], goal: str, reporter: Reporter, timeout_s: float
 ) -> RunResult:
     """Start a `simulated_lab` or a `real_lab`, and migrate it to the stage `goal` without asking for approval. A source
     with blockers is REFUSED, as `run` would not begin either."""
@@ -60,38 +54,37 @@ def rehearse(
     if blockers(source.findings):
         return RunResult(Outcome.REFUSED, {phase.name: PhaseTotals() for phase in GOALS[goal]})
 
-    async def run(cluster: PlannedCluster) -> RunResult:
-        async with cluster.opened():
-            return await Runner(
-                cluster, Executor(cluster), GOALS[goal], reporter=reporter, approver=approve_all, timeout_s=timeout_s
-            ).run()
-
     copy = source.copy
     reporter(f"{len(source.tree)} znodes; starting {len(copy.brokers)} brokers and {len(copy.controllers)} controllers")
-    with lab as cluster:
+    with lab as stages:
         for reason, keys in copy.replaced.items():
             reporter(f"replaced {EXPLANATIONS[reason]}: {', '.join(keys)}")
-        return trio.run(run, cluster)
+        return stages.run(goal, reporter, timeout_s)
 
 
 @contextmanager
-def simulated_lab(source: Source, faults: Path | None = None) -> Iterator[PlannedCluster]:
+def simulated_lab(source: Source, faults: Path | None = None) -> Iterator[Stages]:
     """Run simulated brokers and pykraft controllers. `faults` is the controllers' fault plan."""
-    zookeeper, copy = FakeZooKeeper(), source.copy
+    zookeeper, copy, quiet = FakeZooKeeper(), source.copy, {"fetches": False, "tap": _ignore}
     with closing(zookeeper.connect(request_bytes_max=sys.maxsize)) as port:
         trio.run(load_tree, port, copy.znodes(source.tree))
     with tempfile.TemporaryDirectory(prefix="pykraft-rehearsal-") as name:
-        nodes = SimulatedNodes(zookeeper, Path(name), copy.brokers, copy.controllers, copy, source.chroot)
-        if faults is not None:
-            nodes.on_start = lambda controller: load_plan(faults, controller.rules)
+        nodes = SimulatedNodes(
+            zookeeper, Path(name), copy.brokers, copy.controllers, copy, source.chroot,
+            broker_options=dict.fromkeys(copy.brokers, quiet), controller_options=LONG_TIMEOUTS,
+        )  # fmt: skip
         with nodes, _without_advice_to_restart():
-            cluster = _cluster(source, nodes, name, zookeeper)
-            cluster.behaviour.observe = partial(simulated_behaviour.observe, zookeeper, nodes)
-            yield cluster
+            if faults is not None:
+                for controller in nodes.controllers.handle.controllers.values():
+                    load_plan(faults, controller.rules)
+            yield Stages(
+                nodes, accept=source.plan.accept, poll_interval_s=SIMULATED_POLL_INTERVAL_S, is_compared=True,
+                observe=partial(simulated_behaviour.observe, zookeeper, nodes),
+            )  # fmt: skip
 
 
 @contextmanager
-def real_lab(source: Source, release: str, *, pykraft: bool = False) -> Iterator[PlannedCluster]:
+def real_lab(source: Source, release: str, *, pykraft: bool = False) -> Iterator[Stages]:
     """Run Apache Kafka's brokers, with its controllers or with `pykraft` controllers. Raises LabError, NoKafkaError."""
     version, copy = require_kafka(release), source.copy
     with tempfile.TemporaryDirectory(prefix="pykraft-rehearsal-") as name, Lab(name, version) as lab:
@@ -99,7 +92,7 @@ def real_lab(source: Source, release: str, *, pykraft: bool = False) -> Iterator
         trio.run(_load, address, source.chroot, copy.znodes(source.tree))
         nodes = RealNodes(lab, address + source.chroot, copy.brokers, copy.controllers, pykraft=pykraft, copy=copy)
         with closing(nodes.ports):
-            yield _cluster(source, nodes, name, address + source.chroot)
+            yield Stages(nodes, accept=source.plan.accept, is_compared=True)
 
 
 @contextmanager
@@ -116,9 +109,8 @@ def _without_advice_to_restart() -> Iterator[None]:
         migration_runner.log.removeFilter(is_news)
 
 
-def _cluster(source: Source, nodes: RealNodes | SimulatedNodes, directory: str, zookeeper: ZooKeeper) -> PlannedCluster:
-    plan = msgspec.structs.replace(nodes.plan, accept=source.plan.accept)
-    return _LabCluster(plan, Path(directory), partial(connected, zookeeper), execute=partial(execute, nodes.operate))
+def _ignore(*_: object) -> None:
+    """Discard a controller's request without decoding it."""
 
 
 async def _load(address: str, chroot: str, tree: TreeDump) -> None:

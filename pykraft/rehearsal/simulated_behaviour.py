@@ -32,7 +32,7 @@ from pykraft.migration_tools.behaviour.observation import (
 )
 from pykraft.migration_tools.behaviour.observer import Target
 from pykraft.protocol.uuids import uuid_to_text
-from pykraft.rehearsal.simulated_nodes import SimulatedNodes
+from pykraft.testing.migration.simulated_nodes import SimulatedNodes
 from pykraft.testing.zookeeper_access import connected
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.fake.server import FakeZooKeeper

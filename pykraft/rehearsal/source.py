@@ -25,7 +25,7 @@ from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode, Nod
 from pykraft.migration_tools.orchestrator.plan import Plan
 from pykraft.migration_tools.preflight import Survey, check_zookeeper
 from pykraft.migration_tools.setting_readers import SECRET
-from pykraft.rehearsal.local_copy import LocalCopy, default_files
+from pykraft.testing.migration.local_copy import LocalCopy, default_files
 from pykraft.zookeeper.dump import TreeDump, dump_tree
 
 _ABOUT_RUNNING_BROKERS: Final = frozenset({"no-brokers", "no-controller"})

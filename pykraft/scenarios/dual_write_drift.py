@@ -8,7 +8,7 @@ from pykraft.zookeeper.port import ANY_VERSION, SetData
 
 
 def run(stage: ScenarioRun) -> None:
-    with stage.controller() as c, stage.brokers(c):
+    with stage.controller() as c, stage.brokers():
         stage.migrated(c)
         stage.expect_equal(c)
         changed = SetData(paths.topic_config("orders"), b'{"version":1,"config":{"retention.ms":"5"}}', ANY_VERSION)

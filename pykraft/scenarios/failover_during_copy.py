@@ -10,7 +10,7 @@ Point: TypeAlias = Literal["fsync", "zookeeper-write"]
 
 
 def run(stage: ScenarioRun) -> None:
-    with stage.controller() as c, stage.brokers(c):
+    with stage.controller() as c, stage.brokers():
         points: tuple[tuple[str, Point], ...] = (("ZK_MIGRATION", "fsync"), ("SYNC_KRAFT_TO_ZK", "zookeeper-write"))
         for state, point in points:
             c.migration.hold(before=state)

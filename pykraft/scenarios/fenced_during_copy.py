@@ -10,7 +10,7 @@ SESSION_TIMEOUT_MS = 1_000
 def run(stage: ScenarioRun) -> None:
     with stage.controller(broker_session_timeout_ms=SESSION_TIMEOUT_MS) as c:
         stalled = c.on("BrokerHeartbeat", hold=True, nth=8, times=None, optional=True)
-        with stage.brokers(c):
+        with stage.brokers():
             stage.event(c, "broker_fenced", "fences broker {broker_id}: its heartbeats get no response")
             stalled.release()
             stage.tell("controller", "responds to heartbeats again")

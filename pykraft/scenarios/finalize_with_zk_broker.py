@@ -7,7 +7,7 @@ from pykraft.scenarios.scenario import Scenario, ScenarioRun
 
 
 def run(stage: ScenarioRun) -> None:
-    with stage.controller() as c, stage.brokers(c):
+    with stage.controller() as c, stage.brokers():
         stage.migrated(c)
         gates = c.read(finalize_gates)
         stage.expect(gates, "finalizing is refused")

@@ -7,7 +7,7 @@ from pykraft.scenarios.scenario import TIMEOUT_S, Scenario, ScenarioRun
 
 
 def run(stage: ScenarioRun) -> None:
-    with stage.controller() as c, stage.brokers(c):
+    with stage.controller() as c, stage.brokers():
         stage.migrated(c)
         lost = c.on("StopReplica", broker=0, close=True)
         stage.delete_topic(c, "orders")

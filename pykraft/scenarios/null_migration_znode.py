@@ -11,7 +11,7 @@ def run(stage: ScenarioRun) -> None:
     stage.change_zookeeper(
         "runs zookeeper-security-migration, which creates an empty /migration", Create(paths.MIGRATION)
     )
-    with stage.controller() as c, stage.brokers(c):
+    with stage.controller() as c, stage.brokers():
         stage.event(c, "migration_waiting", "waits: {reason}")
         lost = c.on_zookeeper("set", paths.CONTROLLER_EPOCH, error="ConnectionLoss", applied=True)
         stage.delete_znode(paths.MIGRATION)

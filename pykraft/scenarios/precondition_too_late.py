@@ -14,7 +14,7 @@ def run(stage: ScenarioRun) -> None:
                 stage.event(c, "broker_refused", "rejects broker {broker_id}: {reason}")
         except SimulatedBrokerError:
             pass  # The broker gave up, as a real broker does after a minute.
-        with stage.brokers(c):
+        with stage.brokers():
             stage.migrated(c)
 
 

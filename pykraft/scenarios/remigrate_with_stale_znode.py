@@ -6,11 +6,11 @@ from pykraft.scenarios.scenario import Scenario, ScenarioRun
 
 
 def run(stage: ScenarioRun) -> None:
-    with stage.controller() as c, stage.brokers(c):
+    with stage.controller() as c, stage.brokers():
         stage.migrated(c)
     stage.tell("operator", "rolls back: stops the controller, and returns the brokers to ZooKeeper mode")
     stage.delete_znode("/controller")
-    with stage.controller() as c, stage.brokers(c):
+    with stage.controller() as c, stage.brokers():
         stage.event(c, "migration_waiting", "waits and copies nothing: {reason}")
         stage.expect(not c.read(lambda image: image.topics_by_name), "the log has no topic yet")
         stage.expect(len(stage.topics()) == 2, "ZooKeeper still has its topics")

@@ -7,7 +7,7 @@ from pykraft.zookeeper import paths
 
 
 def run(stage: ScenarioRun) -> None:
-    with stage.controller() as c, stage.brokers(c):
+    with stage.controller() as c, stage.brokers():
         stage.migrated(c)
         before = c.wait_request("UpdateMetadata", broker=0).message.controller_epoch
         c.restart()

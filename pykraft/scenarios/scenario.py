@@ -13,13 +13,15 @@ from typing import Any, Final, TypeVar
 import trio
 
 import pykraft.scenarios
-import pykraft.testing
 from pykraft.common.address import HostPort
 from pykraft.errors import PykraftError
+from pykraft.lab.quorum import FIRST_ID
+from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode
 from pykraft.protocol.messages.delete_topics_request import DeleteTopicsRequestData, DeleteTopicState
 from pykraft.protocol.messages.delete_topics_response import DeleteTopicsResponseData
-from pykraft.scenarios.cluster import RealCluster, SimulatedCluster
 from pykraft.testing import Controller
+from pykraft.testing.migration.stages import Stages
+from pykraft.testing.migration.thread_controllers import ThreadControllers
 from pykraft.testing.zookeeper_access import connected, differences
 from pykraft.transport import BlockingConnection
 from pykraft.zookeeper import paths
@@ -32,7 +34,6 @@ T = TypeVar("T")
 TIMEOUT_S: Final = 120.0
 """Real brokers take a while to start."""
 SETTLE_S: Final = 10.0
-CONTROLLER_ID: Final = 3000
 DELETE_TOPICS_VERSION: Final = 6
 
 
@@ -62,13 +63,10 @@ class ScenarioStep:
 
 
 class ScenarioRun:
-    """A cluster in ZooKeeper mode that is to be migrated, with topics. `show` gets each step.
+    """A cluster in ZooKeeper mode that is to be migrated, with topics. `show` gets each step."""
 
-    Brokers and ZooKeeper are simulated, unless there is a `cluster` of real ones.
-    """
-
-    def __init__(self, show: Callable[[ScenarioStep], None], cluster: RealCluster | None = None) -> None:
-        self._cluster = cluster or SimulatedCluster()
+    def __init__(self, show: Callable[[ScenarioStep], None], cluster: Stages) -> None:
+        self._stages, self._cluster = cluster, cluster.nodes
         self._show = show
         self._begun_s = time.monotonic()
 
@@ -79,18 +77,30 @@ class ScenarioRun:
     @contextmanager
     def controller(self, **options: Any) -> Iterator[Controller]:
         """A controller that migrates the cluster; the options are those of `pykraft.testing.controller`."""
-        settings = {"zookeeper": self._cluster.zookeeper, "release": self._cluster.release, "seed": 1, **options}
-        with pykraft.testing.controller(node_id=CONTROLLER_ID, **settings) as c:
+        controllers = self._cluster.groups[Kind.CONTROLLER]
+        assert isinstance(controllers, ThreadControllers)
+        controllers.renew({"seed": 1, **options})
+        try:
+            self._stages.restart(FIRST_ID, Mode.MIGRATION, is_new=True)
+            controllers.wait_started(FIRST_ID, TIMEOUT_S)
             self.tell("operator", "starts a controller that migrates the cluster")
-            yield c
+            yield controllers.handle.controllers[FIRST_ID]
+            controllers.check_rules()
+        finally:
+            controllers.close()
 
     @contextmanager
-    def brokers(self, c: Controller, brokers: tuple[int, ...] = BROKERS) -> Iterator[None]:
+    def brokers(self, brokers: tuple[int, ...] = BROKERS) -> Iterator[None]:
         """Brokers in ZooKeeper mode, restarted for the migration."""
         names = " and ".join(map(str, brokers))
         self.tell("operator", f"restarts broker {names} with zookeeper.metadata.migration.enable=true")
-        with self._cluster.brokers(c, brokers):
+        try:
+            for each in brokers:
+                self._stages.restart(each, Mode.MIGRATION)
             yield
+        finally:
+            for each in brokers:
+                self._cluster.groups[Kind.BROKER].kill(each)
 
     def migrated(self, c: Controller) -> None:
         """Wait until the cluster is in dual write, with all its topics."""

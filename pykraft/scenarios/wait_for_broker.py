@@ -6,12 +6,12 @@ from pykraft.scenarios.scenario import TIMEOUT_S, Scenario, ScenarioRun
 
 
 def run(stage: ScenarioRun) -> None:
-    with stage.controller() as c, stage.brokers(c, (0,)):
+    with stage.controller() as c, stage.brokers((0,)):
         c.wait(lambda image: 0 in image.brokers and not image.brokers[0].fenced, TIMEOUT_S)
         last = [event for event in c.events if event["event"] == "migration_waiting"][-1]
         stage.expect(str(last["reason"]).startswith("broker 1 "), f"only broker 1 is named in {last}")
         stage.tell("controller", f"waits: {last['reason']}")
-        with stage.brokers(c, (1,)):
+        with stage.brokers((1,)):
             stage.migrated(c)
 
 

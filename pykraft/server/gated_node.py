@@ -44,6 +44,10 @@ class NodeRunner:
         self._journal = diagnostic_interceptor("the journal", self.journal)
         self._is_ready = False
 
+    def reconfigure(self, config: ControllerConfig, settings: NodeSettings) -> None:
+        """Give the next run another configuration."""
+        self._config, self._settings = config, settings
+
     def is_standby(self) -> bool:
         """Return whether the node is starting, or is not the active controller."""
         return not (self._is_ready and self.node is not None and self.node.writer.is_active)

@@ -249,7 +249,9 @@ async def run_node(
     async with _zookeeper(config, settings.zookeeper) as zookeeper:
         cluster_id = settings.cluster_id
         if zookeeper is not None:
+            zookeeper.on_wait = settings.on_wait or zookeeper.on_wait
             cluster_id = await zookeeper.cluster_id(settings.data_directory, cluster_id)
+            zookeeper.on_wait(None)
         membership = await open_membership(config, settings, cluster_id, rng)
         storage = membership.storage
         if settings.seed is not None and storage.log.last_epoch > 0:

@@ -85,6 +85,8 @@ class NodeSettings(msgspec.Struct, frozen=True):
     formation: Formation = Formation()
     metrics_are_optional: bool = False
     """Whether the node runs without metrics if their address is in use."""
+    on_wait: Callable[[str | None], None] | None = None
+    """Gets what the node's start waits for in ZooKeeper, and None when that wait is over."""
 
 
 def parse_initial_controllers(text: str) -> tuple[InitialController, ...]:

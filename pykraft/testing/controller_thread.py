@@ -10,6 +10,7 @@ from functools import partial
 from typing import Final, TypeVar
 
 import trio
+from msgspec.structs import replace
 
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.errors import root_causes
@@ -48,6 +49,8 @@ class _Run:
         self.error: BaseException | None = None
         self.led_epoch = -1
         self.migration_state = "UNINITIALIZED"
+        self.awaited: str | None = None
+        """What keeps the controller from starting."""
 
 
 class ControllerThread:
@@ -74,7 +77,9 @@ class ControllerThread:
         self.address = ""
         self.cluster_id = ""
         shared = None if quorum is None else quorum.rules
-        self._runner = NodeRunner(config, settings, state.rules, state.history.journal, shared)
+        self._runner = NodeRunner(
+            config, replace(settings, on_wait=self._on_wait), state.rules, state.history.journal, shared
+        )
         state.journal = self._runner.journal
         self.hold = self._runner.hold
         self._on_start = on_start
@@ -128,6 +133,11 @@ class ControllerThread:
             causes = "; ".join(str(cause) or type(cause).__name__ for cause in root_causes(run.error))
             raise ControllerError(f"the controller of {self.data_directory} failed: {causes}") from run.error
 
+    def reconfigure(self, settings: NodeSettings, config: ControllerConfig) -> None:
+        """Give the next run other settings, with the same node id and data directory."""
+        self.config = config
+        self._runner.reconfigure(config, replace(settings, on_wait=self._on_wait))
+
     def launch(self) -> None:
         """Begin a run, unless the controller is running."""
         with self._lifecycle:
@@ -142,8 +152,18 @@ class ControllerThread:
         """Wait until the run is ready. Raises ControllerError."""
         run = self._run
         if not self._changes.wait_for(lambda: run.is_ready or run.has_ended, timeout_s):
-            raise ControllerError(f"the controller was not ready within {timeout_s} s")
+            raise ControllerError(f"the controller was not ready within {timeout_s} s: it waits for {self._awaited()}")
         self.check()
+
+    def _on_wait(self, awaited: str | None) -> None:
+        self._run.awaited = awaited
+
+    def _awaited(self) -> str:
+        if self._run.awaited is not None:
+            return self._run.awaited
+        if len(voters := self.config.voter_ids) > 1 or self.config.has_dynamic_quorum:
+            return f"a leader, which takes a majority of the voters {', '.join(map(str, sorted(voters)))}"
+        return "its metadata log to be loaded"
 
     def kill(self) -> None:
         """End the controller as SIGKILL would."""

@@ -15,7 +15,7 @@ from confluent_kafka.admin import AdminClient, NewTopic  # type: ignore[attr-def
 from pykraft.lab import jars
 from pykraft.lab.clients import Workload
 from pykraft.lab.cluster import Lab
-from pykraft.rehearsal.real_nodes import RealNodes
+from pykraft.testing.migration.real_nodes import RealNodes
 from tests import operating, waiting
 
 TOPIC: Final = "orders"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from pykraft.scenarios.cluster import real_cluster
+from pykraft.scenarios.cluster import scenario_cluster
 from pykraft.scenarios.scenario import ScenarioRun, ScenarioStep, scenarios
 
 
@@ -12,6 +12,6 @@ from pykraft.scenarios.scenario import ScenarioRun, ScenarioStep, scenarios
 @pytest.mark.parametrize("name", [name for name, each in scenarios().items() if each.only_simulated is None])
 def test_it_ends_well_with_real_brokers(name: str, kafka_class_path: str) -> None:
     steps: list[ScenarioStep] = []
-    with real_cluster("3.9.1") as cluster:
+    with scenario_cluster("3.9.1") as cluster:
         scenarios()[name].run(ScenarioRun(steps.append, cluster))
     assert len(steps) > 2

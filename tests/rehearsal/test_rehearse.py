@@ -10,8 +10,8 @@ from pykraft.cli.main import main
 from pykraft.config.properties import Properties
 from pykraft.migration import zk_records
 from pykraft.migration_tools.orchestrator import behaviour_check, runner
-from pykraft.rehearsal.local_copy import LocalCopy
-from pykraft.rehearsal.ports import Ports
+from pykraft.testing.migration.local_copy import LocalCopy
+from pykraft.testing.migration.ports import Ports
 
 from .secured_cluster import BROKER, CONTROLLER, config, write_cluster
 

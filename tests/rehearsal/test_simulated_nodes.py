@@ -31,8 +31,7 @@ from pykraft.migration_tools.orchestrator.runner import ApprovalScope, Outcome, 
 from pykraft.migration_tools.orchestrator.steps import FORWARD, ROLLBACK, ROLLBACK_GOAL, Phase
 from pykraft.migration_tools.orchestrator.znodes import LOCK, REPORTS, ROOT
 from pykraft.migration_tools.tasks import background_tasks
-from pykraft.rehearsal import commands
-from pykraft.rehearsal.simulated_nodes import SimulatedNodes
+from pykraft.testing.migration.simulated_nodes import SimulatedNodes
 from pykraft.zookeeper import paths, znodes
 from pykraft.zookeeper.fake.server import Fault, FaultKind, On
 from pykraft.zookeeper.fake.small_cluster import small_zookeeper
@@ -57,7 +56,7 @@ class Cluster:
     def __init__(self, directory: Path) -> None:
         self.directory, self.zookeeper = directory, small_zookeeper()
         self.nodes = SimulatedNodes(self.zookeeper, directory, BROKERS, [CONTROLLER])
-        self.execute = partial(commands.execute, self.nodes.operate)
+        self.execute = self.nodes.execute
         self.nodes.on_restart = self._require_others
         self.broken: list[str] = []
 

@@ -7,6 +7,7 @@ import json
 import pytest
 
 from pykraft.cli import main
+from pykraft.scenarios.cluster import scenario_cluster
 from pykraft.scenarios.scenario import ScenarioError, ScenarioRun, ScenarioStep, scenarios
 
 
@@ -14,15 +15,17 @@ from pykraft.scenarios.scenario import ScenarioError, ScenarioRun, ScenarioStep,
 @pytest.mark.parametrize("name", scenarios())
 def test_it_ends_well(name: str) -> None:
     steps: list[ScenarioStep] = []
-    scenarios()[name].run(ScenarioRun(steps.append))
+    with scenario_cluster() as cluster:
+        scenarios()[name].run(ScenarioRun(steps.append, cluster))
     assert {step.who for step in steps} >= {"operator"}
     assert len(steps) > 2
 
 
 def test_what_is_not_so_ends_a_scenario() -> None:
-    stage = ScenarioRun(lambda step: None)
-    with pytest.raises(ScenarioError, match="expectation failed: ZooKeeper has no topics"):
-        stage.expect(not stage.topics(), "ZooKeeper has no topics")
+    with scenario_cluster() as cluster:
+        stage = ScenarioRun(lambda step: None, cluster)
+        with pytest.raises(ScenarioError, match="expectation failed: ZooKeeper has no topics"):
+            stage.expect(not stage.topics(), "ZooKeeper has no topics")
 
 
 def test_the_command(capsys: pytest.CaptureFixture[str]) -> None:

@@ -21,18 +21,20 @@ MISSING_SETTLE_S: Final = 10.0
 """How long ZooKeeper and the log are compared again while they differ: a write may be in flight."""
 
 
-async def missing_writes(port: ZooKeeperPort, log: LeadersLog, controller: KafkaConfig) -> tuple[int, list[str]]:
-    """Count the writes that ZooKeeper lacks, and return warnings about what cannot be compared."""
+async def missing_writes(
+    port: ZooKeeperPort, log: LeadersLog, controller: KafkaConfig, settle_s: float | None = None
+) -> tuple[list[ZkOperation], list[str]]:
+    """Return the writes that ZooKeeper lacks, and return warnings about what cannot be compared."""
 
     async def read(compare: survey.Compare) -> list[ZkOperation]:
         return compare((await log.read())[1])
 
     passwords = password_encoder(controller.known.get(SECRET, "")) or PlainPasswords()
-    missing = await survey.missing_operations(port, read, passwords, MISSING_SETTLE_S)
+    missing = await survey.missing_operations(port, read, passwords, MISSING_SETTLE_S if settle_s is None else settle_s)
     others = [each for each in missing if each.type is not ZkOperationType.UPDATE_BROKER_CONFIG]
     if SECRET in controller.unknown and others != missing:
-        return len(others), [f"{SECRET} comes from a config provider: broker configs are not compared with ZooKeeper"]
-    return len(missing), []
+        return others, [f"{SECRET} comes from a config provider: broker configs are not compared with ZooKeeper"]
+    return missing, []
 
 
 def version_mismatch(image: MetadataImage | None, brokers: Iterable[KafkaConfig]) -> list[str]:

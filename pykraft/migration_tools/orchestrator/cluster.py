@@ -15,6 +15,7 @@ import trio
 from pykraft.client.quorum import NodeRequestError, RejectedError
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.image.model import ZkMigrationState
+from pykraft.migration.operations import ZkOperation
 from pykraft.migration_tools import zk_survey as survey
 from pykraft.migration_tools.behaviour.observer import Logins
 from pykraft.migration_tools.findings import Acceptances, Finding, Severity
@@ -234,7 +235,7 @@ class PlannedCluster:
             if port is not None:
                 zookeeper = await survey.zookeeper_facts(port, before_copy=True, ask_timeout_s=BROKER_TIMEOUT_S)
         self.partitions = await self._read_partitions(port, status)
-        missing, blockers, warnings = 0, list[str](), list[str]()
+        missing, blockers, warnings = list[ZkOperation](), list[str](), list[str]()
         # Both read all of ZooKeeper: skip them during a rolling restart of the brokers.
         modes = {node.mode for node in nodes if node.kind is Kind.BROKER}
         is_dual_write = status is not None and status.image.zk_migration_state is ZkMigrationState.MIGRATION
@@ -253,7 +254,7 @@ class PlannedCluster:
             zookeeper=zookeeper,
             under_replicated=partitions.under_replicated(self.partitions),
             without_spare=partitions.without_spare_replica(self.partitions, self.acceptances),
-            missing=missing,
+            missing=len(missing),
             blockers=blockers,
             warnings=[*self.warnings, *warnings],
             reversible_until=time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(end_s)) if left_s else None,

@@ -175,10 +175,12 @@ class Runner:
         approver: Approver,
         scope: ApprovalScope = ApprovalScope.EACH,
         timeout_s: float = TIMEOUT_S,
+        poll_interval_s: float | None = None,
     ) -> None:
         """The `cluster` must be opened. It has `timeout_s` to become ready for each step."""
         self._cluster, self._executor, self._phases, self._timeout_s = cluster, executor, phases, timeout_s
         self._approver, self._scope = approver, scope
+        self._poll_interval_s = poll_interval_s or POLL_INTERVAL_S
         self._approved: set[tuple[str, int | None]] = set()
         self._progress = Progress(reporter)
         self._notified = self._asked = ""
@@ -208,7 +210,7 @@ class Runner:
             totals = self._totals.get(step.phase, totals)
             totals.seconds += now_s - counted_s
             counted_s = now_s
-            pause_s = max(POLL_INTERVAL_S, now_s - begun_s)  # A large cluster is polled at most half of the time.
+            pause_s = max(self._poll_interval_s, now_s - begun_s)  # Polls take at most half of the time.
             if step.action is Action.REFUSE:
                 self._progress.report("; ".join(step.reasons))
                 return Outcome.REFUSED
@@ -272,7 +274,7 @@ class Runner:
         except (NodeRequestError, ZooKeeperError) as error:
             if not await self._wait(Step(Action.WAIT, phase, reasons=(str(error),)), waited_s):
                 return Outcome.TIMED_OUT
-            await trio.sleep(max(POLL_INTERVAL_S, trio.current_time() - begun_s))
+            await trio.sleep(max(self._poll_interval_s, trio.current_time() - begun_s))
             return None
         self._progress.warn(_warnings(findings))
         if found := blockers(findings):

@@ -54,6 +54,8 @@ class ZooKeeperSession:
     def __init__(self, config: ControllerConfig, port: ZooKeeperClient) -> None:
         self._config = config
         self._port = port
+        self.on_wait: Callable[[str | None], None] = lambda awaited: None
+        """Gets what the session waits for."""
 
     async def cluster_id(self, directory: Path, wanted: str | None) -> str:
         """The cluster id of this node: that of a formatted data directory, else that in ZooKeeper, which it waits for
@@ -79,6 +81,9 @@ class ZooKeeperSession:
         while (cluster_id := await self._read_cluster_id()) is None:
             if not is_reported:
                 is_reported = True
+                self.on_wait(
+                    f"{paths.CLUSTER_ID} in ZooKeeper {connect}: start a ZooKeeper-mode broker, which writes it"
+                )
                 log.warning(
                     "Waiting for %s in ZooKeeper %s, which the first broker writes. If brokers run there, check"
                     " zookeeper.connect and its chroot",
@@ -94,6 +99,7 @@ class ZooKeeperSession:
         return cluster_id
 
     async def _connect(self) -> None:
+        self.on_wait(f"a connection to ZooKeeper {self._config.zookeeper_connect}")
         while True:
             try:
                 await self._port.first_connect()

@@ -1,0 +1,185 @@
+"""The handle of a migration in a test, and of its brokers."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Mapping
+from typing import Final, Literal, TypeAlias
+
+from pykraft.faults.errors import FaultError, unknown
+from pykraft.lab.cluster import Lab, ZooKeeperNode
+from pykraft.lab.process import Process
+from pykraft.migration_tools.orchestrator.checks import MISSING_SETTLE_S
+from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode
+from pykraft.migration_tools.orchestrator.runner import Outcome
+from pykraft.migration_tools.orchestrator.steps import FINALIZED, ROLLBACK_GOAL, STAGES
+from pykraft.testing.controller_handle import Controller
+from pykraft.testing.errors import ControllerError, WaitTimeoutError
+from pykraft.testing.migration.processes import Processes
+from pykraft.testing.migration.stages import Stages
+from pykraft.testing.migration.thread_controllers import ThreadControllers
+from pykraft.testing.quorum_handle import Quorum
+from pykraft.zookeeper.fake.server import FakeZooKeeper
+
+Stage: TypeAlias = Literal["quorum", "dual-write", "kraft-brokers", "finalized"]
+ModeName: TypeAlias = Literal["zookeeper", "migration", "kraft"]
+STEP_TIMEOUT_S: Final = 120.0
+LINES_SHOWN_MAX: Final = 8
+_MODES: Final[Mapping[ModeName, Mode]] = {"zookeeper": Mode.ZOOKEEPER, "migration": Mode.MIGRATION, "kraft": Mode.KRAFT}
+_NEEDS_JAVA: Final = "simulated brokers have no {}: leave out simulated=True"
+
+log = logging.getLogger(__name__)
+
+
+class MigratingBroker:
+    """One broker of a `KafkaMigration`, real or simulated. It keeps its id, port and data in every mode."""
+
+    def __init__(self, stages: Stages, broker_id: int) -> None:
+        self._stages, self._nodes = stages, stages.nodes
+        self._group = stages.nodes.groups[Kind.BROKER]
+        self.broker_id = broker_id
+
+    def __repr__(self) -> str:
+        return f"<broker {self.broker_id} in {self._nodes.mode(self.broker_id).label} mode>"
+
+    @property
+    def mode(self) -> ModeName:
+        """The mode in which the broker runs, or would start."""
+        return next(name for name, mode in _MODES.items() if mode is self._nodes.mode(self.broker_id))
+
+    @property
+    def is_running(self) -> bool:
+        """Whether the broker runs."""
+        return self._group.runs(self.broker_id)
+
+    @property
+    def address(self) -> str:
+        """The `host:port` of a real broker. Raises FaultError for a simulated one."""
+        return self._real("listener for clients")[self.broker_id].address
+
+    @property
+    def process(self) -> Process:
+        """The process of a real broker, with `log`, `wait_log` and `pause`. Raises FaultError for a simulated one."""
+        return self._real("process")[self.broker_id].process
+
+    def restart(
+        self, mode: ModeName | Literal["zk"] | None = None, *, wait: bool = True, timeout_s: float = STEP_TIMEOUT_S
+    ) -> None:
+        """Stop the broker if it runs, and start it in `mode`, by default in its present mode.
+
+        Nothing checks that the cluster is ready for this. With `wait`, the call returns when the broker is registered.
+        Raises FaultError for an unknown mode, WaitTimeoutError, and the broker's error if it does not start.
+        """
+        name = "zookeeper" if mode == "zk" else mode or self.mode
+        if name not in _MODES:
+            raise unknown("mode of a migrating broker", name, _MODES)
+        controllers = self._nodes.groups[Kind.CONTROLLER]
+        if wait and name != "zookeeper" and not any(map(controllers.runs, controllers)):
+            raise FaultError(f'no controller runs, and a broker in {name} mode needs one: call advance("quorum") first')
+        self._stages.restart(self.broker_id, _MODES[name])
+        if wait:
+            self._stages.wait_registered(self.broker_id, timeout_s)
+
+    def start(self, *, wait: bool = True, timeout_s: float = STEP_TIMEOUT_S) -> None:
+        """Start the broker after `stop` or `kill`, as `restart` does. Raises FaultError if it runs."""
+        if self.is_running:
+            raise FaultError(f"broker {self.broker_id} is running: call restart(), or stop() or kill() first")
+        self.restart(wait=wait, timeout_s=timeout_s)
+
+    def stop(self) -> None:
+        """Stop the broker with a controlled shutdown."""
+        self._group.stop(self.broker_id)
+
+    def kill(self) -> None:
+        """End the broker as SIGKILL does."""
+        self._group.kill(self.broker_id)
+
+    def _real(self, wanted: str) -> Processes:
+        if not isinstance(self._group, Processes):
+            raise FaultError(_NEEDS_JAVA.format(wanted))
+        return self._group
+
+
+class KafkaMigration:
+    """A ZooKeeper-mode cluster that a test migrates to KRaft. `pykraft.testing.kafka_migration` starts one."""
+
+    def __init__(self, stages: Stages, zookeeper: ZooKeeperNode | FakeZooKeeper, lab: Lab | None) -> None:
+        self._stages, self._lab = stages, lab
+        self._controllers = stages.nodes.groups[Kind.CONTROLLER]
+        self.zookeeper = zookeeper
+        """The real server, whose `address` is its connect string, or the in-memory one."""
+        self.brokers = [MigratingBroker(stages, each) for each in stages.nodes.groups[Kind.BROKER]]
+        """The brokers, in the order of their ids."""
+
+    def __repr__(self) -> str:
+        return f"<migration of {', '.join(map(repr, self.brokers))}>"
+
+    @property
+    def controller(self) -> Controller | Quorum:
+        """The handle of pykraft's controller or quorum. It takes rules from the beginning, runs from the stage `quorum`
+        on, and keeps its rules and requests through restarts. Raises FaultError for Apache Kafka's controllers."""
+        if not isinstance(self._controllers, ThreadControllers):
+            raise FaultError("Apache Kafka's controllers have no handle: their processes are in `lab.nodes`")
+        return self._controllers.handle
+
+    @property
+    def lab(self) -> Lab:
+        """The lab with the real processes, which can start more. Raises FaultError for a simulated cluster."""
+        if self._lab is None:
+            raise FaultError(_NEEDS_JAVA.format("lab"))
+        return self._lab
+
+    @property
+    def bootstrap_servers(self) -> str:
+        """The value of bootstrap.servers for clients. Raises FaultError for a simulated cluster."""
+        return ",".join(broker.address for broker in self.brokers)
+
+    def broker(self, broker_id: int) -> MigratingBroker:
+        """Return a broker by its id. Raises FaultError."""
+        for broker in self.brokers:
+            if broker.broker_id == broker_id:
+                return broker
+        raise FaultError(f"there is no broker {broker_id!r}: the ids are {[each.broker_id for each in self.brokers]}")
+
+    def advance(self, stage: Stage, *, timeout_s: float = STEP_TIMEOUT_S) -> None:
+        """Migrate until the end of a stage, with the rolling restarts and health checks of `pykraft migration run`.
+
+        Raises FaultError for an unknown stage, WaitTimeoutError with the reason if a step takes more than `timeout_s`,
+        and the error of a node that does not start.
+        """
+        if stage not in STAGES:
+            raise unknown("stage of a migration", stage, STAGES)
+        self._reach(stage, f"the stage {stage}", timeout_s)
+        if isinstance(self._controllers, ThreadControllers) and stage not in (STAGES[0], FINALIZED):
+            handle = self._controllers.handle
+            if handle.read(lambda image: image.zk_migration_state.name) == "MIGRATION":
+                handle.migration.wait("DUAL_WRITE", timeout_s)
+
+    def rollback(self, *, timeout_s: float = STEP_TIMEOUT_S) -> None:
+        """Return to ZooKeeper mode, as `pykraft migration rollback` does. `advance` then begins a new migration.
+
+        Raises as `advance` does, and ControllerError if the migration is finalized.
+        """
+        self._reach(ROLLBACK_GOAL, "the rollback", timeout_s)
+
+    def zk_diff(self, *, timeout_s: float = MISSING_SETTLE_S) -> list[str]:
+        """Return the changes in the metadata log that ZooKeeper lacks, as `pykraft zk diff` names them.
+
+        Dual writes are asynchronous, so a difference counts once it has lasted for `timeout_s`. Raises ControllerError
+        before the metadata is copied, or without an active controller.
+        """
+        return [f"{each.type.value} {each.subject}" for each in self._stages.missing(timeout_s)]
+
+    def _reach(self, goal: str, name: str, timeout_s: float) -> None:
+        lines: list[str] = []
+
+        def report(text: str) -> None:
+            log.info("%s", text)
+            lines.append(text)
+
+        outcome = self._stages.run(goal, report, timeout_s).outcome
+        if outcome is Outcome.TIMED_OUT:
+            shown = "\n".join(lines[-LINES_SHOWN_MAX:-1])
+            raise WaitTimeoutError(f"a step of {name} has not ended within {timeout_s:g} s:\n{shown}")
+        if outcome is not Outcome.REACHED:
+            raise ControllerError(f"{name} is refused: {lines[-1]}")

@@ -1,0 +1,130 @@
+"""The nodes of a migration on this machine, and their plan, whose commands a function executes instead of a shell."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Protocol
+
+import trio
+
+from pykraft.config.kafka_config import KafkaConfig
+from pykraft.config.properties import LATIN_1
+from pykraft.lab.ports import HOST
+from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode, mode_of, parse
+from pykraft.migration_tools.orchestrator.plan import Controllers, Nodes, Plan
+from pykraft.testing.zookeeper_access import ZooKeeper
+
+
+class NodeGroup(Protocol):
+    """The brokers or the controllers of a cluster. Each node starts in the mode of its server.properties."""
+
+    def __iter__(self) -> Iterator[int]:
+        """Yield the node ids."""
+
+    def start(self, node_id: int) -> None:
+        """Start a stopped node, without waiting for it."""
+
+    def wait_started(self, node_id: int, timeout_s: float) -> None:
+        """Wait until a node has completed its start."""
+
+    def stop(self, node_id: int) -> None:
+        """Stop a node, if it runs, as SIGTERM would."""
+
+    def kill(self, node_id: int) -> None:
+        """Stop a node, if it runs, as SIGKILL would."""
+
+    def runs(self, node_id: int) -> bool:
+        """Return whether a node runs."""
+
+    def check(self, node_id: int) -> None:
+        """Raise the error with which a node has ended, unless a test has ended the node."""
+
+    def format(self, node_id: int) -> None:
+        """Give a stopped node an empty data directory."""
+
+
+class LocalNodes:
+    """Brokers and controllers with their files in `directory`, and their `zookeeper`.
+
+    `operate` executes the commands of `plan`, such as `restart 3`. `restarts` counts the restarts of each node.
+    `on_restart` gets the id of a node while the node is down.
+    """
+
+    def __init__(
+        self,
+        zookeeper: ZooKeeper,
+        directory: Path,
+        plan: Plan,
+        brokers: NodeGroup,
+        controllers: NodeGroup,
+    ) -> None:
+        self.zookeeper, self.directory, self.plan = zookeeper, directory, plan
+        self.groups = {Kind.BROKER: brokers, Kind.CONTROLLER: controllers}
+        self.restarts: Counter[int] = Counter()
+        self.on_restart: Callable[[int], None] = lambda node_id: None
+
+    def kind(self, node_id: int) -> Kind:
+        return Kind.CONTROLLER if node_id in self.groups[Kind.CONTROLLER] else Kind.BROKER
+
+    def group(self, node_id: int) -> NodeGroup:
+        """Return the group that runs a node."""
+        return self.groups[self.kind(node_id)]
+
+    def path(self, node_id: int) -> Path:
+        """Return the path of a node's server.properties."""
+        return self.directory / self.plan.of(self.kind(node_id)).path(node_id)
+
+    def config(self, node_id: int) -> KafkaConfig:
+        """Return the settings in a node's server.properties."""
+        return read_config(self.path(node_id))
+
+    def mode(self, node_id: int) -> Mode:
+        """Return the mode that the server.properties of a node asks for."""
+        return mode_of(self.config(node_id))
+
+    def runs(self, node_id: int) -> bool:
+        return self.group(node_id).runs(node_id)
+
+    def operate(self, action: str, node_id: int) -> bool:
+        """Apply `restart`, `stop`, `check` or `format` to a node. Return False if `check` finds the node stopped."""
+        group = self.group(node_id)
+        if action == "check":
+            return group.runs(node_id)
+        if action == "format":
+            group.format(node_id)
+            return True
+        group.stop(node_id)
+        self.on_restart(node_id)
+        if action == "restart":
+            group.start(node_id)
+            self.restarts[node_id] += 1
+        return True
+
+    async def execute(self, command: str) -> int:
+        """Execute a command of the plan in a thread, and return its exit code."""
+        action, _, node_id = command.partition(" ")
+        return 0 if await trio.to_thread.run_sync(self.operate, action, int(node_id)) else 1
+
+
+def read_config(path: Path) -> KafkaConfig:
+    """Return the settings in a server.properties. Raises ConfigError."""
+    return parse(path.read_text(LATIN_1))
+
+
+def local_plan(zookeeper: str, path: str, brokers: list[int], controllers: list[int], settle_s: float) -> Plan:
+    """Return the plan of `LocalNodes`. `path` names a server.properties, with the placeholders {kind} and {id}."""
+    common = {"restart": "restart {id}", "check": "check {id}"}
+    return Plan(
+        zookeeper=zookeeper,
+        settle_s=settle_s,
+        brokers=Nodes(properties=path.replace("{kind}", "broker"), hosts=dict.fromkeys(brokers, HOST), **common),
+        controllers=Controllers(
+            properties=path.replace("{kind}", "controller"),
+            hosts=dict.fromkeys(controllers, HOST),
+            stop="stop {id}",
+            format="format {id}",
+            **common,
+        ),
+    )

@@ -1,0 +1,103 @@
+"""The processes of a local migration: Apache Kafka's brokers, and Apache Kafka's or pykraft's controllers."""
+
+from __future__ import annotations
+
+import shutil
+import signal
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Final
+
+from pykraft.common.polling import poll
+from pykraft.lab.cluster import Lab, Node, PykraftNode
+from pykraft.lab.errors import LabError
+from pykraft.lab.facts import Znode, read_tree
+from pykraft.migration_tools.orchestrator.node_properties import Mode, mode_of
+from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
+from pykraft.testing.migration.nodes import read_config
+from pykraft.testing.migration.ports import Ports
+from pykraft.testing.real_kafka import STARTED
+from pykraft.zookeeper import paths
+
+FILE_NAME: Final = "server.properties"
+SESSION_END_TIMEOUT_S: Final = 30.0
+SESSION_END_INTERVAL_S: Final = 0.5
+_ENDED_ON_PURPOSE: Final = (None, 0, -signal.SIGKILL, -signal.SIGTERM, 128 + signal.SIGTERM)
+
+
+class Processes(dict[int, Node]):
+    """A `NodeGroup` of a lab's nodes by id. Methods raise LabError.
+
+    `zookeeper` is the address at which the lab reads ZooKeeper. `versions` has the Kafka version of each of Apache
+    Kafka's nodes, and `release` is the metadata.version with which they are formatted.
+    """
+
+    def __init__(
+        self,
+        nodes: Mapping[int, Node],
+        lab: Lab,
+        zookeeper: str,
+        ports: Ports,
+        versions: Mapping[int, str],
+        release: str,
+    ) -> None:
+        super().__init__(nodes)
+        self._lab, self._zookeeper, self._ports = lab, zookeeper, ports
+        self._versions, self._release = versions, release
+        self._first_event: dict[int, int] = {}
+
+    @property
+    def cluster_id(self) -> str:
+        return str(self._read(paths.CLUSTER_ID)[paths.CLUSTER_ID].json()["id"])
+
+    def start(self, node_id: int) -> None:
+        node = self[node_id]
+        config = read_config(node.folder / FILE_NAME)
+        if isinstance(node, PykraftNode):
+            self._first_event[node_id] = len(node.process.events)
+        elif "controller" not in config.process_roles and mode_of(config) is not Mode.KRAFT:
+            # Brokers older than 3.7.1 would keep the log of a rolled-back attempt.
+            shutil.rmtree(node.folder / "data" / METADATA_DIRECTORY, ignore_errors=True)
+            self._wait_session_end(node_id)
+        self._ports.release(node_id)
+        node.process.start()
+
+    def wait_started(self, node_id: int, timeout_s: float) -> None:
+        node = self[node_id]
+        if isinstance(node, PykraftNode):
+            node.wait_ready(timeout_s, since=self._first_event[node_id])
+        else:
+            node.process.wait_log(STARTED, timeout_s)
+
+    def stop(self, node_id: int) -> None:
+        if self[node_id].is_running:
+            self[node_id].stop()
+
+    def kill(self, node_id: int) -> None:
+        if self[node_id].is_running:
+            self[node_id].kill()
+
+    def runs(self, node_id: int) -> bool:
+        self[node_id].restart_if_lost()
+        return self[node_id].is_running
+
+    def check(self, node_id: int) -> None:
+        if self[node_id].process.returncode not in _ENDED_ON_PURPOSE:
+            self[node_id].process.require_running()
+
+    def format(self, node_id: int) -> None:
+        node = self[node_id]
+        if isinstance(node, PykraftNode):
+            shutil.rmtree(node.folder / "data", ignore_errors=True)
+        else:
+            self._lab.format(node, self.cluster_id, self._release, version=self._versions[node_id])
+
+    def _wait_session_end(self, node_id: int) -> None:
+        """A broker that was killed, or stopped while it started, leaves a znode at which its next start would fail."""
+        path = paths.broker_id(node_id)
+        with suppress(LabError):  # The broker reports an unreachable ZooKeeper.
+            poll(lambda: path not in self._read(path), SESSION_END_TIMEOUT_S, interval_s=SESSION_END_INTERVAL_S)
+
+    def _read(self, path: str) -> dict[str, Znode]:
+        security = self._lab.security
+        return read_tree(self._zookeeper, path, None if security is None else security.zookeeper_login)

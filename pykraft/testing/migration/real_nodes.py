@@ -1,0 +1,129 @@
+"""The nodes of a local migration with Java: Apache Kafka's brokers, with Apache Kafka's or pykraft's controllers."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Collection, Iterable, Mapping
+from pathlib import Path
+from typing import Final
+
+from pykraft.config.properties import LATIN_1, Properties
+from pykraft.lab import releases
+from pykraft.lab.cluster import BROKER_HEAP_MB, HOST, Config, Lab, Node, PykraftNode, free_port
+from pykraft.lab.jvm import jvm_command
+from pykraft.lab.process import EventProcess, Process
+from pykraft.log.meta_properties import MetaProperties, write_meta_properties
+from pykraft.migration_tools.orchestrator.node_properties import Kind, parse
+from pykraft.migration_tools.setting_readers import AUTHORIZER, IBP
+from pykraft.testing.migration.local_copy import LocalCopy, protocol_version
+from pykraft.testing.migration.nodes import LocalNodes, local_plan, read_config
+from pykraft.testing.migration.ports import Ports
+from pykraft.testing.migration.processes import FILE_NAME, Processes
+
+START_TIMEOUT_S: Final = 120.0
+
+
+class RealNodes(LocalNodes):
+    """Running ZooKeeper-mode `brokers` and stopped `controllers` in a `lab`, each by id. Raises LabError."""
+
+    def __init__(
+        self,
+        lab: Lab,
+        zookeeper: str,
+        brokers: Iterable[int],
+        controllers: Iterable[int],
+        *,
+        pykraft: bool | Collection[int] = False,
+        extra: Config | None = None,
+        copy: LocalCopy | None = None,
+        versions: Mapping[int, str] | None = None,
+        racks: Mapping[int, str] | None = None,
+        secure_zookeeper: str | None = None,
+    ) -> None:
+        """`zookeeper` is the connect string; the nodes use `secure_zookeeper` instead if there is one. `pykraft` makes
+        all or the given controllers pykraft's. The other nodes run the lab's Kafka version, or theirs in `versions`.
+
+        The nodes have the files of `copy`, or else the lab's own files, to which `extra` and `racks` add broker
+        settings. With `copy`, call `ports.close()` at the end.
+        """
+        broker_ids, controller_ids = list(brokers), list(controllers)
+        self.ports = Ports()
+        self._lab, self._connect = lab, secure_zookeeper or zookeeper
+        self._versions = dict.fromkeys([*broker_ids, *controller_ids], lab.version) | dict(versions or {})
+        self.release = releases.metadata_version([self._versions[each] for each in broker_ids])
+        """The brokers' inter.broker.protocol.version."""
+        if copy is None:
+            broker_nodes = self._own_brokers(broker_ids, extra or {}, racks or {})
+            controller_nodes = self._own_controllers(controller_ids)
+        else:
+            broker_nodes = {each: self._copied(copy, Kind.BROKER, each) for each in broker_ids}
+            controller_nodes = {each: self._copied(copy, Kind.CONTROLLER, each) for each in controller_ids}
+        if version := protocol_version(read_config(node.folder / FILE_NAME) for node in broker_nodes.values()):
+            self.release = version.text
+        for each in (controller_ids if pykraft else ()) if isinstance(pykraft, bool) else pykraft:
+            arguments = [f"--release={self.release}"] if copy is None else []
+            controller_nodes[each] = self._as_pykraft(controller_nodes[each], arguments)
+        self.brokers = Processes(broker_nodes, lab, zookeeper, self.ports, self._versions, self.release)
+        self.controllers = Processes(controller_nodes, lab, zookeeper, self.ports, self._versions, self.release)
+        path = f"{lab.folder}/{{kind}}-{{id}}/{FILE_NAME}"
+        plan = local_plan(self._connect, path, broker_ids, controller_ids, settle_s=1)
+        super().__init__(zookeeper, lab.folder, plan, self.brokers, self.controllers)
+        if copy is not None:
+            self._start_copied_brokers()
+        for node in self.brokers.values():
+            node.process.wait_port(node.port, START_TIMEOUT_S)
+
+    @property
+    def cluster_id(self) -> str:
+        return self.brokers.cluster_id
+
+    def _own_brokers(self, ids: list[int], extra: Config, racks: Mapping[int, str]) -> dict[int, Node]:
+        has_acls = releases.ACLS not in releases.left_out([self._versions[each] for each in ids])
+        settings = {IBP: self.release, **({} if has_acls else {AUTHORIZER: None}), **extra}
+        return {
+            each: self._lab.zk_broker(
+                each, self._connect, rack=racks.get(each), version=self._versions[each], extra=settings, wait=False
+            )
+            for each in ids
+        }
+
+    def _own_controllers(self, ids: list[int]) -> dict[int, Node]:
+        ports = {node_id: free_port() for node_id in ids}
+        voters = ",".join(f"{node_id}@{HOST}:{port}" for node_id, port in ports.items())
+        zookeeper = None if self._lab.security is None else self._connect  # Only the lab knows the login.
+        return {
+            each: self._lab.kraft_controller(
+                each, "", voters=voters, zookeeper=zookeeper, version=self._versions[each], port=port, start=False
+            )
+            for each, port in ports.items()
+        }
+
+    def _copied(self, copy: LocalCopy, kind: Kind, node_id: int) -> Node:
+        """Write the file of a node, and return the node, which is not started."""
+        directory = self._lab.folder / f"{kind}-{node_id}"
+        directory.mkdir()
+        path, text = directory / FILE_NAME, copy.file(node_id, self._connect, directory / "data", self.ports.of)
+        path.write_text(text, LATIN_1, newline="")
+        command = jvm_command(self._versions[node_id], directory, "kafka.Kafka", [str(path)], heap_mb=BROKER_HEAP_MB)
+        port = next(iter(parse(text).listeners.values())).port
+        node = self._lab.nodes[directory.name] = Node(Process(directory.name, command, directory), port, directory)
+        return node
+
+    def _start_copied_brokers(self) -> None:
+        """A broker whose file has no broker.id finds its id in meta.properties."""
+        cluster_id = self.cluster_id
+        for node_id in self.brokers:
+            for directory in map(Path, self.config(node_id).log_directories):
+                directory.mkdir()
+                write_meta_properties(directory, MetaProperties(cluster_id, node_id, version=0))
+            self.brokers.start(node_id)
+
+    def _as_pykraft(self, node: Node, arguments: list[str]) -> Node:
+        path = node.folder / FILE_NAME
+        file = Properties.read(path)
+        file.setdefault(IBP, self.release)
+        path.write_bytes(bytes(file))
+        command = [sys.executable, "-m", "pykraft", "controller", str(path), *arguments]
+        node = PykraftNode(EventProcess(node.name, command, node.folder), node.port, node.folder)
+        self._lab.nodes[node.name] = node
+        return node

@@ -1,0 +1,83 @@
+"""The nodes of a local migration without Java: pykraft's controllers and simulated brokers."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any, Final, Self
+
+from pykraft.config.properties import LATIN_1
+from pykraft.image.metadata_version import LATEST_PRODUCTION
+from pykraft.migration_tools.orchestrator.node_properties import Kind
+from pykraft.migration_tools.preflight import SurveyedCluster
+from pykraft.testing.controller_handle import Controller
+from pykraft.testing.migration.local_copy import LocalCopy, default_files, protocol_version
+from pykraft.testing.migration.nodes import LocalNodes, local_plan, read_config
+from pykraft.testing.migration.ports import Ports
+from pykraft.testing.migration.simulated_brokers import SimulatedBrokers
+from pykraft.testing.migration.thread_controllers import ThreadControllers
+from pykraft.zookeeper.fake.server import FakeZooKeeper
+
+ZOOKEEPER: Final = "in-memory:2181"
+
+
+class SimulatedNodes(LocalNodes):
+    """Running ZooKeeper-mode brokers and stopped controllers with these ids, until the end of the block."""
+
+    def __init__(
+        self,
+        zookeeper: FakeZooKeeper,
+        directory: Path,
+        brokers: Iterable[int],
+        controllers: Iterable[int],
+        copy: LocalCopy | None = None,
+        chroot: str = "",
+        *,
+        broker_options: Mapping[int, Mapping[str, Any]] | None = None,
+        controller_options: Mapping[str, Any] | None = None,
+    ) -> None:
+        """`copy` has the files of these nodes; without it they have Kafka's defaults. Their files name the `chroot`.
+
+        The options are those of `SimulatedBroker` by broker id, and of `controller()`. Raises ConfigError.
+        """
+        ids = {Kind.BROKER: list(brokers), Kind.CONTROLLER: list(controllers)}
+        copy = copy or LocalCopy(default_files(*ids.values(), SurveyedCluster()), ids[Kind.CONTROLLER])
+        plan = local_plan(ZOOKEEPER + chroot, "{kind}-{id}.properties", *ids.values(), settle_s=0)
+        paths = {kind: {each: directory / plan.of(kind).path(each) for each in ids[kind]} for kind in Kind}
+        with ExitStack() as stack:
+            self.ports = Ports()
+            stack.callback(self.ports.close)
+            for node_id, path in (paths[Kind.BROKER] | paths[Kind.CONTROLLER]).items():
+                text = copy.file(node_id, plan.zookeeper, directory / f"data-{node_id}", self.ports.of)
+                path.write_text(text, LATIN_1, newline="")
+            self.version = protocol_version(map(read_config, paths[Kind.BROKER].values())) or LATEST_PRODUCTION
+            options = {
+                each: {"inter_broker_protocol_level": self.version, **(broker_options or {}).get(each, {})}
+                for each in ids[Kind.BROKER]
+            }
+            threads = ThreadControllers(
+                paths[Kind.CONTROLLER], zookeeper, self.version, self.ports, controller_options or {}
+            )
+            simulated = SimulatedBrokers(paths[Kind.BROKER], zookeeper, lambda: self.leader, options)
+            stack.callback(simulated.close)
+            super().__init__(zookeeper, directory, plan, simulated, threads)
+            self._stack = stack.pop_all()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_error: object) -> None:
+        with self._stack:
+            self.controllers.close()
+
+    @property
+    def controllers(self) -> ThreadControllers:
+        group = self.groups[Kind.CONTROLLER]
+        assert isinstance(group, ThreadControllers)
+        return group
+
+    @property
+    def leader(self) -> Controller | None:
+        """The active controller, if there is one now."""
+        return self.controllers.leader

@@ -1,0 +1,131 @@
+"""pykraft's controllers of a local migration, in threads, behind one handle that outlasts their changes of mode."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import Any, Final
+
+from pykraft.config.errors import ConfigError
+from pykraft.controller.configs.controller_config import ControllerConfig
+from pykraft.controller.known_keys import KNOWN
+from pykraft.image.metadata_version import LATEST_PRODUCTION, MetadataVersion
+from pykraft.migration_tools.orchestrator.node_properties import Mode, mode_of
+from pykraft.migration_tools.setting_readers import IBP, MIGRATION_FLAG, ZOOKEEPER_CONNECT
+from pykraft.server.settings import NodeSettings
+from pykraft.testing.controller_handle import Controller
+from pykraft.testing.controller_thread import ControllerThread
+from pykraft.testing.history import QuorumFeed
+from pykraft.testing.migration.nodes import read_config
+from pykraft.testing.migration.ports import Ports
+from pykraft.testing.quorum_handle import Quorum
+from pykraft.testing.start import node_of, started
+from pykraft.testing.zookeeper_access import ZooKeeper
+
+_SET_BY_ARGUMENT: Final = frozenset({
+    "node.id", "broker.id", "process.roles", "listeners", "log.dirs", "metadata.log.dir", ZOOKEEPER_CONNECT,
+    MIGRATION_FLAG,
+})  # fmt: skip
+"""The settings of a controller's file that `controller()` takes as arguments."""
+
+
+class ThreadControllers:
+    """A `NodeGroup` of stopped controllers, whose server.properties are at `paths`. Call `close` at the end.
+
+    `version` is the brokers' inter.broker.protocol.version. `options` are those of `pykraft.testing.controller`, and
+    take precedence over the files. Raises ConfigError.
+    """
+
+    def __init__(
+        self,
+        paths: Mapping[int, Path],
+        zookeeper: ZooKeeper,
+        version: MetadataVersion,
+        ports: Ports,
+        options: Mapping[str, Any],
+    ) -> None:
+        self._paths, self._zookeeper, self._version = paths, zookeeper, version
+        self._ports = ports
+        self.renew(options)
+
+    def renew(self, options: Mapping[str, Any]) -> None:
+        """Give the stopped controllers other options, and a new `handle`."""
+        self._options = options
+        nodes = [self._node(node_id, Mode.MIGRATION) for node_id in self._paths]
+        self.handle: Controller | Quorum = Controller(*nodes[0]) if len(nodes) == 1 else Quorum.of(nodes)
+        for node_id, (settings, _) in zip(self._paths, nodes, strict=True):
+            self._thread(node_id).address = f"{settings.host}:{settings.port}"
+        self._watch()
+
+    def __iter__(self) -> Iterator[int]:
+        return iter(self._paths)
+
+    @property
+    def leader(self) -> Controller | None:
+        """The active controller, if there is one now."""
+        thread = self.handle._serving()
+        return self.handle.controllers[thread.config.node_id] if thread is not None and thread.is_active else None
+
+    def start(self, node_id: int) -> None:
+        """Raises ConfigError if the controller rejects its settings."""
+        try:
+            node = self._node(node_id, mode_of(read_config(self._paths[node_id])))
+        except ConfigError as error:
+            raise ConfigError(f"the controller {node_id} rejects its settings: {error}") from error
+        self._thread(node_id).reconfigure(*node)
+        self._watch()
+        self._ports.release(node_id)
+        self._thread(node_id).launch()
+
+    def wait_started(self, node_id: int, timeout_s: float) -> None:
+        self._thread(node_id).wait_ready(timeout_s)
+
+    def stop(self, node_id: int) -> None:
+        self._thread(node_id).stop()
+        self._ports.hold(node_id)
+
+    def kill(self, node_id: int) -> None:
+        self._thread(node_id).kill()
+        self._ports.hold(node_id)
+
+    def runs(self, node_id: int) -> bool:
+        return self._thread(node_id).is_running
+
+    def check(self, node_id: int) -> None:
+        self._thread(node_id).check(only_unwanted=True)
+
+    def format(self, node_id: int) -> None:
+        thread = self._thread(node_id)
+        shutil.rmtree(thread.data_directory, ignore_errors=True)
+        if thread.quorum is not None and not self.handle.is_running:  # The new log begins at offset 0 again.
+            thread.quorum.feed = QuorumFeed(thread.quorum.history, thread.quorum.timeline)
+
+    def check_rules(self) -> None:
+        """Raise UnmetRuleError for a rule that never applied, or the error of a rule's function."""
+        for each in {self.handle, *self.handle.controllers.values()}:
+            each.rules.check()
+
+    def close(self) -> None:
+        """Stop all controllers. Raises ControllerError if one has failed."""
+        self.handle.stop()
+
+    def _watch(self) -> None:
+        started.update((self.handle, *self.handle.controllers.values()))
+
+    def _thread(self, node_id: int) -> ControllerThread:
+        return self.handle.controllers[node_id]._thread
+
+    def _node(self, node_id: int, mode: Mode) -> tuple[NodeSettings, ControllerConfig]:
+        config = read_config(self._paths[node_id])
+        own = {key: config[key] for key in config if key in KNOWN and key not in _SET_BY_ARGUMENT}
+        # Below 3.6-IV1 the copy is not a transaction, which only the controllers of those releases allow.
+        release = LATEST_PRODUCTION if self._version.is_metadata_transaction_supported else self._version
+        options: dict[str, Any] = {"release": release.text, IBP: self._version.text, **own, **self._options}
+        return node_of(
+            Path(config.metadata_log_directory or ""),
+            node_id=node_id,
+            port=config.listeners[config.controller_listener_names[0]].port,
+            zookeeper=self._zookeeper if mode is Mode.MIGRATION else None,
+            **options,
+        )
