@@ -26,8 +26,10 @@ __all__ = [
     "Handle",
     "Journal",
     "KafkaCluster",
+    "KafkaMigration",
     "Mark",
     "MetadataImage",
+    "MigratingBroker",
     "MigrationControl",
     "NoKafkaError",
     "Quorum",
@@ -50,6 +52,7 @@ __all__ = [
     "controller",
     "in_thread",
     "kafka_cluster",
+    "kafka_migration",
     "quorum",
     "serve_controller",
     "simulated_brokers",
@@ -87,6 +90,8 @@ if TYPE_CHECKING:
     from pykraft.testing.errors import ControllerError, RejectedError, WaitTimeoutError
     from pykraft.testing.handle import Handle
     from pykraft.testing.history import Mark
+    from pykraft.testing.migration.handle import KafkaMigration, MigratingBroker
+    from pykraft.testing.migration.start import kafka_migration
     from pykraft.testing.migration_control import MigrationControl
     from pykraft.testing.quorum_handle import Quorum, quorum
     from pykraft.testing.real_kafka import KafkaCluster, NoKafkaError, kafka_cluster
@@ -116,8 +121,10 @@ else:
         "Handle": "pykraft.testing.handle",
         "Journal": "pykraft.journal.journal",
         "KafkaCluster": "pykraft.testing.real_kafka",
+        "KafkaMigration": "pykraft.testing.migration.handle",
         "Mark": "pykraft.testing.history",
         "MetadataImage": "pykraft.image.metadata_image",
+        "MigratingBroker": "pykraft.testing.migration.handle",
         "MigrationControl": "pykraft.testing.migration_control",
         "NoKafkaError": "pykraft.testing.real_kafka",
         "Quorum": "pykraft.testing.quorum_handle",
@@ -140,6 +147,7 @@ else:
         "controller": "pykraft.testing.start",
         "in_thread": "pykraft.testing.async_handle",
         "kafka_cluster": "pykraft.testing.real_kafka",
+        "kafka_migration": "pykraft.testing.migration.start",
         "quorum": "pykraft.testing.quorum_handle",
         "serve_controller": "pykraft.testing.start",
         "simulated_brokers": "pykraft.testing.simulated_group",

@@ -10,6 +10,8 @@
 | `simulated_brokers` | test | starts simulated brokers |
 | `zookeeper`, `kafka_broker`, `kafka_cluster` | test | real servers, shared by tests with the same options |
 | `zookeeper_factory`, `kafka_cluster_factory` | session | start real servers for fixtures of any scope |
+| `kafka_migration` | test | ZooKeeper-mode brokers to migrate to KRaft |
+| `kafka_migration_factory` | session | starts such clusters for fixtures of any scope |
 
 Marks with the same names set options, such as
 `@pytest.mark.kraft_controller(release="3.8-IV0", broker_session_timeout_ms=1000)`.
@@ -34,6 +36,7 @@ if TYPE_CHECKING:
     from pykraft.testing.cluster_handle import Cluster
     from pykraft.testing.controller_handle import Controller
     from pykraft.testing.handle import Handle
+    from pykraft.testing.migration.handle import KafkaMigration
     from pykraft.testing.quorum_handle import Quorum
     from pykraft.testing.real_kafka import KafkaCluster, SharedKafka
     from pykraft.testing.simulated_group import StartBrokers
@@ -45,6 +48,7 @@ MARKS: Final = {
     "zookeeper": "release; fresh=True for an unshared one",
     "kafka_broker": "release, and settings with _ for .; fresh=True for an unshared one",
     "kafka_cluster": "brokers, release, mode, controller, and settings with _ for .; fresh=True for an unshared one",
+    "kafka_migration": "see pykraft.testing.kafka_migration",
 }
 _CLUSTERS: Final = ("kraft_controller", "kraft_quorum", "kraft_cluster")
 """The fixtures that each start a cluster of their own."""
@@ -237,6 +241,38 @@ def kafka_broker(request: pytest.FixtureRequest, _shared_kafka: SharedKafka) -> 
         yield cluster.brokers[0]
 
 
+@pytest.fixture
+def kafka_migration(
+    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
+) -> Generator[KafkaMigration, None, None]:
+    """ZooKeeper and ZooKeeper-mode brokers: `.advance("dual-write")`, `.rollback()`, `.controller`, `.broker(id)`."""
+    from pykraft.testing import kafka_migration as start
+
+    options: dict[str, Any] = {"folder": tmp_path_factory.mktemp("migration"), **_marked(request, "kafka_migration")}
+    with _logs(), _skips_without_kafka(), start(**options) as migration:
+        yield migration
+
+
+@pytest.fixture(scope="session")
+def kafka_migration_factory(
+    tmp_path_factory: pytest.TempPathFactory,
+) -> Generator[Callable[..., KafkaMigration], None, None]:
+    """A function that starts a new cluster with the options of `pykraft.testing.kafka_migration`.
+
+    The cluster runs until the end of the session, or until its `stop()`. The test is skipped where Kafka cannot run.
+    """
+    with _logs(), ExitStack() as stack:
+
+        def start(**options: Any) -> KafkaMigration:
+            from pykraft.testing import kafka_migration
+
+            options.setdefault("folder", tmp_path_factory.mktemp("migration"))
+            with _skips_without_kafka():
+                return stack.enter_context(kafka_migration(**options))
+
+        yield start
+
+
 @contextmanager
 def _skips_without_kafka() -> Iterator[None]:
     from pykraft.testing.real_kafka import NoKafkaError
@@ -369,4 +405,5 @@ _FIXTURES: Final = (
     "simulated_brokers",
     "zookeeper_factory",
     "kafka_cluster_factory",
+    "kafka_migration_factory",
 )

@@ -107,7 +107,7 @@ def kafka_cluster(
         raise ValueError(f"kind is not a broker setting: use mode={overrides['kind']!r}")
     if not isinstance(controller, Handle) and controller not in ("pykraft", "kafka"):
         raise ValueError(f"controller={controller!r}: use 'pykraft', 'kafka' or a running Controller or Quorum")
-    if is_zookeeper and controller != "pykraft":
+    if is_zookeeper and isinstance(controller, Handle):
         raise ValueError(
             f"controller={controller!r}: ZooKeeper-mode brokers elect their own controller. For brokers that migrate to"
             " a KRaft controller, use kafka_migration"

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Final, Literal, TypeAlias
 
 from pykraft.faults.errors import FaultError, unknown
@@ -106,6 +106,7 @@ class KafkaMigration:
     def __init__(self, stages: Stages, zookeeper: ZooKeeperNode | FakeZooKeeper, lab: Lab | None) -> None:
         self._stages, self._lab = stages, lab
         self._controllers = stages.nodes.groups[Kind.CONTROLLER]
+        self._stop: Callable[[], object] = lambda: None
         self.zookeeper = zookeeper
         """The real server, whose `address` is its connect string, or the in-memory one."""
         self.brokers = [MigratingBroker(stages, each) for each in stages.nodes.groups[Kind.BROKER]]
@@ -169,6 +170,10 @@ class KafkaMigration:
         before the metadata is copied, or without an active controller.
         """
         return [f"{each.type.value} {each.subject}" for each in self._stages.missing(timeout_s)]
+
+    def stop(self) -> None:
+        """Stop all nodes before the end of the block or session. Raises UnmetRuleError if a rule never applied."""
+        self._stop()
 
     def _reach(self, goal: str, name: str, timeout_s: float) -> None:
         lines: list[str] = []

@@ -14,6 +14,7 @@ from pykraft.broker.replication.isr import expand_isrs
 from pykraft.common.address import HostPort
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.migration_tools.orchestrator.node_properties import Mode, controller_addresses, mode_of
+from pykraft.protocol.api import ApiKey
 from pykraft.testing.controller_handle import Controller
 from pykraft.testing.errors import ControllerError
 from pykraft.testing.migration.nodes import read_config
@@ -23,7 +24,6 @@ from pykraft.zookeeper.fake.server import FakeZooKeeper
 from pykraft.zookeeper.port import ANY_VERSION, Create, Delete, Op, SetData, failed_index
 
 RACK: Final = "broker.rack"
-ALTER_PARTITION_VERSION: Final = 3
 SHUTDOWN_TIMEOUT_S: Final = 120.0
 """A controller has much to write when a broker of a large cluster leaves."""
 
@@ -112,7 +112,10 @@ class SimulatedBrokers:
 
     def check(self, node_id: int) -> None:
         if (broker := self._brokers.get(node_id)) is not None and broker.failure is not None:
-            broker.wait(lambda _: False)
+            try:
+                broker.wait(lambda _: False)
+            finally:
+                broker.failure = None  # The end of the test does not raise it again.
 
     def format(self, node_id: int) -> None:
         """The broker comes back with another directory id."""
@@ -140,7 +143,8 @@ class SimulatedBrokers:
             return
         for leader_id, broker in list(self._brokers.items()):
             if leader_id != node_id and broker.running:
-                wanted = partial(expand_isrs, leader_id=leader_id, broker_id=node_id, version=ALTER_PARTITION_VERSION)
+                version = broker._channel.version(ApiKey.ALTER_PARTITION)
+                wanted = partial(expand_isrs, leader_id=leader_id, broker_id=node_id, version=version)
                 if (request := controller.read(wanted)) is not None:
                     broker.ask(request)
         if controller.read(partial(_is_in_sync, node_id)):

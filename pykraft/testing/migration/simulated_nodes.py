@@ -41,10 +41,10 @@ class SimulatedNodes(LocalNodes):
 
         The options are those of `SimulatedBroker` by broker id, and of `controller()`. Raises ConfigError.
         """
-        ids = {Kind.BROKER: list(brokers), Kind.CONTROLLER: list(controllers)}
-        copy = copy or LocalCopy(default_files(*ids.values(), SurveyedCluster()), ids[Kind.CONTROLLER])
-        plan = local_plan(ZOOKEEPER + chroot, "{kind}-{id}.properties", *ids.values(), settle_s=0)
-        paths = {kind: {each: directory / plan.of(kind).path(each) for each in ids[kind]} for kind in Kind}
+        broker_ids, controller_ids = list(brokers), list(controllers)
+        copy = copy or LocalCopy(default_files(broker_ids, controller_ids, SurveyedCluster()), controller_ids)
+        plan = local_plan(ZOOKEEPER + chroot, "{kind}-{id}.properties", broker_ids, controller_ids, settle_s=0)
+        paths = {kind: {each: directory / plan.of(kind).path(each) for each in plan.of(kind).hosts} for kind in Kind}
         with ExitStack() as stack:
             self.ports = Ports()
             stack.callback(self.ports.close)
@@ -54,7 +54,7 @@ class SimulatedNodes(LocalNodes):
             self.version = protocol_version(map(read_config, paths[Kind.BROKER].values())) or LATEST_PRODUCTION
             options = {
                 each: {"inter_broker_protocol_level": self.version, **(broker_options or {}).get(each, {})}
-                for each in ids[Kind.BROKER]
+                for each in broker_ids
             }
             threads = ThreadControllers(
                 paths[Kind.CONTROLLER], zookeeper, self.version, self.ports, controller_options or {}

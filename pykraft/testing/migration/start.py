@@ -113,14 +113,14 @@ def kafka_migration(
         settings=_settings(overrides, is_checked=simulated),
         controller_settings=_settings(controller_settings or {}, is_checked=controller == "pykraft"),
     )
-    with directory_or_temporary(folder) as name:
-        directory = Path(name).absolute()
+    with ExitStack() as stack:
+        directory = Path(stack.enter_context(directory_or_temporary(folder))).absolute()
         if any(directory.glob("broker-*")):
             raise FaultError(f"{directory} has the nodes of an earlier cluster: give an empty directory")
-        with (
-            simulated_migration(directory, layout) if simulated else real_migration(directory, layout, controller) as m
-        ):
-            yield m
+        start = simulated_migration(directory, layout) if simulated else real_migration(directory, layout, controller)
+        migration = stack.enter_context(start)
+        migration._stop = stack.close
+        yield migration
 
 
 def _settings(given: Mapping[str, object], *, is_checked: bool) -> dict[str, str | None]:

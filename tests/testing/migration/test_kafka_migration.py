@@ -1,0 +1,176 @@
+"""The fixture `kafka_migration` with simulated brokers; tests/kafka/test_migration_fixture.py has real ones."""
+
+import pytest
+
+from pykraft.errors import PykraftError
+from pykraft.testing import (
+    ControllerError,
+    FaultError,
+    UnmetRuleError,
+    WaitTimeoutError,
+    controller,
+    kafka_cluster,
+    kafka_migration,
+)
+from pykraft.testing.controller_handle import Controller
+from pykraft.testing.start import node_of
+from pykraft.zookeeper import paths
+from pykraft.zookeeper.fake.server import FakeZooKeeper
+from tests.waiting import until
+
+simulated = pytest.mark.kafka_migration.with_args(simulated=True, topics={"orders": 3})
+
+
+def state(m):
+    return m.controller.read(lambda image: image.zk_migration_state.name)
+
+
+def modes(m):
+    return [broker.mode for broker in m.brokers]
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize(("release", "controllers"), [("3.9.1", 1), (["3.4.1", "3.8.1"], 1), ("3.7.2", 3)], ids=str)
+def test_a_cluster_goes_back_and_then_through_all_stages_with_one_handle(release, controllers):
+    with kafka_migration(simulated=True, release=release, controllers=controllers, topics={"orders": 3}) as m:
+        c = m.controller
+        rule = c.on("BrokerRegistration", broker=2, error="NOT_CONTROLLER")
+        m.advance("quorum")
+        assert (state(m), modes(m), rule.requests) == ("PRE_MIGRATION", ["zookeeper"] * 2, [])
+        m.advance("kraft-brokers")
+        assert (c.migration.state, modes(m), len(rule.requests)) == ("DUAL_WRITE", ["kraft"] * 2, 1)
+        c.create_topic("payments")
+        assert m.zk_diff() == []
+
+        m.rollback()
+        assert (c.is_running, modes(m)) == (False, ["zookeeper"] * 2)
+        assert m.zookeeper.get_children(paths.BROKER_TOPICS) == ["orders", "payments"]
+
+        since = c.mark()
+        m.advance("finalized")
+        assert (m.controller, state(m)) == (c, "POST_MIGRATION")
+        assert c.read(lambda image: sorted(image.topics_by_name)) == ["orders", "payments"]
+        c.wait_event("broker_registered", broker=1, since=since)
+        with pytest.raises(ControllerError, match="finalized"):
+            m.rollback()
+
+
+@pytest.mark.integration
+@simulated
+def test_a_test_stops_between_the_stages(kafka_migration):
+    m = kafka_migration
+    with pytest.raises(FaultError, match="quorum"):
+        m.broker(1).restart("migration")
+    m.controller.migration.hold(before="SYNC_KRAFT_TO_ZK")
+    m.advance("quorum")
+    m.broker(2).restart("migration")
+    assert (m.controller.migration.state, modes(m)) == ("WAIT_FOR_BROKERS", ["zookeeper", "migration"])
+    with pytest.raises(ControllerError, match="not been copied"):
+        m.zk_diff()
+    m.broker(1).restart("migration", wait=False)
+    assert m.controller.migration.wait_held(60) == "SYNC_KRAFT_TO_ZK"
+    m.controller.migration.go()
+    m.advance("dual-write")
+    m.broker(1).restart("kraft")
+    assert m.controller.read(lambda image: [image.brokers[id_].is_migrating_zk_broker for id_ in (1, 2)]) == [
+        False,
+        True,
+    ]
+
+
+@pytest.mark.integration
+@simulated
+def test_zk_diff_names_a_write_that_is_held(kafka_migration):
+    m = kafka_migration
+    m.advance("dual-write")
+    held = m.controller.on_zookeeper("create", "/brokers/topics/payments", hold=True)
+    m.controller.create_topic("payments")
+    held.wait(60)
+    assert "payments" in m.zk_diff(timeout_s=0)[0]
+    held.release()
+    assert m.zk_diff(timeout_s=60) == []
+
+
+@pytest.mark.integration
+@simulated
+def test_a_stage_that_is_not_reached_says_why(kafka_migration):
+    m = kafka_migration
+    m.advance("dual-write")
+    m.broker(2).kill()
+    with pytest.raises(WaitTimeoutError, match="broker 2 is not running"):
+        m.advance("kraft-brokers", timeout_s=0)
+    m.broker(2).start()
+    m.advance("kraft-brokers")
+
+
+@pytest.mark.integration
+@simulated
+def test_a_broker_that_fails_ends_the_wait_with_its_error(kafka_migration):
+    kafka_migration.controller.on("BrokerRegistration", error="INCONSISTENT_CLUSTER_ID")
+    with pytest.raises(PykraftError, match="INCONSISTENT_CLUSTER_ID"):
+        kafka_migration.advance("dual-write", timeout_s=3600)
+
+
+def test_settings_reach_the_controller_as_in_a_real_migration(kafka_migration_factory):
+    m = kafka_migration_factory(simulated=True, num_partitions=5, controller_settings={"default_replication_factor": 2})
+    m.advance("quorum")
+    properties = m.controller._threads[0].config.properties
+    assert (properties["num.partitions"], properties["default.replication.factor"]) == ("5", "2")
+    m.stop()
+    assert not m.controller.is_running
+
+
+def test_a_rule_that_never_fired_fails_the_block():
+    with pytest.raises(UnmetRuleError), kafka_migration(simulated=True) as m:
+        m.controller.on("LeaderAndIsr", delay_s=1)
+
+
+@pytest.mark.parametrize(("options", "named"), [
+    ({"mode": "kraft"}, "mode"),
+    ({"brokers": 0}, "brokers"),
+    ({"controller": "kafka"}, "without Java"),
+    ({"controller": object()}, "controller="),
+    ({"release": "4.0.2"}, "4.0.2"),
+    ({"release": ["3.7.2", "3.8.1", "3.9.1"]}, "release="),
+    ({"log_dirs": "/data"}, "log.dirs"),
+    ({"ssl_keystore_location": "/store"}, "ssl.keystore.location"),
+    ({"controller_settings": {"node_id": 5}}, "node.id"),
+    ({"simulate": True}, "did you mean simulated"),
+    ({"topics": {"orders": 0}}, "orders"),
+])  # fmt: skip
+def test_an_option_that_cannot_be_obeyed_is_an_error(options, named):
+    with pytest.raises((PykraftError, ValueError), match=named), kafka_migration(simulated=True, **options):
+        pass
+
+
+@simulated
+def test_what_does_not_exist_is_an_error(kafka_migration):
+    m = kafka_migration
+    for wrong, named in [
+        (lambda: m.advance("dual_write"), "dual-write"),
+        (lambda: m.broker(3), r"\[1, 2\]"),
+        (lambda: m.broker(1).restart("migrating"), "migration"),
+        (m.broker(1).start, "is running"),
+        (lambda: m.bootstrap_servers, "simulated"),
+    ]:
+        with pytest.raises(FaultError, match=named):
+            wrong()
+
+
+def test_zookeeper_mode_brokers_do_not_ignore_a_controller(tmp_path):
+    with controller() as c, pytest.raises(ValueError, match="kafka_migration"):
+        kafka_cluster(tmp_path, mode="zookeeper", controller=c).__enter__()
+
+
+def test_a_controller_that_is_not_ready_says_what_it_waits_for(tmp_path):
+    c = Controller(*node_of(tmp_path, zookeeper=FakeZooKeeper()))
+
+    def error():
+        with pytest.raises(ControllerError) as raised:
+            c.start(timeout_s=0.01)
+        return str(raised.value)
+
+    try:
+        until(lambda: paths.CLUSTER_ID in error(), "the error names the znode", deadline_s=60)
+    finally:
+        c.stop()
