@@ -28,7 +28,7 @@ from pykraft.broker.controller_client.lifecycle import BrokerLifecycle
 from pykraft.broker.controller_client.metadata_fetcher import MetadataFetcher
 from pykraft.broker.network.listener import BrokerListener
 from pykraft.broker.replication.isr import expand_isrs
-from pykraft.broker.state import BrokerState
+from pykraft.broker.state import BrokerState, known_release
 from pykraft.broker.state import SimulatedBrokerError as SimulatedBrokerError
 from pykraft.broker.switch_interval import short_switch_interval
 from pykraft.common.descriptors import require_descriptors
@@ -36,7 +36,7 @@ from pykraft.controller.releases import Release
 from pykraft.errors import root_causes
 from pykraft.faults.requests import api_key, is_true
 from pykraft.gate import Gate
-from pykraft.protocol.api import ApiKey, releases, response_class
+from pykraft.protocol.api import ApiKey, response_class
 from pykraft.protocol.errors import error_name
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages.create_topics_request import (
@@ -76,7 +76,8 @@ class SimulatedBroker(BrokerState):
 
     State: `running`; `epoch`, the broker epoch, -1 before the registration; `fenced`, from the latest heartbeat
     response; `failure`, the reason if the broker has failed; `refusals`, the number of rejected registrations by error
-    name; `requests`, the number of received requests by API name; `is_cut_off`; `is_replication_paused`.
+    name; `requests`, the number of received requests by API name; `is_cut_off`; `is_replication_paused`;
+    `is_metadata_stale`.
     """
 
     _channel: ControllerChannel = field(init=False, repr=False)
@@ -91,15 +92,14 @@ class SimulatedBroker(BrokerState):
     _port_holder: ExitStack = field(init=False, default_factory=ExitStack, repr=False)
     _scope: trio.CancelScope = field(init=False, default_factory=trio.CancelScope, repr=False)
     _loop: BackgroundLoop | None = field(init=False, default=None, repr=False)
-    _peers: Sequence[SimulatedBroker] = field(init=False, default=(), repr=False)
-    """The brokers in the same thread."""
+    _peers: list[SimulatedBroker] = field(init=False, default_factory=list, repr=False)
+    """The brokers in the same thread, which share the list."""
 
     def __post_init__(self) -> None:
         release = Release.from_text(self.release)
         if self.is_zk_broker and not release.has_zookeeper:
             raise ValueError(f"Kafka {release} has no ZooKeeper mode: use one of 3.4 to 3.9")
-        if self.release not in releases():
-            self.release = next(known for known in releases() if known.startswith(f"{release}."))
+        self.release = known_release(self.release)
         for api in self.answers:
             api_key(api)
         self._channel = ControllerChannel(self)
@@ -169,7 +169,8 @@ class SimulatedBroker(BrokerState):
 
         The stopped broker keeps its port bound, without listening, so that no other socket gets it before a restart.
         """
-        self._port_holder.close()
+        if self.port:  # Otherwise it holds on, so that the free port is another one.
+            self._port_holder.close()
         try:
             await self.serve(task_status=task_status)
         except* Exception as errors:
@@ -178,6 +179,7 @@ class SimulatedBroker(BrokerState):
             self.failure = self._last_failure = self.failure or f"broker {self.broker_id} failed: {causes}"
             log.error("%s", self.failure)
             self.notify()
+        self._port_holder.close()
         with suppress(OSError):
             holder = self._port_holder.enter_context(
                 socket.socket(socket.AF_INET6 if ":" in self.host else socket.AF_INET)
@@ -271,6 +273,7 @@ class SimulatedBroker(BrokerState):
             f"running and {'fenced' if self.fenced else 'unfenced'}": self.running and self.epoch >= 0,
             "cut off from the controller": self.is_cut_off,
             "silent": self.silent,
+            "stale metadata": self.is_metadata_stale,
             "replication paused": self.is_replication_paused,
             f"registrations rejected with {', '.join(self.refusals)}": self.refusals,
         }
@@ -357,14 +360,13 @@ def running(brokers: Iterable[SimulatedBroker], stalls: Stalls | None = None) ->
     Raises the process's limit of open files if necessary; DescriptorLimitError says that the hard limit is too low.
     Python's thread switch interval is short during the block. The thread reports to `stalls`.
     """
-    brokers = tuple(brokers)
+    brokers = list(brokers)
     needed = sum(DESCRIPTORS_PER_CONNECTION * (1 + broker.fetches) + 1 for broker in brokers)
     require_descriptors(needed, f"{len(brokers)} simulated brokers")
     lifecycles = [broker._lifecycle for broker in brokers]
     with ExitStack() as stack:
         stack.enter_context(short_switch_interval())
-        for broker in brokers:
-            stack.callback(broker._port_holder.close)
+        stack.callback(_release_ports, brokers)
         loop = BackgroundLoop("simulated-brokers", stalls)
         stack.callback(loop.close)
         for broker in brokers:
@@ -374,6 +376,19 @@ def running(brokers: Iterable[SimulatedBroker], stalls: Stalls | None = None) ->
     for broker in brokers:
         if broker.failure is not None or broker._last_failure is not broker._raised_failure:
             raise SimulatedBrokerError(broker.failure or broker._last_failure) from broker._error
+
+
+def join(broker: SimulatedBroker, peer: SimulatedBroker) -> None:
+    """Start a broker in the thread of a `peer`, until the end of that one's block. Raises SimulatedBrokerError."""
+    broker._loop, broker._peers, broker._lifecycle.peers = peer._in_thread(), peer._peers, peer._lifecycle.peers
+    broker._peers.append(broker)
+    broker._lifecycle.peers.append(broker._lifecycle)
+    _start(broker._loop, [broker])
+
+
+def _release_ports(brokers: Iterable[SimulatedBroker]) -> None:
+    for broker in brokers:
+        broker._port_holder.close()
 
 
 def _start(loop: BackgroundLoop, brokers: Sequence[SimulatedBroker]) -> None:

@@ -16,12 +16,14 @@ from pykraft.broker.controller_client.metadata_fetcher import MetadataFetcher
 from pykraft.broker.network.dispatch import Dispatcher
 from pykraft.broker.network.listener import BrokerListener
 from pykraft.broker.registry import registry
+from pykraft.broker.replication.log_dirs import LogDirs
 from pykraft.broker.replication.replica_fetcher import ReplicaFetcher
 from pykraft.broker.replication.replica_manager import ReplicaManager
-from pykraft.broker.replication.replica_reports import alter_isrs, assign_directory
+from pykraft.broker.replication.replica_reports import alter_isrs
 from pykraft.broker.settings import broker_config, with_listener
-from pykraft.broker.state import BrokerState
+from pykraft.broker.state import BrokerState, known_release
 from pykraft.image.metadata_version import KRAFT_VERSION
+from pykraft.image.model import TopicPartition
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages.api_versions_response import FinalizedFeatureKey, SupportedFeatureKey
@@ -51,7 +53,11 @@ class ClientService:
         self.replicas = ReplicaManager(broker, config)
         self.replica_fetcher = ReplicaFetcher(broker, config, self.replicas)
         self.forwarder = Forwarder(channel, broker.release)
-        self._broker = broker
+        self.log_dirs = LogDirs(broker, channel, lifecycle, self.replicas)
+        self.services: BrokerServices | None = None
+        """Of the latest incarnation."""
+        self._broker, self._properties = broker, properties
+        self._flushed: dict[TopicPartition, int] = {}
         broker.rack = config.properties.get("broker.rack", broker.rack)
         if "broker.heartbeat.interval.ms" in config.properties:
             broker.heartbeat_interval_s = config.broker_heartbeat_interval_ms / 1000
@@ -71,7 +77,8 @@ class ClientService:
         broker, replicas, directory = self._broker, self.replicas, self.lifecycle.directory
         if not broker.is_zk_broker:
             replicas.stop()
-        services = BrokerServices(
+        self._flushed = {key: each.log.end_offset for key, each in replicas.partitions.items()}
+        services = self.services = BrokerServices(
             broker, with_listener(self.config, broker), replicas, self.forwarder, directory, nursery
         )
         for part in registry().parts:
@@ -81,9 +88,29 @@ class ClientService:
         self.listener.dispatcher = Dispatcher(services)
         nursery.start_soon(self.replica_fetcher.run)
         nursery.start_soon(self.channel.keep_connected, partial(alter_isrs, broker, self.channel, replicas))
-        if self.lifecycle.more_directories:
-            assign = partial(assign_directory, broker, self.channel, replicas, directory)
-            nursery.start_soon(self.channel.keep_connected, assign)
+        nursery.start_soon(self.listener.close_connections)
+        if self.log_dirs.needs_assignments:
+            nursery.start_soon(self.channel.keep_connected, self.log_dirs.assign)
+
+    def install(self, release: str, versions_max: Mapping[ApiKey, int]) -> None:
+        """Give a stopped broker another release, and a highest version for some APIs. Raises ConfigError."""
+        broker = self._broker
+        broker.release = known_release(release)
+        self.config = broker_config(broker, self._properties)
+        self.replicas.reconfigure(self.config)
+        self.forwarder = Forwarder(self.channel, broker.release)
+        self.listener.versions_max = versions_max
+
+    def lose_unflushed(self, records_max: int | None) -> None:
+        """Drop what a killed broker has appended since its start, or the batches with the last `records_max` of it.
+
+        With its default settings, Kafka flushes a log only when it rolls a segment, shuts down, or has recovered it.
+        """
+        for key, replica in self.replicas.partitions.items():
+            log = replica.log
+            kept = 0 if records_max is None else log.end_offset - records_max
+            if (offset := max(self._flushed.get(key, 0), kept, log.start_offset)) < log.end_offset:
+                log.truncate(offset)
 
     async def _api_versions(self, request: Message, version: int) -> Message:
         """Handle ApiVersions, with the features that admin clients describe."""

@@ -21,6 +21,10 @@ BARRIER_WAIT_S: Final = 5.0
 _INCARNATIONS: Final[trio.lowlevel.RunVar[set[BrokerServices]]] = trio.lowlevel.RunVar("incarnations")
 
 
+def _follows(peer: BrokerServices) -> bool:
+    return not (peer.broker.is_cut_off or peer.broker.is_metadata_stale)
+
+
 @part()
 class MetadataBarrier:
     """Knows the running brokers of the same event loop, and waits for those of them that reach the controller."""
@@ -47,7 +51,7 @@ class MetadataBarrier:
         with trio.move_on_after(BARRIER_WAIT_S), suppress(FetchError, trio.TooSlowError):
             last_offset = await self._high_watermark() - 1
             for peer in [each for each in self._running if each.broker.cluster_id == own.cluster_id]:
-                while peer in self._running and not peer.broker.is_cut_off and peer.image.offset < last_offset:
+                while peer in self._running and _follows(peer) and peer.image.offset < last_offset:
                     await peer.metadata_changed.wait()
 
     async def _high_watermark(self) -> int:

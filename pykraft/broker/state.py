@@ -12,12 +12,13 @@ from pykraft.broker.metadata.followed_log import FollowedLog
 from pykraft.broker.metadata.zk_replicas import SimulatedReplicas
 from pykraft.broker.mode import BrokerMode, is_zookeeper_mode
 from pykraft.common.address import HostPort
+from pykraft.controller.releases import Release
 from pykraft.errors import PykraftError
 from pykraft.faults.requests import api_key
 from pykraft.image.detached import detached
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import PartitionRegistration
-from pykraft.protocol.api import ApiKey
+from pykraft.protocol.api import ApiKey, releases
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages.leader_and_isr_request import LeaderAndIsrPartitionState
 
@@ -33,6 +34,12 @@ request or the record batches of a metadata Fetch response."""
 
 class SimulatedBrokerError(PykraftError):
     """A simulated broker has failed, or a wait for it has timed out."""
+
+
+def known_release(text: str) -> str:
+    """Return the release with schemas, such as `3.9.1`, for a name. Raises UnknownMetadataVersionError."""
+    prefix = f"{Release.from_text(text)}."
+    return text if text in releases() else next(each for each in releases() if each.startswith(prefix))
 
 
 class Answers(dict[str, Callable[[Any, Any], Message]]):
@@ -88,6 +95,7 @@ class BrokerState:
     """The host at which this broker reaches the other brokers; by default the one that each advertises."""
     is_cut_off: bool = field(init=False, default=False)
     is_replication_paused: bool = field(init=False, default=False)
+    is_metadata_stale: bool = field(init=False, default=False)
     metadata_log: FollowedLog = field(init=False, default_factory=FollowedLog, repr=False)
     zk_replicas: SimulatedReplicas = field(init=False, default_factory=SimulatedReplicas, repr=False)
 

@@ -49,7 +49,6 @@ class ControllerChannel:
     def __init__(self, broker: BrokerState) -> None:
         self.request_timeout_s = REQUEST_TIMEOUT_S
         self._broker = broker
-        self._own_apis = release_apis(broker.release)
         self._versions = NodeApiVersions()
         self._connections: set[trio.CancelScope] = set()
         self._reconnected = Wakeup()
@@ -91,7 +90,8 @@ class ControllerChannel:
         broker = self._broker
         while broker.is_cut_off:
             await self._reconnected.wait()
-        version, software = self._own_apis[ApiKey.API_VERSIONS].max_version, ("apache-kafka-java", broker.release)
+        version = release_apis(broker.release)[ApiKey.API_VERSIONS].max_version
+        software = "apache-kafka-java", broker.release
         with trio.CancelScope() as scope:
             self._connections.add(scope)
             try:
@@ -106,7 +106,7 @@ class ControllerChannel:
 
     def usable_version(self, key: int) -> int | None:
         """Return the highest version of an API that the broker's release and the controller both support, if any."""
-        own = self._own_apis.get(ApiKey(key))
+        own = release_apis(self._broker.release).get(ApiKey(key))
         return None if own is None else self._versions.latest_usable(key, own.max_version)
 
     def version(self, key: int) -> int:

@@ -27,8 +27,8 @@ _FATAL: Final = {ErrorCode.INCONSISTENT_CLUSTER_ID, ErrorCode.UNSUPPORTED_VERSIO
 class BrokerLifecycle:
     """Registers a broker and sends its heartbeats.
 
-    All replicas are in the log directory with the id `directory`. `more_directories` are registered too, and are
-    reported offline when their path is gone. `peers` are the lifecycles of the brokers in the same thread.
+    `directory` is the id of the first log directory. `more_directories` are registered too; one with a path is
+    reported offline when that is gone. `peers` are the lifecycles of the brokers in the same thread.
     """
 
     _identity: BrokerIdentity
@@ -41,7 +41,8 @@ class BrokerLifecycle:
             self._random = random.Random()  # Two brokers with one id are two incarnations.
         self.on_registered: Callable[[], None] = lambda: None
         self.more_directories: dict[Uuid, Path | None] = {}
-        self.peers: Sequence[BrokerLifecycle] = ()
+        self.failed_directories: set[Uuid] = set()
+        self.peers: list[BrokerLifecycle] = []
         self._previous_epoch = -1
         self._is_shutting_down = self._has_caught_up = False
         self._heartbeat_due, self._unfenced = trio.Event(), trio.Event()
@@ -51,6 +52,16 @@ class BrokerLifecycle:
         if directories:
             self.directory, self.more_directories = directories[0], dict.fromkeys(directories[1:])
 
+    def format_directories(self, count: int) -> None:
+        """Give a broker that is not running new log directories, which have no record of a clean shutdown."""
+        self.take_directories([random_uuid(self._random) for _ in range(count)])
+        self._is_shutting_down = False
+
+    def fail_directory(self, directory: Uuid) -> None:
+        """Report a log directory as offline until the next start, with a heartbeat that is sent at once."""
+        self.failed_directories.add(directory)
+        self._heartbeat_due.set()
+
     def reset(self) -> None:
         """Forget the previous incarnation, before a start."""
         broker = self._broker
@@ -58,7 +69,7 @@ class BrokerLifecycle:
         self._previous_epoch = broker.epoch if self._is_shutting_down else -1
         broker.epoch, broker.fenced = -1, True
         self._is_shutting_down = self._has_caught_up = False
-        self._unfenced = trio.Event()
+        self._unfenced, self.failed_directories = trio.Event(), set()
 
     async def run(self) -> None:
         """Run one incarnation until its controlled shutdown ends. Raises SimulatedBrokerError if it cannot register."""
@@ -138,12 +149,13 @@ class BrokerLifecycle:
 
     async def _heartbeat(self, connection: Connection) -> BrokerHeartbeatResponseData:
         broker = self._broker
+        gone = {each for each, path in self.more_directories.items() if path and not path.is_dir()}
         request = self._identity.heartbeat_request(
             broker_epoch=broker.epoch,
             current_metadata_offset=broker.metadata_log.committed_offset if broker.fetches else CAUGHT_UP_OFFSET,
             want_fence=broker.fetches and not self._has_caught_up,
             want_shut_down=self._is_shutting_down,
-            offline_log_dirs=[each for each, path in self.more_directories.items() if path and not path.is_dir()],
+            offline_log_dirs=sorted(gone | self.failed_directories),
         )
         response: BrokerHeartbeatResponseData = await self._channel.send(connection, request)
         self._channel.require_leader(response.error_code)

@@ -10,6 +10,7 @@ import trio
 from pykraft.broker.controller_client.channel import BACKOFF_S_MIN, CONNECTION_ERRORS, ControllerChannel
 from pykraft.broker.controller_client.lifecycle import BrokerLifecycle
 from pykraft.broker.state import BrokerState, SimulatedBrokerError
+from pykraft.broker.wakeup import Wakeup
 from pykraft.client import metadata_log
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages.fetch_response import FetchResponseData, PartitionData, SnapshotId
@@ -33,6 +34,12 @@ class MetadataFetcher:
         self.voters: dict[int, tuple[str, int]] | None = None
         self._broker, self._channel, self._lifecycle = broker, channel, lifecycle
         self._followed_epoch = -1
+        self._resumed = Wakeup()
+
+    def pause(self, *, is_paused: bool) -> None:
+        """Stop following the metadata log, also with a Fetch that is waiting; or go on."""
+        self._broker.is_metadata_stale = is_paused
+        self._resumed.notify()
 
     async def run(self) -> None:
         """Fetch until cancelled."""
@@ -52,6 +59,8 @@ class MetadataFetcher:
             request.cluster_id = broker.cluster_id
             metadata_log.set_replica(request, version, broker.broker_id)
             response = await self._channel.send(connection, request, version, wait_s=self.extra_wait_ms / 1000)
+            while broker.is_metadata_stale:
+                await self._resumed.wait()
             partition = metadata_log.fetched_partition(response)
             self._follow_leader(response, partition)
             self._channel.require_leader(partition.error_code)

@@ -51,14 +51,21 @@ class ReplicaManager:
         self.topic_ids: dict[str, Uuid] = {}
         self.changed = Wakeup()
         self._broker, self._config = broker, config
+        self._failed: set[TopicPartition] = set()
         self._leadership_watchers: list[LeadershipWatcher] = []
         self._isr_check = trio.CancelScope()
+
+    def reconfigure(self, config: ControllerConfig) -> None:
+        """Take the settings and the release of a broker that is not running."""
+        self._config, self.release = config, config.release
 
     # -- finding replicas ----------------------------------------------------------------------------------------
 
     def find(self, topic: str, index: int) -> SimulatedPartition:
         """Return a replica on this broker. Raises ApiError NOT_LEADER_OR_FOLLOWER or UNKNOWN_TOPIC_OR_PARTITION."""
-        replica = self.partitions.get(TopicPartition(self.topic_ids.get(topic, b""), index))
+        replica = self.partitions.get(key := TopicPartition(self.topic_ids.get(topic, b""), index))
+        if key in self._failed:
+            raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"The log directory of {topic}-{index} is offline.")
         if replica is not None:
             return replica
         if self.state_of(topic, index) is None:
@@ -142,6 +149,8 @@ class ReplicaManager:
         self, key: TopicPartition, topic: str, state: PartitionRegistration, config: LogConfig | None = None
     ) -> None:
         """Lead or follow a partition, as its state says; the replica is created if necessary."""
+        if key in self._failed:
+            return
         replica = self.partitions.get(key)
         if replica is None:
             replica = self.partitions[key] = SimulatedPartition(self, topic, key.partition, state)
@@ -161,9 +170,23 @@ class ReplicaManager:
             replica.log.restart_at(0)
             self._report(replica, before)
 
+    def fail(self, key: TopicPartition) -> None:
+        """Take a replica offline until the broker's next start, as the failure of its log directory does."""
+        self._failed.add(key)
+        before = _led_epoch(replica := self.partitions[key])
+        replica.stop()
+        self._report(replica, before)
+
+    def lose_disk(self) -> None:
+        """Delete all replicas of a broker that is not running."""
+        self.stop()
+        for key in list(self.partitions):
+            self.remove(key)
+
     def stop(self) -> None:
         """Forget everything but the logs, at the end of an incarnation."""
         self._leadership_watchers.clear()
+        self._failed.clear()
         for replica in self.partitions.values():
             replica.stop()
 

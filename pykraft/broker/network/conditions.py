@@ -1,0 +1,115 @@
+"""The faults that a broker's listener can have, and their effect on each request."""
+
+from __future__ import annotations
+
+import math
+import re
+from dataclasses import dataclass
+from typing import Any, Final
+
+import trio
+
+from pykraft.broker.state import BrokerState
+from pykraft.broker.wakeup import Wakeup
+from pykraft.protocol.api import ApiKey
+from pykraft.protocol.errors import ErrorCode, ProtocolError
+from pykraft.protocol.frame import decode_request_header
+from pykraft.protocol.message import Message
+
+_FOLLOWER: Final = re.compile(r"broker-([0-9]{1,10})-fetcher-[0-9]+")
+_WHILE_LOADING: Final = {
+    ApiKey.SYNC_GROUP: ErrorCode.REBALANCE_IN_PROGRESS,
+    **dict.fromkeys(
+        (ApiKey.JOIN_GROUP, ApiKey.LEAVE_GROUP, ApiKey.OFFSET_COMMIT, ApiKey.OFFSET_FETCH, ApiKey.OFFSET_DELETE,
+         ApiKey.DESCRIBE_GROUPS, ApiKey.DELETE_GROUPS),
+        ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
+    ),
+}  # fmt: skip
+"""The errors of a coordinator that loads a group's partition. Heartbeats succeed. Source: GroupCoordinator.scala."""
+
+
+def follower_of(client_id: str | None) -> int | None:
+    """Return the broker whose replica fetcher has this client id."""
+    found = _FOLLOWER.fullmatch(client_id or "")
+    return None if found is None else int(found[1])
+
+
+@dataclass(frozen=True, slots=True)
+class Conditions:
+    """A listener's faults. `unreachable` are brokers; `loading` are partitions of `__consumer_offsets`."""
+
+    is_frozen: bool = False
+    delay_s: float = 0.0
+    idle_s: float = math.inf
+    holds_fetches: bool = False
+    has_empty_metadata: bool = False
+    unreachable: frozenset[int] = frozenset()
+    loading: frozenset[int] = frozenset()
+
+
+HEALTHY: Final = Conditions()
+
+
+class ListenerFaults:
+    """Applies the `current` conditions. A listener calls the methods only while these are not HEALTHY."""
+
+    def __init__(self, broker: BrokerState) -> None:
+        self.current = HEALTHY
+        self.changed = Wakeup()
+        self._broker = broker
+
+    def set(self, conditions: Conditions) -> None:
+        """Change the conditions, also for the requests that are being held."""
+        self.current = HEALTHY if conditions == HEALTHY else conditions
+        self.changed.notify()
+
+    async def admit(self, frame: bytes) -> None:
+        """Return when a request may be handled."""
+        await trio.sleep(self.current.delay_s)
+        await self.release(frame)
+
+    async def release(self, frame: bytes) -> None:
+        """Return when the response to a request may be sent."""
+        while self._holds(frame):
+            await self.changed.wait()
+
+    def _holds(self, frame: bytes) -> bool:
+        current = self.current
+        if current.is_frozen or not (current.unreachable or current.holds_fetches):
+            return current.is_frozen
+        try:
+            header = decode_request_header(frame)[0]
+        except ProtocolError:
+            return False
+        if (follower := follower_of(header.client_id)) is not None:
+            return follower in current.unreachable
+        return current.holds_fetches and header.request_api_key == ApiKey.FETCH
+
+    def error(self, key: ApiKey, request: Any) -> ErrorCode:
+        """Return the error for a request about a group whose partition this broker leads and still loads."""
+        if not self.current.loading or key not in _WHILE_LOADING:
+            return ErrorCode.NONE
+        from pykraft.broker.groups.offsets_topic import OFFSETS_TOPIC, partition_for  # Only with groups.
+
+        topic = self._broker.metadata_log.image.topics_by_name.get(OFFSETS_TOPIC)
+        named = getattr(request, "groups", None) or getattr(request, "groups_names", None)
+        for group in named or [getattr(request, "group_id", "")]:
+            if topic is not None:
+                index = partition_for(getattr(group, "group_id", group), len(topic.partitions))
+                if index in self.current.loading and topic.partitions[index].leader == self._broker.broker_id:
+                    return _WHILE_LOADING[key]
+        return ErrorCode.NONE
+
+    def response(self, key: ApiKey, request: Any) -> Message | None:
+        """Return the response of a broker with empty metadata, or None if the request's handler responds."""
+        if key is not ApiKey.METADATA or not self.current.has_empty_metadata:
+            return None
+        from pykraft.protocol.messages import metadata_response as m
+
+        topics = [
+            m.MetadataResponseTopic(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, each.name)
+            if each.name
+            else m.MetadataResponseTopic(ErrorCode.UNKNOWN_TOPIC_ID, "", each.topic_id)
+            for each in request.topics or ()
+        ]
+        return m.MetadataResponseData(cluster_id=self._broker.cluster_id, topics=topics)
