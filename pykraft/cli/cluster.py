@@ -64,6 +64,17 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help="the host that the brokers give to clients, such as a container's name (default: --host)",
     )  # fmt: skip
     option(
+        "--advertised-port", "--advertised-ports", type=_numbers, metavar="PORT,…",
+        help="the ports that the brokers give to clients, such as those of a proxy or a container's mapped ports: the"
+        " first of consecutive ports, or one for each broker (default: --port)",
+    )  # fmt: skip
+    option(
+        "--bootstrap-port", type=int, metavar="PORT",
+        help="give clients one bootstrap address that leads to any running broker, and stays when brokers move to other"
+        " ports; 0 takes a free port",
+    )  # fmt: skip
+    option("--log-dirs", type=int, default=1, metavar="N", help="each broker's log directories (default: 1)")
+    option(
         "--racks", type=lambda text: text.split(","), default=[], metavar="RACK,…",
         help="the brokers' racks, assigned round-robin",
     )  # fmt: skip

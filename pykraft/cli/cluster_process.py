@@ -98,14 +98,21 @@ def _assemble(
         cluster_id=options.cluster_id,
         host=options.host,
         advertised_host=options.advertised_host,
-        port=options.port[0] if len(options.port) == 1 else options.port,
+        port=_first_or_all(options.port),
+        advertised_port=options.advertised_port and _first_or_all(options.advertised_port),
         racks=options.racks,
+        log_dirs=options.log_dirs,
+        bootstrap_port=options.bootstrap_port,
         authorizer=options.authorizer,
         journal=journal,
         emit=emit,
         on_start=on_start,
         **{name: value for name, value in given.items() if value is not None},
     )
+
+
+def _first_or_all(ports: list[int]) -> int | list[int]:
+    return ports[0] if len(ports) == 1 else ports
 
 
 def _start(cluster: Cluster, options: argparse.Namespace) -> None:

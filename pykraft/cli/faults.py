@@ -13,7 +13,8 @@ from urllib.parse import urlencode
 from pykraft.cli.common import DONE, UsageError, add_commands, host_port, json_option
 from pykraft.cli.controller import read_token
 from pykraft.client.control import send
-from pykraft.faults.kinds import KINDS, kind_named, options_from_text
+from pykraft.common.terminal import one_line
+from pykraft.faults.kinds import KINDS, Form, RuleOption, kind_named, options_from_text
 
 
 class Command(NamedTuple):
@@ -52,10 +53,20 @@ KIND: Final = {
         "help": "options of the rule, listed below, with TOML values; the name of the first option can be omitted",
     },
 }
+FAULT: Final[dict[str, dict[str, Any]]] = {
+    "fault": {"metavar": "FAULT", "help": "the name of a fault, listed below"},
+    "words": {"nargs": "*", "metavar": "OPTION=VALUE", "help": "options of the fault, with TOML values"},
+}
+ENDED: Final[dict[str, dict[str, Any]]] = {
+    "fault": {"nargs": "?", "type": int, "metavar": "NUMBER", "help": "as printed by `inject` (default: all faults)"}
+}
 BODY: Final = ("broker", "hold", "before")
 """Arguments that go into the request body under the same names."""
 COMMANDS: Final = {
     "add": Command("POST /{kind}", "add a fault injection rule", "on Fetch broker=2 delay_s=1.5 times=inf", KIND),
+    "inject": Command("POST /inject/{fault}", "begin a fault of `pykraft cluster` by name", "freeze broker=2", FAULT),
+    "injected": Command("GET /faults", "print the faults that were begun by name"),
+    "end": Command("DELETE /faults/{fault}", "end a fault that was begun by name, or all", "1", ENDED),
     "list": Command("GET /rules", "print the rules and how often each has fired"),
     "wait": Command("GET /rules/{rule}", "print a rule; with wait_s, once it has fired", "3 wait_s=10", RULE | WAIT),
     "check": Command("GET /check", "fail unless every rule that is not optional has fired", "wait_s=10", WAIT),
@@ -93,6 +104,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         command.epilog = f"example: pykraft faults {f'{name} {example}'.strip()} --control 127.0.0.1:8080"
         if arguments is KIND:
             command.epilog += "".join(f"\n\nOptions of {kind}: {', '.join(kind_named(kind).words)}" for kind in KINDS)
+        if arguments is FAULT:
+            command.source = "faults", "describe_faults"
         for argument, settings in arguments.items():
             command.add_argument(argument, **settings)
         command.add_argument(
@@ -103,6 +116,31 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         command.set_defaults(func=run, request=request)
 
 
+def describe_faults(parser: argparse.ArgumentParser) -> None:
+    """Add the faults by name to the help of `faults inject`."""
+    from pykraft.chaos.faults import FAULTS, option_meanings, summary
+
+    meanings: dict[tuple[str, str], list[str]] = {}
+    lines = [parser.epilog or "", "", "Faults:"]
+    for name, kind in FAULTS.items():
+        lines.append(f"{name} ({', '.join(option_meanings(kind))}): {summary(kind)}")
+        for pair in option_meanings(kind).items():
+            meanings.setdefault(pair, []).append(name)
+    lines += ["", "Options:"]
+    for (option, meaning), names in sorted(meanings.items()):
+        lines.append(f"{option}{f' of {names[0]}' if len(names) == 1 else ''}: {meaning}")
+    parser.epilog = "\n".join(lines)
+
+
+def _fault_options(name: str, words: list[str]) -> dict[str, object]:
+    """Return the checked options of a fault. Raises FaultError, UsageError."""
+    from pykraft.chaos.faults import TEXT_OPTIONS, fault_named, kind_named
+
+    kind_named(name)
+    texts = dict.fromkeys(TEXT_OPTIONS, RuleOption(Form.TEXT, ""))
+    return fault_named(name, options_from_text(texts, _words(words))).options
+
+
 def run(options: argparse.Namespace) -> int:
     """Send the request and print the response."""
     given = vars(options)
@@ -110,6 +148,10 @@ def run(options: argparse.Namespace) -> int:
     body: dict[str, object] = {name: given[name] for name in BODY if given.get(name) is not None}
     if method == "GET":
         path += f"?{urlencode(_words(given.get('words', ())))}"
+    elif options.action == "inject":
+        body = _fault_options(options.fault, options.words)
+    elif options.action == "end" and options.fault is None:
+        path = "/faults"
     elif "words" in given:
         words = kind_named(options.kind).words
         body = options_from_text(words, _words(options.words, first=next(iter(words))))
@@ -117,6 +159,9 @@ def run(options: argparse.Namespace) -> int:
     for each in response if isinstance(response, list) else [response]:
         if "rule" in each and not options.json:
             print("{rule:<4} {description}: applied to {applied} of {matched}, holds {held}".format(**each))
+        elif "fault" in each and not options.json:
+            details = filter(None, [each["note"], "" if each["ended_ms"] is None else "ended"])
+            print(one_line("; ".join(["{fault:<4} {description}".format(**each), *details])))
         elif "mark" in each and not options.json:
             print(each["mark"])
         elif each:

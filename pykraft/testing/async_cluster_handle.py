@@ -2,13 +2,33 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from functools import cached_property
-from typing import Final
+from collections.abc import Coroutine, Mapping
+from typing import TYPE_CHECKING, Any, Final, Self
 
 from pykraft.broker.broker import SimulatedBroker
 from pykraft.testing.async_handle import AsyncQuorum, Attribute, _Calls, _Front, asynchronous, awaitable
 from pykraft.testing.cluster_handle import Cluster, cluster
+
+if TYPE_CHECKING:
+    from pykraft.testing.fault_injector import InjectedFault
+
+
+class AsyncFault(_Front):
+    """A fault of an `AsyncCluster`: await its `end()`, or use `async with`. `sync` is the `InjectedFault`."""
+
+    def __init__(self, fault: InjectedFault, calls: _Calls) -> None:
+        self.sync: InjectedFault = fault
+        self._calls = calls
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.end()
+
+    def end(self) -> Coroutine[Any, Any, None]:
+        """End the fault unless it has ended."""
+        return self._calls.make("end", self.sync.end)
 
 
 class AsyncBroker(_Front):
@@ -42,11 +62,23 @@ class AsyncCluster(AsyncQuorum):
 
     sync: Cluster
     bootstrap_servers = Attribute[str]()
+    faults = Attribute["list[InjectedFault]"]()
+    end_faults = awaitable(Cluster.end_faults)
+    run_schedule = awaitable(Cluster.run_schedule)
 
-    @cached_property
+    def __init__(self, *arguments: Any, **options: Any) -> None:
+        super().__init__(*arguments, **options)
+        self._fronts: dict[SimulatedBroker, AsyncBroker] = {}
+
+    def inject(self, fault: str, /, **options: object) -> Coroutine[Any, Any, AsyncFault]:
+        """Begin a fault by its name, as in `async with await c.inject("freeze", broker=2)`."""
+        return self._calls.make("inject", lambda: AsyncFault(self.sync.inject(fault, **options), self._calls))
+
+    @property
     def brokers(self) -> Mapping[int, AsyncBroker]:
         """The brokers by id."""
-        return {key: AsyncBroker(each, self._calls) for key, each in self.sync.brokers.items()}
+        brokers = self.sync.brokers.items()
+        return {key: self._fronts.setdefault(each, AsyncBroker(each, self._calls)) for key, each in brokers}
 
     def broker(self, broker_id: int) -> AsyncBroker:
         """Return a broker, as in `await c.broker(1).kill()`. Raises FaultError."""

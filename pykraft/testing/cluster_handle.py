@@ -5,8 +5,11 @@ from __future__ import annotations
 import errno
 import inspect
 import logging
+import os
 import socket
 import sys
+import threading
+import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
@@ -14,29 +17,36 @@ from typing import TYPE_CHECKING, Final
 
 from pykraft.broker import broker as fake_broker
 from pykraft.broker.broker import SimulatedBroker, SimulatedBrokerError
+from pykraft.broker.network.bootstrap import BootstrapAddress
 from pykraft.broker.settings import STORED_BYTES_MAX
-from pykraft.common.address import HostPort
+from pykraft.common.address import PORT_MAX, HostPort
 from pykraft.config.errors import ConfigError
 from pykraft.controller.known_keys import check_keys
-from pykraft.faults.errors import FaultError
+from pykraft.faults.requests import RequestRule
+from pykraft.faults.rule import Frequency
 from pykraft.journal.journal import Journal
-from pykraft.protocol.api import release_apis
+from pykraft.protocol.api import ApiKey, release_apis
 from pykraft.server.events import Emit
 from pykraft.server.node import Node
 from pykraft.server.running_clock import Stalls
 from pykraft.testing import cluster_layout as layout
+from pykraft.testing.cluster_brokers import ClusterBrokers
 from pykraft.testing.controller_thread import START_TIMEOUT_S
 from pykraft.testing.errors import ControllerError
 from pykraft.testing.quorum_handle import HOST, Quorum, quorum_nodes
 from pykraft.testing.start import directory_or_temporary, running
 
 if TYPE_CHECKING:
+    from pykraft.chaos.schedule import Schedule
     from pykraft.image.metadata_image import MetadataImage
     from pykraft.log_tools.recorded import Point
+    from pykraft.testing.fault_injector import FaultInjector, InjectedFault
     from pykraft.testing.from_log.shape import Shape
     from pykraft.testing.from_log.source import LogSource
 
 METADATA_TIMEOUT_S: Final = 30.0
+HOLD_CHECK_INTERVAL_S: Final = 0.05
+ALWAYS: Final = Frequency(times=None)
 
 log = logging.getLogger(__name__)
 
@@ -61,6 +71,7 @@ class Cluster(Quorum):
         host: str = HOST,
         advertised_host: str | None = None,
         port: int | Sequence[int] = 0,
+        advertised_port: int | Sequence[int] | None = None,
         racks: Sequence[str] = (),
         authorizer: bool = False,
         stored_bytes_max: int = STORED_BYTES_MAX,
@@ -69,16 +80,20 @@ class Cluster(Quorum):
         emit: Emit | None = None,
         on_start: Callable[[Node], None] | None = None,
         shape: Shape | None = None,
+        log_dirs: int = 1,
+        bootstrap_port: int | None = None,
     ) -> None:
         """Assemble a cluster without starting it, for commands; `on_start` gets the first controller's node at each of
         its starts, and a `shape` replaces `brokers`, `racks` and `release`. Raises ConfigError. Not a stable API: tests
         use `cluster`."""
         if shape is None:
-            places = layout.broker_places(brokers, port, racks)
+            places = layout.broker_places(brokers, port, racks, advertised_port)
         else:
-            places, release, settings = shape.places(port), shape.release, shape.settings_with(settings)
+            places = shape.places(port, advertised_port)
+            release, settings = shape.release, shape.settings_with(settings)
         kafka = layout.release_named(release)
         layout.check_number("the number of controllers", controllers, 1, layout.CONTROLLERS_MAX)
+        layout.check_number("the number of log directories", log_dirs, 1, layout.LOG_DIRS_MAX)
         layout.check_hosts(host, advertised_host)
         layout.check_number("the limit of stored bytes", stored_bytes_max, 1, sys.maxsize)
         properties = layout.cluster_properties(settings, places, kafka, authorizer=authorizer)
@@ -95,20 +110,30 @@ class Cluster(Quorum):
         quorum = Quorum.of(nodes, journal=journal, emit=emit, on_start=on_any_start)
         super().__init__(quorum.controllers, quorum.voters)
         addresses = [HostPort(each.host, each.port) for each, _ in nodes]
-        self.brokers: Mapping[int, SimulatedBroker] = {
-            each.broker_id: SimulatedBroker(
-                each.broker_id, nodes[0][0].cluster_id or "", addresses[0], controllers=addresses, release=str(kafka),
-                rack=each.rack, port=each.port, host=host, advertised_host=advertised_host, seed=seed or 0,
-                peer_host=layout.local_host(host),
-            )
-            for each in places
-        }  # fmt: skip
-        """The brokers by id."""
-        for broker_id, broker in self.brokers.items():
+
+        def build(place: layout.BrokerPlace, release: str) -> SimulatedBroker:
+            broker = SimulatedBroker(
+                place.broker_id, nodes[0][0].cluster_id or "", addresses[0], controllers=addresses, release=release,
+                rack=place.rack, port=place.port, host=host, advertised_host=advertised_host, seed=seed or 0,
+                peer_host=layout.local_host(host), advertised_port=place.advertised_port,
+            )  # fmt: skip
             apis = [key for key, api in release_apis(broker.release).items() if "broker" in api.listeners]
             own = properties if broker.rack is None else {**properties, "broker.rack": broker.rack}
-            broker.serve_clients(own, gate=self.broker_gate(broker_id, apis), stored_bytes_max=stored_bytes_max)
-        self._state.history.external_broker_ids.update(self.brokers)
+            gate = self.broker_gate(place.broker_id, apis)
+            clients = broker.serve_clients(own, gate=gate, stored_bytes_max=stored_bytes_max)
+            if log_dirs > 1:
+                clients.lifecycle.format_directories(log_dirs)
+            self._state.history.external_broker_ids.add(place.broker_id)
+            return broker
+
+        self._brokers = ClusterBrokers(build, places, str(kafka))
+        self._bootstrap: BootstrapAddress | None = None
+        if bootstrap_port is not None:
+            layout.check_number("the bootstrap port", bootstrap_port, 0, PORT_MAX)
+            self._bootstrap = BootstrapAddress(host, bootstrap_port, self._brokers.serving)
+        self._advertised_host = advertised_host or host
+        self._fault_injector: FaultInjector | None = None
+        self._injector_lock = threading.Lock()
         self._broker_thread: ExitStack | None = None
         self._broker_stalls = Stalls()
         for thread in self._threads:
@@ -121,22 +146,84 @@ class Cluster(Quorum):
         return f"<cluster at {self.bootstrap_servers}>"
 
     @property
+    def brokers(self) -> Mapping[int, SimulatedBroker]:
+        """The brokers by id."""
+        return self._brokers.by_id
+
+    @property
     def bootstrap_servers(self) -> str:
-        """The value of `bootstrap.servers` for clients: the address of each broker, also of those that are down."""
+        """The value of `bootstrap.servers` for clients: the address of each broker, also of those that are down; or the
+        one address of `bootstrap_port`."""
+        if self._bootstrap is not None:
+            return str(HostPort(self._advertised_host, self._bootstrap.port))
         return ",".join(each.address for each in self.brokers.values())
 
     def broker(self, broker_id: int) -> SimulatedBroker:
         """Return a broker, to `kill`, `shut_down`, `start`, `pause_replication` or `cut_off` it. Raises FaultError."""
-        if isinstance(broker_id, bool) or broker_id not in self.brokers:
-            raise FaultError(f"{broker_id!r} is not a broker of this cluster: it has {list(self.brokers)}")
-        return self.brokers[broker_id]
+        return self._brokers[broker_id]
+
+    def inject(self, fault: str, /, **options: object) -> InjectedFault:
+        """Begin a fault by its name, such as `freeze` or `move_leader`, and return when it has taken effect.
+
+        A fault that lasts ends after `for_s` seconds, with the result's `end()`, or with a `with` block.
+        `pykraft faults inject --help` lists the faults and their options. Raises FaultError for an unknown name or
+        option and for a fault that does not fit the cluster's state, and RejectedError.
+
+        >>> with c.inject("freeze", broker="leader", topic="orders", partition=0):
+        ...     producer.flush()
+        """
+        from pykraft.chaos.faults import fault_named
+
+        return self._injector().inject(fault_named(fault, options))
+
+    @property
+    def faults(self) -> list[InjectedFault]:
+        """The faults of `inject` and of schedules so far, oldest first."""
+        return [] if self._fault_injector is None else self._fault_injector.faults
+
+    def end_faults(self) -> None:
+        """End all faults of `inject` and of schedules. Returns when the brokers that they had stopped serve again."""
+        if self._fault_injector is not None:
+            self._fault_injector.end_all()
+
+    def run_schedule(self, schedule: str | os.PathLike[str] | Schedule, *, heal: bool = True) -> list[InjectedFault]:
+        """Go through a schedule, given as a file or by the name of a shipped one, and return its faults.
+
+        At its end the cluster is healed, unless `heal` is false: all brokers run and all replicas are in sync. Raises
+        FaultError for an invalid schedule, and WaitTimeoutError if the cluster does not heal.
+        """
+        from pykraft.chaos.schedule import Schedule, load_schedule
+        from pykraft.testing.schedule_runner import ScheduleRunner
+
+        runner = ScheduleRunner(
+            self._injector(), schedule if isinstance(schedule, Schedule) else load_schedule(schedule)
+        )
+        runner.run()
+        if heal:
+            runner.heal()
+        else:
+            runner.join()
+        return runner.faults
+
+    def _injector(self) -> FaultInjector:
+        from pykraft.testing.fault_effects import FaultEffects  # Most clusters do without these imports.
+        from pykraft.testing.fault_injector import FaultInjector
+
+        with self._injector_lock:
+            if self._broker_thread is None:
+                raise ControllerError("the cluster has stopped; start() starts it again")
+            if self._fault_injector is None:
+                self._fault_injector = FaultInjector(FaultEffects(self, self._brokers))
+            return self._fault_injector
 
     def start(self, timeout_s: float | None = START_TIMEOUT_S) -> None:
         """Start the controllers that do not run. The first time, and after `stop`, also start the brokers, and wait
         until they are unfenced and know each other."""
         if self._broker_thread is None:
             for each in self.brokers.values():
-                _check_address(each)
+                _check_address(f"broker {each.broker_id}", each.host, each.port)
+            if self._bootstrap is not None:
+                _check_address("the bootstrap address", self._bootstrap.host, self._bootstrap.port)
         super().start(timeout_s)
         if self._broker_thread is None:
             shape, self._shape = self._shape, None
@@ -144,6 +231,8 @@ class Cluster(Quorum):
                 shape.prepare(self.brokers)
             self._broker_thread = ExitStack()
             self._broker_thread.enter_context(fake_broker.running(self.brokers.values(), self._broker_stalls))
+            if self._bootstrap is not None:
+                self._brokers.start(self._bootstrap.serve)
             self._wait_for_brokers(START_TIMEOUT_S if timeout_s is None else timeout_s)
             if shape is not None:
                 self._load(shape)
@@ -151,11 +240,13 @@ class Cluster(Quorum):
     def stop(self) -> None:
         """End the brokers and the controllers, and remove all rules. Raises the error of a node that failed."""
         thread, self._broker_thread = self._broker_thread, None
-        try:
+        injector, self._fault_injector = self._fault_injector, None
+        with ExitStack() as stack:
+            stack.callback(super().stop)
             if thread is not None:
-                thread.close()
-        finally:
-            super().stop()
+                stack.callback(thread.close)
+            if injector is not None:
+                injector.close()
 
     def reset(self) -> None:
         """Prepare for the next test: also end the faults of all brokers, and start those that are down. Topics,
@@ -163,6 +254,8 @@ class Cluster(Quorum):
         super().reset()
         for each in self.brokers.values():
             each.reconnect()
+        self.end_faults()
+        for each in self.brokers.values():
             each.resume_replication()
             if not each.running:
                 each.start()
@@ -196,21 +289,41 @@ class Cluster(Quorum):
 
     def _after_change(self, timeout_s: float = METADATA_TIMEOUT_S) -> None:
         offset = self.read(lambda image: image.offset)
+
+        def is_done(broker: SimulatedBroker) -> bool:
+            is_kept_out = not broker.running or broker.is_cut_off or broker.is_metadata_stale
+            return broker.fetched_offset > offset or is_kept_out or self._is_held(broker.broker_id)
+
         for each in self.brokers.values():
-            each.wait(lambda b: b.fetched_offset > offset or not b.running or b.is_cut_off, timeout_s)
+            deadline_s = time.monotonic() + timeout_s
+            with each.changed:  # A rule that begins to hold a request does not notify the broker's waiters.
+                while not is_done(each) and each.failure is None and time.monotonic() < deadline_s:
+                    each.changed.wait(HOLD_CHECK_INTERVAL_S)
+            if each.failure is not None:
+                each.wait(is_done, 0)
+            elif not is_done(each):
+                raise SimulatedBrokerError(f"timed out after {timeout_s} s waiting for {each._described()}")
+
+    def _is_held(self, broker_id: int) -> bool:
+        """Return whether a controller's rule keeps the metadata log from a broker until the test ends that."""
+        for rule in (rule for each in self.controllers.values() for rule in each.rules):
+            if isinstance(rule, RequestRule) and rule.match.api is ApiKey.FETCH and rule.met:
+                action, latest = rule.action, rule.requests[-2 * len(self.brokers) :]
+                is_lasting = rule.frequency == ALWAYS and (action.drop or action.close or action.error)
+                if any(each.broker == broker_id and (is_lasting or (rule.held and not each.answer)) for each in latest):
+                    return True
+        return False
 
 
-def _check_address(broker: SimulatedBroker) -> None:
-    """Raise SimulatedBrokerError if a broker cannot listen: usually another Kafka has the port."""
+def _check_address(name: str, host: str, port: int) -> None:
+    """Raise SimulatedBrokerError if nothing can listen at an address: usually another Kafka has the port."""
     try:
-        family, *_ = socket.getaddrinfo(broker.host, broker.port, type=socket.SOCK_STREAM)[0]
-        socket.create_server((broker.host, broker.port), family=family).close()
+        family, *_ = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)[0]
+        socket.create_server((host, port), family=family).close()
     except (OSError, UnicodeError) as error:
         is_taken = getattr(error, "errno", None) == errno.EADDRINUSE
         reason = "the port is in use: choose another, or 0 for free ports" if is_taken else error
-        raise SimulatedBrokerError(
-            f"broker {broker.broker_id} cannot listen on {HostPort(broker.host, broker.port)}: {reason}"
-        ) from None
+        raise SimulatedBrokerError(f"{name} cannot listen on {HostPort(host, port)}: {reason}") from None
 
 
 @contextmanager
@@ -223,21 +336,28 @@ def cluster(
     host: str = HOST,
     advertised_host: str | None = None,
     port: int | Sequence[int] = 0,
+    advertised_port: int | Sequence[int] | None = None,
     racks: Sequence[str] = (),
     authorizer: bool = False,
     stored_bytes_max: int = STORED_BYTES_MAX,
     seed: int | None = None,
     from_log: LogSource | MetadataImage | None = None,
     until: Point | None = None,
+    log_dirs: int = 1,
+    bootstrap_port: int | None = None,
     **overrides: object,
 ) -> Iterator[Cluster]:
     """Run a cluster for real Kafka clients until the end of the block, which begins when all brokers serve.
 
     `brokers` is their number, with ids from 1, or their ids. The ids of the `controllers` count from 3000. `release` is
     the Kafka release to behave like. The brokers listen on `host`, and give clients the `advertised_host`. `port` is
-    the first of consecutive ports, or has one for each broker; by default they are free ones. `racks` are assigned
+    the first of consecutive ports, or has one for each broker; by default they are free ones. `advertised_port` is
+    given in the same way, for clients that come through a proxy or a container's mapped ports. `racks` are assigned
     round-robin. With `authorizer`, ACLs are enforced on the resources that have any. Each broker keeps at most
     `stored_bytes_max` of records. `overrides` are Kafka's keys with `_` for `.`, such as `min_insync_replicas=2`.
+
+    Each broker has `log_dirs` log directories. With a `bootstrap_port`, 0 for a free one, `bootstrap_servers` is one
+    address that leads to any running broker, and stays when brokers move to other ports.
 
     With `from_log` the cluster has the release, brokers, topics, leaders, ISRs, configs, ACLs and quotas of a recorded
     one, and empty partitions. It is a path as for `pykraft.open_log`, the `HOST:PORT` of a running controller, a raw
@@ -272,7 +392,8 @@ def cluster(
         handle = Cluster(
             Path(directory), settings, brokers=brokers, controllers=controllers, release=release, cluster_id=cluster_id,
             host=host, advertised_host=advertised_host, port=port, racks=racks, authorizer=authorizer,
-            stored_bytes_max=stored_bytes_max, seed=seed, shape=shape,
+            stored_bytes_max=stored_bytes_max, seed=seed, shape=shape, log_dirs=log_dirs,
+            bootstrap_port=bootstrap_port, advertised_port=advertised_port,
         )  # fmt: skip
         with running(handle, *handle.controllers.values()):
             yield handle

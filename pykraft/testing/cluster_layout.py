@@ -18,6 +18,7 @@ from pykraft.image.metadata_version import UnknownMetadataVersionError
 
 BROKERS_MAX: Final = 100
 CONTROLLERS_MAX: Final = 9
+LOG_DIRS_MAX: Final = 32
 FIRST_CONTROLLER_ID: Final = 3000
 _HIGHEST_ID: Final = 2**31 - 1 - CONTROLLERS_MAX
 _HOST: Final = re.compile(r"[\w.-]{1,255}|[0-9a-fA-F]*:[0-9a-fA-F]*:[\w:.%]*", re.ASCII)
@@ -53,29 +54,45 @@ _OWN_SETTINGS: Final[Mapping[str, tuple[str, ...]]] = {
 
 
 class BrokerPlace(NamedTuple):
-    """A broker's id, its port (0 for a free one) and its rack."""
+    """A broker's id, its port (0 for a free one), its rack, and the port that it advertises if that is another."""
 
     broker_id: int
     port: int
     rack: str | None
+    advertised_port: int | None = None
 
 
-def broker_places(brokers: int | Iterable[int], port: int | Sequence[int], racks: Sequence[str]) -> list[BrokerPlace]:
-    """Give each broker its id, port and rack. The options are as in `cluster`. Raises ConfigError."""
+def broker_places(
+    brokers: int | Iterable[int],
+    port: int | Sequence[int],
+    racks: Sequence[str],
+    advertised_port: int | Sequence[int] | None = None,
+) -> list[BrokerPlace]:
+    """Give each broker its id, ports and rack. The options are as in `cluster`. Raises ConfigError."""
     if isinstance(brokers, Iterable):
         ids = _distinct("broker id", brokers, _HIGHEST_ID)
         check_number("the number of brokers", len(ids), 1, BROKERS_MAX)
     else:
         ids = list(range(1, check_number("the number of brokers", brokers, 1, BROKERS_MAX) + 1))
-    if not isinstance(port, Sequence):
-        first = check_number("port", port, 0, PORT_MAX)
-        port = range(first, first + len(ids)) if first else [0] * len(ids)
-    _distinct("port", [each for each in port if each != 0], PORT_MAX)
-    if len(port) != len(ids):
-        raise ConfigError(f"{len(port)} ports for {len(ids)} brokers: give the first port, or one for each broker")
+    ports = _ports("port", port, len(ids), lowest=0)
+    advertised = None if advertised_port is None else _ports("advertised port", advertised_port, len(ids), lowest=1)
     if isinstance(racks, str) or len(racks) > len(ids) or not all(_matches(_RACK, each) for each in racks):
         raise ConfigError(f"racks {racks!r}: give a list of names, at most one for each of the {len(ids)} brokers")
-    return [BrokerPlace(each, port[n], racks[n % len(racks)] if racks else None) for n, each in enumerate(ids)]
+    return [
+        BrokerPlace(each, ports[n], racks[n % len(racks)] if racks else None, advertised[n] if advertised else None)
+        for n, each in enumerate(ids)
+    ]
+
+
+def _ports(what: str, given: int | Sequence[int], count: int, *, lowest: int) -> Sequence[int]:
+    """Return a port for each broker, from the first of consecutive ports or from a list."""
+    if not isinstance(given, Sequence):
+        first = check_number(what, given, lowest, PORT_MAX)
+        given = range(first, first + count) if first else [0] * count
+    _distinct(what, [each for each in given if check_number(what, each, lowest, PORT_MAX)], PORT_MAX)
+    if len(given) != count:
+        raise ConfigError(f"{len(given)} {what}s for {count} brokers: give the first port, or one for each broker")
+    return given
 
 
 def first_controller_id(broker_ids: Iterable[int]) -> int:

@@ -47,8 +47,8 @@ def deliver(c, topic, **settings):
 
 
 def test_brokers_get_ids_ports_and_racks():
-    assert broker_places(3, 9092, ["a", "b"]) == [(1, 9092, "a"), (2, 9093, "b"), (3, 9094, "a")]
-    assert broker_places([7, 0], [0, 1234], ()) == [(7, 0, None), (0, 1234, None)]
+    assert [each[:3] for each in broker_places(3, 9092, ["a", "b"])] == [(1, 9092, "a"), (2, 9093, "b"), (3, 9094, "a")]
+    assert [each[:3] for each in broker_places([7, 0], [0, 1234], ())] == [(7, 0, None), (0, 1234, None)]
 
 
 @pytest.mark.parametrize(
@@ -69,6 +69,8 @@ def test_brokers_get_ids_ports_and_racks():
         ({"racks": ["a"], "broker_rack": "b"}, "contradicts the racks"),
         ({"host": "0.0.0.0"}, "give as the advertised host"),
         ({"advertised_host": "kafka:9092"}, "without a port"),
+        ({"advertised_port": 0}, "advertised port cannot be 0"),
+        ({"advertised_port": [19092, 29092]}, "2 advertised ports for 3 brokers"),
         ({"release": "2.8"}, "release 2.8"),
         ({"stored_bytes_max": 0}, "stored bytes cannot be 0"),
         ({"authorizer": True, "authorizer_class_name": ""}, "contradicts the authorizer"),
@@ -109,6 +111,19 @@ def test_clients_see_the_options():
             brokers = sorted((each.node_id, each.host, each.port, each.rack) for each in seen.brokers)
             assert brokers == [(0, "localhost", ports[0], "a"), (3000, "localhost", ports[1], "b")]
             assert (seen.cluster_id, len(seen.topics[0].partitions)) == (cluster_id, 4)
+
+
+@slow
+def test_clients_get_the_advertised_port_and_followers_do_without():
+    with socket.socket() as deaf:
+        deaf.bind(("127.0.0.1", 0))  # It does not listen, so it refuses connections.
+        ports = [deaf.getsockname()[1], free_port()]
+        with cluster(2, advertised_port=ports) as c:
+            assert c.bootstrap_servers == f"127.0.0.1:{ports[0]},127.0.0.1:{ports[1]}"
+            assert [each.port for each in metadata(c.broker(1)).brokers] == ports
+            c.create_topic("orders", assignments=[[1]])
+            c.reassign("orders", 0, [2])
+            c.wait(lambda image: list(image.topics_by_name["orders"].partitions[0].replicas) == [2], WAIT_S)
 
 
 @slow

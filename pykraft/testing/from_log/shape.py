@@ -70,9 +70,11 @@ class Shape:
         self._allow_for_size()
         self.left_out += self._other_differences()
 
-    def places(self, port: int | Sequence[int]) -> list[BrokerPlace]:
+    def places(
+        self, port: int | Sequence[int], advertised_port: int | Sequence[int] | None = None
+    ) -> list[BrokerPlace]:
         """Return the brokers with their recorded ids and racks, on local ports. Raises ConfigError."""
-        places = broker_places(list(self.brokers), port, ())
+        places = broker_places(list(self.brokers), port, (), advertised_port)
         return [each._replace(rack=self.brokers[each.broker_id].rack or None) for each in places]
 
     def settings_with(self, given: Mapping[str, str]) -> dict[str, str]:

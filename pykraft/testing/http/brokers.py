@@ -1,16 +1,22 @@
-"""The routes of `pykraft cluster` that stop and start its brokers, make them lag, and cut them off."""
+"""The routes of `pykraft cluster` for its brokers, and for its faults by name."""
 
 from __future__ import annotations
 
 from http import HTTPStatus
-from typing import Annotated, Final, TypedDict
+from typing import TYPE_CHECKING, Annotated, Any, Final, TypedDict
+
+import msgspec
 
 from pykraft.broker.broker import SimulatedBroker
+from pykraft.chaos.faults import FAULTS, Fault, summary
 from pykraft.faults.errors import FaultError
 from pykraft.server.http import HttpError
 from pykraft.testing.cluster_handle import Cluster
 from pykraft.testing.http import responses
 from pykraft.testing.http.routes import Arguments, Int32, Routes, Seconds, about
+
+if TYPE_CHECKING:
+    from pykraft.testing.fault_injector import InjectedFault
 
 BROKERS: Final = Routes("Brokers of pykraft cluster")
 WAIT_S: Final = 30.0
@@ -109,6 +115,73 @@ def reconnect_broker(cluster: Cluster, arguments: OneBroker) -> BrokerProcess:
     broker = _numbered(cluster, arguments)
     broker.reconnect()
     return _state(broker)
+
+
+class FaultState(TypedDict):
+    """A fault by name, and what became of it."""
+
+    fault: Annotated[int, about("its number", 1)]
+    name: Annotated[str, about("its name", "freeze")]
+    description: Annotated[str, about("what happens", "broker 2 freezes")]
+    brokers: Annotated[list[int], about("the brokers that it hit", [2])]
+    began_ms: Annotated[int, about("its beginning, in ms since 1970", 1_700_000_000_000)]
+    ended_ms: Annotated[int | None, about("its end; null while it lasts", None)]
+    note: Annotated[str | None, about("why it was skipped, or what went otherwise than asked", None)]
+
+
+class OneFault(Arguments):
+    fault: Annotated[Int32, about("the fault's number")]
+
+
+_EXAMPLES: Final[dict[str, object]] = {"broker": 2, "topic": "orders", "replicas": [3, 1, 2], "count": 4}
+"""For the required options of faults."""
+
+
+def _add_fault(kind: type[Fault]) -> None:
+    def inject(cluster: Cluster, arguments: Fault) -> FaultState:
+        return _fault_state(cluster.inject(arguments.name, **arguments.options))
+
+    example = {each.name: _EXAMPLES[each.name] for each in msgspec.structs.fields(kind) if each.required}
+    options: dict[str, Any] = {"arguments": kind, "name": f"inject_{kind.name}", "description": summary(kind)}
+    BROKERS.add(f"POST /inject/{kind.name}", example=example, **options)(inject)
+
+
+for _kind in FAULTS.values():
+    _add_fault(_kind)
+
+
+@BROKERS.add("GET /faults")
+def list_faults(cluster: Cluster, arguments: Arguments) -> list[FaultState]:
+    """List the faults by name so far, oldest first."""
+    return [_fault_state(each) for each in cluster.faults]
+
+
+@BROKERS.add("DELETE /faults/{fault}", example={"fault": 1})
+def end_fault(cluster: Cluster, arguments: OneFault) -> FaultState:
+    """End a fault by name."""
+    for each in cluster.faults:
+        if each.number == arguments.fault:
+            each.end()
+            return _fault_state(each)
+    raise HttpError(HTTPStatus.NOT_FOUND, f"there is no fault {arguments.fault}")
+
+
+@BROKERS.add("DELETE /faults")
+def end_faults(cluster: Cluster, arguments: Arguments) -> None:
+    """End all faults by name."""
+    cluster.end_faults()
+
+
+def _fault_state(fault: InjectedFault) -> FaultState:
+    return {
+        "fault": fault.number,
+        "name": fault.name,
+        "description": fault.description,
+        "brokers": list(fault.brokers),
+        "began_ms": fault.began_ms,
+        "ended_ms": fault.ended_ms,
+        "note": fault.skipped or fault.note,
+    }
 
 
 def _numbered(cluster: Cluster, arguments: OneBroker) -> SimulatedBroker:

@@ -1,0 +1,429 @@
+"""The faults of a cluster, by name; no IO.
+
+A class is the only definition of its fault. `Cluster.inject`, the HTTP routes, `pykraft faults inject`, schedules and
+the manual take the name, the options and the description from it. `pykraft.testing.fault_effects` carries them out.
+"""
+
+from __future__ import annotations
+
+import inspect
+import re
+from collections.abc import Mapping
+from types import MappingProxyType
+from typing import Annotated, Any, ClassVar, Final, Literal, TypeAlias
+
+import msgspec
+from msgspec import Meta
+
+from pykraft.controller.releases import Release
+from pykraft.faults.errors import FaultError, unknown
+from pykraft.faults.kinds import ON
+from pykraft.faults.requests import api_key
+from pykraft.faults.rule import Rules
+from pykraft.image.metadata_version import UnknownMetadataVersionError
+
+SECONDS_MAX: Final = 86_400.0
+TEXT_OPTIONS: Final = ("topic", "group", "release", "rack")
+"""The options that a command line gives as texts, even if they look like numbers."""
+
+Seconds: TypeAlias = Annotated[float, Meta(ge=0, le=SECONDS_MAX)]
+Number: TypeAlias = Annotated[int, Meta(ge=0, le=2**31 - 1)]
+Aim: TypeAlias = Number | Literal["leader", "follower", "coordinator", "all"]
+
+
+def _about(description: str) -> Meta:
+    return Meta(description=description)
+
+
+ForSeconds: TypeAlias = Annotated[Seconds | None, _about("end the fault after this time; default: when it is ended")]
+Topic: TypeAlias = Annotated[str | None, _about("the topic; default: all but Kafka's internal topics")]
+Partition: TypeAlias = Annotated[Number | None, _about("the partition's number; default: all")]
+Group: TypeAlias = Annotated[str | None, _about("the consumer group; default: all")]
+NewRelease: TypeAlias = Annotated[str | None, _about("come back as this Kafka release, such as 4.1")]
+ApiVersions: TypeAlias = Annotated[
+    dict[str, Number] | None, _about("come back with these highest API versions, such as {Metadata = 6}")
+]
+Configs: TypeAlias = Annotated[dict[str, str | int | float | bool] | None, _about("topic configs")]
+
+
+class Fault(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """A fault with its options. `sentence` says what happens, with `{subject}` for the brokers or partitions hit."""
+
+    name: ClassVar[str]
+    sentence: ClassVar[str]
+
+    def __init_subclass__(cls) -> None:
+        cls.name = re.sub(r"(?<=.)([A-Z])", r"_\1", cls.__name__).lower()
+
+    @property
+    def options(self) -> dict[str, Any]:
+        """The options that differ from their defaults."""
+        given: dict[str, Any] = msgspec.to_builtins(self)
+        return given
+
+    def describe(self, subject: str) -> str:
+        """Say what happens to the brokers or partitions named in `subject`."""
+        return self.sentence.format(subject=subject, **msgspec.structs.asdict(self))
+
+
+class Lasting(Fault, frozen=True, kw_only=True):
+    """A fault that lasts until it is ended."""
+
+    for_s: ForSeconds = None
+
+
+class OfBroker(Fault, frozen=True, kw_only=True):
+    """A fault of the brokers that `broker` selects at the moment of the fault."""
+
+    broker: Annotated[Aim, _about('a broker id, "all", a partition\'s "leader" or "follower", or "coordinator"')]
+    topic: Annotated[str | None, _about("with leader and follower; default: that of the fullest partition")] = None
+    partition: Annotated[Number | None, _about("with leader and follower; default: the fullest")] = None
+    group: Annotated[str | None, _about("with coordinator; default: the group with the most members")] = None
+
+    def __post_init__(self) -> None:
+        if (self.topic, self.partition) != (None, None) and self.broker not in ("leader", "follower"):
+            raise FaultError('topic and partition select a broker: give them with broker="leader" or "follower"')
+        if self.group is not None and self.broker != "coordinator":
+            raise FaultError('group selects a broker: give it with broker="coordinator"')
+
+
+class Condition(OfBroker, frozen=True, kw_only=True):
+    """A state of running brokers that lasts until it is ended."""
+
+    for_s: ForSeconds = None
+
+
+class Comeback(OfBroker, frozen=True, kw_only=True):
+    """A fault at whose end brokers start, possibly changed."""
+
+    port: Annotated[Annotated[int, Meta(ge=0, le=65535)] | None, _about("come back on this port; 0: a free one")] = None
+    release: NewRelease = None
+    api_versions: ApiVersions = None
+    empty_disk: Annotated[bool, _about("come back with new, empty log directories")] = False
+    only_if_replicated: Annotated[
+        bool, _about("keep the records after all if the broker is a partition's last in-sync replica")
+    ] = False
+
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        _check_software(self.release, self.api_versions)
+        if self.port and self.broker == "all":
+            raise FaultError(f"port={self.port}: brokers cannot share a port, so give 0 for free ones")
+
+
+class Outage(Comeback, frozen=True, kw_only=True):
+    """Brokers are down until the fault is ended."""
+
+    for_s: ForSeconds = None
+
+
+class OfPartitions(Fault, frozen=True, kw_only=True):
+    """A fault of one partition, of a topic's, or of all."""
+
+    topic: Topic = None
+    partition: Partition = None
+
+
+def _check_software(release: str | None, api_versions: Mapping[str, int] | None) -> None:
+    for api in api_versions or ():
+        api_key(api)
+    try:
+        if release is not None:
+            Release.from_text(release)
+    except UnknownMetadataVersionError as error:
+        raise FaultError(f"release {release}: {error}") from None
+
+
+# -- brokers stop and start --------------------------------------------------------------------------------------------
+
+
+class Kill(Outage, frozen=True):
+    """The broker ends as by SIGKILL, and starts again at the fault's end."""
+
+    sentence = "{subject} is killed"
+
+
+class ShutDown(Outage, frozen=True):
+    """The broker hands over its leaders and ends, and starts again at the fault's end. It is killed if the controlled
+    shutdown takes over 10 s."""
+
+    sentence = "{subject} shuts down"
+
+
+class PowerOff(Outage, frozen=True, kw_only=True):
+    """As `kill`, and the broker loses the records that it has not flushed: all that it has written since its start."""
+
+    sentence = "{subject} loses power"
+    unflushed_records: Annotated[Number | None, _about("lose only about this many of each partition")] = None
+
+
+class Restart(Comeback, frozen=True):
+    """The broker shuts down and starts again at once."""
+
+    sentence = "{subject} restarts"
+
+
+class Start(Comeback, frozen=True):
+    """A broker that is down starts."""
+
+    sentence = "{subject} starts"
+
+
+class RollingRestart(Fault, frozen=True, kw_only=True):
+    """Each broker restarts, once the one before it is in its ISRs again. With `release`, a rolling upgrade."""
+
+    sentence = "the brokers restart one after the other"
+    release: NewRelease = None
+    api_versions: ApiVersions = None
+    port: Annotated[Literal[0] | None, _about("0: come back on other ports")] = None
+    pause_s: Annotated[Seconds, _about("wait this long between two brokers")] = 0.0
+
+    def __post_init__(self) -> None:
+        _check_software(self.release, self.api_versions)
+
+
+class AddBroker(Fault, frozen=True, kw_only=True):
+    """A new broker joins on a free port. As in Kafka, no partition moves to it by itself."""
+
+    sentence = "{subject} is added"
+    broker: Annotated[Number | None, _about("its id; default: the next")] = None
+    rack: Annotated[str | None, _about("its rack")] = None
+    release: Annotated[str | None, _about("its Kafka release; default: the cluster's")] = None
+
+    def __post_init__(self) -> None:
+        _check_software(self.release, None)
+
+
+class RemoveBroker(OfBroker, frozen=True):
+    """The broker's replicas move to other brokers, and it shuts down and is unregistered."""
+
+    sentence = "{subject} is removed"
+
+
+class KillController(Lasting, frozen=True):
+    """The active controller ends as by SIGKILL, and starts again at the fault's end."""
+
+    sentence = "{subject} is killed"
+
+
+# -- running brokers ---------------------------------------------------------------------------------------------------
+
+
+class FailLogDir(Condition, frozen=True, kw_only=True):
+    """A log directory fails, and its replicas go offline. A broker without another directory ends. At the fault's end
+    the broker restarts with the directory repaired."""
+
+    sentence = "a log directory of {subject} fails"
+    directory: Annotated[Number | None, _about("its number, from 0; default: that of the fullest partition")] = None
+
+
+class Freeze(Condition, frozen=True, kw_only=True):
+    """The broker accepts connections and responds to nothing, as after SIGSTOP. It is fenced when its session expires,
+    and handles the waiting requests at the fault's end."""
+
+    sentence = "{subject} freezes"
+    heartbeats: Annotated[bool, _about("go on with heartbeats and replication, and so stay the leader")] = False
+
+
+class Slow(Condition, frozen=True, kw_only=True):
+    """The broker delays each request."""
+
+    sentence = "{subject} delays each request by {delay_s:g} s"
+    delay_s: Annotated[Seconds, _about("the delay")] = 0.5
+
+
+class StaleMetadata(Condition, frozen=True):
+    """The broker stops following the metadata log, and stays unfenced. Set-up does not wait for it."""
+
+    sentence = "{subject} has stale metadata"
+
+
+class EmptyMetadata(Condition, frozen=True):
+    """The broker's Metadata responses have no brokers and no topics, as those of a ZooKeeper-mode broker that has just
+    started."""
+
+    sentence = "{subject} has empty metadata"
+
+
+class CloseIdleConnections(Condition, frozen=True, kw_only=True):
+    """The broker closes idle connections, as with a short `connections.max.idle.ms`."""
+
+    sentence = "{subject} closes connections that are idle for {idle_s:g} s"
+    idle_s: Annotated[Annotated[float, Meta(gt=0, le=SECONDS_MAX)], _about("the time without a request")] = 0.5
+
+
+class HoldFetches(Condition, frozen=True):
+    """The broker holds back its responses to consumers' Fetch requests, so that consumers fall behind."""
+
+    sentence = "{subject} holds consumers' fetches"
+
+
+class PauseReplication(Condition, frozen=True):
+    """The broker stops fetching from leaders, and leaves the ISRs of the partitions that get records."""
+
+    sentence = "{subject} stops replicating"
+
+
+class CutOff(Condition, frozen=True):
+    """The broker cannot reach the controller. It is fenced without knowing, and goes on as a leader."""
+
+    sentence = "{subject} is cut off from the controller"
+
+
+class SeparateBrokers(Condition, frozen=True, kw_only=True):
+    """The broker and another cannot reach each other. Both reach the controller, and clients reach both."""
+
+    sentence = "{subject} cannot reach the other brokers"
+    other: Annotated[Number | None, _about("the other broker; default: all others")] = None
+
+    def describe(self, subject: str) -> str:
+        return super().describe(subject) if self.other is None else f"{subject} cannot reach broker {self.other}"
+
+
+class Isolate(Condition, frozen=True):
+    """The broker reaches neither the controller nor other brokers. Clients still reach it."""
+
+    sentence = "{subject} reaches only its clients"
+
+
+# -- leaders, coordinators and topics ----------------------------------------------------------------------------------
+
+
+class MoveLeader(OfPartitions, frozen=True, kw_only=True):
+    """A broker becomes the preferred replica and the leader. If it has no replica, it takes over the last one first."""
+
+    sentence = "the leader of {subject} moves"
+    to: Annotated[Number | None, _about("the new leader; default: another in-sync replica")] = None
+
+    def describe(self, subject: str) -> str:
+        return super().describe(subject) + ("" if self.to is None else f" to broker {self.to}")
+
+
+class MoveCoordinator(Fault, frozen=True, kw_only=True):
+    """The leader of a group's partition of `__consumer_offsets` moves."""
+
+    sentence = "the coordinator of {subject} moves and loads for {load_s:g} s"
+    group: Group = None
+    to: Annotated[Number | None, _about("the new coordinator; default: another in-sync replica")] = None
+    load_s: Annotated[Seconds, _about("respond with COORDINATOR_LOAD_IN_PROGRESS for this time")] = 0.0
+
+
+class Reassign(OfPartitions, frozen=True, kw_only=True):
+    """A reassignment begins."""
+
+    sentence = "{subject} is reassigned to {replicas}"
+    replicas: Annotated[list[Number], Meta(min_length=1), _about("the new replicas")]
+
+
+class DeleteRecords(OfPartitions, frozen=True, kw_only=True):
+    """The log start offset advances, as by retention or DeleteRecords, whether consumers have the records or not."""
+
+    sentence = "records of {subject} are deleted"
+    before: Annotated[
+        Annotated[int, Meta(ge=0, le=2**63 - 1)] | None, _about("the new start offset; default: the high watermark")
+    ] = None
+
+
+class RecreateTopic(Lasting, frozen=True, kw_only=True):
+    """A topic is deleted, and at the fault's end created again with its replicas and configs."""
+
+    sentence = "{subject} is deleted, to be created again"
+    topic: Annotated[str | None, _about("the topic; default: that of the fullest partition")] = None
+
+
+class CreateTopic(Fault, frozen=True, kw_only=True):
+    """A topic is created."""
+
+    sentence = "topic {topic} is created"
+    topic: Annotated[str, _about("the topic")]
+    assignments: Annotated[list[list[Number]] | None, _about("the replicas of each partition")] = None
+    configs: Configs = None
+
+
+class CreatePartitions(Fault, frozen=True, kw_only=True):
+    """A topic gets more partitions."""
+
+    sentence = "topic {topic} grows to {count} partitions"
+    topic: Annotated[str, _about("the topic")]
+    count: Annotated[Number, _about("the new total")]
+    assignments: Annotated[list[list[Number]] | None, _about("the replicas of each new partition")] = None
+
+
+class DeleteTopic(Fault, frozen=True, kw_only=True):
+    """A topic is deleted."""
+
+    sentence = "topic {topic} is deleted"
+    topic: Annotated[str, _about("the topic")]
+
+
+class On(Lasting, frozen=True, kw_only=True):
+    """A rule for requests, with the options of `on`, as a step of a schedule."""
+
+    sentence = "{subject}"
+    rule: dict[str, Any]
+
+    def __post_init__(self) -> None:
+        ON.make(Rules(), self.rule)
+
+    @property
+    def options(self) -> dict[str, Any]:
+        return {**({} if self.for_s is None else {"for_s": self.for_s}), **self.rule}
+
+
+FAULTS: Final[Mapping[str, type[Fault]]] = MappingProxyType({
+    each.name: each
+    for each in (
+        Kill, ShutDown, PowerOff, Restart, Start, RollingRestart, AddBroker, RemoveBroker, KillController, FailLogDir,
+        Freeze, Slow, StaleMetadata, EmptyMetadata, CloseIdleConnections, HoldFetches, PauseReplication, CutOff,
+        SeparateBrokers, Isolate, MoveLeader, MoveCoordinator, Reassign, DeleteRecords, RecreateTopic, CreateTopic,
+        CreatePartitions, DeleteTopic,
+    )
+})  # fmt: skip
+
+
+def is_lasting(fault: Fault | type[Fault]) -> bool:
+    """Return whether a fault has an end, and the option `for_s`."""
+    return "for_s" in fault.__struct_fields__
+
+
+def summary(kind: type[Fault]) -> str:
+    """Return a fault's description as one line."""
+    return " ".join((inspect.getdoc(kind) or "").split())
+
+
+def option_meanings(kind: type[Fault]) -> dict[str, str]:
+    """Return the description of each option of a fault."""
+    schema = msgspec.json.schema(kind)["$defs"][kind.__name__]
+    return {name: each["description"] for name, each in schema["properties"].items()}
+
+
+def kind_named(name: object) -> type[Fault]:
+    """Return the class of a fault. Raises FaultError with the closest name."""
+    if not isinstance(name, str) or name not in FAULTS:
+        raise unknown("fault", name, FAULTS)
+    return FAULTS[name]
+
+
+def fault_named(name: object, options: Mapping[str, object]) -> Fault:
+    """Return a fault with its options checked. Raises FaultError with the closest name."""
+    if name == On.name:
+        rule = {key: value for key, value in options.items() if key != "for_s"}
+        return On(for_s=converted("for_s", options.get("for_s"), ForSeconds), rule=rule)
+    kind = kind_named(name)
+    fields = {each.name: each for each in msgspec.structs.fields(kind)}
+    for key in options:
+        if key not in fields:
+            raise unknown(f"option of {name}", key, fields)
+    for key, field in fields.items():
+        if field.required and key not in options:
+            raise FaultError(f"{name} needs {key}: {option_meanings(kind)[key]}")
+    return kind(**{key: converted(key, value, fields[key].type) for key, value in options.items()})
+
+
+def converted(name: str, value: object, annotation: Any) -> Any:
+    """Return the value of an option in its type. Raises FaultError."""
+    try:
+        return msgspec.convert(value, annotation)
+    except msgspec.ValidationError as error:
+        hint = ": write it in quotes" if isinstance(value, float) and "`str" in str(error) else ""
+        raise FaultError(f"{name}={value!r:.100}: {error}{hint}") from None

@@ -1,0 +1,127 @@
+"""Schedules of timed faults, their TOML format, and those that ship with pykraft."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+from pykraft.chaos.faults import Fault, Seconds, converted, fault_named
+from pykraft.common.documents import read_toml
+from pykraft.common.formats import check_format_version
+from pykraft.common.user_files import UserFileError
+from pykraft.faults.errors import FaultError, unknown
+
+FORMAT: Final = 1
+STEPS_MAX: Final = 5_000
+SHIPPED: Final = Path(__file__).with_name("schedules")
+_KEYS: Final = ("format", "description", "duration_s", "step")
+
+
+class Step(NamedTuple):
+    """A fault, and its time in seconds after the schedule's start."""
+
+    at_s: float
+    fault: Fault
+
+    @property
+    def end_s(self) -> float:
+        """The time of the fault's end if the schedule has one, else of its beginning."""
+        return self.at_s + (getattr(self.fault, "for_s", None) or 0.0)
+
+
+class Schedule(NamedTuple):
+    """Steps in the order of their times. The cluster is healed after `duration_s`. `name` is for reports."""
+
+    name: str
+    description: str
+    duration_s: float
+    steps: tuple[Step, ...]
+
+    def lasting(self, duration_s: float) -> Schedule:
+        """Return the schedule with another duration, without the steps that begin after it."""
+        return self._replace(duration_s=duration_s, steps=tuple(each for each in self.steps if each.at_s <= duration_s))
+
+    def to_toml(self) -> str:
+        """Return the text of the schedule's file."""
+        tables = [_lines({"format": FORMAT, "description": self.description, "duration_s": self.duration_s})]
+        for at_s, fault in self.steps:
+            tables.append("[[step]]\n" + _lines({"at_s": at_s, "fault": fault.name, **fault.options}))
+        return "\n".join(tables)
+
+
+def shipped_names() -> list[str]:
+    """Return the names of the schedules that ship with pykraft."""
+    return sorted(each.stem for each in SHIPPED.glob("*.toml"))
+
+
+def load_schedule(source: str | os.PathLike[str]) -> Schedule:
+    """Read a shipped schedule by its name, or a file. Raises FaultError and FormatVersionError."""
+    if not isinstance(source, str | os.PathLike):
+        raise FaultError(f"schedule={source!r}: give a file, or the name of a shipped schedule")
+    name, path = os.fspath(source), Path(source)
+    if source in shipped_names():
+        path = SHIPPED / f"{source}.toml"
+    elif re.fullmatch(r"[\w-]+", name) and not path.exists() and shipped_names():
+        raise unknown("schedule or file", name, shipped_names())
+    try:
+        document = read_toml(path, "a schedule")
+    except UserFileError as error:
+        raise FaultError(str(error)) from error
+    check_format_version(document.get("format"), FORMAT, name)
+    try:
+        return _schedule(name, document)
+    except FaultError as error:
+        raise FaultError(f"{name}: {error}") from None
+
+
+def _schedule(name: str, document: Mapping[str, Any]) -> Schedule:
+    for key in document:
+        if key not in _KEYS:
+            raise unknown("key of a schedule", key, _KEYS)
+    tables = document.get("step", [])
+    if not isinstance(tables, list) or not all(isinstance(each, dict) for each in tables):
+        raise FaultError("begin each step with [[step]], on a line of its own")
+    if len(tables) > STEPS_MAX:
+        raise FaultError(f"{len(tables)} steps: a schedule has at most {STEPS_MAX}")
+    if not tables and "duration_s" not in document:
+        raise FaultError("the schedule is empty: add a [[step]] with at_s and fault")
+    steps = sorted((_step(*each) for each in enumerate(tables, 1)), key=lambda each: each.at_s)
+    end_s = max((each.end_s for each in steps), default=0.0)
+    duration_s = converted("duration_s", document.get("duration_s", end_s), Seconds)
+    if steps and steps[-1].at_s > duration_s:
+        raise FaultError(f"a step has at_s={steps[-1].at_s:g}, after duration_s={duration_s:g}: raise the duration")
+    return Schedule(name, converted("description", document.get("description", ""), str), duration_s, tuple(steps))
+
+
+def _step(number: int, table: Mapping[str, Any]) -> Step:
+    options = dict(table)
+    try:
+        for key in ("at_s", "fault"):
+            if key not in options:
+                raise FaultError(f'{key} is missing: a step begins like at_s = 2.5, fault = "kill"')
+        return Step(converted("at_s", options.pop("at_s"), Seconds), fault_named(options.pop("fault"), options))
+    except FaultError as error:
+        raise FaultError(f"[[step]] number {number}: {error}") from None
+
+
+def _lines(table: Mapping[str, object]) -> str:
+    return "".join(f"{_pair(key, value)}\n" for key, value in table.items())
+
+
+def _pair(key: str, value: object) -> str:
+    return f"{key if re.fullmatch('[A-Za-z0-9_-]+', key) else _value(key)} = {_value(value)}"
+
+
+def _value(value: object) -> str:
+    """Write a value in TOML. Its strings are JSON's, in which only DEL needs another escape."""
+    if isinstance(value, Mapping):
+        return "{ " + ", ".join(_pair(*each) for each in value.items()) + " }"
+    if isinstance(value, list | tuple):
+        return f"[{', '.join(map(_value, value))}]"
+    if isinstance(value, float):
+        return repr(value)
+    return json.dumps(value, ensure_ascii=False).replace("\x7f", "\\u007f")

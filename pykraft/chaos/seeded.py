@@ -1,0 +1,117 @@
+"""Makes a schedule from a seed; no IO.
+
+Three tracks overlap: one broker at a time is down or unreachable; leaders and coordinators move while brokers are
+slow or stale; and responses get lost. With three replicas and `min.insync.replicas=2`, Kafka promises to survive all
+of it. Records are dropped only from a broker that is in no ISR by then.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterator, Sequence
+from random import Random
+from typing import Final, TypeAlias
+
+from pykraft.chaos import faults as f
+from pykraft.chaos.schedule import STEPS_MAX, Schedule, Step
+from pykraft.faults.errors import FaultError
+
+DURATION_S: Final = 30.0
+DURATION_S_MIN: Final = 2.0
+DURATION_S_MAX: Final = float(STEPS_MAX)
+"""The tracks have less than one step in a second."""
+_CUT_BYTES_MAX: Final = 16
+"""Less than the shortest response, so that a response is always cut short."""
+
+_Draw: TypeAlias = Callable[[float], f.Fault]
+"""Makes a fault that lasts for the given seconds."""
+
+
+def seeded_schedule(
+    seed: int,
+    duration_s: float = DURATION_S,
+    *,
+    brokers: Sequence[int] = (1, 2, 3),
+    controllers: int = 1,
+    log_dirs: int = 1,
+    session_timeout_s: float = 3.0,
+    recreate_topics: bool = False,
+) -> Schedule:
+    """Return the schedule of a seed for a cluster of this shape. Raises FaultError."""
+    if type(seed) is not int or seed < 0:
+        raise FaultError(f"seed={seed!r}: give a whole number from 0")
+    if not DURATION_S_MIN <= f.converted("duration", duration_s, float) <= DURATION_S_MAX:
+        raise FaultError(f"duration {duration_s:g}: give {DURATION_S_MIN:g} to {DURATION_S_MAX:g} seconds for a seed")
+    random, ids = Random(seed), sorted(brokers)
+    tracks = [
+        (_outages(random, ids, log_dirs), (session_timeout_s + 1.0, session_timeout_s + 3.0), (1.0, 2.5)),
+        (_annoyances(random, ids, controllers), (1.0, 3.0), (0.5, 2.0)),
+        (_lost_responses(random), (1.0, 2.5), (1.5, 4.0)),
+    ]
+    steps = [step for track in tracks for step in _track(random, duration_s, *track)]
+    if recreate_topics:
+        steps.append(Step(round(random.uniform(0.2, 0.6) * duration_s, 1), f.RecreateTopic(for_s=1.0)))
+    description = f"Seed {seed}, for the brokers {', '.join(map(str, ids))}"
+    return Schedule(f"seed {seed}", description, float(duration_s), tuple(sorted(steps, key=lambda each: each.at_s)))
+
+
+def _track(
+    random: Random, duration_s: float, draws: list[_Draw], lasts_s: tuple[float, float], pause_s: tuple[float, float]
+) -> Iterator[Step]:
+    """Yield faults one after the other. Each of `draws` comes once before any comes again."""
+    at_s, deck = random.uniform(0.5, min(2.0, duration_s / 2)), list[_Draw]()
+    while at_s < duration_s - 0.5:
+        deck = deck or random.sample(draws, len(draws))
+        for_s = min(random.uniform(*lasts_s), duration_s - at_s)
+        yield Step(round(at_s, 1), deck.pop()(round(for_s, 1)))
+        at_s += for_s + random.uniform(*pause_s)
+
+
+def _outages(random: Random, brokers: Sequence[int], log_dirs: int) -> list[_Draw]:
+    def aim() -> f.Aim:
+        """Half of the faults hit the busiest partition or group; the others any broker, with its idle partitions."""
+        aimed: list[f.Aim] = ["leader", "leader", "leader", "coordinator"]
+        return random.choice(aimed) if random.random() < 0.5 else random.choice(brokers)
+
+    draws: list[_Draw] = [
+        lambda s: f.Kill(broker=aim(), for_s=round(s * random.choice((0.2, 1)), 1)),
+        lambda s: f.ShutDown(broker=aim(), for_s=round(s / 2, 1)),
+        lambda s: f.Freeze(broker=aim(), for_s=s),
+        lambda s: f.CutOff(broker="leader", for_s=s),
+        lambda s: f.Isolate(broker="leader", for_s=s),
+        lambda s: f.PauseReplication(broker=random.choice(brokers), for_s=s),
+        lambda s: f.SeparateBrokers(broker=aim(), for_s=s),
+        lambda s: f.PowerOff(broker=aim(), for_s=s, only_if_replicated=True),
+        lambda s: f.Kill(broker=aim(), for_s=s, empty_disk=True, only_if_replicated=True),
+    ]
+    if log_dirs > 1:
+        draws.append(lambda s: f.FailLogDir(broker=aim(), for_s=s))
+    return draws
+
+
+def _annoyances(random: Random, brokers: Sequence[int], controllers: int) -> list[_Draw]:
+    draws: list[_Draw] = [
+        lambda s: f.MoveLeader(),
+        lambda s: f.MoveLeader(to=random.choice(brokers)),
+        lambda s: f.MoveCoordinator(load_s=round(s / 2, 1)),
+        lambda s: f.Slow(broker=random.choice(brokers), delay_s=random.choice((0.05, 0.2, 0.5)), for_s=s),
+        lambda s: f.StaleMetadata(broker=random.choice(brokers), for_s=s),
+        lambda s: f.CloseIdleConnections(broker="all", idle_s=0.3, for_s=s),
+    ]
+    if controllers >= 3:
+        draws.append(lambda s: f.KillController(for_s=s))
+    return draws
+
+
+def _lost_responses(random: Random) -> list[_Draw]:
+    def rule(api: str, *, is_cut: bool) -> _Draw:
+        def draw(for_s: float) -> f.Fault:
+            action = {"truncate": random.randint(1, _CUT_BYTES_MAX)} if is_cut else {"lose_response": True}
+            return f.On(for_s=for_s, rule={"api": api, **action, "probability": 0.2, "times": math.inf})
+
+        return draw
+
+    return [
+        rule("Produce", is_cut=False), rule("Produce", is_cut=True), rule("Fetch", is_cut=True),
+        rule("OffsetCommit", is_cut=False),
+    ]  # fmt: skip

@@ -1,0 +1,480 @@
+"""Carries out the faults of `pykraft.chaos.faults` on a cluster's brokers and controllers."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from functools import partial, singledispatchmethod
+from typing import Final, NamedTuple
+
+from pykraft.broker.broker import SimulatedBroker, SimulatedBrokerError
+from pykraft.broker.state import known_release
+from pykraft.chaos import faults as f
+from pykraft.common.polling import poll
+from pykraft.controller.errors import ApiError
+from pykraft.controller.releases import Release
+from pykraft.faults.errors import FaultError
+from pykraft.faults.kinds import ON
+from pykraft.faults.requests import api_key
+from pykraft.faults.rule import Rules
+from pykraft.image.model import PartitionRegistration
+from pykraft.protocol.api import api_name, release_apis
+from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.messages.unregister_broker_request import UnregisterBrokerRequestData
+from pykraft.testing import cluster_layout as layout
+from pykraft.testing.broker_conditions import BrokerConditions, Impairment, impairments
+from pykraft.testing.cluster_brokers import ClusterBrokers
+from pykraft.testing.errors import ControllerError, RejectedError, WaitTimeoutError
+from pykraft.testing.fault_targets import Found, Targets, all_partitions
+from pykraft.testing.quorum_handle import Quorum
+
+WAIT_S: Final = 60.0
+"""For a broker to serve, for its replicas to catch up, and for a reassignment; a session timeout comes on top."""
+
+
+class Effect(NamedTuple):
+    """A fault that is aimed and checked. `begin` and `end` may return a note for the report.
+
+    `subject` names the brokers or partitions. With `waits_for_controller`, `end` returns only once brokers register.
+    """
+
+    subject: str
+    brokers: tuple[int, ...]
+    begin: Callable[[], str | None]
+    end: Callable[[], str | None] | None = None
+    waits_for_controller: bool = False
+
+
+def _named(ids: Sequence[int]) -> str:
+    return f"broker {ids[0]}" if len(ids) == 1 else "every broker"
+
+
+def _subject(fault: f.OfPartitions, found: Sequence[Found]) -> str:
+    if len(found) == 1:
+        return str(found[0])
+    return "each partition" + ("" if fault.topic is None else f" of {fault.topic}")
+
+
+class FaultEffects:
+    """Plans the effect of each kind of fault. Any method may be called from any thread but a node's."""
+
+    def __init__(self, handle: Quorum, brokers: ClusterBrokers) -> None:
+        self.targets = Targets(brokers)
+        self.before_deletion: Callable[[], None] = lambda: None
+        """Called in the brokers' thread before a fault deletes records."""
+        self._handle, self._brokers = handle, brokers
+        self._conditions = BrokerConditions(brokers)
+        self._wait_s = WAIT_S + handle.broker_session_timeout_ms / 1000
+        self._closed = threading.Event()
+
+    def close(self) -> None:
+        """End all waits, because the cluster stops."""
+        self._closed.set()
+        self._conditions.end_timers()
+        self._conditions.clear()
+
+    @property
+    def broker_ids(self) -> list[int]:
+        """The ids of the cluster's brokers."""
+        return list(self._brokers.by_id)
+
+    def heal(self) -> None:
+        """Once all faults have ended, start the brokers that are down for another reason, let all replicas fetch, and
+        wait until they are in sync. Raises WaitTimeoutError."""
+        for each in self._brokers:
+            each.reconnect()
+            each.resume_replication()
+            if not each.running:
+                each.start()
+        ids = self.broker_ids
+        self._wait(
+            lambda: self._handle.read(lambda image: not any(image.brokers[each].fenced for each in ids)),
+            "all brokers are unfenced",
+        )
+        self.wait_in_sync()
+        self._wait_serving(list(self._brokers))
+
+    def end_aftermath(self) -> None:
+        """End what outlasts a fault: the loading of coordinators."""
+        self._conditions.end_timers()
+
+    def _wait(self, condition: Callable[[], object], what: str) -> None:
+        """Raises WaitTimeoutError, and ControllerError if the cluster stops."""
+        if not poll(lambda: self._closed.is_set() or condition(), self._wait_s, interval_s=0.02):
+            raise WaitTimeoutError(f"timed out after {self._wait_s:g} s waiting until {what}")
+        if self._closed.is_set():
+            raise ControllerError("the cluster has stopped")
+
+    @singledispatchmethod
+    def plan(self, fault: f.Fault) -> Effect:
+        """Aim a fault and check it, without any effect yet. Raises FaultError."""
+        raise TypeError(f"{fault.name} has no effect")
+
+    # -- conditions and rules ----------------------------------------------------------------------------------------
+
+    @plan.register
+    def _condition(self, fault: f.Condition) -> Effect:
+        ids = self.targets.brokers(fault)
+        other = fault.other if isinstance(fault, f.SeparateBrokers) else None
+        if other is not None and [self._brokers[other].broker_id] == ids:
+            raise FaultError(f"other={other}: give another broker than the one that `broker` selects")
+        impaired = impairments(fault, ids, list(self._brokers.by_id))
+
+        def end() -> None:
+            self._conditions.remove(impaired)
+            if isinstance(fault, f.StaleMetadata) and self._handle.is_active:
+                self._handle._after_change()
+
+        return Effect(_named(ids), tuple(ids), partial(self._conditions.add, impaired), end)
+
+    @plan.register
+    def _rule(self, fault: f.On) -> Effect:
+        added = []
+
+        def begin() -> None:
+            added.append(ON.make(self._handle.rules, {"optional": True, **fault.rule}))
+
+        def end() -> str | None:
+            added[0].remove()
+            return None if added[0].applied else "no request matched"
+
+        broker = fault.rule.get("broker")
+        return Effect(ON.make(Rules(), fault.rule).description, () if broker is None else (broker,), begin, end)
+
+    # -- brokers stop and start --------------------------------------------------------------------------------------
+
+    @plan.register
+    def _comeback(self, fault: f.Comeback) -> Effect:
+        wants_running = not isinstance(fault, f.Start)
+        ids = self.targets.brokers(fault)
+        brokers = [each for broker_id in ids if (each := self._brokers[broker_id]).running == wants_running]
+        if not brokers:
+            raise FaultError(f"{_named(ids)} is {'down' if wants_running else 'running'} already")
+        for each in brokers:
+            self._check_software(fault.release or each.release, fault.api_versions)
+            if fault.port is not None and each.advertised_port is not None:
+                raise FaultError(f"broker {each.broker_id} advertises a fixed port, so it cannot move to another")
+
+        def stop() -> str | None:
+            return _joined([self._stop(each, is_clean=isinstance(fault, f.ShutDown | f.Restart)) for each in brokers])
+
+        def start() -> str | None:
+            notes = [self._start(each, fault) for each in brokers if not each.running]
+            self._wait_serving(brokers)
+            return _joined(notes)
+
+        def restart() -> str | None:
+            return _joined([stop(), start()])
+
+        if isinstance(fault, f.Outage):
+            return Effect(_named(ids), tuple(ids), stop, start, waits_for_controller=True)
+        return Effect(_named(ids), tuple(ids), restart if wants_running else start)
+
+    def _check_software(self, release: str, api_versions: dict[str, int] | None) -> None:
+        newest = max(self._brokers, key=lambda each: each.fetched_offset)
+        version, kafka = newest.read(lambda image: image.metadata_version), Release.from_text(release)
+        if version not in kafka.metadata_versions:
+            raise FaultError(
+                f"Kafka {kafka} does not support the cluster's metadata.version {version.text}: start the cluster with"
+                " the oldest release that its brokers will have"
+            )
+        apis = release_apis(known_release(release))
+        for name, highest in (api_versions or {}).items():
+            if (api := apis.get(api_key(name))) is None or highest < api.min_version:
+                raise FaultError(f"Kafka {kafka} has no version of {api_name(api_key(name))} up to {highest}")
+
+    def _stop(self, broker: SimulatedBroker, *, is_clean: bool) -> str | None:
+        if is_clean:
+            with suppress(SimulatedBrokerError):
+                broker.shut_down()
+                return None
+        broker.kill()
+        return f"broker {broker.broker_id} did not shut down in time, and was killed" if is_clean else None
+
+    def _start(self, broker: SimulatedBroker, fault: f.Comeback) -> str | None:
+        clients, note = broker.serve_clients(), None
+        if fault.empty_disk or isinstance(fault, f.PowerOff):
+            if fault.only_if_replicated and (last := self._only_in_sync_on(broker.broker_id)):
+                note = f"broker {broker.broker_id} kept its records, as the last in-sync replica of {last}"
+            elif isinstance(fault, f.PowerOff) and not fault.empty_disk:
+                self._brokers.call(clients.lose_unflushed, fault.unflushed_records)
+            else:
+                self._brokers.call(clients.log_dirs.replace)
+        if fault.release is not None or fault.api_versions is not None:
+            highest = {api_key(name): version for name, version in (fault.api_versions or {}).items()}
+            self._brokers.call(clients.install, fault.release or broker.release, highest)
+        if fault.port is not None:
+            broker.port = fault.port
+        broker.start()
+        return note
+
+    def _only_in_sync_on(self, broker_id: int) -> Found | None:
+        """Wait until a stopped broker is fenced. Returns a partition that still counts on its replica there."""
+        self._wait(
+            lambda: self._handle.read(lambda image: image.brokers[broker_id].fenced), f"broker {broker_id} is fenced"
+        )
+        found = (each for each in self._handle.read(all_partitions) if broker_id in (*each.state.isr, *each.state.elr))
+        return next(found, None)
+
+    def _wait_serving(self, brokers: Sequence[SimulatedBroker]) -> None:
+        """Wait until brokers are unfenced, unless another fault prevents that."""
+
+        def is_settled(each: SimulatedBroker) -> bool:
+            if each.failure is not None:
+                raise SimulatedBrokerError(each.failure)
+            is_kept_out = not each.running or each.is_cut_off or each.is_metadata_stale or not self._handle.is_running
+            return is_kept_out or not each.fenced
+
+        self._wait(lambda: all(map(is_settled, brokers)), f"{_named([each.broker_id for each in brokers])} serves")
+        if self._handle.is_active:
+            self._handle._after_change()
+
+    def wait_in_sync(self, broker_id: int | None = None) -> None:
+        """Wait until a broker's replicas, or all, are in their ISRs. Raises WaitTimeoutError."""
+
+        def is_in_sync(state: PartitionRegistration) -> bool:
+            wanted = [each for each in state.replicas if broker_id in (None, each) and each in self._brokers.by_id]
+            return set(wanted) <= set(state.isr)
+
+        self._wait(
+            lambda: all(is_in_sync(each.state) for each in self._handle.read(all_partitions)),
+            "all replicas are in sync" if broker_id is None else f"broker {broker_id} is in its ISRs",
+        )
+
+    @plan.register
+    def _rolling_restart(self, fault: f.RollingRestart) -> Effect:
+        for each in self._brokers:
+            self._check_software(fault.release or each.release, fault.api_versions)
+        ids = list(self._brokers.by_id)
+
+        def roll() -> str | None:
+            notes = []
+            for broker_id in ids:
+                self._closed.wait(fault.pause_s if broker_id != ids[0] else 0)
+                same = {"release": fault.release, "api_versions": fault.api_versions, "port": fault.port}
+                notes.append(self.plan(f.fault_named("restart", {"broker": broker_id, **same})).begin())
+                self.wait_in_sync(broker_id)
+            return _joined(notes)
+
+        return Effect("", tuple(ids), roll)
+
+    @plan.register
+    def _fail_log_dir(self, fault: f.FailLogDir) -> Effect:
+        ids = self.targets.brokers(fault)
+        failing = [(broker := self._brokers[each], self._directory(broker, fault)) for each in ids]
+
+        def fail() -> None:
+            for broker, directory in failing:
+                log_dirs = broker.serve_clients().log_dirs
+                is_known = broker.read(lambda image: image.metadata_version.is_directory_assignment_supported)
+                if is_known and set(log_dirs.ids) - log_dirs.offline - {directory}:
+                    self._brokers.call(log_dirs.fail, directory)
+                else:
+                    broker.kill()
+
+        def repair() -> str | None:
+            notes = [self._stop(each, is_clean=True) for each, _ in failing if each.running]
+            for each, _ in failing:
+                each.start()
+            self._wait_serving([each for each, _ in failing])
+            return _joined(notes)
+
+        return Effect(_named(ids), tuple(ids), fail, repair, waits_for_controller=True)
+
+    def _directory(self, broker: SimulatedBroker, fault: f.FailLogDir) -> bytes:
+        log_dirs = broker.serve_clients().log_dirs
+        if not broker.running:
+            raise FaultError(f"broker {broker.broker_id} is down")
+        if fault.directory is not None:
+            if fault.directory >= len(log_dirs.ids):
+                raise FaultError(
+                    f"directory={fault.directory}: broker {broker.broker_id} has {len(log_dirs.ids)}, counted from 0;"
+                    " start the cluster with more log directories"
+                )
+            return log_dirs.ids[fault.directory]
+        placed = self._brokers.call(log_dirs.placement)
+        with suppress(FaultError):
+            if own := [each for each in self.targets.partitions(fault.topic, fault.partition) if each.key in placed]:
+                return placed[self.targets.fullest(own).key]
+        return log_dirs.ids[0]
+
+    @plan.register
+    def _add_broker(self, fault: f.AddBroker) -> Effect:
+        taken = {*self._brokers.by_id, *self._handle.controllers}
+        broker_id = max(self._brokers.by_id) + 1 if fault.broker is None else fault.broker
+        if broker_id in taken:
+            raise FaultError(f"the cluster has a node with the id {broker_id} already: give another id")
+        [place] = layout.broker_places([broker_id], 0, [] if fault.rack is None else [fault.rack])
+        layout.check_number("the number of brokers", len(self._brokers.by_id) + 1, 1, layout.BROKERS_MAX)
+        self._check_software(fault.release or self._brokers.release, None)
+        return Effect(
+            f"broker {broker_id}", (broker_id,), lambda: self._wait_serving([self._brokers.add(place, fault.release)])
+        )
+
+    @plan.register
+    def _remove_broker(self, fault: f.RemoveBroker) -> Effect:
+        ids = self.targets.brokers(fault)
+        others = [each.broker_id for each in self._brokers if each.broker_id not in ids and each.running]
+        if not others:
+            raise FaultError("no other broker runs: add or start one first")
+        load, moves = dict.fromkeys(others, 0), []
+        for each in self.targets.everything():
+            if ids[0] in each.state.replicas:
+                if not (free := [other for other in others if other not in each.state.replicas]):
+                    raise FaultError(f"no running broker can take over the replica of {each}: add a broker first")
+                load[heir := min(free, key=load.__getitem__)] += 1
+                moves.append((each, [heir if replica == ids[0] else replica for replica in each.state.replicas]))
+
+        def remove() -> str | None:
+            for each, replicas in moves:
+                self._handle.reassign(each.topic, each.key.partition, replicas)
+            self._wait(
+                lambda: all(ids[0] not in each.state.replicas for each in self.targets.everything()),
+                f"the replicas of broker {ids[0]} have moved",
+            )
+            note = self._stop(broker, is_clean=True) if (broker := self._brokers[ids[0]]).running else None
+            self._brokers.remove(ids[0])
+            self._handle._set_up(f"broker {ids[0]}", UnregisterBrokerRequestData(ids[0]))
+            return note
+
+        return Effect(_named(ids), tuple(ids), remove)
+
+    @plan.register
+    def _kill_controller(self, fault: f.KillController) -> Effect:
+        leader = self._handle.leader
+        return Effect(f"controller {leader.node_id}", (), leader.kill, leader.start)
+
+    # -- leaders and coordinators ------------------------------------------------------------------------------------
+
+    @plan.register
+    def _move_leader(self, fault: f.MoveLeader) -> Effect:
+        found = self.targets.partitions(fault.topic, fault.partition)
+        moves = self._moves(found, fault.to)
+        return Effect(_subject(fault, found), _hit(moves), partial(self._move, moves))
+
+    @plan.register
+    def _move_coordinator(self, fault: f.MoveCoordinator) -> Effect:
+        moves = self._moves(self.targets.group_partitions(fault.group), fault.to)
+        loading = [(to, Impairment(loading=frozenset({each.key.partition}))) for each, to in moves]
+
+        def move() -> str | None:
+            self._conditions.add(loading if fault.load_s else [])
+            try:
+                return self._move(moves)
+            finally:
+                self._conditions.remove_after(fault.load_s, loading)
+
+        return Effect("each group" if fault.group is None else f"group {fault.group}", _hit(moves), move)
+
+    def _moves(self, found: Sequence[Found], to: int | None) -> list[tuple[Found, int]]:
+        """Return the new leader of each partition whose leader can move. Raises FaultError if none can."""
+        if to is not None and (not self._brokers[to].running or self._brokers[to].is_cut_off):
+            raise FaultError(f"broker {to} is down or cut off, so it cannot lead")
+        moves = []
+        for each in found:
+            state = each.state
+            after = state.replicas.index(state.leader) + 1 if state.leader in state.replicas else 0
+            followers = [b for b in (*state.replicas[after:], *state.replicas[:after]) if b != state.leader]
+            able = [b for b in followers if b in state.isr and self._brokers[b].running]
+            if state.is_reassigning or not (able if to is None else to in state.isr or to not in state.replicas):
+                continue
+            moves.append((each, able[0] if to is None else to))
+        if not moves:
+            raise FaultError(
+                f"{found[0]} is being reassigned, or "
+                + ("has no in-sync follower" if to is None else f"its replica on broker {to} is not in sync")
+            )
+        return [(each, new) for each, new in moves if new != each.state.leader]
+
+    def _move(self, moves: Sequence[tuple[Found, int]]) -> str | None:
+        for each, to in moves:
+            replicas = each.state.replicas
+            order = [to, *(b for b in replicas if b != to)][: len(replicas)]
+            self._handle.reassign(each.topic, each.key.partition, order)
+        keys, failed = {each.key for each, _ in moves}, []
+        self._wait(
+            lambda: not any(each.state.is_reassigning for each in self.targets.everything() if each.key in keys),
+            "the new leaders have their replicas",
+        )
+        for each, _ in moves:
+            try:
+                self._handle.elect_leader(each.topic, each.key.partition)
+            except RejectedError as error:
+                if error.code is not ErrorCode.ELECTION_NOT_NEEDED:
+                    failed.append(error)
+        if failed and len(failed) == len(moves):
+            raise failed[0]
+        return f"{len(failed)} of {len(moves)} leaders stayed: {failed[0]}" if failed else None
+
+    # -- topics ------------------------------------------------------------------------------------------------------
+
+    @plan.register
+    def _reassign(self, fault: f.Reassign) -> Effect:
+        found = self.targets.partitions(fault.topic, fault.partition)
+
+        def begin() -> None:
+            for each in found:
+                self._handle.reassign(each.topic, each.key.partition, fault.replicas)
+
+        return Effect(_subject(fault, found), (), begin)
+
+    @plan.register
+    def _delete_records(self, fault: f.DeleteRecords) -> Effect:
+        found = self.targets.partitions(fault.topic, fault.partition)
+
+        def delete() -> None:
+            self.before_deletion()
+            for each in found:
+                if (leader := self._brokers.leader_of(each.key)) is None:
+                    raise FaultError(f"{each} has no leader at the moment")
+                try:
+                    leader.delete_records(-1 if fault.before is None else fault.before)
+                except ApiError as error:
+                    raise RejectedError(f"partition {each}: {error}", error.code) from None
+
+        return Effect(_subject(fault, found), (), partial(self._brokers.call, delete))
+
+    @plan.register
+    def _recreate_topic(self, fault: f.RecreateTopic) -> Effect:
+        topic = self.targets.fullest(self.targets.partitions(fault.topic, None)).topic
+        states = [each.state for each in self.targets.partitions(topic, None)]
+        assignments = [[b for b in each.replicas if b not in each.removing_replicas] for each in states]
+        configs = self._handle.read(lambda image: dict(image.topic_configs(topic)))
+
+        def create() -> str | None:
+            try:
+                self._handle.create_topic(topic, assignments=assignments, configs=configs)
+            except RejectedError as error:
+                if error.code is not ErrorCode.TOPIC_ALREADY_EXISTS:
+                    raise
+                return "a client had created the topic again before"
+            return None
+
+        return Effect(f"topic {topic}", (), partial(self._delete, topic), create, waits_for_controller=True)
+
+    def _delete(self, topic: str) -> None:
+        self._brokers.call(self.before_deletion)
+        self._handle.delete_topic(topic)
+
+    @plan.register
+    def _delete_topic(self, fault: f.DeleteTopic) -> Effect:
+        return Effect("", (), partial(self._delete, fault.topic))
+
+    @plan.register
+    def _create_topic(self, fault: f.CreateTopic) -> Effect:
+        create = partial(self._handle.create_topic, fault.topic, assignments=fault.assignments, configs=fault.configs)
+        return Effect("", (), create)
+
+    @plan.register
+    def _create_partitions(self, fault: f.CreatePartitions) -> Effect:
+        grow = partial(self._handle.create_partitions, fault.topic, fault.count, assignments=fault.assignments)
+        return Effect("", (), grow)
+
+
+def _hit(moves: Sequence[tuple[Found, int]]) -> tuple[int, ...]:
+    return tuple(sorted({each.state.leader for each, _ in moves if each.state.leader >= 0}))
+
+
+def _joined(notes: Sequence[str | None]) -> str | None:
+    return "; ".join(filter(None, notes)) or None

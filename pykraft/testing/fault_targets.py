@@ -1,0 +1,85 @@
+"""Finds the brokers and partitions that a fault's options select in a cluster at this moment."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from pykraft.broker.groups.offsets_topic import OFFSETS_TOPIC, partition_for
+from pykraft.broker.replication.replica_manager import INTERNAL_TOPICS
+from pykraft.chaos.faults import OfBroker
+from pykraft.faults.errors import FaultError, unknown
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.image.model import NO_LEADER, PartitionRegistration, TopicPartition
+from pykraft.testing.cluster_brokers import ClusterBrokers
+
+
+class Found(NamedTuple):
+    """A partition and its state."""
+
+    topic: str
+    key: TopicPartition
+    state: PartitionRegistration
+
+    def __str__(self) -> str:
+        return f"{self.topic}-{self.key.partition}"
+
+
+def all_partitions(image: MetadataImage) -> list[Found]:
+    """Return the partitions of all topics, in the order of their names."""
+    return [
+        Found(name, TopicPartition(topic.id, index), state)
+        for name, topic in sorted(image.topics_by_name.items())
+        for index, state in topic.partitions.items()
+    ]
+
+
+class Targets:
+    """Reads the newest metadata that a broker has, so that it also works while no controller is active."""
+
+    def __init__(self, brokers: ClusterBrokers) -> None:
+        self._brokers = brokers
+
+    def everything(self) -> list[Found]:
+        """Return all partitions, including those of internal topics."""
+        newest = max(self._brokers, key=lambda each: each.fetched_offset)
+        return newest.metadata_log.read(all_partitions)
+
+    def partitions(self, topic: str | None, partition: int | None) -> list[Found]:
+        """Return one partition, a topic's, or all but the internal ones. Raises FaultError if there is none."""
+        known = self.everything()
+        found = [each for each in known if each.topic == topic or (topic is None and each.topic not in INTERNAL_TOPICS)]
+        if not found:
+            names = dict.fromkeys(each.topic for each in known)
+            raise unknown("topic", topic, names) if topic and names else FaultError("the cluster has no topic yet")
+        if not (found := [each for each in found if partition in (None, each.key.partition)]):
+            raise FaultError(f"{'no topic has a' if topic is None else f'topic {topic} has no'} partition {partition}")
+        return found
+
+    def fullest(self, found: list[Found]) -> Found:
+        """Return the partition with the highest end offset."""
+        ends = self._brokers.call(lambda: {key: each.log.end_offset for key, each in self._brokers.leaders().items()})
+        return max(found, key=lambda each: ends.get(each.key, -1))
+
+    def group_partitions(self, group: str | None) -> list[Found]:
+        """Return a group's partition of `__consumer_offsets`, or all. Raises FaultError."""
+        found = [each for each in self.everything() if each.topic == OFFSETS_TOPIC]
+        if not found:
+            raise FaultError("no client has used a consumer group yet, so there is no coordinator")
+        return found if group is None else [found[partition_for(group, len(found))]]
+
+    def brokers(self, fault: OfBroker) -> list[int]:
+        """Return the ids that the option `broker` selects. Raises FaultError."""
+        if isinstance(fault.broker, int):
+            return [self._brokers[fault.broker].broker_id]
+        if fault.broker == "all":
+            return list(self._brokers.by_id)
+        if fault.broker == "coordinator":
+            sizes = self._brokers.call(lambda: {each.id: len(each.members) for each in self._brokers.groups()})
+            found = self.group_partitions(fault.group or max(sizes, key=sizes.__getitem__, default=""))[0]
+        else:
+            found = self.fullest(self.partitions(fault.topic, fault.partition))
+        state, role = found.state, "follower" if fault.broker == "follower" else "leader"
+        ids = [each for each in state.isr if each != state.leader] if role == "follower" else [state.leader]
+        if not ids or ids[0] == NO_LEADER:
+            raise FaultError(f"{found} has no {role} at the moment")
+        return ids[:1]

@@ -1,0 +1,83 @@
+"""Takes a cluster through a schedule in real time, and heals it."""
+
+from __future__ import annotations
+
+import threading
+import time
+
+from pykraft.chaos import faults as f
+from pykraft.chaos.schedule import Schedule, Step
+from pykraft.faults.errors import FaultError
+from pykraft.testing.fault_injector import FaultInjector, InjectedFault
+
+_IN_ORDER = (f.CreateTopic, f.CreatePartitions, f.DeleteTopic, f.Reassign, f.AddBroker)
+"""Later steps build on these, and they take no time to speak of."""
+
+
+class ScheduleRunner:
+    """Begins each step at its time, in a thread of its own, since a shutdown or a restart takes a while.
+
+    A step that does not fit the cluster's state at that moment is skipped. `interrupted` ends `run` early.
+    """
+
+    def __init__(self, injector: FaultInjector, schedule: Schedule) -> None:
+        """Raises FaultError if the schedule names a broker that the cluster will never have."""
+        self.schedule = schedule
+        self.interrupted = threading.Event()
+        self._injector = injector
+        self._faults: list[InjectedFault] = []
+        self._threads: list[threading.Thread] = []
+        self._failures: list[Exception] = []
+        _check_brokers(schedule, set(injector.effects.broker_ids))
+
+    @property
+    def faults(self) -> list[InjectedFault]:
+        """The faults of the steps that have taken effect or were skipped, in the order of the schedule."""
+        return sorted(self._faults, key=lambda each: each.number)
+
+    def run(self) -> None:
+        """Return at the end of the schedule's duration. Faults may still last then."""
+        begun_s = time.monotonic()
+        for step in self.schedule.steps:
+            if self.interrupted.wait(begun_s + step.at_s - time.monotonic()):
+                return
+            self._threads = [each for each in self._threads if each.is_alive()]
+            thread = threading.Thread(target=self._begin, args=(step,), name="pykraft fault", daemon=True)
+            thread.start()
+            self._threads.append(thread)
+            if isinstance(step.fault, _IN_ORDER):
+                thread.join()
+        self.interrupted.wait(begun_s + self.schedule.duration_s - time.monotonic())
+
+    def _begin(self, step: Step) -> None:
+        try:
+            self._faults.append(self._injector.inject(step.fault, may_skip=True))
+        except Exception as error:
+            self._failures.append(error)
+
+    def join(self) -> None:
+        """Wait until all steps that have begun have taken effect. Raises a step's unexpected error."""
+        for each in self._threads:
+            each.join()
+        if self._failures:
+            raise self._failures[0]
+
+    def heal(self) -> None:
+        """End all faults, and wait until all brokers serve and all replicas are in sync. Raises WaitTimeoutError."""
+        self._injector.end_all()  # A step that has not taken effect may wait for the end of another.
+        self.join()
+        self._injector.end_all()
+        self._injector.effects.heal()
+
+
+def _check_brokers(schedule: Schedule, known: set[int]) -> None:
+    for number, (_, fault) in enumerate(schedule.steps, 1):
+        if isinstance(fault, f.AddBroker):
+            known.add(max(known) + 1 if fault.broker is None else fault.broker)
+        options = fault.options
+        for each in (*map(options.get, ("broker", "other", "to")), *options.get("replicas", ())):
+            if isinstance(each, int) and each not in known:
+                raise FaultError(
+                    f"{schedule.name}: step {number} names broker {each}, and the cluster has {sorted(known)}: change"
+                    " the schedule, or start the cluster with those brokers"
+                )

@@ -1,0 +1,223 @@
+"""Each fault by name has its effect on clients and in the metadata, and its end undoes it."""
+
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from pykraft.chaos.faults import FAULTS
+from pykraft.protocol.api import ApiKey
+from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData
+from pykraft.testing import FaultError, async_cluster, cluster
+from pykraft.testing.fault_effects import FaultEffects
+from tests.chaos.wire import commit, connect, coordinator, fetch, metadata, produce, send, state, until
+
+pytestmark = pytest.mark.integration
+PATIENT = {"broker_session_timeout_ms": 600_000, "replica_lag_time_max_ms": 600_000}
+"""Nothing expires by itself, however slow the machine is."""
+
+
+@pytest.fixture
+def options():
+    return {}
+
+
+@pytest.fixture
+def c(options):
+    with cluster(**{**PATIENT, **options}) as c:
+        c.create_topic("t", assignments=[[1, 2, 3]])
+        yield c
+
+
+def highest_versions(broker):
+    return {each.api_key: each.max_version for each in send(broker, ApiVersionsRequestData(), 0).api_keys}
+
+
+def expire(c, broker_id):
+    """End the session of a killed broker at once."""
+    c.fence(broker_id)
+
+
+def test_every_fault_has_an_effect():
+    dispatch = FaultEffects.__dict__["plan"].dispatcher.dispatch
+    assert [name for name, kind in FAULTS.items() if dispatch(kind) is dispatch(object)] == []
+
+
+@pytest.mark.parametrize("heartbeats", [False, True])
+def test_a_frozen_broker_handles_waiting_requests_when_it_thaws(c, heartbeats):
+    with ThreadPoolExecutor() as threads:
+        with c.inject("freeze", broker="leader", heartbeats=heartbeats) as fault:
+            assert (fault.brokers, fault.description) == ((1,), "broker 1 freezes")
+            assert c.broker(1).is_cut_off != heartbeats
+            waiting = threads.submit(produce, c.broker(1), b"a")
+            until(lambda: c.broker(1).serve_clients().listener.faults.changed._waiting.statistics().tasks_waiting > 1)
+            assert c.requests("Produce") == []
+        assert waiting.result() == "NONE"
+    assert fault.ended_ms >= fault.began_ms
+
+
+def test_the_end_of_one_fault_leaves_another_in_force(c):
+    frozen, cut = c.inject("freeze", broker=2), c.inject("cut_off", broker=2)
+    frozen.end()
+    assert (c.broker(2).is_cut_off, c.broker(2).is_replication_paused) == (True, False)
+    c.end_faults()
+    assert not c.broker(2).is_cut_off
+    assert cut.ended_ms is not None
+
+
+def test_a_fault_ends_after_its_time(c):
+    fault = c.inject("slow", broker=1, delay_s=0.01, for_s=0.05)
+    until(lambda: fault.ended_ms)
+    assert fault.ended_ms - fault.began_ms >= 49
+
+
+def test_set_up_goes_on_beside_stale_and_empty_metadata(c):
+    with c.inject("stale_metadata", broker=3):
+        c.inject("move_leader", topic="t", to=2)
+        assert [metadata(c.broker(n)).topics[0].partitions[0].leader_id for n in (1, 2, 3)] == [2, 2, 1]
+    assert metadata(c.broker(3)).topics[0].partitions[0].leader_id == 2
+    with c.inject("empty_metadata", broker=3):
+        response = metadata(c.broker(3))
+        assert (response.brokers, response.topics[0].error_code) == ([], ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+
+
+def test_set_up_does_not_wait_for_a_broker_that_a_rule_holds(c):
+    c.leader.on("Fetch", broker=3, hold=True, times=None)
+    c.create_topic("u", assignments=[[1]])
+    c.create_topic("v", assignments=[[1]])
+    assert [metadata(c.broker(n), "v").topics[0].error_code for n in (1, 3)] == [0, 3]
+
+
+def test_idle_connections_are_closed(c):
+    with c.inject("close_idle_connections", broker="all", idle_s=0.05), connect(c.broker(1)) as connection:
+        with pytest.raises(Exception, match=r"closed|ended|reset") as raised:
+            connection.receive()
+        assert not isinstance(raised.value, TimeoutError)
+
+
+def test_separated_brokers_do_not_replicate_and_still_serve_clients(c):
+    with c.inject("separate_brokers", broker=1, other=3):
+        assert produce(c.broker(1), b"a", timeout_ms=200) == "REQUEST_TIMED_OUT"
+        assert metadata(c.broker(3)).brokers
+    until(lambda: fetch(c.broker(1)) == [b"a"])
+
+
+def test_a_coordinator_moves_and_loads(c):
+    old = coordinator(c.broker(1))
+    new = old % 3 + 1
+    assert commit(c.broker(old), 0) == "NONE"
+    c.inject("move_coordinator", group="g", to=new, load_s=600)
+    assert coordinator(c.broker(1)) == new
+    assert [commit(c.broker(n), 0) for n in (old, new)] == ["NOT_COORDINATOR", "COORDINATOR_LOAD_IN_PROGRESS"]
+    c.end_faults()
+    assert commit(c.broker(new), 0) == "NONE"
+
+
+def test_records_are_deleted_and_a_topic_is_created_again(c):
+    produce(c.broker(1), b"a")
+    produce(c.broker(1), b"b")
+    c.inject("delete_records", before=1)
+    assert [fetch(c.broker(1), n) for n in (0, 1)] == ["OFFSET_OUT_OF_RANGE", [b"b"]]
+    with c.inject("recreate_topic"):
+        assert fetch(c.broker(1)) == "UNKNOWN_TOPIC_OR_PARTITION"
+    assert (state(c).replicas, fetch(c.broker(1))) == ((1, 2, 3), [])
+
+
+def test_a_broker_is_added_leads_and_is_removed(c):
+    produce(c.broker(1), b"a")
+    with pytest.raises(FaultError, match="add a broker first"):
+        c.inject("remove_broker", broker=1)
+    assert c.inject("add_broker", rack="east").brokers == (4,)
+    c.inject("move_leader", to=4)
+    until(lambda: fetch(c.broker(4)) == [b"a"])
+    c.inject("remove_broker", broker=4)
+    assert list(c.brokers) == c.read(lambda image: sorted(image.brokers)) == sorted(state(c).replicas) == [1, 2, 3]
+
+
+@pytest.mark.parametrize("options", [{"bootstrap_port": 0}])
+def test_the_bootstrap_address_stays_while_all_brokers_move(c):
+    address, ports = c.bootstrap_servers, {each.port for each in metadata(c.bootstrap_servers).brokers}
+    c.inject("restart", broker="all", port=0)
+    moved = {each.port for each in metadata(address).brokers}
+    assert (c.bootstrap_servers, len(moved), moved & ports) == (address, 3, set())
+
+
+@pytest.mark.parametrize("options", [{"release": "3.7"}])
+def test_a_rolling_upgrade_keeps_the_records(c):
+    produce(c.broker(1), b"a")
+    c.inject("restart", broker=3, api_versions={"Metadata": 6})
+    assert [highest_versions(c.broker(n))[ApiKey.METADATA] for n in (1, 3)] == [12, 6]
+    with pytest.raises(FaultError, match=r"metadata\.version 3\.7"):
+        c.inject("restart", broker=1, release="3.6")
+    c.inject("rolling_restart", release="4.1")
+    assert [highest_versions(each)[ApiKey.METADATA] for each in c.brokers.values()] == [13, 13, 13]
+    until(lambda: fetch(c.broker(state(c).leader)) == [b"a"])
+
+
+@pytest.mark.parametrize(
+    ("fault", "given", "left"),
+    [
+        ("kill", {}, [b"flushed", b"a", b"b"]),
+        ("power_off", {}, [b"flushed"]),
+        ("power_off", {"unflushed_records": 1}, [b"flushed", b"a"]),
+        ("power_off", {"only_if_replicated": True}, [b"flushed", b"a", b"b"]),
+    ],
+)
+def test_a_broker_loses_what_it_has_not_flushed(c, fault, given, left):
+    c.create_topic("one", assignments=[[2]])
+    produce(c.broker(2), b"flushed", topic="one")
+    c.inject("restart", broker=2)
+    for value in (b"a", b"b"):
+        until(lambda: produce(c.broker(2), value, topic="one") == "NONE")  # noqa: B023 - called at once
+    with c.inject(fault, broker=2, **given):
+        expire(c, 2)
+    until(lambda: fetch(c.broker(2), topic="one") == left)
+
+
+def test_a_broker_with_an_empty_disk_copies_its_replicas_again(c):
+    produce(c.broker(1), b"a")
+    before = state(c).directory(1)
+    c.inject("restart", broker=1, empty_disk=True)
+    until(lambda: 1 in state(c).isr and state(c).directory(1) != before)
+    c.inject("move_leader", to=1)
+    until(lambda: fetch(c.broker(1)) == [b"a"])
+
+
+@pytest.mark.parametrize("options", [{"log_dirs": 2}])
+def test_a_failed_directory_takes_only_its_replicas_offline(c):
+    c.create_topic("u", assignments=[[1, 2, 3]])
+    registered = c.read(lambda image: set(image.brokers[1].directories))
+    until(lambda: {state(c, topic).directory(1) for topic in "tu"} == registered)
+    produce(c.broker(1), b"a")
+    with c.inject("fail_log_dir", broker=1):
+        assert produce(c.broker(1), b"b") == "KAFKA_STORAGE_ERROR"
+        until(lambda: state(c).leader == 2)
+        assert (state(c, "u").leader, produce(c.broker(1), b"b", topic="u")) == (1, "NONE")
+    until(lambda: 1 in state(c).isr)
+
+
+def test_a_fault_that_does_not_fit_changes_nothing(c):
+    for name, given, message in [
+        ("freez", {}, "did you mean 'freeze'"),
+        ("freeze", {}, "needs broker"),
+        ("freeze", {"broker": 9}, "not a broker"),
+        ("freeze", {"broker": 1, "for": 1}, "did you mean 'for_s'"),
+        ("freeze", {"broker": 1, "topic": "t"}, 'broker="leader"'),
+        ("freeze", {"broker": "coordinator"}, "no coordinator"),
+        ("restart", {"broker": 1, "release": 4.1}, "in quotes"),
+        ("start", {"broker": 1}, "running already"),
+        ("move_leader", {"topic": "tt"}, "did you mean 't'"),
+        ("fail_log_dir", {"broker": 1, "directory": 1}, "more log directories"),
+        ("add_broker", {"broker": 3000}, "another id"),
+    ]:
+        with pytest.raises(FaultError, match=message):
+            c.inject(name, **given)
+    assert c.faults == []
+
+
+async def test_faults_are_awaitable():
+    async with async_cluster(brokers=1, **PATIENT) as c:
+        async with await c.inject("cut_off", broker=1):
+            assert c.broker(1).is_cut_off
+        await c.inject("add_broker")
+        assert (list(c.brokers), c.broker(1).is_cut_off) == ([1, 2], False)

@@ -1,0 +1,104 @@
+"""Schedules: their files, their seeds, and a cluster's way through one."""
+
+from itertools import pairwise
+
+import pytest
+
+from pykraft.chaos import faults as f
+from pykraft.chaos.schedule import Schedule, Step, load_schedule, shipped_names
+from pykraft.chaos.seeded import seeded_schedule
+from pykraft.common.formats import FormatVersionError
+from pykraft.testing import FaultError, cluster
+from tests.chaos.wire import state
+
+SEEDS = range(40)
+
+
+@pytest.fixture
+def load(tmp_path):
+    def load(text):
+        (path := tmp_path / "schedule.toml").write_text(text)
+        return load_schedule(path)
+
+    return load
+
+
+def test_a_schedule_is_the_same_after_it_is_saved(load):
+    odd = f.CreateTopic(topic='a"\\\x7f\N{SNOWMAN}\n', assignments=[[1, 2]], configs={"retention.ms": 5, "x": True})
+    schedules = [seeded_schedule(seed, controllers=3, log_dirs=2, recreate_topics=True) for seed in range(5)]
+    for schedule in (*schedules, *map(load_schedule, shipped_names()), Schedule("", "", 1.0, (Step(1.0, odd),))):
+        assert load(schedule.to_toml())[1:] == schedule[1:]
+
+
+def test_a_seed_fixes_its_schedule():
+    assert seeded_schedule(1) == seeded_schedule(1)
+    assert seeded_schedule(1).steps != seeded_schedule(2).steps
+
+
+def test_seeds_overlap_their_faults_and_stay_within_what_kafka_survives():
+    for seed in SEEDS:
+        steps = seeded_schedule(seed).steps
+        assert any(later.at_s < step.end_s for step, later in pairwise(steps))
+        outages = [each for each in steps if isinstance(each.fault, f.Outage | f.Freeze | f.Isolate | f.CutOff)]
+        assert all(step.end_s < later.at_s for step, later in pairwise(outages))
+        for _, fault in steps:
+            assert not isinstance(fault, f.RecreateTopic | f.DeleteRecords)
+            if isinstance(fault, f.PowerOff) or fault.options.get("empty_disk"):
+                assert fault.only_if_replicated
+    assert any(each.fault.name == "recreate_topic" for each in seeded_schedule(0, recreate_topics=True).steps)
+
+
+@pytest.mark.parametrize(
+    ("text", "message"),
+    [
+        ("", "is empty"),
+        ("steps = []", "did you mean 'step'"),
+        ("[step]\nat_s = 1", r"\[\[step\]\]"),
+        ('[[step]]\nfault = "kill"', "number 1: at_s is missing"),
+        ('[[step]]\nat_s = -1\nfault = "kill"\nbroker = 1', "at_s=-1"),
+        ('[[step]]\nat_s = nan\nfault = "kill"\nbroker = 1', "at_s=nan"),
+        ('[[step]]\nat_s = 1\nfault = "kil"', "did you mean 'kill'"),
+        ('[[step]]\nat_s = 1\nfault = "on"\napi = "Produce"', "does nothing"),
+        ('duration_s = 1\n[[step]]\nat_s = 2\nfault = "move_leader"', "raise the duration"),
+        ("[[step", "is not a schedule"),
+    ],
+)
+def test_a_wrong_file_is_refused_with_its_cause(load, text, message):
+    with pytest.raises(FaultError, match=message):
+        load(text)
+
+
+def test_a_later_format_is_refused(load):
+    with pytest.raises(FormatVersionError):
+        load("format = 2\nnews = 1")
+
+
+@pytest.mark.integration
+def test_a_cluster_goes_through_a_schedule_and_heals(load):
+    schedule = load("""
+        [[step]]
+        at_s = 0
+        fault = "create_topic"
+        topic = "t"
+        assignments = [[1, 2, 3]]
+        [[step]]
+        at_s = 0
+        fault = "move_coordinator"
+        [[step]]
+        at_s = 0.01
+        fault = "shut_down"
+        broker = "leader"
+        [[step]]
+        at_s = 0.02
+        fault = "on"
+        api = "Produce"
+        lose_response = true
+    """)
+    with cluster(broker_session_timeout_ms=600_000) as c:
+        with pytest.raises(FaultError, match="step 1 names broker 7"):
+            c.run_schedule(Schedule("", "", 0, (Step(0, f.Kill(broker=7)),)))
+        faults = {each.name: each for each in c.run_schedule(schedule)}
+        assert [name for name, each in faults.items() if each.skipped] == ["move_coordinator"]
+        assert (faults["shut_down"].brokers, faults["on"].note) == ((1,), "no request matched")
+        assert all(each.ended_ms for each in faults.values())
+        assert (sorted(state(c).isr), state(c).leader_epoch > 0, len(c.rules)) == ([1, 2, 3], True, 0)

@@ -1,0 +1,68 @@
+"""Single requests to one broker, so that a test sees exactly what a client would."""
+
+from pykraft.broker.storage.record_batch import decode_records, encode_batch, split_batches
+from pykraft.common.address import HostPort
+from pykraft.protocol.api import response_class
+from pykraft.protocol.errors import error_name
+from pykraft.protocol.messages import fetch_request, metadata_request, offset_commit_request, produce_request
+from pykraft.protocol.messages.find_coordinator_request import FindCoordinatorRequestData
+from pykraft.transport import BlockingConnection
+from tests import waiting
+
+TIMEOUT_S = 60
+
+
+def until(condition):
+    waiting.until(condition, f"line {condition.__code__.co_firstlineno}", deadline_s=TIMEOUT_S, poll_s=0.01)
+
+
+def connect(address, client_id="test"):
+    return BlockingConnection(*HostPort.parse(getattr(address, "address", address)), client_id, TIMEOUT_S)
+
+
+def send(address, request, version, client_id="test"):
+    with connect(address, client_id) as connection:
+        return connection.ask(request, version, response_class(request.API_KEY))
+
+
+def produce_request_of(values, topic="t", partition=0, acks=-1, timestamp_ms=1, timeout_ms=30_000):
+    data = produce_request.PartitionProduceData(partition, encode_batch([(None, v) for v in values], timestamp_ms))
+    topics = [produce_request.TopicProduceData(name=topic, partition_data=[data])]
+    return produce_request.ProduceRequestData(acks=acks, timeout_ms=timeout_ms, topic_data=topics)
+
+
+def produce(address, *values, **options):
+    """Return the name of the error."""
+    response = send(address, produce_request_of(values, **options), 9)
+    return error_name(response.responses[0].partition_responses[0].error_code)
+
+
+def fetch(address, offset=0, topic="t", partition=0, client_id="test"):
+    """Return the values from an offset on, or the name of the error."""
+    wanted = fetch_request.FetchPartition(partition, fetch_offset=offset, partition_max_bytes=1 << 20)
+    request = fetch_request.FetchRequestData(topics=[fetch_request.FetchTopic(topic, partitions=[wanted])])
+    result = send(address, request, 12, client_id).responses[0].partitions[0]
+    if result.error_code:
+        return error_name(result.error_code)
+    return [each.value for batch in split_batches(result.records) for each in decode_records(batch)]
+
+
+def metadata(address, topic="t"):
+    topics = [metadata_request.MetadataRequestTopic(name=topic)]
+    return send(address, metadata_request.MetadataRequestData(topics, allow_auto_topic_creation=False), 9)
+
+
+def coordinator(address, group="g"):
+    return send(address, FindCoordinatorRequestData(key=group), 3).node_id
+
+
+def commit(address, offset, group="g", topic="t", partition=0):
+    """Return the name of the error."""
+    m = offset_commit_request
+    topics = [m.OffsetCommitRequestTopic(name=topic, partitions=[m.OffsetCommitRequestPartition(partition, offset)])]
+    response = send(address, m.OffsetCommitRequestData(group_id=group, topics=topics), 8)
+    return error_name(response.topics[0].partitions[0].error_code)
+
+
+def state(c, topic="t", partition=0):
+    return c.read(lambda image: image.topics_by_name[topic].partitions[partition])
