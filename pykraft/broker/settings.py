@@ -75,6 +75,11 @@ def reason_without_effect(key: str) -> str | None:
     return next(found, None)
 
 
+def is_obeyed(key: str) -> bool:
+    """Return whether the brokers or the controller obey a setting of Kafka's."""
+    return (key in OBEYED or key in SETTINGS or key in registry().settings) and reason_without_effect(key) is None
+
+
 def check_settings(properties: Mapping[str, str], release: Release = DEFAULT_RELEASE, *, warn: bool = True) -> None:
     """Raise ConfigError for an invalid value, and for a setting that neither the brokers nor the controller obey."""
     config = KafkaConfig.of(properties)

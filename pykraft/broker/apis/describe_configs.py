@@ -1,16 +1,29 @@
-"""DescribeConfigs (32): the configs of topics and of this broker, with the controller's rules and limits."""
+"""DescribeConfigs (32): the configs of topics and of this broker, with the controller's rules and limits.
+
+The documentation texts are pykraft's own: each links to Kafka's, and says whether the config has an effect here.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
+from typing import Final
 
 from pykraft.broker.context import ClientContext
 from pykraft.broker.registry import handles
+from pykraft.broker.settings import is_obeyed, reason_without_effect
+from pykraft.config.values import ConfigType
+from pykraft.controller.configs.topic_definitions import topic_configs
+from pykraft.controller.releases import Release
 from pykraft.image.metadata_image import MetadataImage
+from pykraft.image.model import ResourceType
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages.describe_configs_request import DescribeConfigsRequestData
 from pykraft.protocol.messages.describe_configs_response import DescribeConfigsResponseData
 from pykraft.server.handlers.describe_configs import describe_in_parts, place_error
+
+_SECTIONS: Final[Mapping[int, str]] = {
+    ResourceType.TOPIC: "topicconfigs", ResourceType.BROKER: "brokerconfigs", ResourceType.GROUP: "groupconfigs",
+}  # fmt: skip
 
 
 @handles(ApiKey.DESCRIBE_CONFIGS, place_error=place_error)
@@ -18,4 +31,25 @@ async def handle(context: ClientContext, request: DescribeConfigsRequestData) ->
     async def read(describe: Callable[[MetadataImage], DescribeConfigsResponseData]) -> DescribeConfigsResponseData:
         return describe(context.image)
 
-    return await describe_in_parts(read, context.services.config, request, context.authorize)
+    config = context.services.config
+    response = await describe_in_parts(read, config, request, context.authorize)
+    for result in response.results if request.include_documentation else ():
+        for entry in result.configs if result.resource_type in _SECTIONS else ():
+            if entry.config_type != ConfigType.UNKNOWN:
+                entry.documentation = _documentation(result.resource_type, entry.name, config.release)
+    return response
+
+
+def _documentation(resource_type: int, name: str, release: Release) -> str:
+    """Return where Kafka's manual explains a config, and what the config does here."""
+    link = (
+        f"https://kafka.apache.org/{release.major}{release.minor}/documentation.html#{_SECTIONS[resource_type]}_{name}"
+    )
+    text = f"Apache Kafka's manual explains {name} at {link}."
+    if resource_type == ResourceType.TOPIC:
+        definition = topic_configs(release).get(name)
+        name = definition.synonyms[0].name if definition is not None and definition.synonyms else ""
+    if resource_type != ResourceType.GROUP and is_obeyed(name):
+        return f"{text} pykraft obeys it."
+    reason = reason_without_effect(name)
+    return text if reason is None else f"{text} It has no effect on pykraft's brokers: {reason}."

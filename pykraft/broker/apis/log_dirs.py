@@ -1,6 +1,7 @@
 """DescribeLogDirs (35) and AlterReplicaLogDirs (34). The broker has one log directory, which is only a name.
 
-They need DESCRIBE and ALTER on the cluster. Source: ReplicaManager.scala.
+Its size is the limit of the records that the broker stores. They need DESCRIBE and ALTER on the cluster.
+Source: ReplicaManager.scala.
 """
 
 from __future__ import annotations
@@ -33,8 +34,12 @@ async def describe(
         if request.topics is None or (replica.topic, replica.index) in wanted:
             partition = described.DescribeLogDirsPartition(replica.index, replica.log.size_bytes)
             topics.setdefault(replica.topic, []).append(partition)
+    replicas = context.services.replicas
     result = described.DescribeLogDirsResult(
-        log_dir=_path(context), topics=[described.DescribeLogDirsTopic(*each) for each in topics.items()]
+        log_dir=_path(context),
+        topics=[described.DescribeLogDirsTopic(*each) for each in topics.items()],
+        total_bytes=replicas.stored_bytes_max,
+        usable_bytes=max(0, replicas.stored_bytes_max - replicas.storage.used_bytes),
     )
     return described.DescribeLogDirsResponseData(results=[result])
 
