@@ -75,6 +75,7 @@ class NodeClient:
         """The time that `extend_deadline` last gave."""
         self._scope = scope
         self.zk_migration_ready = False
+        self.feature_levels_max: dict[str, int] = {}
         self._connection = connection
         self._versions = NodeApiVersions()
 
@@ -102,13 +103,14 @@ class NodeClient:
         return self._versions.supports(key, version)
 
     async def read_versions(self) -> None:
-        """Read which API versions the node supports, and its ZkMigrationReady flag."""
+        """Read which API versions and features the node supports, and its ZkMigrationReady flag."""
         send = partial(self._connection.ask, response=ApiVersionsResponseData)
         response = await request_api_versions(send, API_VERSIONS_VERSION)
         if response.error_code:
             raise NodeRequestError(f"{self.address} rejects ApiVersions with {error_name(response.error_code)}")
         self._versions = NodeApiVersions.of(response)
         self.zk_migration_ready = response.zk_migration_ready
+        self.feature_levels_max = {feature.name: feature.max_version for feature in response.supported_features}
 
 
 @asynccontextmanager

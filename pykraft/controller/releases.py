@@ -466,6 +466,43 @@ class Release(NamedTuple):
         """
         return self < (3, 6)
 
+    @property
+    def migrates_access_settings(self) -> bool:
+        """Whether the migration copies ACLs, decrypts secrets of brokers, and gives quotas their entity type.
+
+        Source: ZkMigrationClient.scala (KAFKA-14796, KAFKA-14801).
+        """
+        return self >= (3, 5)
+
+    @property
+    def migrates_entity_names(self) -> bool:
+        """Whether the migration unescapes the names of users and clients, and recognizes the default entity.
+
+        Source: ZkConfigMigrationClient.scala (KAFKA-16222, KAFKA-16411, repaired in 3.6.2 and 3.7.1).
+        """
+        return self >= (3, 6)
+
+    @property
+    def skips_pending_deletions(self) -> bool:
+        """Whether the migration leaves out topics that are marked for deletion.
+
+        Source: ZkTopicMigrationClient.scala (KAFKA-15605).
+        """
+        return self >= (3, 6)
+
+    @property
+    def deletes_metadata_log_for_migration(self) -> bool:
+        """Whether a broker that starts in migration mode deletes its copy of an earlier metadata log.
+
+        Source: KafkaServer.scala (KAFKA-16463, from 3.7.1 on).
+        """
+        return self >= (3, 7)
+
+    @property
+    def supports_several_log_dirs(self) -> bool:
+        """Whether several log directories of a KRaft broker are meant for production (KIP-858)."""
+        return self >= (3, 8)
+
 
 def _metadata_versions(first: MetadataVersion, last: MetadataVersion) -> FeatureRange:
     return FeatureRange(FEATURE_NAME, first.value, last.value)

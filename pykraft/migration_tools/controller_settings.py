@@ -7,12 +7,13 @@ from contextlib import suppress
 from typing import Final
 
 from pykraft.config.errors import ConfigError
-from pykraft.config.kafka_config import PROTOCOL_MAP, KafkaConfig, listener_prefix
+from pykraft.config.kafka_config import PROTOCOL_MAP, KafkaConfig
 from pykraft.config.providers import PROVIDERS, placeholders
-from pykraft.config.values import ConfigValueError, parse_value, split_list, trim
+from pykraft.config.values import split_list, trim
 from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS, SYNONYMS
 from pykraft.controller.secrets import HIDDEN
 from pykraft.migration.preconditions import some
+from pykraft.migration_tools.effective_config import ZOOKEEPER_SESSION_TIMEOUT
 from pykraft.migration_tools.findings import Finding, blocker, warning
 from pykraft.migration_tools.logins import (
     ENABLED_MECHANISMS,
@@ -36,13 +37,15 @@ from pykraft.migration_tools.setting_readers import (
     group_of,
     is_plugin_setting,
     is_secret,
+    meaning,
     plugin_keys,
     without_listener,
 )
 
 BROKER_SESSION_TIMEOUT: Final = "broker.session.timeout.ms"
-ZOOKEEPER_SESSION_TIMEOUT: Final = "zookeeper.session.timeout.ms"
-"""The time after which a silent broker loses its leaderships, in KRaft mode and in ZooKeeper mode."""
+"""The time after which a silent broker loses its leaderships, as after ZOOKEEPER_SESSION_TIMEOUT in ZooKeeper mode."""
+HEARTBEAT_INTERVAL: Final = "broker.heartbeat.interval.ms"
+HEARTBEATS_PER_SESSION_MIN: Final = 3
 
 _TOKEN_KEYS: Final = ("delegation.token.secret.key", "delegation.token.master.key")
 _SYNONYMS: Final[Mapping[str, tuple[str, ...]]] = {
@@ -51,9 +54,6 @@ _SYNONYMS: Final[Mapping[str, tuple[str, ...]]] = {
     INTER_BROKER_LISTENER: (INTER_BROKER_LISTENER, "security.inter.broker.protocol"),
 }
 _STORES: Final = (KEY_STORE, TRUST_STORE, ("zookeeper.ssl.keystore.",), ("zookeeper.ssl.truststore.",))
-_ELECTION_KEYS: Final = ("unclean.leader.election.enable", "min.insync.replicas")
-_NODE_LIMITS: Final = ("max.connection", "metric.reporters", "num.io.threads", "num.network.threads")
-"""The beginnings of the dynamic configs that a controller applies to itself. Source: DynamicBrokerConfig.scala."""
 _CHECKED_ELSEWHERE: Final = (INTER_BROKER_LISTENER, PROTOCOL_MAP)
 
 
@@ -67,8 +67,9 @@ def for_controller(broker: KafkaConfig) -> dict[str, str]:
     with suppress(ConfigError):  # The checks of the broker's file report it.
         found |= _inter_broker(Connection.to_brokers(broker))
     with suppress(ConfigError):
-        timeout_ms = broker.integer(ZOOKEEPER_SESSION_TIMEOUT, 0)
-        if timeout_ms > int(BROKER_CONFIGS[BROKER_SESSION_TIMEOUT].default or 0):
+        if ZOOKEEPER_SESSION_TIMEOUT in broker:
+            heartbeat_ms = broker.integer(HEARTBEAT_INTERVAL, int(BROKER_CONFIGS[HEARTBEAT_INTERVAL].default or 0))
+            timeout_ms = max(broker.integer(ZOOKEEPER_SESSION_TIMEOUT, 0), HEARTBEATS_PER_SESSION_MIN * heartbeat_ms)
             found[BROKER_SESSION_TIMEOUT] = str(timeout_ms)
     if set(plugin_keys(broker)) & {*found, *map(without_listener, found)}:
         found |= plugin_settings(broker)
@@ -111,25 +112,8 @@ def _inter_broker(connection: Connection) -> dict[str, str]:
     return found | {connection.prefix + name: value for name, value in connection.settings().items()}
 
 
-def meaning(key: str, text: str | None) -> object:
-    """Return a value that is equal for two texts which Kafka reads alike. `text` is None for a missing setting."""
-    definition = BROKER_CONFIGS.get(without_listener(key))
-    if text is None:
-        text = "" if definition is None else definition.default or ""
-    if key == SUPER_USERS:
-        return frozenset(filter(None, map(trim, text.split(";"))))
-    if key == PROVIDERS:
-        return frozenset(split_list(text))
-    if key == ALLOW_EVERYONE and not any(placeholders(text)):
-        return trim(text).lower() == "true"
-    if definition is not None and text:
-        with suppress(ConfigValueError):
-            return parse_value(key, text, definition.type)
-    return trim(text)
-
-
 class BrokerSettings:
-    """The settings that controllers need from all brokers, whose configurations are given by file name."""
+    """The settings that controllers need from all brokers, given by file name as `to_carry_over` returns them."""
 
     def __init__(self, brokers: Mapping[str, KafkaConfig]) -> None:
         self._of_broker = {name: for_controller(config) for name, config in brokers.items()}
@@ -230,6 +214,8 @@ def _shown(key: str, value: str | None) -> str:
 def _missing(key: str, value: str, files: list[str]) -> Finding:
     report = warning if carry_of(key) is Carry.ADVISED else blocker
     remedy = "copy it from a broker's file, and restart a controller that already runs"
+    if key == BROKER_SESSION_TIMEOUT:
+        remedy = "set it to the session timeout that ZooKeeper grants the brokers: at most its maxSessionTimeout"
     if value == HIDDEN:
         remedy = "copy it from a broker's file: agents do not pass on values that may be secret"
     return report(
@@ -266,46 +252,3 @@ def check_plugins(controllers: Mapping[str, KafkaConfig]) -> Iterator[Finding]:
             f"names a class that the controllers load ({setting})",
             "put its jar, and any file that it reads, on every controller. pykraft's own controller cannot run it",
         )
-
-
-def check_dynamic_configs(
-    brokers: Mapping[str, KafkaConfig], dynamic: Mapping[str, Mapping[str, str]]
-) -> Iterator[Finding]:
-    """Yield the findings about the brokers' `dynamic` configs, given by broker id, and for all brokers under ""."""
-    if limits := sorted(key for key in dynamic.get("", ()) if key.startswith(_NODE_LIMITS)):
-        yield warning(
-            "cluster-wide-config",
-            limits,
-            "is a cluster-wide dynamic config, which will apply to the controllers too",
-            "make sure that the value suits them, and that they have the jars of metric reporters",
-        )
-    for key in _ELECTION_KEYS:
-        if owners := sorted(node_id for node_id, configs in dynamic.items() if node_id and key in configs):
-            yield warning(
-                "per-broker-config",
-                key,
-                f"is a dynamic config of broker {some(owners)}, which KRaft controllers do not read",
-                "set it for all brokers (kafka-configs --entity-default) or for the topics",
-            )
-    for name, config in brokers.items():
-        own = dynamic.get(config.known.get(config.first_key("broker.id", "node.id")) or "none", {})
-        if keys := sorted(key for key in own if _is_needed_at_start(config, key) and not _has_setting(config, key)):
-            yield blocker(
-                "dynamic-only",
-                name,
-                f"lacks {some(keys)}, which the broker reads from ZooKeeper at its start: in KRaft mode it opens its"
-                " listeners before it has any dynamic config",
-                "write these settings into the broker's file, or a config provider's placeholders for them",
-            )
-
-
-def _is_needed_at_start(broker: KafkaConfig, key: str) -> bool:
-    """Whether a key is a store or a login of a listener that the broker's file may have."""
-    with suppress(ConfigError):
-        if key != without_listener(key) and not key.startswith(tuple(map(listener_prefix, broker.listeners))):
-            return False
-    return without_listener(key).startswith((*KEY_STORE, *TRUST_STORE, JAAS))
-
-
-def _has_setting(config: KafkaConfig, key: str) -> bool:
-    return key in config or (without_listener(key) != JAAS and without_listener(key) in config)

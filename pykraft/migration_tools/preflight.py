@@ -14,13 +14,18 @@ from typing import Final
 import msgspec
 
 from pykraft.config.errors import UnknownValueError
+from pykraft.controller.releases import Release
 from pykraft.errors import MissingExtraError
 from pykraft.migration.client_entities import SCRAM_CODES
 from pykraft.migration.passwords import password_encoder
 from pykraft.migration.preconditions import ASSIGN_TOPIC_IDS, RESTORE_TOPIC_ID, some
 from pykraft.migration.zk_contents import PasswordEncoder, PlainPasswords, is_password_config
+from pykraft.migration_tools.effective_config import LiveSettings
 from pykraft.migration_tools.findings import Finding, blocker, warning
 from pykraft.migration_tools.preflight_copy import Fate, copy_failures, fate, left_behind
+from pykraft.migration_tools.preflight_kafka_reader import kafka_failures
+from pykraft.migration_tools.setting_readers import SECRET, UNCLEAN_ELECTION, meaning
+from pykraft.protocol.metadata_topic import METADATA_TOPIC
 from pykraft.protocol.uuids import ZERO_UUID, uuid_from_text
 from pykraft.security.zookeeper import IN_PLAINTEXT, ZooKeeperSecurity
 from pykraft.zookeeper import paths
@@ -45,9 +50,9 @@ WRITTEN_PATHS: Final = (
 """Znodes that a controller writes; their ACLs show whether a controller is allowed to."""
 
 MIN_ISR: Final = "min.insync.replicas"
-SECRET: Final = "password.encoder.secret"
 LARGE_ZNODE_BYTES: Final = JUTE_MAXBUFFER_BYTES * 9 // 10
 """A larger znode is close to the default limit of a request, or above it."""
+_CLIENT_ENTITIES: Final = tuple(f"{path}/" for path in (paths.CONFIG_USERS, paths.CONFIG_CLIENTS, paths.CONFIG_IPS))
 _BROKEN_MAX: Final = 50
 """Broken znodes that are reported one by one; the others are counted."""
 
@@ -66,7 +71,9 @@ class Survey(msgspec.Struct, frozen=True, kw_only=True):
 class SurveyedCluster(msgspec.Struct, kw_only=True):
     """Facts from ZooKeeper that the nodes' properties are checked against. `replicas` has the smallest replica
     count of each topic, `min_isr` the min.insync.replicas of each topic, with the brokers' default under the key "".
-    `broker_configs` has the dynamic configs of each broker id as they are stored, and the default under ""."""
+    `broker_configs` has the dynamic configs of each broker id as they are stored, and the default under "".
+    `client_entities` has the keys in each znode of a user, client or address. The caller adds `granted_ms`, as in
+    `LiveSettings`, and the oldest release among the running controllers."""
 
     brokers: dict[int, BrokerRegistration] = {}
     has_acls: bool = False
@@ -76,8 +83,19 @@ class SurveyedCluster(msgspec.Struct, kw_only=True):
     replicas: dict[str, int] = {}
     min_isr: dict[str, int] = {}
     broker_configs: dict[str, dict[str, str]] = {}
+    unclean_topics: list[str] = []
+    deleted_topics: list[str] = []
+    client_entities: dict[str, list[str]] = {}
+    has_producer_ids: bool = False
     cluster_id: str = ""
     is_migrated: bool = False
+    granted_ms: Mapping[int, int] = {}
+    controllers_release: Release | None = None
+
+    @property
+    def live(self) -> LiveSettings:
+        """The settings that the brokers' files do not show."""
+        return LiveSettings(self.broker_configs, self.granted_ms)
 
 
 def check_zookeeper(
@@ -102,9 +120,12 @@ def check_zookeeper(
             else:
                 unread[path] = node.data
     facts = _facts(values)
+    facts.deleted_topics = [path.rpartition("/")[2] for path in tree if path.startswith(paths.DELETE_TOPICS + "/")]
     passwords, unchecked = _passwords(controller, facts.secrets)
     # A wrong topic id has a finding of its own.
     failures = [error for error in copy_failures(tree, values, passwords) if error.remedy != RESTORE_TOPIC_ID]
+    reported = {error.path for error in (*broken, *failures)}
+    failures += (error for error in kafka_failures(tree, values) if error.path not in reported)
     findings = [
         *_access(survey),
         *_znode_errors("broken-znode", broken),
@@ -113,7 +134,7 @@ def check_zookeeper(
         *_cluster(tree, values),
         *_controller(tree, values),
         *_topics(values, facts.brokers),
-        *_deletions(tree),
+        *_deletions(facts.deleted_topics),
         *_large_znodes(tree),
         *left_behind(unread, survey.consumer_groups),
     ]
@@ -174,10 +195,10 @@ def _facts(values: Mapping[str, object]) -> SurveyedCluster:
             facts.has_acls = facts.has_acls or bool(value)
         elif path.startswith(paths.DELEGATION_TOKENS + "/"):
             facts.tokens.append(path.rpartition("/")[2])
-        elif (
-            path.startswith(paths.CONFIG_USERS + "/") and isinstance(value, dict) and value.keys() & SCRAM_CODES.keys()
-        ):
-            facts.scram_users.append(paths.desanitize(path.rpartition("/")[2]))
+        elif path.startswith(_CLIENT_ENTITIES) and isinstance(value, dict) and value:
+            facts.client_entities[path] = list(value)
+            if path.startswith(paths.CONFIG_USERS + "/") and value.keys() & SCRAM_CODES.keys():
+                facts.scram_users.append(paths.desanitize(path.rpartition("/")[2]))
         elif path.startswith(paths.CONFIG_BROKERS + "/") and isinstance(value, dict):
             facts.secrets += [f"{path}: {name}" for name in value if is_password_config(name)]
             if path == paths.broker_config(None):
@@ -185,8 +206,11 @@ def _facts(values: Mapping[str, object]) -> SurveyedCluster:
             facts.broker_configs[paths.entity_name(path.rpartition("/")[2]) or ""] = value
         elif path.startswith(paths.CONFIG_TOPICS + "/") and isinstance(value, dict):
             _note_min_isr(facts, path.rpartition("/")[2], value)
+            if meaning(UNCLEAN_ELECTION, value.get(UNCLEAN_ELECTION)) is True:
+                facts.unclean_topics.append(path.rpartition("/")[2])
         elif isinstance(value, TopicAssignment) and value.partitions:
             facts.replicas[path.rpartition("/")[2]] = min(map(len, value.partitions.values()))
+    facts.has_producer_ids = values.get(paths.PRODUCER_ID_BLOCK) is not None
     facts.cluster_id = str(values.get(paths.CLUSTER_ID, ""))
     migration = values.get(paths.MIGRATION)
     facts.is_migrated = isinstance(migration, Migration) and migration.kraft_metadata_offset > 0
@@ -304,6 +328,13 @@ def _controller(tree: TreeDump, values: Mapping[str, object]) -> Iterator[Findin
 def _topics(values: Mapping[str, object], brokers: Mapping[int, BrokerRegistration]) -> Iterator[Finding]:
     topics = {path.rpartition("/")[2]: value for path, value in values.items() if isinstance(value, TopicAssignment)}
     yield from _topic_ids(topics)
+    if METADATA_TOPIC in topics:
+        yield blocker(
+            "reserved-topic",
+            METADATA_TOPIC,
+            "is a topic in ZooKeeper, and a broker in migration mode takes its directory for the metadata log",
+            "copy its messages to another topic if you need them, and delete it",
+        )
     stateless, leaderless, moving = [], [], []
     missing: dict[int, list[str]] = {}
     for name, topic in topics.items():
@@ -384,8 +415,7 @@ def _reassignments(values: Mapping[str, object], moving: list[str]) -> Iterator[
         )
 
 
-def _deletions(tree: TreeDump) -> Iterator[Finding]:
-    deleted = [path.rpartition("/")[2] for path in tree if path.startswith(paths.DELETE_TOPICS + "/")]
+def _deletions(deleted: list[str]) -> Iterator[Finding]:
     if deleted:
         yield warning(
             "pending-deletion",

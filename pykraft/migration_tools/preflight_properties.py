@@ -12,6 +12,8 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from typing import Final, NamedTuple, TypeVar
 
+import msgspec
+
 from pykraft.common.address import HostPort
 from pykraft.config.errors import ConfigError, UnknownValueError
 from pykraft.config.kafka_config import BOOTSTRAP_SERVERS, CONTROLLER_LISTENERS, VOTERS, KafkaConfig
@@ -27,10 +29,13 @@ from pykraft.image.metadata_version import (
     metadata_version_from_text,
 )
 from pykraft.migration.preconditions import contents_without_record, some
-from pykraft.migration_tools.controller_settings import BrokerSettings, check_dynamic_configs, check_plugins
-from pykraft.migration_tools.findings import Finding, blocker, warning
+from pykraft.migration_tools.controller_settings import BrokerSettings, check_plugins
+from pykraft.migration_tools.effective_config import EffectiveConfig, to_carry_over
+from pykraft.migration_tools.findings import Finding, Severity, blocker, warning
 from pykraft.migration_tools.preflight import MIN_ISR, SurveyedCluster, stalled_topics
 from pykraft.migration_tools.preflight_access import check_access
+from pykraft.migration_tools.preflight_dynamic import check_dynamic_configs, with_controller_protocols
+from pykraft.migration_tools.release_limits import check_releases
 from pykraft.migration_tools.setting_readers import (
     ACL_AUTHORIZER,
     IBP,
@@ -39,11 +44,13 @@ from pykraft.migration_tools.setting_readers import (
     SECRET,
     STANDARD_AUTHORIZER,
 )
+from pykraft.zookeeper import paths
 
 T = TypeVar("T")
 
 REMOVED_AUTHORIZER: Final = "kafka.security.auth.SimpleAclAuthorizer"
 _NO_START: Final = "correct it: Kafka does not start"
+_ABOUT_A_KEY: Final = ("controller-setting", "controller-value", "brokers-differ", "not-the-same")
 _RELEASE: Final = re.compile(r"(\d+)\.(\d+)")
 
 
@@ -64,17 +71,51 @@ def check_properties(
 ) -> list[Finding]:
     """Findings about each file, about all files together, and compared with ZooKeeper at `connect` if it was read.
 
-    The files are those of other machines. A check that needs a config provider is left out, with a warning.
-    `client` has the settings with which pykraft itself will connect to the controllers.
+    A ZooKeeper-mode broker is checked with its dynamic configs. The files are those of other machines. A check
+    that needs a config provider is left out, with a warning. `client` has the settings with which pykraft itself will
+    connect to the controllers.
     """
     facts = facts or SurveyedCluster()
     configs = {name: KafkaConfig.of_other_machine(properties) for name, properties in files.items()}
+    roles, ids = _each(configs, _role), _each(configs, node_id_of)
+    layers = {
+        name: EffectiveConfig(configs[name], ids.get(name), facts.live) for name in roles if roles[name] != "controller"
+    }
+    configs |= {name: with_controller_protocols(broker) for name, broker in layers.items() if not roles[name]}
     found: list[Finding] = []
     for name, properties in files.items():
         if isinstance(properties, Properties) and (problem := properties.encoding_problem()):
             found.append(warning("encoding", name, problem, "save the node's file as UTF-8 without a byte-order mark"))
         found += _check_file(_File(name, configs[name], facts, connect))
-    return [*found, *_together(configs, facts, client)]
+    found += _together(configs, layers, facts, client)
+    return [
+        msgspec.structs.replace(each, severity=Severity.WARNING) if _is_harmless(each, configs, facts) else each
+        for each in found
+    ]
+
+
+def _is_harmless(finding: Finding, files: Mapping[str, KafkaConfig], facts: SurveyedCluster) -> bool:
+    """Whether a finding is about a setting that has no effect in the cluster as it is."""
+    if finding.code not in _ABOUT_A_KEY or not facts.cluster_id:
+        return False
+    if finding.subject == SECRET and finding.code == "not-the-same" and facts.secrets:
+        users = {name: config for name, config in files.items() if _secrets_for(config, facts)}
+        return len(set(_each(users, _secret).values())) <= 1
+    if finding.subject.startswith("password.encoder."):
+        return not facts.secrets
+    return finding.subject in facts.live.cluster_wide
+
+
+def _secret(config: KafkaConfig) -> str | None:
+    return config.get(SECRET, "").replace(HIDDEN, "") or None
+
+
+def _secrets_for(config: KafkaConfig, facts: SurveyedCluster) -> list[str]:
+    """Return the secrets in ZooKeeper that a node decrypts: a broker its own, and a controller all."""
+    with suppress(ConfigError):
+        if _role(config) != "controller" and (number := node_id_of(config)) is not None and number >= 0:
+            return [each for each in facts.secrets if each.startswith(f"{paths.broker_config(number)}: ")]
+    return facts.secrets
 
 
 def _check_file(file: _File) -> list[Finding]:
@@ -162,11 +203,11 @@ def _zk_broker(file: _File) -> Iterator[Finding]:
         yield blocker(
             "zookeeper-connect", name, "has no zookeeper.connect", "keep it until the broker is in KRaft mode"
         )
-    if facts.secrets and not config.is_set(SECRET):
+    if (secrets := _secrets_for(config, facts)) and not config.is_set(SECRET):
         yield blocker(
             "password-encoder",
             name,
-            f"has no {SECRET}, and ZooKeeper holds secrets ({some(facts.secrets)})",
+            f"has no {SECRET}, and ZooKeeper holds secrets ({some(secrets)})",
             "set it to the secret that encrypted those values",
         )
     if config.is_set("control.plane.listener.name"):
@@ -436,10 +477,10 @@ def _controller(file: _File) -> Iterator[Finding]:
             "has no delegation.token.secret.key, and ZooKeeper holds delegation tokens",
             "set it to the brokers' value",
         )
-    authorizer = config.get("authorizer.class.name", "")
-    if authorizer == ACL_AUTHORIZER or (facts.has_acls and not authorizer):
-        held = "ZooKeeper holds ACLs and the controller has no authorizer" if not authorizer else "AclAuthorizer"
-        yield blocker("authorizer", name, f"{held}: requests would not be authorized", f"use {STANDARD_AUTHORIZER}")
+    if config.get("authorizer.class.name") == ACL_AUTHORIZER:
+        yield blocker(
+            "authorizer", name, "AclAuthorizer: requests would not be authorized", f"use {STANDARD_AUTHORIZER}"
+        )
 
 
 def _rejected_by_kafka(file: _File) -> Iterator[Finding]:
@@ -517,8 +558,21 @@ def _each(files: Mapping[str, KafkaConfig], read: Callable[[KafkaConfig], T | No
     return found
 
 
+def _unused_acls(brokers: Mapping[str, KafkaConfig], controllers: Mapping[str, KafkaConfig]) -> Iterator[Finding]:
+    """The ACLs in ZooKeeper are leftovers if no broker has an authorizer."""
+    if brokers and not any(config.is_set("authorizer.class.name") for config in brokers.values()):
+        return
+    for name, config in controllers.items():
+        if not config.is_set("authorizer.class.name"):
+            problem = "ZooKeeper holds ACLs and the controller has no authorizer: requests would not be authorized"
+            yield blocker("authorizer", name, problem, f"use {STANDARD_AUTHORIZER}")
+
+
 def _together(
-    files: Mapping[str, KafkaConfig], facts: SurveyedCluster, client: KafkaConfig | None
+    files: Mapping[str, KafkaConfig],
+    layers: Mapping[str, EffectiveConfig],
+    facts: SurveyedCluster,
+    client: KafkaConfig | None,
 ) -> Iterator[Finding]:
     roles = _each(files, _role)
     controllers = {name: files[name] for name, role in roles.items() if role == "controller"}
@@ -526,19 +580,24 @@ def _together(
     yield from _ids_together(brokers, controllers, facts)
     min_isrs = _each(brokers, lambda config: config.integer(MIN_ISR, 1))
     yield from stalled_topics(facts, max(min_isrs.values(), default=1))
-    in_zookeeper_mode = {name: config for name, config in brokers.items() if not roles[name]}
-    yield from BrokerSettings(in_zookeeper_mode).check(controllers)
+    if facts.has_acls:
+        yield from _unused_acls(brokers, controllers)
+    in_zookeeper_mode = {name: broker for name, broker in layers.items() if not roles[name]}
+    yield from BrokerSettings(to_carry_over(in_zookeeper_mode)).check(controllers)
     yield from check_plugins(controllers)
-    yield from check_dynamic_configs(in_zookeeper_mode, facts.broker_configs)
+    yield from check_dynamic_configs(layers, facts.live)
     yield from check_access(brokers, controllers, client)
     versions = _each(brokers, lambda config: config.get(IBP) or None)
+    if in_zookeeper_mode or not brokers:
+        levels = [
+            each for each in map(parse_version, versions.values()) if each and each >= MetadataVersion.IBP_3_4_IV0
+        ]
+        running = {name: broker.running for name, broker in in_zookeeper_mode.items()}
+        yield from check_releases(facts, running, min(map(Release.of_metadata_version, levels), default=None))
     shared = {
         VOTERS: (_each(files, _voters_text), "the same controllers, in every file"),
         IBP: (versions, "the same on every broker; the controllers' metadata.version must equal it"),
-        SECRET: (
-            _each(files, lambda config: config.get(SECRET, "").replace(HIDDEN, "") or None),
-            "the same secret everywhere",
-        ),
+        SECRET: (_each(files, _secret), "the same secret everywhere"),
     }
     for key, (values, wanted) in shared.items():
         names: dict[str, list[str]] = {}

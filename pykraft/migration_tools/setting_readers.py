@@ -1,20 +1,24 @@
 """The table of who reads each setting of Kafka 3.9 in ZooKeeper mode, during a migration and in KRaft mode. Pure.
 
 In ZooKeeper mode a broker is the controller, so the controller's settings are in the brokers' files. KRaft controllers
-read them from their own. Source: ControllerServer.scala, ControllerApis.scala, ControllerChannelManager.scala,
+read them from their own; `release_limits` has the settings that older ones ignore.
+
+Source: ControllerServer.scala, ControllerApis.scala, ControllerChannelManager.scala,
 KafkaController.scala, ZkAdminManager.scala, ServerTopicConfigSynonyms.java.
 """
 
 from __future__ import annotations
 
 import re
+from contextlib import suppress
 from enum import Enum, StrEnum, auto
 from fnmatch import fnmatchcase
 from functools import lru_cache
 from typing import Final, NamedTuple
 
 from pykraft.config.kafka_config import KafkaConfig
-from pykraft.config.providers import is_placeholder
+from pykraft.config.providers import PROVIDERS, is_placeholder, placeholders
+from pykraft.config.values import ConfigValueError, parse_value, split_list, trim
 from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS
 from pykraft.controller.secrets import is_secret_config
 from pykraft.image.model import ResourceType
@@ -29,6 +33,7 @@ AUTHORIZER: Final = "authorizer.class.name"
 SUPER_USERS: Final = "super.users"
 ALLOW_EVERYONE: Final = "allow.everyone.if.no.acl.found"
 PRINCIPAL_BUILDER: Final = "principal.builder.class"
+UNCLEAN_ELECTION: Final = "unclean.leader.election.enable"
 ACL_AUTHORIZER: Final = "kafka.security.authorizer.AclAuthorizer"
 STANDARD_AUTHORIZER: Final = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
 RESERVED_BROKER_MAX_ID: Final = 1000
@@ -219,3 +224,20 @@ def is_secret(key: str, value: str) -> bool:
         return False
     is_open = key in _OUTSIDE_KAFKA_CONFIG or _PROVIDER_NAMES.fullmatch(key) is not None
     return _EMBEDDED_SECRET.search(value) is not None or (not is_open and is_secret_config(ResourceType.BROKER, key))
+
+
+def meaning(key: str, text: str | None) -> object:
+    """Return a value that is equal for two texts which Kafka reads alike. `text` is None for a missing setting."""
+    definition = BROKER_CONFIGS.get(without_listener(key))
+    if text is None:
+        text = "" if definition is None else definition.default or ""
+    if key == SUPER_USERS:
+        return frozenset(filter(None, map(trim, text.split(";"))))
+    if key == PROVIDERS:
+        return frozenset(split_list(text))
+    if key == ALLOW_EVERYONE and not any(placeholders(text)):
+        return trim(text).lower() == "true"
+    if definition is not None and text:
+        with suppress(ConfigValueError):
+            return parse_value(key, text, definition.type)
+    return trim(text)

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Awaitable, Callable, Mapping
-from contextlib import AbstractAsyncContextManager
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+from contextlib import AbstractAsyncContextManager, suppress
 from functools import partial
 from typing import Final, TypeAlias
 
@@ -13,10 +13,12 @@ import trio
 from pykraft.client.quorum import NodeRequestError, connected
 from pykraft.client.zk_reader import children, read_assigned, read_contents, scram_users, state_from
 from pykraft.common.polling import async_poll
+from pykraft.config.kafka_config import KafkaConfig
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.migration.operations import ZkOperation
 from pykraft.migration.zk_contents import PasswordEncoder, PlainPasswords, ZkContents
 from pykraft.migration.zk_planner import ZkPlanner
+from pykraft.migration_tools.effective_config import ALL_BROKERS, requested_session_ms
 from pykraft.migration_tools.preflight import WRITTEN_PATHS, Survey
 from pykraft.migration_tools.status import ZooKeeperFacts
 from pykraft.security.zookeeper import IN_PLAINTEXT, ZooKeeperSecurity
@@ -28,6 +30,8 @@ from pykraft.zookeeper.port import DataResult, ReadError, ZooKeeperPort
 from pykraft.zookeeper.znodes import BrokerRegistration
 
 ZOOKEEPER_TIMEOUT_MS: Final = 15_000
+PROBE_MS_MIN: Final = 6_000
+"""A shorter session leaves too little time to connect, and no controller gets a shorter one by default."""
 SETTLE_PAUSE_S: Final = 0.5
 Compare: TypeAlias = Callable[[MetadataImage], list[ZkOperation]]
 _PROTOCOLS_WITHOUT_TLS: Final = ("PLAINTEXT", "SASL_PLAINTEXT")
@@ -59,6 +63,35 @@ async def survey(port: ZooKeeperPort, security: ZooKeeperSecurity = IN_PLAINTEXT
         consumer_groups=[] if isinstance(groups, ReadError) else sorted(groups.children),
         acls={path: acl for path, acl in acls.items() if not isinstance(acl, ReadError)},
     )
+
+
+async def dynamic_configs(port: ZooKeeperPort) -> dict[str, dict[str, str]]:
+    """Read `LiveSettings.dynamic`. A znode that cannot be read is left out: the preflight reports it."""
+    (listed,) = await get_children_many(port, [paths.CONFIG_BROKERS])
+    names = [] if isinstance(listed, ReadError) else listed.children
+    wanted, found = [f"{paths.CONFIG_BROKERS}/{name}" for name in names], {}
+    for name, path, result in zip(names, wanted, await get_data_many(port, wanted) if wanted else [], strict=True):
+        if isinstance(result, DataResult):
+            with suppress(znodes.ZnodeError):
+                found[paths.entity_name(name) or ALL_BROKERS] = znodes.decode_config(path, result.data)
+    return found
+
+
+async def granted_sessions(
+    port: ZooKeeperPort, files: Iterable[Mapping[str, str]], known: Mapping[int, int] | None = None
+) -> dict[int, int]:
+    """Return `LiveSettings.granted_ms` for the files of ZooKeeper-mode brokers, with the entries that are `known`.
+
+    Opens one short session for each other timeout. Raises ZooKeeperError.
+    """
+    granted = dict(known or {})
+    if not isinstance(port, kazoo_port.KazooPort):  # A simulated ZooKeeper has no limits.
+        return granted
+    for config in map(KafkaConfig.of_other_machine, files):
+        requested = requested_session_ms(config)
+        if requested is not None and requested not in granted and not config.is_set("process.roles"):
+            granted[requested] = await port.granted_session_ms(min(max(requested, PROBE_MS_MIN), znodes.INT32_MAX))
+    return granted
 
 
 async def missing_operations(

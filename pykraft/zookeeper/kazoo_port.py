@@ -156,6 +156,7 @@ class KazooPort:
         self._connection = 0
         self._connected = False
         self._is_abandoned = False
+        self._granted_ms = config.session_timeout_ms
 
     async def run(self) -> None:
         """Run a kazoo client until cancelled, and replace it when it ends."""
@@ -164,6 +165,7 @@ class KazooPort:
                 client = await trio.to_thread.run_sync(_new_client, self._hosts, self._config, self._on_login_failure)
                 with self._lock:
                     self._client = client
+                self._note_granted_timeout(client._connection)
                 client.add_listener(partial(self._on_kazoo_state, client))
                 client.start_async()
                 thread: threading.Thread = client._connection._connection_routine
@@ -202,6 +204,24 @@ class KazooPort:
                 f"(session {state.value}): check zookeeper.connect, and that ZooKeeper runs"
             )
         self._chroot = jute.Chroot(self._wanted_chroot)
+
+    async def granted_session_ms(self, requested_ms: int) -> int:
+        """Return the timeout that ZooKeeper grants to a new session that requests this one. Raises ZooKeeperError."""
+        config = msgspec.structs.replace(self._config, session_timeout_ms=requested_ms, create_chroot=False)
+        async with open_zookeeper(config) as other:
+            return other._granted_ms
+
+    def _note_granted_timeout(self, connection: Any) -> None:
+        """kazoo does not keep the timeout in the response to its ConnectRequest."""
+        invoke = connection._invoke
+
+        def noting(*arguments: Any, **options: Any) -> Any:
+            result = invoke(*arguments, **options)
+            if isinstance(result, tuple) and hasattr(result[0], "time_out"):
+                self._granted_ms = result[0].time_out
+            return result
+
+        connection._invoke = noting
 
     async def break_connection(self, *, expires: bool) -> None:
         """Break the connection or, with `expires`, act as if ZooKeeper had ended the session: a fault for a test.

@@ -95,6 +95,11 @@ commits_only_with_min_isr                  -    -    -  yes  yes  yes  yes  yes 
 has_zookeeper                            yes  yes  yes  yes  yes  yes    -    -    -    -    -
 records_absence_of_migration               -  yes  yes  yes  yes  yes    -    -    -    -    -
 migrates_producer_ids_in_use             yes  yes    -    -    -    -    -    -    -    -    -
+migrates_access_settings                   -  yes  yes  yes  yes  yes  yes  yes  yes  yes  yes
+migrates_entity_names                      -    -  yes  yes  yes  yes  yes  yes  yes  yes  yes
+skips_pending_deletions                    -    -  yes  yes  yes  yes  yes  yes  yes  yes  yes
+deletes_metadata_log_for_migration         -    -    -  yes  yes  yes  yes  yes  yes  yes  yes
+supports_several_log_dirs                  -    -    -    -  yes  yes  yes  yes  yes  yes  yes
 """
 OTHER_PROPERTIES = {"apis", "features", "metadata_versions", "migration_version_min"}
 """Those that are more than yes or no; test_api_versions.py has the first three of each release."""

@@ -226,7 +226,8 @@ def test_each_precondition_in_properties(code: str, file: str, changes: dict[str
     changed = {key: value for key, value in {**FILES[file], **changes}.items() if value is not None}
     secrets = "password.encoder.secret" in changes
     other = {name: found | ({"password.encoder.secret": "b"} if secrets else {}) for name, found in FILES.items()}
-    findings = check_properties({**other, file: changed}, facts(), CONNECT)
+    encrypted = ["/config/brokers/0: ssl.key.password"] * secrets
+    findings = check_properties({**other, file: changed}, facts(secrets=encrypted), CONNECT)
     assert code in codes(findings), findings
     assert all(finding.problem and finding.remedy for finding in findings)
 
@@ -248,13 +249,13 @@ def test_c33_several_log_dirs_are_fine_where_directories_have_ids() -> None:
     assert check_properties(files, facts(), CONNECT) == []
 
 
-def test_secrets_in_zookeeper_need_their_key_everywhere() -> None:
+def test_secrets_in_zookeeper_need_their_key_on_their_broker_and_the_controllers() -> None:
     tree = recorded()
     put(tree, "/config/brokers/0", SECRET)
     _, found = check_zookeeper(Survey(tree=tree))
     findings = check_properties(FILES, msgspec.structs.replace(found, replicas={}), CONNECT)
     assert [(finding.code, finding.subject) for finding in findings] == [
-        ("password-encoder", name) for name in FILES
+        ("password-encoder", name) for name in ("b0", "controller")
     ]  # fmt: skip
 
 

@@ -45,6 +45,9 @@ async def found(znodes, controller=None):
 @pytest.mark.parametrize(("path", "text", "words"), [
     ("/config/topics/clicks", config(follower__replication__throttled__replicas=LONG), "remove the throttle"),
     ("/config/brokers/<default>", config(log__cleaner__threads=LONG), "log.cleaner.threads"),
+    ("/config/brokers/broker07", config(leader__replication__throttled__rate="1"), "no broker id"),
+    ("/config/clients/100%", config(), "escape"),
+    ("/latest_producer_id_block", '{"broker":1,"block_start":0,"block_end":999}', "strings"),
     ("/config/users/ann", config(consumer_byte_rate="9", ticket="OPS-1"), "ticket"),
     ("/config/users/ann/clients/app", config(consumer_byte_rate="many"), "not a number"),
     ("/config/ips/10.0.0.1", config(connection_creation_rate=""), "not a number"),
@@ -101,6 +104,22 @@ async def test_znodes_of_a_topic_that_is_marked_for_deletion_are_not_judged():
 async def test_advice_for_a_lost_topic_id_begins_with_partition_metadata():
     (finding,) = await found({"/brokers/topics/clicks": '{"version":1,"partitions":{"0":[1,2],"1":[2,1]}}'})
     assert finding.remedy.index("partition.metadata") < finding.remedy.index("delete /controller")
+
+
+async def test_topic_with_the_name_of_the_metadata_log_is_a_blocker():
+    findings = await found({"/brokers/topics/__cluster_metadata": '{"topic_id":"AAAAAAAAAAAAAAAAAAAABw"}'})
+    assert [each.id for each in blockers(findings)] == ["reserved-topic:__cluster_metadata"]
+
+
+async def test_survey_has_the_features_that_older_controllers_lose():
+    znodes = {
+        "/config/topics/clicks": config(unclean__leader__election__enable="True"), "/admin/delete_topics/old": "",
+        "/config/users/ann/clients/app": config(controller_mutation_rate="5"), "/config/clients/idle": config(),
+        "/latest_producer_id_block": '{"broker":1,"block_start":"0","block_end":"999"}',
+    }  # fmt: skip
+    _, facts = check_zookeeper(await survey(cluster(znodes).connect()))
+    assert (facts.unclean_topics, facts.deleted_topics, facts.has_producer_ids) == (["clicks"], ["old"], True)
+    assert facts.client_entities == {"/config/users/ann/clients/app": ["controller_mutation_rate"]}
 
 
 async def test_znode_near_the_request_limit_is_a_warning():

@@ -88,7 +88,7 @@ def write_cluster(directory, port, znodes=()):
         "/config/users/app": config({"SCRAM-SHA-256": "salt=AA==,stored_key=AA==,server_key=AA==,iterations=4096"}),
         "/config/brokers/<default>": config({"log.retention.ms": "86400000"}),
         "/config/brokers/1001": config({
-            "advertised.listeners": f"CLIENTS://{address},REPLICATION://{address}",
+            "advertised.listeners": f"CLIENTS://{address},REPLICATION://127.0.0.1:{port - 1}",
             "listener.name.clients.ssl.key.password": password,
         }),
         "/config/changes/config_change_2000000000": {"version": 2, "entity_path": "topics/clicks"},

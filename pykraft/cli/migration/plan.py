@@ -14,9 +14,9 @@ from pykraft.common.address import PORT_MAX, HostPort
 from pykraft.config.properties import Properties
 from pykraft.migration_tools.orchestrator.controller_files import LOG_DIRECTORY, Quorum
 from pykraft.migration_tools.orchestrator.first_plan import LAST_RELEASE
-from pykraft.migration_tools.orchestrator.new_plan import PlanRequest, write_plan
+from pykraft.migration_tools.orchestrator.new_plan import PlanRequest, existing_copies, write_plan
 from pykraft.migration_tools.preflight import SurveyedCluster
-from pykraft.migration_tools.zk_survey import read_cluster_id, registered_brokers
+from pykraft.migration_tools.zk_survey import dynamic_configs, granted_sessions, read_cluster_id, registered_brokers
 
 CONTROLLER_PORT: Final = 9093
 _VOTER: Final = re.compile(r"(\d{1,9})@((?:[\w.-]+@)?([\w.-]+|\[[0-9a-fA-F:.]+\]))(?::(\d{1,5}))?", re.ASCII)
@@ -85,6 +85,9 @@ async def _plan(options: argparse.Namespace) -> int:
     broker_files = {str(path): Properties.read(path) for path in options.properties}
     async with zookeeper(options) as port:
         facts = SurveyedCluster(brokers=await registered_brokers(port), cluster_id=await read_cluster_id(port))
+        broker_files = broker_files or existing_copies(options.plan, facts.brokers)
+        facts.broker_configs = await dynamic_configs(port)
+        facts.granted_ms = await granted_sessions(port, broker_files.values())
     voters: dict[int, _Voter] = options.voters
     request = PlanRequest(
         zookeeper=options.zookeeper,

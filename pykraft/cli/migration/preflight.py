@@ -17,7 +17,7 @@ from pykraft.config.properties import Properties
 from pykraft.migration_tools.findings import Acceptances, Finding, Severity
 from pykraft.migration_tools.preflight import check_zookeeper
 from pykraft.migration_tools.preflight_properties import check_properties
-from pykraft.migration_tools.zk_survey import survey
+from pykraft.migration_tools.zk_survey import granted_sessions, survey
 
 
 def add_preflight(parser: argparse.ArgumentParser) -> None:
@@ -48,13 +48,14 @@ async def _preflight(options: argparse.Namespace) -> int:
     if options.zookeeper is None and not options.properties:
         raise UsageError("nothing to check: give --zookeeper, --properties, or both")
     files = {str(path): Properties.read(path) for path in options.properties}
-    files = {str(path): Properties.read(path) for path in options.properties}
     findings: list[Finding] = []
     facts = None
     if options.zookeeper is not None:
         async with zookeeper(options) as port:
             found = await survey(port, zookeeper_security(options))
+            granted_ms = await granted_sessions(port, files.values())
         findings, facts = check_zookeeper(found, _controller(files.values()))
+        facts.granted_ms = granted_ms
     accepted = Acceptances(options.accept)
     findings = accepted.apply(findings + check_properties(files, facts, options.zookeeper)) + accepted.unmatched()
     counts = Counter(finding.severity for finding in findings)

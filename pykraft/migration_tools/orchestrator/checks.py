@@ -1,12 +1,16 @@
-"""The checks of a migration that read all of ZooKeeper: the preflight, and the comparison with the metadata log."""
+"""The checks of a migration that need the running controllers: their release, and their log against ZooKeeper."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
+from contextlib import suppress
 from typing import Final
 
+from pykraft.client.quorum import NodeRequestError, connected
 from pykraft.config.kafka_config import KafkaConfig
+from pykraft.controller.releases import Release
 from pykraft.image.metadata_image import MetadataImage
+from pykraft.image.metadata_version import FEATURE_NAME, MetadataVersion
 from pykraft.migration.operations import ZkOperation, ZkOperationType
 from pykraft.migration.passwords import password_encoder
 from pykraft.migration.preconditions import has_metadata
@@ -14,7 +18,8 @@ from pykraft.migration.zk_contents import PlainPasswords
 from pykraft.migration_tools import zk_survey as survey
 from pykraft.migration_tools.preflight_properties import other_version
 from pykraft.migration_tools.setting_readers import IBP, SECRET
-from pykraft.migration_tools.status_facts import LeadersLog
+from pykraft.migration_tools.status_facts import BROKER_TIMEOUT_S, LeadersLog
+from pykraft.security.client import ClientSecurity
 from pykraft.zookeeper.port import ZooKeeperPort
 
 MISSING_SETTLE_S: Final = 10.0
@@ -48,3 +53,20 @@ def version_mismatch(image: MetadataImage | None, brokers: Iterable[KafkaConfig]
             " brokers' version"
         )
     ]
+
+
+async def controllers_release(
+    addresses: Iterable[str], security: ClientSecurity | None, image: MetadataImage | None
+) -> Release | None:
+    """Return the oldest release among the controllers that respond, from the highest metadata.version of each.
+
+    Returns None until the quorum has an `image`, and if its metadata.version leaves only the last release.
+    """
+    if image is None or not has_metadata(image) or image.metadata_version >= MetadataVersion.IBP_3_9_IV0:
+        return None
+    levels = []
+    for address in addresses:
+        with suppress(KeyError, NodeRequestError):  # The health checks wait for a controller that does not respond.
+            async with connected(address, BROKER_TIMEOUT_S, security) as node:
+                levels.append(min(node.feature_levels_max[FEATURE_NAME], MetadataVersion.IBP_3_9_IV0))
+    return Release.of_metadata_version(MetadataVersion(min(levels))) if levels else None

@@ -7,17 +7,20 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
-from typing import Final, NamedTuple, Self, TypeAlias
+from typing import Final, NamedTuple, Self, TypeAlias, TypeVar
 
 import msgspec
 import trio
 
 from pykraft.client.quorum import NodeRequestError, RejectedError
 from pykraft.config.kafka_config import KafkaConfig
+from pykraft.controller.releases import Release
+from pykraft.errors import PykraftError
 from pykraft.image.model import ZkMigrationState
 from pykraft.migration.operations import ZkOperation
 from pykraft.migration_tools import zk_survey as survey
 from pykraft.migration_tools.behaviour.observer import Logins
+from pykraft.migration_tools.effective_config import ONLY_FILES, LiveSettings
 from pykraft.migration_tools.findings import Acceptances, Finding, Severity
 from pykraft.migration_tools.orchestrator import checks, partitions
 from pykraft.migration_tools.orchestrator.behaviour_check import BehaviourCheck, Nodes, Occasion, advertised_listeners
@@ -36,7 +39,7 @@ from pykraft.migration_tools.orchestrator.node_properties import (
     mode_of,
     parse,
 )
-from pykraft.migration_tools.orchestrator.plan import Plan
+from pykraft.migration_tools.orchestrator.plan import Plan, PlanError
 from pykraft.migration_tools.orchestrator.state import ClusterState, NodeState, is_seen
 from pykraft.migration_tools.orchestrator.steps import Phase, changes_left
 from pykraft.migration_tools.preflight import check_zookeeper
@@ -51,6 +54,7 @@ from pykraft.zookeeper.port import ZooKeeperPort
 CONCURRENT_CHECKS_MAX: Final = 10
 DAY_S: Final = 86_400
 
+T = TypeVar("T")
 Connect: TypeAlias = Callable[[], AbstractAsyncContextManager[ZooKeeperPort]]
 """Opens a connection to ZooKeeper."""
 
@@ -83,7 +87,7 @@ class PlannedCluster:
     ) -> None:
         """`connect` replaces the connection to the plan's ZooKeeper, and `execute` the shell that runs its commands.
 
-        Raises ConfigError, SecurityError, UserFileError.
+        Raises PlanError.
         """
         self.plan, self.directory = plan, directory
         self.nodes = {
@@ -93,8 +97,9 @@ class PlannedCluster:
         }
         self.settings: dict[int, NodeProperties] = {}
         self._runs: dict[int, bool] = {}
-        self._client = None if plan.command_config is None else KafkaConfig.read(directory / plan.command_config)
-        self.security = None if self._client is None else ClientSecurity.of_client(self._client)
+        self._live = ONLY_FILES
+        self._client = _from_file(plan, directory, "command_config", lambda config: config)
+        self.security = _from_file(plan, directory, "command_config", ClientSecurity.of_client)
         self._zookeeper_security = zookeeper_security(plan, directory)
         self._connect = connect or partial(survey.zookeeper, plan.zookeeper, self._zookeeper_security)
         self.log: LeadersLog | None = None
@@ -102,7 +107,7 @@ class PlannedCluster:
         self.lock, self.acceptances = MigrationLock(), Acceptances(plan.accept)
         self._broker_login = self.security
         if plan.broker_command_config is not None:
-            self._broker_login = ClientSecurity.of_client(KafkaConfig.read(directory / plan.broker_command_config))
+            self._broker_login = _from_file(plan, directory, "broker_command_config", ClientSecurity.of_client)
         self.behaviour = BehaviourCheck(Logins(self._broker_login, self.security), self.acceptances)
         self.partitions: list[partitions.Partition] = []
         self.warnings: list[str] = []
@@ -239,11 +244,13 @@ class PlannedCluster:
         # Both read all of ZooKeeper: skip them during a rolling restart of the brokers.
         modes = {node.mode for node in nodes if node.kind is Kind.BROKER}
         is_dual_write = status is not None and status.image.zk_migration_state is ZkMigrationState.MIGRATION
-        if forward and port is not None and modes == {Mode.ZOOKEEPER}:
-            blockers, warnings = await self._preflight(port, status)
-        elif forward and port is not None and len(modes) == 1 and is_dual_write:
-            missing, warnings = await checks.missing_writes(port, self.log, self.controller)
-            warnings += map(str, self.files.drift())
+        if forward and port is not None:
+            await self._read_live_settings(port)
+            check = self._preflight(port, status) if modes == {Mode.ZOOKEEPER} else self._recheck(status)
+            blockers, warnings = await check
+        if forward and port is not None and modes != {Mode.ZOOKEEPER} and len(modes) == 1 and is_dual_write:
+            missing, unchecked = await checks.missing_writes(port, self.log, self.controller)
+            warnings += [*unchecked, *map(str, self.files.drift())]
         end_s = self.lock.state.changed_s + self.plan.reversible_days * DAY_S
         left_s = max(0.0, end_s - time.time())
         return ClusterState(
@@ -295,11 +302,33 @@ class PlannedCluster:
     async def _preflight(self, port: ZooKeeperPort, status: StatusFacts | None) -> tuple[list[str], list[str]]:
         """Return the blockers and the warnings for the settings that the nodes will have."""
         findings, facts = check_zookeeper(await survey.survey(port, self._zookeeper_security), self._copying_controller)
-        findings += self.files.findings(facts, self._client)
+        image = None if status is None else status.image
+        facts.granted_ms = self._live.granted_ms
+        facts.controllers_release = await self._controllers_release(status)
+        blockers, warnings = self._sorted_out(findings + self.files.findings(facts, self._client))
+        return blockers + checks.version_mismatch(image, self.brokers.values()), warnings
+
+    async def _recheck(self, status: StatusFacts | None) -> tuple[list[str], list[str]]:
+        """Return the blockers and the warnings for the settings that can change after the first broker's restart."""
+        files = self.files
+        findings = files.restart_findings()
+        if status is not None and (release := await self._controllers_release(status)) is not None:
+            findings += files.ignored_settings(status.image, release)
+        return self._sorted_out(findings)
+
+    def _sorted_out(self, findings: list[Finding]) -> tuple[list[str], list[str]]:
         findings = self.acceptances.apply(findings)
         blockers = [str(each) for each in findings if each.severity is Severity.BLOCKER]
-        blockers += checks.version_mismatch(None if status is None else status.image, self.brokers.values())
         return blockers, [str(each) for each in findings if each.severity is not Severity.BLOCKER]
+
+    async def _controllers_release(self, status: StatusFacts | None) -> Release | None:
+        image = None if status is None else status.image
+        return await checks.controllers_release(controller_addresses(self.controller), self.security, image)
+
+    async def _read_live_settings(self, port: ZooKeeperPort) -> None:
+        originals = (parse(self.settings[node_id].original()) for node_id in self.plan.brokers.hosts)
+        granted_ms = await survey.granted_sessions(port, originals, self._live.granted_ms)
+        self._live = LiveSettings(await survey.dynamic_configs(port), granted_ms)
 
     @property
     def _copying_controller(self) -> KafkaConfig | None:
@@ -334,7 +363,7 @@ class PlannedCluster:
 
     @property
     def files(self) -> ClusterFiles:
-        return ClusterFiles(self.settings, self.plan, self._runs)
+        return ClusterFiles(self.settings, self.plan, self._runs, self._live)
 
     def may_be_down(self) -> list[str]:
         """Return the nodes that should run and were not seen running at the end."""
@@ -347,6 +376,15 @@ class PlannedCluster:
 
 
 def zookeeper_security(plan: Plan, directory: Path) -> ZooKeeperSecurity:
-    """Return the TLS and SASL settings for the plan's ZooKeeper. Raises PykraftError."""
-    path = plan.zk_tls_config_file
-    return ZooKeeperSecurity.of({} if path is None else KafkaConfig.read(directory / path))
+    """Return the TLS and SASL settings for the plan's ZooKeeper. Raises PlanError."""
+    return _from_file(plan, directory, "zk_tls_config_file", ZooKeeperSecurity.of) or ZooKeeperSecurity.of({})
+
+
+def _from_file(plan: Plan, directory: Path, key: str, make: Callable[[KafkaConfig], T]) -> T | None:
+    """Make something of the file that a key of the plan names, if any. Raises PlanError with the file and the key."""
+    if (name := getattr(plan, key)) is None:
+        return None
+    try:
+        return make(KafkaConfig.read(directory / name))
+    except PykraftError as error:
+        raise PlanError(f"{directory / name} (`{key}` in the plan): {error}") from error

@@ -14,10 +14,13 @@ from pykraft.config.errors import ConfigError
 from pykraft.config.kafka_config import BOOTSTRAP_SERVERS, CONTROLLER_LISTENERS, PROTOCOL_MAP, VOTERS, KafkaConfig
 from pykraft.config.properties import Properties
 from pykraft.config.providers import PROVIDERS, placeholders
+from pykraft.controller.releases import Release
 from pykraft.controller.secrets import HIDDEN
+from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.metadata_version import MetadataVersion
 from pykraft.migration_tools.controller_settings import BrokerSettings
-from pykraft.migration_tools.findings import Finding, Severity, blocker, warning
+from pykraft.migration_tools.effective_config import ONLY_FILES, EffectiveConfig, LiveSettings, to_carry_over
+from pykraft.migration_tools.findings import Finding, Severity, blocker, blockers, warning
 from pykraft.migration_tools.logins import CONTROLLER_MECHANISM, Connection, client_login
 from pykraft.migration_tools.orchestrator.node_properties import (
     Kind,
@@ -30,7 +33,9 @@ from pykraft.migration_tools.orchestrator.node_properties import (
 )
 from pykraft.migration_tools.orchestrator.plan import Plan
 from pykraft.migration_tools.preflight import SurveyedCluster
+from pykraft.migration_tools.preflight_dynamic import check_restarts
 from pykraft.migration_tools.preflight_properties import check_properties, parse_version
+from pykraft.migration_tools.release_limits import check_releases, in_image
 from pykraft.migration_tools.setting_readers import (
     ACL_AUTHORIZER,
     AUTHORIZER,
@@ -55,10 +60,16 @@ _PYKRAFT_CONTROLLER: Final = re.compile(r"""\bpykraft['"]? +controller\b|\b(?:re
 
 class ClusterFiles:
     """The files of the nodes of a `plan` by node id: their real texts, or the reports of their agents. `runs` has the
-    result of each node's `check`. Methods raise SettingsError."""
+    result of each node's `check`, and `live` the settings that the files do not show. Methods raise SettingsError."""
 
-    def __init__(self, nodes: Mapping[int, NodeProperties], plan: Plan, runs: Mapping[int, bool]) -> None:
-        self._nodes, self._plan, self._runs = nodes, plan, runs
+    def __init__(
+        self,
+        nodes: Mapping[int, NodeProperties],
+        plan: Plan,
+        runs: Mapping[int, bool],
+        live: LiveSettings = ONLY_FILES,
+    ) -> None:
+        self._nodes, self._plan, self._runs, self._live = nodes, plan, runs, live
 
     def text_for(self, node_id: int, mode: Mode) -> str:
         """Return the file of a node in a mode."""
@@ -92,6 +103,9 @@ class ClusterFiles:
 
         `client` is the plan's command_config, if it has one.
         """
+        return ClusterFiles(self._nodes, self._plan, self._runs, facts.live)._findings(facts, client)
+
+    def _findings(self, facts: SurveyedCluster, client: KafkaConfig | None) -> list[Finding]:
         found, texts = [], {}
         for node_id in self._nodes:
             try:
@@ -112,6 +126,21 @@ class ClusterFiles:
         later += [*self._wrong_files(facts), *self._format_command(facts), *self._pykraft_controller(controllers)]
         seen = {(finding.code, finding.problem) for finding in found}
         return found + [finding for finding in later if (finding.code, finding.problem) not in seen]
+
+    def restart_findings(self) -> list[Finding]:
+        """Check the dynamic configs of the brokers that have yet to restart in KRaft mode. They change at any time."""
+        ahead = {
+            self._name(node_id): EffectiveConfig(parse(self.text_for(node_id, Mode.KRAFT)), node_id, self._live)
+            for node_id in self._ids(Kind.BROKER)
+            if self._live.of_broker(node_id) and self._nodes[node_id].mode(runs=True) is not Mode.KRAFT
+        }
+        return list(check_restarts(ahead))
+
+    def ignored_settings(self, image: MetadataImage, controllers_release: Release) -> list[Finding]:
+        """Return a warning for each setting that the controllers ignore after the copy, when `image` has them."""
+        running = {name: broker.running for name, broker in self._layers.items()}
+        found = check_releases(in_image(image, controllers_release), running, None)
+        return [msgspec.structs.replace(each, severity=Severity.WARNING) for each in blockers(found)]
 
     def drift(self) -> list[Finding]:
         """Return a warning for each setting in which a started controller differs from the brokers."""
@@ -143,8 +172,15 @@ class ClusterFiles:
         return {node_id: parse(node.original()) for node_id, node in self._nodes.items()}
 
     @cached_property
+    def _layers(self) -> dict[str, EffectiveConfig]:
+        return {
+            self._name(node_id): EffectiveConfig(self._originals[node_id], node_id, self._live)
+            for node_id in self._ids(Kind.BROKER)
+        }
+
+    @cached_property
     def _brokers(self) -> BrokerSettings:
-        return BrokerSettings({self._name(node_id): self._originals[node_id] for node_id in self._ids(Kind.BROKER)})
+        return BrokerSettings(to_carry_over(self._layers))
 
     @cached_property
     def _first_controller(self) -> KafkaConfig:

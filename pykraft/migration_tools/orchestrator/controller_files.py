@@ -9,15 +9,14 @@ from pykraft.common.address import HostPort
 from pykraft.config.kafka_config import BOOTSTRAP_SERVERS, CONTROLLER_LISTENERS, PROTOCOL_MAP, VOTERS, KafkaConfig
 from pykraft.config.listeners import SecurityProtocol
 from pykraft.config.properties import properties_text
-from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS
 from pykraft.migration_tools.controller_settings import (
     BROKER_SESSION_TIMEOUT,
-    ZOOKEEPER_SESSION_TIMEOUT,
     BrokerSettings,
     carry_of,
     plugin_settings,
     providers_for,
 )
+from pykraft.migration_tools.effective_config import DEFAULT_SESSION_MS, ZOOKEEPER_SESSION_TIMEOUT
 from pykraft.migration_tools.logins import (
     CONTROLLER_MECHANISM,
     ENABLED_MECHANISMS,
@@ -30,6 +29,7 @@ from pykraft.migration_tools.logins import (
 from pykraft.migration_tools.setting_readers import (
     ACCEPTING,
     AUTHORIZER,
+    CONTROL_PLANE_LISTENER,
     MIGRATION_FLAG,
     PRINCIPAL_BUILDER,
     SUPER_USERS,
@@ -68,16 +68,16 @@ class ControllerFiles(NamedTuple):
 def controller_files(
     brokers: Mapping[str, KafkaConfig], quorum: Quorum, zookeeper_connect: str, password: str
 ) -> ControllerFiles:
-    """Return the files for brokers that are given by file name. Raises ConfigError.
+    """Return the files for brokers that are given by file name, as `to_carry_over` returns them. Raises ConfigError.
 
     `zookeeper_connect` replaces a value of the brokers that cannot be used, and `password` is that of QUORUM_USER.
     The controller listener has the security of the inter-broker listener, so every node keeps its principal.
     """
     first, settings = next(iter(brokers.values())), BrokerSettings(brokers)
     carried, notes = _carried(settings, first, next(iter(brokers)))
-    listener = _listener_name(brokers.values())
-    theirs = Connection.to_brokers(first)
-    own, security = _security(theirs, listener, password, needs_own_user=_needs_own_user(brokers.values()))
+    theirs, needs_own_user = Connection.to_brokers(first), _needs_own_user(brokers.values())
+    listener = _listener_name(brokers.values(), _with_sasl(theirs.protocol) if needs_own_user else theirs.protocol)
+    own, security = _security(theirs, listener, password, needs_own_user=needs_own_user)
     if own.user == QUORUM_USER and AUTHORIZER in carried and SUPER_USERS not in settings.differing:
         carried[SUPER_USERS] = ";".join(filter(None, [carried.get(SUPER_USERS), f"User:{QUORUM_USER}"]))
     protocols = f"{listener}:{own.protocol.name},{theirs.listener}:{theirs.protocol.name}"
@@ -112,7 +112,7 @@ def _carried(settings: BrokerSettings, first: KafkaConfig, first_name: str) -> t
     undecided = [key for key in settings.differing if carry_of(key) is not Carry.ANY]
     carried = {key: value for key, value in settings.first.items() if key not in undecided}
     if ZOOKEEPER_SESSION_TIMEOUT not in first and BROKER_SESSION_TIMEOUT not in undecided:
-        carried[BROKER_SESSION_TIMEOUT] = BROKER_CONFIGS[ZOOKEEPER_SESSION_TIMEOUT].default or ""
+        carried[BROKER_SESSION_TIMEOUT] = str(DEFAULT_SESSION_MS)
     notes = []
     if undecided:
         notes.append(f"The brokers differ in {', '.join(undecided)}: choose a value and add it to every controller.")
@@ -121,13 +121,21 @@ def _carried(settings: BrokerSettings, first: KafkaConfig, first_name: str) -> t
     return carried, notes
 
 
-def _listener_name(brokers: Iterable[KafkaConfig]) -> str:
-    """Return a name that no broker uses. Kafka's manual calls the control plane listener CONTROLLER, too."""
-    used = "\n".join(
-        broker.written.get(key, "").upper() for broker in brokers for key in (PROTOCOL_MAP, "listeners")
-    ).replace(" ", "")
+def _listener_name(brokers: Iterable[KafkaConfig], protocol: SecurityProtocol) -> str:
+    """Return a name that no broker has for a listener of its own, or with another protocol in its map.
+
+    Kafka's manual calls the control plane listener CONTROLLER, too.
+    """
+    keys = (PROTOCOL_MAP, "listeners", CONTROL_PLANE_LISTENER)
+    texts = (broker.written.get(key, "") + ":" * (key == CONTROL_PLANE_LISTENER) for broker in brokers for key in keys)
+    entries = ",".join(texts).upper().replace(" ", "").split(",")
+    used = ",".join(entry for entry in entries if entry.partition(":")[2] != protocol.name)
     names = ("CONTROLLER", *(f"KRAFT{number or ''}" for number in range(len(used) + 1)))
     return next(name for name in names if f"{name}:" not in used)
+
+
+def _with_sasl(protocol: SecurityProtocol) -> SecurityProtocol:
+    return SecurityProtocol.SASL_SSL if protocol.has_tls else SecurityProtocol.SASL_PLAINTEXT
 
 
 def _needs_own_user(brokers: Iterable[KafkaConfig]) -> bool:
@@ -151,8 +159,7 @@ def _security(
     if theirs.protocol.has_sasl and f"{theirs.prefix}ssl.client.auth" not in theirs.config:
         names.pop("ssl.client.auth", None)
     if needs_own_user:
-        protocol = SecurityProtocol.SASL_SSL if own.protocol.has_tls else SecurityProtocol.SASL_PLAINTEXT
-        own = own._replace(protocol=protocol, mechanism="PLAIN")
+        own = own._replace(protocol=_with_sasl(own.protocol), mechanism="PLAIN")
         options = {"username": QUORUM_USER, "password": password, f"user_{QUORUM_USER}": password}
         names = {name: value for name, value in names.items() if name.startswith("ssl.")}
         names[f"plain.{JAAS}"] = jaas_text(PLAIN_MODULE, options)

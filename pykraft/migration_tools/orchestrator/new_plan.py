@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import secrets
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Final
 
@@ -14,6 +14,7 @@ from pykraft.config.kafka_config import KafkaConfig
 from pykraft.config.properties import Properties
 from pykraft.image.metadata_version import MetadataVersion
 from pykraft.log.files import open_private
+from pykraft.migration_tools.effective_config import EffectiveConfig, to_carry_over
 from pykraft.migration_tools.orchestrator.controller_files import Quorum, controller_files
 from pykraft.migration_tools.orchestrator.first_plan import (
     BROKER_FILE,
@@ -55,13 +56,14 @@ def write_plan(path: Path, request: PlanRequest, facts: SurveyedCluster) -> tupl
     if len(set(request.quorum.addresses.values())) < len(request.hosts):
         raise PlanError("two controllers have the same address: give each its own host or port")
     copies = {node_id: path.parent / BROKER_FILE.format(id=node_id) for node_id in facts.brokers}
-    files = request.broker_files or {str(copy): Properties.read(copy) for copy in copies.values() if copy.exists()}
+    files = request.broker_files or existing_copies(path, facts.brokers)
     configs = {name: KafkaConfig.of_other_machine(file) for name, file in files.items()}
     names = match_brokers(configs, facts) if files else {}
     brokers = {name: configs[name] for name in names.values()}
     release, notes = _release(brokers, request)
     contents = _copies({copies[node_id]: (name, bytes(files[name])) for node_id, name in names.items()})
-    controllers, advice = _controllers(path.parent, brokers, request)
+    layers = {name: EffectiveConfig(configs[name], node_id, facts.live) for node_id, name in names.items()}
+    controllers, advice = _controllers(path.parent, to_carry_over(layers), request)
     plan = first_plan(
         request.zookeeper,
         facts.cluster_id,
@@ -79,6 +81,12 @@ def write_plan(path: Path, request: PlanRequest, facts: SurveyedCluster) -> tupl
     contents |= controllers
     _create({path: plan.encode(), **contents})
     return list(contents), [*notes, *advice]
+
+
+def existing_copies(path: Path, broker_ids: Iterable[int]) -> dict[str, Properties]:
+    """Return the brokers' files that are next to the plan at `path` already. Raises ConfigError, UserFileError."""
+    copies = (path.parent / BROKER_FILE.format(id=node_id) for node_id in broker_ids)
+    return {str(copy): Properties.read(copy) for copy in copies if copy.exists()}
 
 
 def _release(brokers: Mapping[str, KafkaConfig], request: PlanRequest) -> tuple[str, list[str]]:

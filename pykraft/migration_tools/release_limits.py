@@ -1,0 +1,145 @@
+"""The table of what older releases of Kafka lose in a migration, and the findings for a cluster that uses it. Pure.
+
+A controller that ignores a setting still describes it, so no comparison of the cluster's behaviour can notice.
+`pykraft.controller.releases` has the source of each row.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Final, NamedTuple
+
+from pykraft.config.kafka_config import KafkaConfig
+from pykraft.controller.releases import RELEASES, Release
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.migration.client_entities import SCRAM_CODES, entity_path
+from pykraft.migration.preconditions import some
+from pykraft.migration_tools.findings import Finding, blocker, warning
+from pykraft.migration_tools.preflight import SurveyedCluster
+from pykraft.migration_tools.setting_readers import UNCLEAN_ELECTION, meaning
+from pykraft.zookeeper import paths
+
+MUTATION_RATE: Final = "controller_mutation_rate"
+ASSUMED_OLDEST: Final = Release(3, 6)
+"""The first release whose migration is meant for production. It counts where nothing tells the release."""
+
+
+class Limit(NamedTuple):
+    """A feature that only releases with `is_handled` keep. `users` returns the parts of a cluster that have it, from
+    the survey and the brokers' running settings. Older releases have the `effect`."""
+
+    name: str
+    is_handled: Callable[[Release], bool]
+    users: Callable[[SurveyedCluster, Mapping[str, KafkaConfig]], Sequence[str]]
+    effect: str
+
+    @property
+    def since(self) -> Release:
+        """The oldest release that handles the feature."""
+        return next(filter(self.is_handled, RELEASES))
+
+
+def _unclean(facts: SurveyedCluster, brokers: Mapping[str, KafkaConfig]) -> list[str]:
+    defaults = [config.written for config in brokers.values()] or facts.broker_configs.values()
+    is_default = any(meaning(UNCLEAN_ELECTION, each.get(UNCLEAN_ELECTION)) is not False for each in defaults)
+    return [*["the brokers' default"] * is_default, *(f"topic {name}" for name in sorted(facts.unclean_topics))]
+
+
+def _mutation_quotas(facts: SurveyedCluster, _: object) -> list[str]:
+    return sorted(path for path, keys in facts.client_entities.items() if MUTATION_RATE in keys)
+
+
+def _quotas(facts: SurveyedCluster, _: object) -> list[str]:
+    return sorted(path for path, keys in facts.client_entities.items() if set(keys) - SCRAM_CODES.keys())
+
+
+def _escaped_names(facts: SurveyedCluster, _: object) -> list[str]:
+    return sorted(path for path in facts.client_entities if "%" in path or paths.DEFAULT_ENTITY in path)
+
+
+IGNORED: Final = (
+    Limit(
+        UNCLEAN_ELECTION, lambda release: release.elects_unclean_leaders, _unclean,
+        "ignore it: a partition stays offline until a replica of its ISR returns",
+    ),
+    Limit(MUTATION_RATE, lambda release: release.has_mutation_quotas, _mutation_quotas, "do not enforce it"),
+)  # fmt: skip
+"""The settings that older controllers describe and do not obey. pykraft's controller does the same for its release."""
+
+MISCOPIED: Final = (
+    Limit(
+        "acls", lambda release: release.migrates_access_settings,
+        lambda facts, _: [paths.ACLS_LITERAL] * facts.has_acls, "do not copy them",
+    ),
+    Limit(
+        "secrets", lambda release: release.migrates_access_settings, lambda facts, _: facts.secrets,
+        "copy them encrypted, so that KRaft brokers cannot use them",
+    ),
+    Limit("quotas", lambda release: release.migrates_access_settings, _quotas, "copy them under a wrong entity type"),
+    Limit(
+        "entity-names", lambda release: release.migrates_entity_names, _escaped_names,
+        "copy default entities and names with special characters under wrong names",
+    ),
+    Limit(
+        "producer-ids", lambda release: not release.migrates_producer_ids_in_use,
+        lambda facts, _: [paths.PRODUCER_ID_BLOCK] * facts.has_producer_ids,
+        "give out ids again that are in use, so that brokers drop messages as duplicates; 3.5.2 does not",
+    ),
+    Limit(
+        "pending-deletions", lambda release: release.skips_pending_deletions, lambda facts, _: facts.deleted_topics,
+        "copy these topics, which then stay",
+    ),
+)  # fmt: skip
+"""The metadata that older controllers of Apache Kafka copy wrongly. pykraft's controller copies it in every release."""
+
+OF_BROKERS: Final = (
+    Limit(
+        "second-attempt", lambda release: release.deletes_metadata_log_for_migration, lambda _, brokers: list(brokers),
+        "keep the metadata log of a migration that was rolled back: before another attempt, delete"
+        " __cluster_metadata-0 in each broker's log directory",
+    ),
+    Limit(
+        "log.dirs", lambda release: release.supports_several_log_dirs,
+        lambda _, brokers: [name for name, each in brokers.items() if "," in each.known.get("log.dirs", "")],
+        "support several log directories in KRaft mode only as early access",
+    ),
+)  # fmt: skip
+"""The limits of older brokers."""
+
+
+def check_releases(
+    facts: SurveyedCluster, brokers: Mapping[str, KafkaConfig], oldest: Release | None
+) -> Iterator[Finding]:
+    """Yield a finding for each feature of the cluster that its nodes may be too old for.
+
+    `oldest` is the release of the brokers' inter.broker.protocol.version, which no node can be older than. A setting
+    that the running controllers ignore is a blocker.
+    """
+    seen = facts.controllers_release
+    for limit in (*IGNORED, *MISCOPIED):
+        if limit.is_handled(seen or oldest or ASSUMED_OLDEST) or not (users := limit.users(facts, brokers)):
+            continue
+        problem = f"is in use ({some(users)}), and Kafka's controllers before {limit.since} {limit.effect}"
+        remedy = f"run controllers of {limit.since} or later; they also serve older brokers"
+        if seen is not None:
+            problem += f". The controllers run {seen}"
+        report = blocker if seen is not None and limit in IGNORED else warning
+        yield report("controller-release", limit.name, problem, remedy)
+    for limit in OF_BROKERS:
+        if oldest is not None and not limit.is_handled(oldest) and limit.users(facts, brokers):
+            problem = f"matters if the brokers are older than {limit.since}, which {limit.effect}"
+            yield warning("broker-release", limit.name, problem, f"upgrade the brokers to {limit.since} or later first")
+
+
+def in_image(image: MetadataImage, controllers_release: Release) -> SurveyedCluster:
+    """Return the facts for the rows of IGNORED after the copy, when the metadata log has them."""
+    values = {name: image.topic_configs(name).get(UNCLEAN_ELECTION) for name in image.topics_by_name}
+    return SurveyedCluster(
+        unclean_topics=[name for name, value in values.items() if meaning(UNCLEAN_ELECTION, value) is True],
+        client_entities={
+            entity_path(entity) or str(entity): [MUTATION_RATE]
+            for entity, quotas in image.client_quotas.items()
+            if MUTATION_RATE in quotas
+        },
+        controllers_release=controllers_release,
+    )

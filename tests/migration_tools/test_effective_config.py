@@ -1,0 +1,179 @@
+"""The dry run on a broker's file together with its dynamic configs, and on the releases of the nodes."""
+
+from random import Random
+
+import pytest
+
+from pykraft.controller.releases import Release
+from pykraft.image.model import ResourceType, ZkMigrationState
+from pykraft.migration.passwords import EncryptingPasswordEncoder
+from pykraft.migration_tools.effective_config import EffectiveConfig, LiveSettings
+from pykraft.migration_tools.orchestrator.cluster_files import ClusterFiles
+from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode, NodeProperties, parse
+from pykraft.migration_tools.preflight import SurveyedCluster
+from pykraft.migration_tools.preflight_properties import check_properties
+from pykraft.protocol.records.config_record import ConfigRecord
+from pykraft.protocol.records.topic_record import TopicRecord
+from tests.migration_tools.images import image_of
+from tests.migration_tools.orchestrator.generated_clusters import MAP, ZOOKEEPER, cluster_of, planned
+
+UNCLEAN = "unclean.leader.election.enable"
+SECRET = "password.encoder.secret"
+STORE = "listener.name.ssl.ssl.keystore."
+LISTENERS = "PLAINTEXT://b1:9092,SSL://b1:9094"
+CONTROLLER = (
+    "process.roles=controller\nnode.id=3000\ncontroller.quorum.voters=3000@c:9093\n"
+    f"controller.listener.names=CONTROLLER\nlisteners=CONTROLLER://c:9093\n{MAP}=CONTROLLER:PLAINTEXT\n"
+)
+
+
+def broker(id_, lines="", version="3.9"):
+    return (
+        f"broker.id={id_}\nzookeeper.connect={ZOOKEEPER}\ninter.broker.protocol.version={version}\n"
+        f"listeners={LISTENERS.replace('b1', f'b{id_}')}\n"
+        f"ssl.keystore.location=/old\nssl.keystore.password=old\n{lines}"
+    )
+
+
+def encrypted(password, secret="s"):
+    return EncryptingPasswordEncoder(secret, Random(1)).encode(password)
+
+
+def found(cluster, dynamic=None, **facts):
+    cluster.facts.broker_configs = dynamic or {}
+    for name, value in facts.items():
+        setattr(cluster.facts, name, value)
+    return {each.id: str(each.severity) for each in cluster.findings()}
+
+
+def test_layers_replace_synonyms_and_lose_what_kafka_ignores():
+    dynamic = {
+        "": {"log.retention.minutes": "5", "log.retention.ms": "2", "num.io.threads": "9", "listeners": "A://:1"},
+        "1": {"num.io.threads": "10", "num.partitions": "7", "log.cleaner.threads": "many"},
+    }
+    file = parse("log.retention.hours=1\nnum.io.threads=8\n")
+    running = EffectiveConfig(file, 1, LiveSettings(dynamic, {18_000: 10_000})).running
+    assert running == {"log.retention.ms": "2", "num.io.threads": "10", "zookeeper.session.timeout.ms": "10000"}
+
+
+@pytest.mark.parametrize(("lines", "dynamic", "expected"), [
+    ("", {"listeners": LISTENERS.replace(",", ", ").lower(), "advertised.listeners": LISTENERS}, {}),
+    ("", {"advertised.listeners": LISTENERS.replace("b1", "lb")}, {"dynamic-differs:advertised.listeners": "blocker"}),
+    ("", {MAP: "PLAINTEXT:PLAINTEXT,SSL:SSL"}, {f"dynamic-hides:{MAP}": "blocker"}),
+    ("", {MAP: "PLAINTEXT:PLAINTEXT,SSL:SSL,CONTROLLER:SSL"}, {f"dynamic-hides:{MAP}": "blocker"}),
+    ("", {MAP: "PLAINTEXT:PLAINTEXT,SSL:SSL,CONTROLLER:PLAINTEXT"}, {}),
+    ("", {f"{STORE}location": "/old"}, {}),
+    ("", {f"{STORE}location": "/new"}, {f"dynamic-differs:{STORE}location": "blocker"}),
+    ("", {"listener.name.plaintext.ssl.keystore.location": "/new", "ssl.keystore.location": "/ignored"}, {}),
+    (f"{SECRET}=s\n", {f"{STORE}password": encrypted("old")}, {}),
+    (f"{SECRET}=s\n", {f"{STORE}password": encrypted("new")}, {f"dynamic-differs:{STORE}password": "blocker"}),
+    (f"{SECRET}=t\n", {f"{STORE}password": encrypted("new")}, {f"dynamic-at-start:{STORE}password": "warning"}),
+    ("", {"ssl.client.auth": "required"}, {"dynamic-differs:ssl.client.auth": "blocker"}),
+    ("", {"ssl.client.auth": "none", "sasl.enabled.mechanisms": "PLAIN"}, {}),
+    ("ssl.client.auth=required\n", {"listener.name.ssl.ssl.client.auth": "required"},
+     {"dynamic-differs:listener.name.ssl.ssl.client.auth": "blocker"}),
+    ("", {"listener.name.ssl.max.connections": "5", "log.cleaner.threads": "2", "x.y": "z"}, {}),
+    ("", {"num.recovery.threads.per.data.dir": "2"}, {"dynamic-differs:num.recovery.threads.per.data.dir": "warning"}),
+], ids=lambda value: str(value)[:40])  # fmt: skip
+def test_a_dynamic_config_is_a_finding_only_if_a_restart_would_change_its_effect(lines, dynamic, expected):
+    assert found(planned({1: broker(1, lines)}), {"1": dynamic}) == expected
+
+
+def test_without_files_the_preflight_names_what_a_kraft_broker_needs_at_its_start():
+    facts = SurveyedCluster(broker_configs={"1": {"listeners": LISTENERS, "num.io.threads": "9"}})
+    assert [each.id for each in check_properties({}, facts)] == ["dynamic-at-start:listeners"]
+
+
+def test_a_store_that_is_rotated_during_the_migration_blocks_the_restarts_ahead():
+    cluster = planned({1: broker(1), 2: broker(2)})
+    nodes = cluster.nodes | {
+        id_: NodeProperties(Kind.BROKER, cluster.files.text_for(id_, mode), broker(id_))
+        for id_, mode in {1: Mode.KRAFT, 2: Mode.MIGRATION}.items()
+    }
+
+    def ids(owner):
+        live = LiveSettings({owner: {f"{STORE}location": "/new"}})
+        return [each.id for each in ClusterFiles(nodes, cluster.plan, {}, live).restart_findings()]
+
+    assert (ids("1"), ids("2")) == ([], [f"dynamic-differs:{STORE}location"])
+
+
+def test_a_controller_of_the_operator_gets_the_value_that_every_broker_runs_with():
+    cluster = cluster_of({1: broker(1, "zookeeper.session.timeout.ms=90000\n")}, {3000: CONTROLLER})
+    live = LiveSettings({"": {"min.insync.replicas": "2"}, "1": {UNCLEAN: "true"}}, {90_000: 40_000})
+    added = parse(ClusterFiles(cluster.nodes, cluster.plan, {}, live).text_for(3000, Mode.MIGRATION))
+    assert (added[UNCLEAN], added["broker.session.timeout.ms"]) == ("true", "40000")
+    assert "min.insync.replicas" not in added
+    assert found(cluster, live.dynamic, granted_ms=live.granted_ms) == {}
+    assert found(cluster, {"": {UNCLEAN: "false"}, "1": {UNCLEAN: "true"}})[f"per-broker-config:{UNCLEAN}"] == "blocker"
+
+
+def test_files_that_differ_in_a_setting_which_a_cluster_wide_config_replaces_block_nothing():
+    cluster, id_ = (
+        planned({1: broker(1, "min.insync.replicas=2\n"), 2: broker(2)}),
+        "brokers-differ:min.insync.replicas",
+    )
+    assert (found(cluster), found(cluster, {"": {"min.insync.replicas": "2"}})) == ({id_: "blocker"}, {id_: "warning"})
+
+
+@pytest.mark.parametrize(("owners", "severity"), [((), "warning"), ((1,), "warning"), ((1, 2), "blocker")])
+def test_encoder_secrets_have_to_agree_only_where_something_is_encrypted(owners, severity):
+    cluster = cluster_of({id_: broker(id_, f"{SECRET}=s{id_}\n") for id_ in (1, 2)}, {3000: f"{CONTROLLER}{SECRET}=s1"})
+    secrets = [f"/config/brokers/{id_}: {STORE}password" for id_ in owners]
+    assert found(cluster, secrets=secrets) == {f"not-the-same:{SECRET}": severity}
+
+
+def test_a_secret_that_agents_hide_blocks_nothing_where_nothing_is_encrypted():
+    cluster = cluster_of({1: broker(1, f"{SECRET}=s\n")}, {3000: CONTROLLER})
+    cluster = cluster._replace(nodes={id_: node.without_secrets() for id_, node in cluster.nodes.items()})
+    assert found(cluster) == {f"controller-setting:{SECRET}": "warning"}
+
+
+def test_acls_that_no_broker_reads_need_no_authorizer():
+    assert found(planned({1: broker(1)}), has_acls=True) == {}
+    assert "authorizer" in [
+        each.code for each in check_properties({"c": parse(CONTROLLER)}, SurveyedCluster(has_acls=True))
+    ]
+
+
+@pytest.mark.parametrize(("facts", "name", "last", "severity"), [
+    ({"unclean_topics": ["t"]}, UNCLEAN, 8, "blocker"),
+    ({"client_entities": {"/config/users/a": ["controller_mutation_rate"]}}, "controller_mutation_rate", 4, "blocker"),
+    ({"client_entities": {"/config/users/a": ["producer_byte_rate"]}}, "quotas", 4, "warning"),
+    ({"client_entities": {"/config/users/CN%3Da": ["SCRAM-SHA-256"]}}, "entity-names", 5, "warning"),
+    ({"client_entities": {"/config/clients/<default>": ["producer_byte_rate"]}}, "entity-names", 5, "warning"),
+    ({"has_acls": True}, "acls", 4, "warning"),
+    ({"secrets": [f"/config/brokers/1: {STORE}password"]}, "secrets", 4, "warning"),
+    ({"has_producer_ids": True}, "producer-ids", 5, "warning"),
+    ({"deleted_topics": ["t"]}, "pending-deletions", 5, "warning"),
+])  # fmt: skip
+def test_what_older_controllers_lose_is_named_up_to_the_last_such_release(facts, name, last, severity):
+    cluster, id_ = planned({1: broker(1, version="3.4")}), f"controller-release:{name}"
+    assert id_ not in found(cluster)
+    assert found(cluster, **facts)[id_] == "warning"
+    assert found(cluster, controllers_release=Release(3, last))[id_] == severity
+    assert id_ not in found(cluster, controllers_release=Release(3, last + 1))
+
+
+def test_limits_of_older_brokers():
+    def ids(version):
+        return list(found(planned({1: broker(1, "log.dirs=/a,/b\n", version)})))
+
+    assert ("broker-release:second-attempt" in ids("3.6"), ids("3.7"), ids("3.8")) == (
+        True,
+        ["broker-release:log.dirs"],
+        [],
+    )
+
+
+def test_unclean_elections_that_are_enabled_after_the_copy_get_a_warning():
+    files, image = planned({1: broker(1, version="3.8")}).files, image_of(ZkMigrationState.MIGRATION)
+    image.apply(TopicRecord(name="late", topic_id=b"7" * 16), 90, 1)
+    assert files.ignored_settings(image, Release(3, 8)) == []
+    image.apply(ConfigRecord(resource_type=ResourceType.TOPIC, resource_name="late", name=UNCLEAN, value="TRUE"), 91, 1)
+    (finding,) = files.ignored_settings(image, Release(3, 8))
+    assert (finding.id, finding.severity, "late" in finding.problem) == (
+        f"controller-release:{UNCLEAN}",
+        "warning",
+        True,
+    )
