@@ -75,5 +75,5 @@ def test_a_failure_shows_the_end_of_each_log(tmp_path: Path) -> None:
     lab = Lab(tmp_path)
     lab.nodes["broker-2"] = Node(process, 9, tmp_path)
     real_kafka.labs.add(lab)
-    assert dict(watching.sections(uses_shared=True))[f"log of broker-2: {process.log}"] == "it starts\nit ends"
-    assert not dict(watching.sections(uses_shared=False))
+    assert dict(watching.sections((), uses_shared=True))[f"log of broker-2: {process.log}"] == "it starts\nit ends"
+    assert not dict(watching.sections((), uses_shared=False))
