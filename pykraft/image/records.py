@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from pykraft.image.model import Acl, BrokerRegistration, ControllerRegistration, DelegationToken
+from pykraft.image.model import Acl, BrokerRegistration, ControllerRegistration, DelegationToken, PartitionRegistration
 from pykraft.protocol.records.access_control_entry_record import AccessControlEntryRecord
 from pykraft.protocol.records.delegation_token_record import DelegationTokenRecord
+from pykraft.protocol.records.partition_record import PartitionRecord
 from pykraft.protocol.records.register_broker_record import BrokerEndpoint, BrokerFeature, RegisterBrokerRecord
 from pykraft.protocol.records.register_controller_record import (
     ControllerEndpoint,
@@ -63,4 +64,25 @@ def delegation_token_record(token: DelegationToken) -> DelegationTokenRecord:
         max_timestamp=token.max_timestamp_ms,
         expiration_timestamp=token.expiration_timestamp_ms,
         token_id=token.token_id,
+    )
+
+
+def partition_record(
+    topic_id: Uuid, number: int, state: PartitionRegistration, assigns_directories: bool
+) -> PartitionRecord:
+    """The whole state of a partition; `assigns_directories` says whether the metadata.version has directories."""
+    return PartitionRecord(
+        partition_id=number,
+        topic_id=topic_id,
+        replicas=list(state.replicas),
+        isr=list(state.isr),
+        removing_replicas=list(state.removing_replicas),
+        adding_replicas=list(state.adding_replicas),
+        leader=state.leader,
+        leader_recovery_state=state.leader_recovery_state,
+        leader_epoch=state.leader_epoch,
+        partition_epoch=state.partition_epoch,
+        directories=list(state.all_directories()) if assigns_directories else [],
+        eligible_leader_replicas=list(state.elr) if state.elr else None,
+        last_known_elr=list(state.last_known_elr) if state.last_known_elr else None,
     )

@@ -23,6 +23,7 @@ from pykraft.image.model import (
 from pykraft.image.records import (
     access_control_entry_record,
     delegation_token_record,
+    partition_record,
     register_broker_record,
     register_controller_record,
 )
@@ -31,7 +32,6 @@ from pykraft.protocol.records import (
     client_quota_record,
     config_record,
     feature_level_record,
-    partition_record,
     producer_ids_record,
     topic_record,
     user_scram_credential_record,
@@ -172,7 +172,7 @@ class SnapshotCursor:
             )
             if not assigns:
                 self._require(not any(state.directories), f"the log directories of topic {name}")
-            yield ApiMessageAndVersion(_partition(topic_id, number, state, assigns), version)
+            yield ApiMessageAndVersion(partition_record(topic_id, number, state, assigns), version)
 
     def _original_topic(self, topic_id: Uuid) -> tuple[str, list[tuple[int, PartitionRegistration]]]:
         changed = self._changed.topics.get(topic_id)
@@ -234,23 +234,3 @@ class SnapshotCursor:
 
 def _plain(message: Any) -> ApiMessageAndVersion:
     return ApiMessageAndVersion(message, 0)
-
-
-def _partition(
-    topic_id: Uuid, number: int, state: PartitionRegistration, assigns_directories: bool
-) -> partition_record.PartitionRecord:
-    return partition_record.PartitionRecord(
-        partition_id=number,
-        topic_id=topic_id,
-        replicas=list(state.replicas),
-        isr=list(state.isr),
-        removing_replicas=list(state.removing_replicas),
-        adding_replicas=list(state.adding_replicas),
-        leader=state.leader,
-        leader_recovery_state=state.leader_recovery_state,
-        leader_epoch=state.leader_epoch,
-        partition_epoch=state.partition_epoch,
-        directories=list(state.all_directories()) if assigns_directories else [],
-        eligible_leader_replicas=list(state.elr) if state.elr else None,
-        last_known_elr=list(state.last_known_elr) if state.last_known_elr else None,
-    )

@@ -32,19 +32,24 @@ def latest_epoch_on_file(directory: Path) -> int | None:
     The file is written before the first batch of an epoch, by Kafka too, so no batch has a newer one. Raises
     `LogStateError` for a file that cannot be parsed, OSError.
     """
+    return max((epoch for epoch, _ in read_epochs(directory)), default=None)
+
+
+def read_epochs(directory: Path) -> list[tuple[int, int]]:
+    """The (epoch, start offset) entries of the file of `directory`, if it has one. Raises LogStateError, OSError."""
     path = directory / FILE_NAME
     text = read_state_file(path)
     if text is None:
-        return None
+        return []
     lines = text.split("\n")
     try:
         version, count = int(lines[0]), int(lines[1])
-        epochs = [int(line.split()[0]) for line in lines[2 : 2 + count]]
-        if version != 0 or len(epochs) != count:
+        entries = [(int(epoch), int(start)) for epoch, start in map(str.split, lines[2 : 2 + count])]
+        if version != 0 or len(entries) != count:
             raise ValueError
     except (ValueError, IndexError):
         raise LogStateError(path, "is not a leader epoch checkpoint: remove it, it is rebuilt from the log") from None
-    return max(epochs, default=None)
+    return entries
 
 
 class EpochCache:

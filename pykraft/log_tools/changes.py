@@ -59,7 +59,10 @@ def changes(step: Step) -> Iterator[Change]:
     """Yield all changes of a step."""
     if step.election is not None:
         leader = step.election.leader_id
-        yield Change("controller-election", f"Controller {leader} leads, epoch {step.image.epoch}", new=leader)
+        if leader < 0:  # The text of kafka-dump-log does not name the leader before Kafka 4.1.
+            yield Change("controller-election", f"A new controller leads, epoch {step.image.epoch}")
+        else:
+            yield Change("controller-election", f"Controller {leader} leads, epoch {step.image.epoch}", new=leader)
     for subject in _changed_subjects(step.delta):
         yield from subject.find(step.delta, step.image)
 
@@ -175,8 +178,11 @@ def partition_change(
     new: dict[str, Any] = {}
     if before is None:
         new = {"leader": after.leader, "isr": after.isr, "replicas": after.replicas}
-        text = f"created, leader {_ids(after.leader)}, in sync {_ids(after.isr)}, replicas {_ids(after.replicas)}"
-        return Change("partition-created", f"{topic}-{number}: {text}", tone, topic, number, new=new)
+        text = f"leader {_ids(after.leader)}, in sync {_ids(after.isr)}, replicas {_ids(after.replicas)}"
+        kind, verb = "partition-created", "created"
+        if after.leader_epoch < 0:  # An excerpt of a log lacks the creation.
+            kind, verb = "partition-offline" if tone else "partition-changed", "first seen"
+        return Change(kind, f"{topic}-{number}: {verb}, {text}", tone, topic, number, new=new)
     if _OTHER_FIELDS(before) == _OTHER_FIELDS(after) and (text := _leader_and_isr(before, after)):
         if before.leader != after.leader:
             old["leader"], new["leader"] = before.leader, after.leader
@@ -321,6 +327,9 @@ def _tokens(delta: MetadataDelta, image: MetadataImage) -> Iterator[Change]:
 def _producer_ids(delta: MetadataDelta, image: MetadataImage) -> Iterator[Change]:
     if delta.producer_ids is not None:
         found = image.producer_ids
+        if found.broker_id < 0:  # Written by a migration or a recovery.
+            yield Change("producer-ids", f"Producer ids continue at {found.next_producer_id}")
+            return
         text = f"Broker {found.broker_id} got producer ids up to {found.next_producer_id - 1}"
         yield Change("producer-ids", text, broker=found.broker_id)
 

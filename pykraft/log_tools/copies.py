@@ -4,11 +4,18 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from itertools import chain
+from pathlib import Path
 from typing import Final, NamedTuple
 
 import msgspec
+from msgspec.structs import replace
 
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.log.errors import LogError
+from pykraft.log.meta_properties import read_meta_properties
+from pykraft.log_tools.errors import NotALogError, RecordError
 from pykraft.log_tools.points import End, end_of
 from pykraft.log_tools.recorded import Progress, RecordedLog
 from pykraft.log_tools.words import counted
@@ -21,7 +28,9 @@ class Copy(msgspec.Struct, frozen=True):
     """One copy of a log and its last record.
 
     `state` is `most-advanced`, `behind`, `diverged`, or `unknown` if the copy has no offset in common with a more
-    advanced one. `diverges_at` is the first offset at which it differs from that copy.
+    advanced one. `diverges_at` is the first offset at which it differs from that copy. Two copies have a `conflict`
+    if they cannot be of one history, since the one with the highest epoch lacks what the other shows to be committed;
+    both are then `diverged`. `cluster_id`, `topics` and `partitions` are None where the copy does not tell them.
     """
 
     log: str
@@ -32,6 +41,10 @@ class Copy(msgspec.Struct, frozen=True):
     most_advanced: bool
     diverges_at: int | None
     text: str
+    cluster_id: str | None = None
+    topics: int | None = None
+    partitions: int | None = None
+    conflict: bool = False
 
 
 class _Run(NamedTuple):
@@ -54,6 +67,111 @@ class _Overlap(NamedTuple):
 def compare(logs: Sequence[RecordedLog], names: Sequence[str], progress: Progress | None = None) -> list[Copy]:
     """Return the state of each copy, in the given order. As in a Raft election, the most advanced copy is the one with
     the highest last epoch, and then the highest offset. Raises LogError, OSError."""
+    return compare_with_images(logs, names, progress)[0]
+
+
+def compare_with_images(
+    logs: Sequence[RecordedLog], names: Sequence[str], progress: Progress | None = None
+) -> tuple[list[Copy], list[MetadataImage | None]]:
+    """Return what `compare` does, and the last image of each copy that can be replayed. Raises LogError, OSError."""
+    copies, images = _ranked(logs, names, progress), [_image(log, progress) for log in logs]
+    for at, (log, image) in enumerate(zip(logs, images, strict=True)):
+        copies[at] = replace(copies[at], cluster_id=_cluster_id(log))
+        if image is not None:
+            copies[at] = replace(copies[at], topics=len(image.topics_by_id), partitions=image.partition_count)
+    leading = [at for at, each in enumerate(copies) if each.most_advanced]
+    for at, copy in enumerate([*copies]):
+        if at == leading[0]:
+            continue
+        best = leading[0]
+        if None not in (ids := (copy.cluster_id, copies[best].cluster_id)) and ids[0] != ids[1]:
+            copies[at] = _in_conflict(copy, f"has another cluster id than {names[best]}")
+        elif reason := _lack_of_committed(logs[best], copies[best], images[best], logs[at], copy, images[at]):
+            for each in leading:
+                copies[each] = _in_conflict(copies[each], f"has the highest epoch, but {reason} of {names[at]}")
+            copies[at] = _in_conflict(copy, f"has committed records that {names[best]} lacks")
+    return copies, images
+
+
+def log_directory(log: RecordedLog) -> Path:
+    """Return the directory that holds the files of a log. Its parent is the node's data directory."""
+    root = log.root.absolute()  # `.` has a parent too.
+    return root if root.is_dir() else root.parent
+
+
+def _cluster_id(log: RecordedLog) -> str | None:
+    with suppress(LogError, OSError):
+        if (meta := read_meta_properties(log_directory(log).parent)) is not None:
+            return meta.cluster_id
+    return None
+
+
+def _image(log: RecordedLog, progress: Progress | None) -> MetadataImage | None:
+    with suppress(LogError):  # Such as segments without their snapshot, whose records can still be compared.
+        return log.image(progress=progress)
+    return None
+
+
+def _in_conflict(copy: Copy, text: str) -> Copy:
+    return replace(copy, state="diverged", most_advanced=False, text=text, conflict=True)
+
+
+def _lack_of_committed(
+    best_log: RecordedLog,
+    best: Copy,
+    best_image: MetadataImage | None,
+    log: RecordedLog,
+    copy: Copy,
+    image: MetadataImage | None,
+) -> str | None:
+    """Say how the copy with the highest epoch lacks committed records of another copy, if that can be shown.
+
+    A snapshot holds only committed records. A broker is unfenced only after its registration is committed.
+    """
+    split = copy.diverges_at
+    if log.checkpoints and (end := log.checkpoints[-1].end.offset):
+        if best.last_offset < end - 1:
+            return f"ends before the snapshot at offset {end - 1}"
+        if (split is not None and split < end) or _contradicts(best_log, best_image, log, end - 1):
+            return f"contradicts the snapshot at offset {end - 1}"
+    if split is not None and image is not None and not copy.text.endswith(OTHER_CLUSTER):
+        served = (each for each in image.brokers.values() if not each.fenced or each.in_controlled_shutdown)
+        if any(each.epoch >= split for each in served) or (split == 0 and image.topics_by_id):
+            return f"from offset {split} on lacks committed records"
+    return None
+
+
+def _contradicts(best_log: RecordedLog, best_image: MetadataImage | None, log: RecordedLog, offset: int) -> bool:
+    """Return whether a log cannot have had the state of another log's snapshot, which ends with `offset`.
+
+    Epochs do not show that: a directory that was formatted again repeats them, and its NoOpRecords are equal too.
+    """
+    try:
+        committed = log.image(offset)
+    except LogError:
+        return False
+    with suppress(NotALogError, RecordError):
+        then = best_log.image(offset)
+        return then.topics_by_id.keys() != committed.topics_by_id.keys() or _incarnations(then) != _incarnations(
+            committed
+        )
+    if best_image is None:
+        return False
+    # Only what never goes back is left to compare. A broker's epoch is the offset of its registration.
+    older = {each for each in _incarnations(best_image) if each[1] <= offset}
+    if not older <= _incarnations(committed):
+        return True
+    if best_image.producer_ids.next_producer_id < committed.producer_ids.next_producer_id:
+        return True
+    # Every topic and every broker may have been removed since, but far more likely they were never there.
+    return bool(committed.topics_by_id) and not best_image.topics_by_id and not best_image.brokers
+
+
+def _incarnations(image: MetadataImage) -> set[tuple[int, int, bytes]]:
+    return {(each.id, each.epoch, each.incarnation_id) for each in image.brokers.values()}
+
+
+def _ranked(logs: Sequence[RecordedLog], names: Sequence[str], progress: Progress | None) -> list[Copy]:
     ends = [end_of(log) for log in logs]
     ranked = sorted(range(len(logs)), key=lambda at: (-ends[at].epoch, -ends[at].offset))
     found = {}

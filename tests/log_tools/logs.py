@@ -3,8 +3,13 @@
 import json
 from pathlib import Path
 
+import pykraft
 from pykraft.cli.main import main
-from pykraft.log.batch import encode_batches
+from pykraft.image.snapshot import snapshot_records
+from pykraft.log.batch import ControlRecordType, encode_batches, encode_control_batch
+from pykraft.log.checkpoint import CheckpointWriter
+from pykraft.log.epochs import OffsetAndEpoch
+from pykraft.protocol.messages.leader_change_message import LeaderChangeMessage, Voter
 from pykraft.protocol.record_frame import encode_record
 from pykraft.protocol.records.broker_registration_change_record import BrokerRegistrationChangeRecord
 from pykraft.protocol.records.config_record import ConfigRecord
@@ -15,7 +20,7 @@ from pykraft.protocol.records.register_broker_record import RegisterBrokerRecord
 from pykraft.protocol.records.topic_record import TopicRecord
 
 INCIDENT = Path(__file__).parents[1] / "data/incident"
-VERSIONS = {BrokerRegistrationChangeRecord: 1, PartitionChangeRecord: 2}
+VERSIONS = {BrokerRegistrationChangeRecord: 2, PartitionChangeRecord: 2, RegisterBrokerRecord: 3}
 NOON_MS = 1_714_564_800_000
 """2024-05-01T12:00:00Z"""
 
@@ -37,8 +42,8 @@ def change(name, number, **fields):
     return PartitionChangeRecord(partition_id=number, topic_id=topic_id(name), **fields)
 
 
-def register(key, *, fenced=False, epoch=0):
-    return RegisterBrokerRecord(broker_id=key, broker_epoch=epoch, fenced=fenced)
+def register(key, *, fenced=False, epoch=0, **fields):
+    return RegisterBrokerRecord(broker_id=key, broker_epoch=epoch, fenced=fenced, **fields)
 
 
 def broker(key, epoch=0, **fields):
@@ -55,6 +60,7 @@ class Log:
     def __init__(self, path, brokers=(1, 2, 3)):
         path.mkdir(exist_ok=True)
         self.path, self.offset, self.epoch, self.time_ms = path, -1, 1, NOON_MS - 1000
+        self.start_offset = 0
         self.add(*map(register, brokers))
 
     def add(self, *records, after_s=1):
@@ -62,9 +68,30 @@ class Log:
         self.time_ms += int(after_s * 1000)
         values = [encode_record(each, VERSIONS.get(type(each), 0)) for each in records]
         made = encode_batches(values, base_offset=self.offset + 1, leader_epoch=self.epoch, timestamp_ms=self.time_ms)
-        with (self.path / f"{0:020}.log").open("ab") as file:
-            file.writelines(made)
-        self.offset += len(values)
+        return self._append(made, len(values))
+
+    def elect(self, leader, voters=(100, 101, 102), after_s=1):
+        """Begin the next epoch, and return the offset of its first record."""
+        self.epoch, self.time_ms = self.epoch + 1, self.time_ms + int(after_s * 1000)
+        message = LeaderChangeMessage(0, leader, [*map(Voter, voters)], [*map(Voter, voters)])
+        records = [(ControlRecordType.LEADER_CHANGE, message.encode(0))]
+        where = {"base_offset": self.offset + 1, "leader_epoch": self.epoch, "timestamp_ms": self.time_ms}
+        return self._append([encode_control_batch(records, **where)], 1)
+
+    def compact(self):
+        """Replace all records with a snapshot."""
+        image, end = pykraft.open_log(self.path).image(), OffsetAndEpoch(self.offset + 1, self.epoch)
+        for path in [*self.path.iterdir()]:
+            path.unlink()
+        writer = CheckpointWriter(self.path, end, last_contained_timestamp_ms=self.time_ms, timestamp_ms=self.time_ms)
+        writer.append([encode_record(*each) for each in snapshot_records(image)])
+        writer.finish()
+        self.start_offset = end.offset
+
+    def _append(self, batches, records):
+        with (self.path / f"{self.start_offset:020}.log").open("ab") as file:
+            file.writelines(batches)
+        self.offset += records
         return self.offset
 
     def idle(self, batches):

@@ -123,6 +123,8 @@ def test_two_of_three_controllers_are_gone(tmp_path, capsys):
     options = "--to", tmp_path / "new", "--node-id", 3000, "--cluster-id", "MkU3OEVBNTcwNTJENDM2Qg"
     [found] = objects(capsys, "recover", INCIDENT / "behind", LOG, *options)
     assert (found["source"], found["old_voters"]) == (str(LOG), [3000, 3001, 3002])
-    assert objects(capsys, "history", tmp_path / "new") == objects(capsys, "history", LOG)
+    assert objects(capsys, "history", tmp_path / "new", "--until", found["last_offset"]) == objects(
+        capsys, "history", LOG
+    )
     ranked = objects(capsys, "compare", tmp_path / "new", INCIDENT / "successor", code=1)
     assert [each["state"] for each in ranked] == ["most-advanced", "diverged"]

@@ -70,7 +70,7 @@ def test_the_most_advanced_copy_is_continued_in_a_higher_epoch(tmp_path, capsys)
     [found] = objects(capsys, "recover", *NODE_IDS, "--to", "new")
     assert {path: data for path, data in contents(tmp_path).items() if target not in path.parents} == before
     assert (found["source"], found["node_id"], found["last_offset"]) == ("successor", 3001, 438)
-    assert "The records of leader from offset 435 on" in found["losses"][1]
+    assert "The records of leader from offset 435 on" in found["losses"][2]
     assert segment(target).read_bytes().startswith(whole)
     epochs = read_quorum_state(target / METADATA_DIRECTORY).leader_epoch, pykraft.open_log(target).image().epoch
     assert epochs == (found["epoch"], found["epoch"]) > (5000, 5000)
@@ -175,7 +175,7 @@ def test_the_directory_of_a_running_node_is_rejected(tmp_path):
 def test_an_open_transaction_is_among_the_losses(tmp_path, capsys):
     append(tmp_path / "leader", BeginTransactionRecord(), 438, 2)
     [found] = objects(capsys, "recover", "leader", "--to", "new")
-    assert "transaction from offset 438 on" in found["losses"][1]
+    assert "transaction from offset 438 on" in found["losses"][2]
 
 
 def test_the_identity_is_found_from_within_the_log_directory(tmp_path, capsys, monkeypatch):

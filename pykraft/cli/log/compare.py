@@ -24,7 +24,8 @@ def add_compare(parser: argparse.ArgumentParser) -> None:
     parser.epilog = (
         "example: pykraft log compare controller-1 controller-2 controller-3\n"
         "With --bootstrap-controller, the committed log of the running quorum is one more copy.\n"
-        "The most advanced copy has the highest last epoch, and then the highest offset.\n"
+        "The most advanced copy has the highest last epoch, and then the highest offset. It must have all that the"
+        " other copies show to be committed.\n"
         "Exit code: 0 the copies are equal or only behind, 1 they diverge, 2 error."
     )
     log_argument(parser)
@@ -58,12 +59,14 @@ def run_compare(options: argparse.Namespace) -> int:
 
 
 def print_copies(copies: Sequence[Copy]) -> None:
-    """Print a table with the last record and the state of each copy."""
+    """Print a table with the content, the last record and the state of each copy."""
     cells = [
-        (each.log, each.last_epoch, each.last_offset, clock(each.timestamp_ms, with_day=True), each.text)
+        (each.log, *("?" if value is None else value for value in (each.cluster_id, each.topics, each.partitions)),
+         each.last_epoch, each.last_offset, clock(each.timestamp_ms, with_day=True), each.text)
         for each in copies
-    ]
-    lines = table([("log", "last epoch", "last offset", "time (UTC)", "state"), *cells], right={1, 2}).split("\n")
+    ]  # fmt: skip
+    head = "log", "cluster id", "topics", "partitions", "last epoch", "last offset", "time (UTC)", "state"
+    lines = table([head, *cells], right={2, 3, 4, 5}).split("\n")
     paint = Painter()
     for line, tone in zip(lines, ("title", *(_TONES[each.state] for each in copies)), strict=True):
         paint.line((line, tone))

@@ -1,8 +1,8 @@
 """Makes a new data directory from what is left of a quorum that has lost its majority.
 
-The most advanced copy is taken byte for byte, and one batch in a higher epoch is appended. For a dynamic quorum that
-batch makes the new node the only voter. For a static quorum it is the same for every node, so that directories that are
-recovered from one input can form a quorum together.
+The most advanced copy is taken byte for byte, and the repairs are appended in a higher epoch. For a dynamic quorum a
+control batch before them makes the new node the only voter. For a static quorum the batches are the same for every
+node, so that directories that are recovered from one input can form a quorum together.
 """
 
 from __future__ import annotations
@@ -10,17 +10,16 @@ from __future__ import annotations
 import fcntl
 import random
 import shutil
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
 import msgspec
 
 from pykraft.common.address import HostPort
-from pykraft.errors import PykraftError
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ZkMigrationState
-from pykraft.log.batch import Batch, ControlRecordType, encode_batch, encode_control_batch
+from pykraft.log.batch import Batch, ControlRecordType, encode_batches, encode_control_batch
 from pykraft.log.checkpoint import checkpoint_name, iter_checkpoint, verify_checkpoint
 from pykraft.log.epochs import LEADER_EPOCH_MAX, EpochCache
 from pykraft.log.errors import CorruptLogError, LogStateError
@@ -30,15 +29,24 @@ from pykraft.log.new_directory import new_log_directory, require_new
 from pykraft.log.partition_metadata import check_topic
 from pykraft.log.quorum_state import read_quorum_state, write_quorum_state
 from pykraft.log.segment import segment_name
-from pykraft.log_tools.copies import OTHER_CLUSTER, Copy, compare
-from pykraft.log_tools.errors import DamagedLogError, RecordError, warn_once
+from pykraft.log_tools.copies import OTHER_CLUSTER, Copy, compare_with_images, log_directory
+from pykraft.log_tools.errors import DamagedLogError, NotALogError, RecordError, warn_once
 from pykraft.log_tools.locate import Checkpoint, base_offset
 from pykraft.log_tools.recorded import Place, Progress, RecordedLog
+from pykraft.log_tools.recovery.data_directories import Replica, data_directories, replicas_in
+from pykraft.log_tools.recovery.repairs import (
+    RecoveryError,
+    RepairedPartition,
+    StrayReplica,
+    UncheckedPartition,
+    repairs,
+)
 from pykraft.protocol.messages.leader_change_message import LeaderChangeMessage
 from pykraft.protocol.messages.leader_change_message import Voter as ElectingVoter
 from pykraft.protocol.messages.quorum_state_data import QuorumStateData
+from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from pykraft.protocol.record_frame import encode_record
-from pykraft.protocol.records.no_op_record import NoOpRecord
+from pykraft.protocol.records.abort_transaction_record import AbortTransactionRecord
 from pykraft.protocol.uuids import random_uuid, uuid_to_text
 from pykraft.raft.voter_set import ReplicaKey, VoterNode, VoterSet
 
@@ -46,8 +54,45 @@ EPOCH_STEP: Final = 1000
 """Added to the highest epoch of the inputs, since the lost controllers may have had higher ones."""
 
 
-class RecoveryError(PykraftError):
-    """The inputs or options do not allow a recovery. The message says what to do."""
+class ConflictError(RecoveryError):
+    """The copies cannot be of one history. `copies` has what each holds."""
+
+    def __init__(self, copies: list[Copy]) -> None:
+        super().__init__(
+            f"{'; '.join(f'{each.log} {each.text}' for each in copies if each.conflict)}. One of them was formatted"
+            " again, or comes from another cluster or an earlier recovery: leave out each copy that lacks your topics"
+        )
+        self.copies = copies
+
+
+class Inputs(msgspec.Struct):
+    """What is left of a cluster: copies of its log with their names, and the data directories of its nodes."""
+
+    logs: list[RecordedLog] = []
+    names: list[str] = []
+    directories: dict[Path, str] = {}
+    """Each has a meta.properties. The values are the names of the inputs that hold them."""
+
+    @classmethod
+    def at(cls, paths: Sequence[Path], opened: Callable[[Path], RecordedLog]) -> Inputs:
+        """Find the inputs. A path may be a data directory without a metadata log. Raises LogError, OSError."""
+        found = cls()
+        for path in paths:
+            directories = [*data_directories(path)]
+            if not directories or any(_has_log(each) for each in directories):
+                log = opened(path)
+                found.logs.append(log)
+                found.names.append(str(path))
+                data = log_directory(log).parent
+                directories += [data] if (data / "meta.properties").exists() else []
+            found.directories.update((each.resolve(), str(path)) for each in directories)
+        if not found.logs:
+            raise NotALogError(f"no input has a {METADATA_DIRECTORY}: also name a node's metadata.log.dir")
+        return found
+
+
+def _has_log(directory: Path) -> bool:
+    return any(directory.glob(f"{METADATA_DIRECTORY}/[0-9]*")) or any(directory.glob("[0-9]*.log"))
 
 
 class Identity(msgspec.Struct, frozen=True):
@@ -62,7 +107,8 @@ class Recovery(msgspec.Struct, frozen=True):
     """A recovered directory. `last_offset` and `timestamp_ms` are those of the last record of `source`.
 
     `endpoint` is the voter's address in the log, or None for a static quorum. `open_transaction` is the offset at which
-    a transaction begins that the log does not end.
+    a transaction begins that the log does not end. `missing_brokers` are registered, and no copy is known to be theirs.
+    `combined_nodes` have both roles. `lacking_topics` are only in copies that have, or may have, diverged.
     """
 
     directory: str
@@ -79,13 +125,19 @@ class Recovery(msgspec.Struct, frozen=True):
     is_migrating: bool
     copies: list[Copy]
     open_transaction: int | None
+    migration_state: str
+    missing_brokers: list[int]
+    combined_nodes: list[int]
+    lacking_topics: list[str]
+    repaired_partitions: list[RepairedPartition]
+    unchecked_partitions: list[UncheckedPartition]
+    stray_replicas: list[StrayReplica]
 
 
 class _Content:
     """The intact files of a copy, and what its control records say. Raises LogError, OSError."""
 
     def __init__(self, log: RecordedLog, progress: Progress | None) -> None:
-        self.image = log.image(progress=progress)
         self.checkpoints = [each for each in reversed(log.starting_points()) if _is_intact(each)]
         self.voters: VoterSet | None = None
         self.voter_ids: Sequence[int] = ()
@@ -113,48 +165,74 @@ class _Content:
                 self.voter_ids = [each.voter_id for each in election.voters]
 
 
-def recover(
-    logs: Sequence[RecordedLog], names: Sequence[str], target: Path, wanted: Identity, progress: Progress | None = None
-) -> Recovery:
+def recover(inputs: Inputs, target: Path, wanted: Identity, progress: Progress | None = None) -> Recovery:
     """Write the data directory `target` from the most advanced log. Raises RecoveryError, LogError, OSError."""
     require_new(target)
+    logs, names = inputs.logs, inputs.names
     for log, name in zip(logs, names, strict=True):
-        _check_input(log, name, target)
-    metas = [read_meta_properties(_directory(log).parent) for log in logs]
-    cluster_id = _cluster_id(metas, names, wanted.cluster_id)
+        data = log_directory(log).resolve().parent
+        _check_input(data if data == Path(name).resolve() else log.root.resolve(), data, name, target)
+    for data, name in inputs.directories.items():
+        _check_input(data, data, name, target)
+    metas = {data: meta for data in inputs.directories if (meta := read_meta_properties(data))}
+    cluster_id = _cluster_id({str(data): meta for data, meta in metas.items()}, wanted.cluster_id)
     try:
-        copies = compare(logs, names, progress)
+        copies, images = compare_with_images(logs, names, progress)
+        if any(each.conflict for each in copies):
+            raise ConflictError(copies)
         if foreign := next((each for each in copies if each.text.endswith(OTHER_CLUSTER)), None):
             raise RecoveryError(f"{foreign.log} {foreign.text}: name the copies of one cluster")
         ranked = sorted(range(len(logs)), key=lambda at: (-copies[at].last_epoch, -copies[at].last_offset))
         log, best = logs[ranked[0]], copies[ranked[0]]
-        content = _Content(log, progress)
+        image, content = images[ranked[0]] or log.image(), _Content(log, progress)
     except (DamagedLogError, RecordError) as damage:
         raise RecoveryError(
             f"{damage.path} cannot be read at offset {damage.offset}: {damage.reason}; leave this copy out, or copy it"
             f" and {_repair(logs, damage.path, damage.position)}"
         ) from damage
-    if best.last_offset < 0 or not content.image.features:
+    if best.last_offset < 0 or not image.features:
         raise RecoveryError(f"{best.log} has no cluster to recover: name a whole __cluster_metadata-0 with records")
-    voter_ids = content.voter_ids or sorted(content.image.controllers)
-    node_id = _node_id(wanted.node_id, [metas[at] for at in ranked], voter_ids, content.image)
+    owners = [metas.get(log_directory(logs[at]).parent.resolve()) for at in ranked]
+    voter_ids = content.voter_ids or sorted(image.controllers)
+    node_id = _node_id(wanted.node_id, owners, voter_ids, image)
     key = ReplicaKey(node_id, random_uuid(random.SystemRandom()))
     voter = _voter(key, wanted.endpoint, content.voters)
     epoch = max(*(each.last_epoch for each in copies), *map(_stored_epoch, logs)) + EPOCH_STEP
     if epoch >= LEADER_EPOCH_MAX:
         raise RecoveryError(f"no epoch is left above {epoch - EPOCH_STEP}: leave out the quorum-state that has it")
+    open_transaction, values = image.transaction_start_offset, []
+    if open_transaction is not None:
+        abort = AbortTransactionRecord(reason="the quorum was recovered")
+        image.apply(abort, best.last_offset + 1, epoch)
+        values.append(encode_record(abort, 0))
+    found = repairs(image, _replicas(metas, progress))
+    batches = _new_batches(content, voter, values + found.values, best, epoch)
     with new_log_directory(target) as directory:
-        _write_log(log, content, directory, _last_batch(content, voter, best, epoch), best.last_offset + 1, epoch)
+        _write_log(log, content, directory, b"".join(batches), best.last_offset + 1, epoch)
         # Without voters, the file fits any controller.quorum.voters.
         write_quorum_state(directory, QuorumStateData(leader_epoch=epoch), 0 if voter is None else 1)
     write_meta_properties(target, MetaProperties(cluster_id, node_id, key.directory_id))
+    unsure = [each for each, copy in zip(images, copies, strict=True) if each and copy.state in ("diverged", "unknown")]
+    migration = image.zk_migration_state
     return Recovery(
         str(target), best.log, cluster_id, node_id, uuid_to_text(key.directory_id), int(voter is not None),
         None if voter is None else str(HostPort(*next(iter(voter.endpoints.values())))),
         epoch, best.last_offset, best.timestamp_ms, sorted(voter_ids),
-        content.image.zk_migration_state in (ZkMigrationState.PRE_MIGRATION, ZkMigrationState.MIGRATION), copies,
-        content.image.transaction_start_offset,
+        migration in (ZkMigrationState.PRE_MIGRATION, ZkMigrationState.MIGRATION), copies, open_transaction,
+        migration_state=migration.name,
+        missing_brokers=sorted(image.brokers.keys() - {each.node_id for each in owners if each}),
+        combined_nodes=sorted(image.brokers.keys() & {*voter_ids, *image.controllers, node_id}),
+        lacking_topics=sorted({name for each in unsure for name in each.topics_by_name} - image.topics_by_name.keys()),
+        repaired_partitions=found.repaired, unchecked_partitions=found.unchecked, stray_replicas=found.stray,
     )  # fmt: skip
+
+
+def _replicas(metas: Mapping[Path, MetaProperties], progress: Progress | None) -> Iterator[Replica]:
+    for done, (directory, meta) in enumerate(metas.items(), 1):
+        if meta.node_id is not None:
+            yield from replicas_in(directory, meta.node_id)
+        if progress is not None:
+            progress(done, len(metas))
 
 
 def _repair(logs: Sequence[RecordedLog], damaged: Path, position: int) -> str:
@@ -168,16 +246,9 @@ def _repair(logs: Sequence[RecordedLog], damaged: Path, position: int) -> str:
     return f"cut that file off at byte {position} and remove the later segments, whose changes are then lost"
 
 
-def _directory(log: RecordedLog) -> Path:
-    root = log.root.absolute()  # `.` has a parent too.
-    return root if root.is_dir() else root.parent
-
-
-def _check_input(log: RecordedLog, name: str, target: Path) -> None:
-    """Reject a log whose node is running, and a target inside the node's data directory."""
-    data = _directory(log).resolve().parent
-    is_data = (data / "meta.properties").exists() or data == Path(name).resolve()
-    if target.resolve().is_relative_to(data if is_data else log.root.resolve()):
+def _check_input(unchanged: Path, data: Path, name: str, target: Path) -> None:
+    """Reject a target inside `unchanged`, and a data directory whose node is running."""
+    if target.resolve().is_relative_to(unchanged):
         raise RecoveryError(f"{target} is inside {name}, which must not change: name another directory")
     try:
         with (data / LOCK_NAME).open("rb") as file:
@@ -188,8 +259,8 @@ def _check_input(log: RecordedLog, name: str, target: Path) -> None:
         pass  # A copy has no lock file, and some file systems have no locks.
 
 
-def _cluster_id(metas: Sequence[MetaProperties | None], names: Sequence[str], given: str | None) -> str:
-    found = {meta.cluster_id: name for meta, name in zip(metas, names, strict=True) if meta and meta.cluster_id}
+def _cluster_id(metas: Mapping[str, MetaProperties], given: str | None) -> str:
+    found = {meta.cluster_id: name for name, meta in metas.items() if meta.cluster_id}
     if given is not None:
         found.setdefault(given, "--cluster-id")
     if len(found) > 1:
@@ -231,7 +302,7 @@ def _voter(key: ReplicaKey, endpoint: HostPort | None, voters: VoterSet | None) 
 
 def _stored_epoch(log: RecordedLog) -> int:
     try:
-        state = read_quorum_state(_directory(log))
+        state = read_quorum_state(log_directory(log))
     except LogStateError as error:
         warn_once(f"{error.path} cannot be used, so only the epochs of the records count")
         return 0
@@ -247,14 +318,18 @@ def _is_intact(checkpoint: Checkpoint) -> bool:
     return True
 
 
-def _last_batch(content: _Content, voter: VoterNode | None, best: Copy, epoch: int) -> bytes:
-    where = {"base_offset": best.last_offset + 1, "leader_epoch": epoch, "timestamp_ms": best.timestamp_ms}
-    if voter is None or content.voters is None:
-        return encode_batch([encode_record(NoOpRecord(), 0)], **where)
-    alone = [ElectingVoter(voter_id=voter.key.id)]
-    election = LeaderChangeMessage(version=0, leader_id=voter.key.id, voters=alone, granting_voters=alone)
-    sets = [each.control_records()[-1] for each in _voter_sets(content.voters, voter)]
-    return encode_control_batch([(ControlRecordType.LEADER_CHANGE, election.encode(0)), *sets], **where)
+def _new_batches(
+    content: _Content, voter: VoterNode | None, values: Sequence[bytes], best: Copy, epoch: int
+) -> Iterator[bytes]:
+    offset, time_ms = best.last_offset + 1, best.timestamp_ms
+    if voter is not None and content.voters is not None:
+        alone = [ElectingVoter(voter_id=voter.key.id)]
+        election = LeaderChangeMessage(version=0, leader_id=voter.key.id, voters=alone, granting_voters=alone)
+        records = [(ControlRecordType.LEADER_CHANGE.value, election.encode(0))]
+        records += [each.control_records()[-1] for each in _voter_sets(content.voters, voter)]
+        yield encode_control_batch(records, base_offset=offset, leader_epoch=epoch, timestamp_ms=time_ms)
+        offset += len(records)
+    yield from encode_batches(values, base_offset=offset, leader_epoch=epoch, timestamp_ms=time_ms)
 
 
 def _voter_sets(voters: VoterSet, only: VoterNode) -> Iterator[VoterSet]:
@@ -265,7 +340,7 @@ def _voter_sets(voters: VoterSet, only: VoterNode) -> Iterator[VoterSet]:
     yield VoterSet([only])
 
 
-def _write_log(log: RecordedLog, content: _Content, directory: Path, batch: bytes, offset: int, epoch: int) -> None:
+def _write_log(log: RecordedLog, content: _Content, directory: Path, added: bytes, offset: int, epoch: int) -> None:
     for end, path in content.checkpoints:
         _copy(path, directory / checkpoint_name(end))
     last, size = directory / segment_name(offset), 0
@@ -276,7 +351,7 @@ def _write_log(log: RecordedLog, content: _Content, directory: Path, batch: byte
         size = content.end.position
     with open(last, "ab", opener=open_private) as file:
         file.truncate(size)  # An incomplete append may follow.
-        file.write(batch)
+        file.write(added)
     content.epochs.assign(epoch, offset)
     content.epochs.write(directory)
     check_topic(directory)

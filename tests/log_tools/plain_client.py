@@ -1,0 +1,94 @@
+"""A client for pykraft's brokers and Kafka's that hides nothing: no cache, and no retry that the test does not see."""
+
+from contextlib import suppress
+
+from pykraft.protocol.api import response_class
+from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.messages import alter_partition_reassignments_request as reassignments
+from pykraft.protocol.messages import create_topics_request as topics
+from pykraft.protocol.messages.elect_leaders_request import ElectLeadersRequestData, TopicPartitions
+from pykraft.protocol.messages.init_producer_id_request import InitProducerIdRequestData
+from pykraft.protocol.messages.metadata_request import MetadataRequestData, MetadataRequestTopic
+from pykraft.transport import BlockingConnection
+from tests.clients.raw_records import batch, fetch_request, produce_request, values
+from tests.waiting import until
+
+DEADLINE_S = 120
+
+
+def eventually(attempt, what):
+    """Return the first true result of an attempt, which may fail to connect until then."""
+    found = []
+
+    def succeeds():
+        with suppress(OSError):
+            found[:] = [attempt()]
+        return any(found)
+
+    until(succeeds, what, deadline_s=DEADLINE_S, poll_s=0.05)
+    return found[0]
+
+
+class PlainClient:
+    """Works with partition 0 of each topic. `ports` has the brokers' ports on this host, by id."""
+
+    def __init__(self, ports, timeout_s=30):
+        self.ports, self.timeout_s = ports, timeout_s
+
+    def send(self, via, request, version):
+        with BlockingConnection("127.0.0.1", self.ports[via], "test", self.timeout_s) as connection:
+            return connection.ask(request, version, response_class(request.API_KEY))
+
+    def metadata(self, via, topic):
+        request = MetadataRequestData([MetadataRequestTopic(name=topic)], allow_auto_topic_creation=False)
+        return self.send(via, request, 9)
+
+    def state(self, via, topic):
+        return next(iter(self.metadata(via, topic).topics[0].partitions), None)
+
+    def wait_state(self, via, topic, holds, what):
+        return eventually(lambda: (state := self.state(via, topic)) and holds(state) and state, f"{topic}: {what}")
+
+    def wait_brokers(self, via, count):
+        eventually(lambda: len(self.metadata(via, "any").brokers) == count, f"{count} brokers")
+
+    def create(self, via, topic, replicas, min_isr=1):
+        new = topics.CreatableTopic(topic, -1, -1, [topics.CreatableReplicaAssignment(0, replicas)])
+        new.configs = [topics.CreatableTopicConfig("min.insync.replicas", str(min_isr))]
+        request = topics.CreateTopicsRequestData(topics=[new], timeout_ms=30_000)
+        done = ErrorCode.NONE, ErrorCode.TOPIC_ALREADY_EXISTS
+        eventually(lambda: self.send(via, request, 5).topics[0].error_code in done, f"{topic} is created")
+
+    def reassign(self, via, topic, replicas):
+        wanted = reassignments.ReassignableTopic(topic, [reassignments.ReassignablePartition(0, replicas)])
+        request = reassignments.AlterPartitionReassignmentsRequestData(topics=[wanted])
+        eventually(lambda: not self.send(via, request, 0).error_code, f"{topic} is reassigned")
+
+    def elect(self, via, topic, *, is_unclean=False):
+        self.send(via, ElectLeadersRequestData(int(is_unclean), [TopicPartitions(topic, [0])]), 2)
+
+    def try_write(self, via, topic, value, timeout_ms=5000):
+        """Write the first batch of a new idempotent producer with acks=all. Return whether it was acknowledged."""
+        state = self.state(via, topic)
+        if state is None or state.leader_id < 0:
+            return False
+        producer = self.send(state.leader_id, InitProducerIdRequestData(None, 60_000), 1)
+        if producer.error_code:
+            return False
+        request = produce_request(topic, batch(value, producer=(producer.producer_id, 0, 0)), timeout_ms=timeout_ms)
+        return not self.send(state.leader_id, request, 9).responses[0].partition_responses[0].error_code
+
+    def write(self, via, topic, value):
+        eventually(lambda: self.try_write(via, topic, value), f"{topic} acknowledges {value}")
+
+    def read(self, via, topic):
+        """Return the committed values."""
+
+        def fetched():
+            state = self.state(via, topic)
+            if state is None or state.leader_id < 0:
+                return None
+            found = self.send(state.leader_id, fetch_request(topic), 12).responses[0].partitions[0]
+            return not found.error_code and found
+
+        return set(values(eventually(fetched, f"{topic} is read")))

@@ -1,0 +1,195 @@
+"""What `log recover` refuses, repairs and names, on small logs and data directories."""
+
+import shutil
+
+import pytest
+
+import pykraft
+from pykraft.cli.main import main
+from pykraft.log.meta_properties import MetaProperties, write_meta_properties
+from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
+from pykraft.protocol.records.begin_transaction_record import BeginTransactionRecord
+from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
+from pykraft.protocol.records.producer_ids_record import ProducerIdsRecord
+from pykraft.protocol.records.zk_migration_state_record import ZkMigrationStateRecord
+from tests.log_tools.disks import messages, write_replica
+from tests.log_tools.logs import Log, change, objects, topic, topic_id
+
+CLUSTER_ID = "MkU3OEVBNTcwNTJENDM2Qg"
+DIRECTORIES = [b"1" * 16, b"2" * 16]
+
+
+@pytest.fixture(autouse=True)
+def _in_tmp_path(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+def node(path, node_id):
+    path.mkdir(exist_ok=True)
+    write_meta_properties(path, MetaProperties(CLUSTER_ID, node_id))
+    return path
+
+
+def new_log(path, node_id=9, brokers=(1, 2)):
+    log = Log(node(path, node_id) / METADATA_DIRECTORY, brokers)
+    log.add(FeatureLevelRecord("metadata.version", 25))
+    return log
+
+
+@pytest.fixture
+def log(tmp_path):
+    log = new_log(tmp_path / "c")
+    log.add(*topic("a", [1, 2]), change("a", 0, directories=DIRECTORIES))
+    return log
+
+
+def replica(tmp_path, broker, epoch, end, name="a", start=0):
+    data = node(tmp_path / f"b{broker}", broker)
+    return write_replica(data, f"{name}-0", topic_id(name), messages(end, 0), [(epoch, start)])
+
+
+def recovered(capsys, *inputs):
+    [found] = objects(capsys, "recover", *inputs, "--to", "new", "--node-id", 9)
+    image = pykraft.open_log("new").image()
+    return found, image, image.partition(topic_id("a"), 0)
+
+
+def test_ids_and_epochs_are_ahead_and_the_rest_stays(log, capsys):
+    log.add(ProducerIdsRecord(1, 0, 3000))
+    old = pykraft.open_log("c").image()
+    found, image, state = recovered(capsys, "c")
+    assert image.producer_ids.next_producer_id == 1_000_003_000
+    assert (state.leader_epoch, state.partition_epoch) == (100_000, 100_001)
+    assert (state.replicas, state.isr, state.leader, state.directories) == ((1, 2), (1, 2), 1, (*DIRECTORIES,))
+    assert image.brokers == old.brokers
+    assert found["missing_brokers"] == [1, 2]
+    assert "brokers 1 and 2" in found["losses"][0]
+
+
+def test_an_open_transaction_is_aborted_before_the_repairs(log, capsys):
+    log.add(BeginTransactionRecord(), *topic("b", [1]), ProducerIdsRecord(1, 0, 7000))
+    _, image, state = recovered(capsys, "c")
+    assert (image.in_transaction, [*image.topics_by_name], state.leader_epoch) == (False, ["a"], 100_000)
+    assert image.producer_ids.next_producer_id == 1_000_000_000
+
+
+@pytest.mark.parametrize(
+    ("one", "two", "isr"),
+    [((0, 5), (0, 5), (1, 2)), ((0, 5), (0, 6), (2,)), ((1, 2), (0, 9), (1,)), ((200_000, 0), (0, 0), (1,))],
+)
+def test_replicas_rank_by_epoch_and_then_by_end(one, two, isr, log, tmp_path, capsys):
+    replica(tmp_path, 1, *one), replica(tmp_path, 2, *two)
+    found, _, state = recovered(capsys, "c", "b1", "b2")
+    assert (state.isr, state.leader, len(found["repaired_partitions"])) == (isr, isr[0], 2 - len(isr))
+    assert state.leader_epoch == one[0] + 100_000
+    assert found["unchecked_partitions"] == []
+
+
+def test_an_eligible_leader_that_is_behind_is_removed(log, tmp_path, capsys):
+    log.add(change("a", 0, isr=[1], eligible_leader_replicas=[2], last_known_elr=[2]))
+    replica(tmp_path, 1, 0, 5), replica(tmp_path, 2, 0, 4)
+    _, _, state = recovered(capsys, "c", "b1", "b2")
+    assert (state.isr, state.elr, state.last_known_elr) == ((1,), (), ())
+
+
+def test_what_a_crash_has_torn_does_not_count(log, tmp_path, capsys):
+    torn = replica(tmp_path, 1, 3, 6, start=6)
+    replica(tmp_path, 2, 0, 6)
+    segment, size = torn / f"{0:020}.log", len(messages(1, 0)[0])
+    segment.write_bytes(segment.read_bytes()[:-2] + b"??" + bytes(100))
+    entries = b"".join(offset.to_bytes(4) + (offset * size).to_bytes(4) for offset in (2, 5, 9))
+    segment.with_suffix(".index").write_bytes(entries + bytes(80))
+    assert recovered(capsys, "c", "b1", "b2")[2].isr == (2,)
+
+
+@pytest.mark.parametrize("lost", ["", "partition.metadata", f"{0:020}.log"])
+def test_a_missing_replica_changes_nothing_and_is_named(lost, log, tmp_path, capsys):
+    replica(tmp_path, 1, 0, 5)
+    directory = replica(tmp_path, 2, 0, 4)
+    (directory / lost).unlink() if lost else shutil.rmtree(directory)
+    found, _, state = recovered(capsys, "c", "b1", "b2")
+    assert (state.isr, found["unchecked_partitions"]) == ((1, 2), [{"topic": "a", "partition": 0, "brokers": [2]}])
+    assert any("Acknowledged messages of a-0" in each for each in found["losses"])
+
+
+def test_partitions_that_the_log_lacks_or_assigns_elsewhere_are_listed(log, tmp_path, capsys):
+    replica(tmp_path, 1, 0, 5, "late"), replica(tmp_path, 3, 0, 5)
+    replica(tmp_path, 1, 0, 5, "old").rename(tmp_path / "b1/old-0.0123456789abcdef-delete")
+    found, _, _ = recovered(capsys, "c", "b1", "b3")
+    assert [(each["topic"], each["broker"], each["replicas"]) for each in found["stray_replicas"]] == [
+        ("late", 1, []),
+        ("a", 3, [1, 2]),
+    ]
+    assert all(name in " ".join(found["losses"]) for name in ("late-0 on broker 1", "a-0 on broker 3"))
+
+
+def test_two_states_of_one_replica_are_refused(log, tmp_path):
+    replica(tmp_path, 1, 0, 5).parent.rename(tmp_path / "backup")
+    replica(tmp_path, 1, 0, 6)
+    assert main(["log", "recover", "c", "b1", "backup", "--to", "new", "--node-id", "9"]) == 2
+
+
+def test_the_steps_fit_nodes_with_both_roles(tmp_path, capsys):
+    new_log(tmp_path / "c", 1).elect(1, voters=(1, 2, 3))
+    [found] = objects(capsys, "recover", "c", "--to", "new")
+    steps = " ".join(found["steps"])
+    assert (found["combined_nodes"], found["missing_brokers"]) == ([1, 2], [2])
+    assert all(each in steps for each in ("except on node 1", "put no copy there", "node 2, set process.roles=broker"))
+
+
+@pytest.mark.parametrize(("state", "step", "next_id"), [(1, "kraft_metadata_offset", 10**9), (2, "Do not start", -1)])
+def test_the_steps_fit_a_migration(state, step, next_id, tmp_path, capsys):
+    new_log(tmp_path / "c").add(ZkMigrationStateRecord(state))
+    found, image, _ = recovered(capsys, "c")
+    assert (step in found["steps"][2], image.producer_ids.next_producer_id) == (True, next_id)
+
+
+@pytest.mark.parametrize("new_epoch", [1, 2])
+@pytest.mark.parametrize(("idle", "has_snapshot"), [(0, False), (30, False), (30, True)])
+def test_a_directory_that_was_formatted_again_is_refused(new_epoch, idle, has_snapshot, log, tmp_path, capsys):
+    """The new log ends before the old one's snapshot, passes it, or has only a later snapshot of its own."""
+    log.idle(5)
+    log.compact()
+    empty = new_log(tmp_path / "empty", brokers=())
+    empty.epoch = new_epoch
+    empty.idle(1 + idle)
+    if has_snapshot:
+        empty.compact()
+    if (new_epoch, idle) == (1, 0):  # Nothing tells it from a copy that lags.
+        assert recovered(capsys, "empty", "c")[0]["source"] == "c"
+        return
+    copies = objects(capsys, "compare", "empty", "c", code=1)
+    assert [(each["cluster_id"], each["topics"], each["partitions"], each["most_advanced"]) for each in copies] == [
+        (CLUSTER_ID, 0, 0, False),
+        (CLUSTER_ID, 1, 1, False),
+    ]
+    assert main(["log", "recover", "empty", "c", "--to", "new", "--node-id", "9"]) == 2
+    assert (CLUSTER_ID in capsys.readouterr().out, (tmp_path / "new").exists()) == (True, False)
+
+
+@pytest.mark.parametrize("is_compacted", [False, True])
+def test_a_copy_that_only_lags_is_accepted(is_compacted, log, tmp_path, capsys):
+    log.idle(5)
+    log.compact()
+    shutil.copytree(tmp_path / "c", tmp_path / "behind")
+    log.epoch = 2
+    log.add(*topic("b", [1]))
+    log.idle(5)
+    if is_compacted:
+        log.compact()
+    assert objects(capsys, "compare", "behind", "c")[1]["most_advanced"]
+    assert recovered(capsys, "behind", "c")[0]["source"] == "c"
+
+
+def test_topics_of_a_diverged_copy_are_named(log, tmp_path, capsys):
+    shutil.copytree(tmp_path / "c", tmp_path / "later")
+    offset = log.offset
+    log.add(*topic("uncommitted", [1]))
+    log.path, log.offset, log.epoch = tmp_path / "later" / METADATA_DIRECTORY, offset, 2
+    log.idle(1)
+    assert recovered(capsys, "c", "later")[0]["lacking_topics"] == ["uncommitted"]
+
+
+def test_copies_with_different_cluster_ids_diverge(log, tmp_path, capsys):
+    write_meta_properties(shutil.copytree(tmp_path / "c", tmp_path / "other"), MetaProperties("A" * 21 + "w", 9))
+    assert [each["conflict"] for each in objects(capsys, "compare", "c", "other", code=1)] == [False, True]
