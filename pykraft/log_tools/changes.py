@@ -17,8 +17,7 @@ from pykraft.image.fast_forward import PartitionStep
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import NO_LEADER, ConfigResource, LeaderRecoveryState, PartitionRegistration, ResourceType
 from pykraft.log_tools.compiled_json import Cached
-from pykraft.log_tools.keyframes import Step
-from pykraft.log_tools.words import (
+from pykraft.log_tools.formatting import (
     BAD,
     TONES,
     acl_text,
@@ -32,6 +31,7 @@ from pykraft.log_tools.words import (
     quota_text,
     resource_text,
 )
+from pykraft.log_tools.keyframes import Step
 
 
 class Change(msgspec.Struct, gc=False, omit_defaults=True):

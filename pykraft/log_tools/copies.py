@@ -16,9 +16,9 @@ from pykraft.image.metadata_image import MetadataImage
 from pykraft.log.errors import LogError
 from pykraft.log.meta_properties import read_meta_properties
 from pykraft.log_tools.errors import NotALogError, RecordError
+from pykraft.log_tools.formatting import counted
 from pykraft.log_tools.points import End, end_of
 from pykraft.log_tools.recorded import Progress, RecordedLog
-from pykraft.log_tools.words import counted
 
 OTHER_CLUSTER: Final = " within one epoch, so it is of another cluster or was edited"
 """Ends the text of such a copy. An epoch has one leader, so copies of one log never differ within it."""

@@ -10,12 +10,12 @@ import msgspec
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import NO_LEADER
 from pykraft.log_tools.changes import target_replicas
+from pykraft.log_tools.formatting import BAD, DAY_MS, WARN, broker_state, brokers_text, clock, counted, duration, listed
 from pykraft.log_tools.history import unknown_topic
 from pykraft.log_tools.playback import Playback
 from pykraft.log_tools.points import Window
 from pykraft.log_tools.recorded import Progress, RecordedLog
 from pykraft.log_tools.witness import MIN_ISR, Mark, MinIsr, Trouble, Witness
-from pykraft.log_tools.words import BAD, DAY_MS, WARN, broker_state, brokers_text, clock, counted, duration, listed
 
 KINDS: Final = {
     "offline-partition": BAD,

@@ -12,12 +12,12 @@ from collections.abc import Callable, Iterator
 
 from pykraft.log.batch import HEADER_SIZE, read_header
 from pykraft.log_tools.changes import Change
+from pykraft.log_tools.formatting import BAD
 from pykraft.log_tools.history import Selection, history
 from pykraft.log_tools.locate import base_offset
 from pykraft.log_tools.points import Window
 from pykraft.log_tools.recorded import DamagedLogError, LoggedBatch, NotALogError, Place, RecordedLog
 from pykraft.log_tools.seek import last_batch
-from pykraft.log_tools.words import BAD
 
 Wait = Callable[[Place | None], None]
 """Blocks until the log may have grown. Everything before the place has been read."""

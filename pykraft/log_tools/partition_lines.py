@@ -18,7 +18,7 @@ from pykraft.image.model import NO_LEADER, NO_LEADER_CHANGE, PartitionRegistrati
 from pykraft.image.partition_merge import SHARED_MAX
 from pykraft.log.no_ops import NO_OP_VALUE
 from pykraft.log_tools.changes import IDS, changes_of, line_of
-from pykraft.log_tools.words import clock
+from pykraft.log_tools.formatting import clock
 from pykraft.protocol.errors import ProtocolError
 
 _IDS_IN_HEAD: Final = slice(3, CHANGE_HEAD.size)

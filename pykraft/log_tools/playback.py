@@ -16,11 +16,11 @@ from pykraft.image.delta import MetadataDelta
 from pykraft.image.fast_forward import WITHOUT_PARTITIONS, FastForward, PartitionStep
 from pykraft.log.checkpoint import last_contained_timestamp_ms
 from pykraft.log.joined import Joined
+from pykraft.log_tools.formatting import clock
 from pykraft.log_tools.keyframes import Step, election_of
 from pykraft.log_tools.partition_lines import PartitionLines
 from pykraft.log_tools.points import NEVER, Window
 from pykraft.log_tools.recorded import LoggedBatch, NotALogError, Place, Progress, RecordedLog, Replay
-from pykraft.log_tools.words import clock
 from pykraft.protocol.records.config_record import ConfigRecord
 from pykraft.protocol.records.partition_record import PartitionRecord
 from pykraft.protocol.records.topic_record import TopicRecord

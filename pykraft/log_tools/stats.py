@@ -13,12 +13,12 @@ from pykraft.image.model import ConfigResource, ResourceType
 from pykraft.log.batch import Batch, ControlRecordType
 from pykraft.log.checkpoint import last_contained_timestamp_ms
 from pykraft.log_tools.changes import broker_of
+from pykraft.log_tools.formatting import HOUR_MS, clock
 from pykraft.log_tools.playback import KIND
 from pykraft.log_tools.points import NEVER, Window
 from pykraft.log_tools.record_text import UnreadableRecordError, frame_of, type_name
 from pykraft.log_tools.recorded import NotALogError, Progress, RecordedLog
 from pykraft.log_tools.unknown_types import SKIPPED
-from pykraft.log_tools.words import HOUR_MS, clock
 from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.record_frame import decode_record
 from pykraft.protocol.records.no_op_record import NoOpRecord

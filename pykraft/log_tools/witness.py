@@ -17,8 +17,8 @@ from pykraft.image.model import (
 )
 from pykraft.image.partition_tallies import PartitionKey
 from pykraft.log_tools.changes import is_unclean
+from pykraft.log_tools.formatting import HOUR_MS
 from pykraft.log_tools.keyframes import Series, Step
-from pykraft.log_tools.words import HOUR_MS
 from pykraft.protocol.uuids import Uuid
 
 MIN_ISR: Final = "min.insync.replicas"

@@ -17,11 +17,11 @@ from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import NO_LEADER, ZkMigrationState
 from pykraft.log.errors import LogError
 from pykraft.log_tools.diagnosis import problems
+from pykraft.log_tools.formatting import BAD, WARN
 from pykraft.log_tools.keyframes import History, Series, Step
 from pykraft.log_tools.points import end_of
 from pykraft.log_tools.recorded import Progress, RecordedLog
 from pykraft.log_tools.witness import Witness
-from pykraft.log_tools.words import BAD, WARN
 from pykraft.ui.address import ClusterAddress
 from pykraft.ui.chronicle import Chronicle
 from pykraft.ui.comparison import comparison, end, start

@@ -16,8 +16,8 @@ from pykraft.image.delta import MetadataDelta
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import NO_LEADER, BrokerRegistration, PartitionRegistration, TopicImage
 from pykraft.log_tools.changes import target_replicas
+from pykraft.log_tools.formatting import TONES, broker_state, counted
 from pykraft.log_tools.witness import Witness
-from pykraft.log_tools.words import TONES, broker_state, counted
 from pykraft.ui.address import ClusterAddress as Address
 from pykraft.ui.elements import Element, Node, e
 from pykraft.ui.tracks import is_behind

@@ -6,8 +6,8 @@ from collections.abc import Callable, Sequence
 from itertools import islice
 from typing import Final
 
+from pykraft.log_tools.formatting import clock, counted
 from pykraft.log_tools.keyframes import History
-from pykraft.log_tools.words import clock, counted
 from pykraft.ui.address import ClusterAddress
 from pykraft.ui.chronicle import Chronicle, Line
 from pykraft.ui.elements import Element, Node, e, shortened

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final, NamedTuple
 
-from pykraft.log_tools.words import clock
+from pykraft.log_tools.formatting import clock
 from pykraft.ui.elements import Element, e
 
 COLUMNS_MAX: Final = 400

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from pykraft.image.metadata_image import MetadataImage
-from pykraft.log_tools.words import clock
+from pykraft.log_tools.formatting import clock
 from pykraft.migration_tools.status import StageName, StageState, StageStatus, StatusFacts, stages, verdict
 from pykraft.ui.elements import Element, Node, e, shortened
 from pykraft.ui.present import Lag, Present, ZooKeeperView

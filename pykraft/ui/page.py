@@ -11,7 +11,7 @@ from typing import Final, NamedTuple, Protocol
 
 from pykraft.journal.file import JournalError
 from pykraft.log.errors import LogError
-from pykraft.log_tools.words import clock
+from pykraft.log_tools.formatting import clock
 from pykraft.ui.address import Address
 from pykraft.ui.elements import Element, Node, e
 from pykraft.ui.lanes import percent

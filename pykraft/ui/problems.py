@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from pykraft.log_tools.diagnosis import KINDS, Problem
-from pykraft.log_tools.words import counted
+from pykraft.log_tools.formatting import counted
 from pykraft.ui.address import ClusterAddress
 from pykraft.ui.elements import Element, Node, e, shortened
 

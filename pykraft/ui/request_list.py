@@ -12,7 +12,7 @@ from pykraft.journal.parties import Parties
 from pykraft.journal.request import Request, is_at_broker
 from pykraft.journal.subjects import Subjects
 from pykraft.journal.text import outcome, record_offsets
-from pykraft.log_tools.words import clock
+from pykraft.log_tools.formatting import clock
 from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.frame import decode_request_header
 from pykraft.protocol.messages.request_header import RequestHeaderData

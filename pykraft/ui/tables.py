@@ -11,7 +11,7 @@ from pykraft.controller.authorizer import AclOperation, AclPermission, AclResour
 from pykraft.controller.secrets import is_secret_config
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import Endpoint
-from pykraft.log_tools.words import (
+from pykraft.log_tools.formatting import (
     broker_state,
     clock,
     code_text,

@@ -10,8 +10,8 @@ from typing import Final, NamedTuple
 from pykraft.image.delta import TopicDelta
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import NO_LEADER, BrokerRegistration, PartitionRegistration, ZkMigrationState
+from pykraft.log_tools.formatting import broker_state
 from pykraft.log_tools.keyframes import Series, Step
-from pykraft.log_tools.words import broker_state
 from pykraft.protocol.messages.leader_change_message import LeaderChangeMessage
 from pykraft.ui.lanes import COLUMNS_MAX, Span
 

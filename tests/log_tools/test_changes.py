@@ -7,9 +7,9 @@ import itertools
 import pytest
 
 from pykraft.log_tools.changes import changes, count
+from pykraft.log_tools.formatting import BAD, WARN
 from pykraft.log_tools.keyframes import History
 from pykraft.log_tools.recorded import RecordedLog
-from pykraft.log_tools.words import BAD, WARN
 from pykraft.ui.tracks import STARTING, Tracks
 from tests.log_tools.samples import CONTROLLER_DATA, DATA, RELEASES
 

@@ -8,8 +8,8 @@ from playwright.sync_api import expect
 
 from pykraft.log import segment
 from pykraft.log_tools import keyframes as history
+from pykraft.log_tools.formatting import DAY_MS, clock
 from pykraft.log_tools.recorded import RecordedLog
-from pykraft.log_tools.words import DAY_MS, clock
 from pykraft.protocol.record_frame import encode_record
 from pykraft.protocol.records.partition_change_record import PartitionChangeRecord
 from pykraft.ui import chronicle, cluster_page, export, grid, happened

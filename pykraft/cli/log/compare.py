@@ -13,8 +13,8 @@ from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, json_option, say,
 from pykraft.cli.log.common import is_live, log_argument, log_path, paths, quorum_options
 from pykraft.cli.progress import Bar
 from pykraft.log_tools.copies import Copy, compare
+from pykraft.log_tools.formatting import BAD, WARN, clock
 from pykraft.log_tools.recorded import RecordedLog
-from pykraft.log_tools.words import BAD, WARN, clock
 
 _TONES: Final = {"most-advanced": "good", "behind": "", "unknown": WARN, "diverged": BAD}
 

@@ -13,7 +13,7 @@ from pykraft.cli.log.common import log_argument, opened, skip_unknown_option
 from pykraft.cli.log.points import window_of, window_options
 from pykraft.cli.progress import Bar
 from pykraft.log_tools.diagnosis import KINDS, Diagnosis, Problem, diagnose
-from pykraft.log_tools.words import clock, counted
+from pykraft.log_tools.formatting import clock, counted
 
 TOPICS_SHOWN_MAX: Final = 10
 PARTITIONS_SHOWN_MAX: Final = 12

@@ -15,8 +15,8 @@ from pykraft.cli.log.points import window_of, window_options
 from pykraft.cli.progress import Bar
 from pykraft.image.fast_forward import PartitionStep
 from pykraft.log_tools.changes import Change, changes_of, line_of
+from pykraft.log_tools.formatting import clock
 from pykraft.log_tools.history import Selection, entries
-from pykraft.log_tools.words import clock
 
 _ENCODER: Final = msgspec.json.Encoder()
 

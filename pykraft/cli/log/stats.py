@@ -13,8 +13,8 @@ from pykraft.cli.common import DONE, json_option, table
 from pykraft.cli.log.common import log_argument, opened
 from pykraft.cli.log.points import window_of, window_options
 from pykraft.cli.progress import Bar
+from pykraft.log_tools.formatting import counted
 from pykraft.log_tools.stats import Share, stats
-from pykraft.log_tools.words import counted
 
 TOPICS_SHOWN_MAX: Final = 20
 

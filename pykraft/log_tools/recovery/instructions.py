@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import Final
 
+from pykraft.log_tools.formatting import brokers_text, clock, counted, listed
 from pykraft.log_tools.recovery.new_log import Recovery
-from pykraft.log_tools.words import brokers_text, clock, counted, listed
 
 NAMES_SHOWN_MAX: Final = 20
 

@@ -1,4 +1,4 @@
-"""Words for the values of a metadata log, shared by all answers."""
+"""Formats the values of a metadata log for people: times, counts, states, configs, quotas and ACLs."""
 
 from __future__ import annotations
 
