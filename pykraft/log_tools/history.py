@@ -13,12 +13,12 @@ from pykraft.image.fast_forward import PartitionStep
 from pykraft.image.model import NO_LEADER, PartitionRegistration
 from pykraft.log.errors import LogError
 from pykraft.log_tools.changes import Change, changes, changes_of, partition_change
+from pykraft.log_tools.formatting import BAD
 from pykraft.log_tools.keyframes import Step
 from pykraft.log_tools.playback import Batches, Playback
 from pykraft.log_tools.points import Window
 from pykraft.log_tools.recorded import Progress, RecordedLog
 from pykraft.log_tools.text.source import early_changes
-from pykraft.log_tools.words import BAD
 
 if TYPE_CHECKING:
     from pykraft.log_tools.text.excerpt import EarlyChange

@@ -41,6 +41,7 @@ from pykraft.log_tools.recovery.repairs import (
     UncheckedPartition,
     repairs,
 )
+from pykraft.log_tools.text.source import require_binary
 from pykraft.protocol.messages.leader_change_message import LeaderChangeMessage
 from pykraft.protocol.messages.leader_change_message import Voter as ElectingVoter
 from pykraft.protocol.messages.quorum_state_data import QuorumStateData
@@ -81,6 +82,7 @@ class Inputs(msgspec.Struct):
             directories = [*data_directories(path)]
             if not directories or any(_has_log(each) for each in directories):
                 log = opened(path)
+                require_binary(log.root, "a recovery")
                 found.logs.append(log)
                 found.names.append(str(path))
                 data = log_directory(log).parent
