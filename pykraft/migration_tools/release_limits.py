@@ -69,13 +69,13 @@ IGNORED: Final = (
 MISCOPIED: Final = (
     Limit(
         "acls", lambda release: release.migrates_access_settings,
-        lambda facts, _: [paths.ACLS_LITERAL] * facts.has_acls, "do not copy them",
+        lambda facts, _: [paths.ACLS_LITERAL] * facts.has_acls, "do not copy ACLs",
     ),
     Limit(
         "secrets", lambda release: release.migrates_access_settings, lambda facts, _: facts.secrets,
-        "copy them encrypted, so that KRaft brokers cannot use them",
+        "copy secrets encrypted, so that KRaft brokers cannot use them",
     ),
-    Limit("quotas", lambda release: release.migrates_access_settings, _quotas, "copy them under a wrong entity type"),
+    Limit("quotas", lambda release: release.migrates_access_settings, _quotas, "copy quotas under a wrong entity type"),
     Limit(
         "entity-names", lambda release: release.migrates_entity_names, _escaped_names,
         "copy default entities and names with special characters under wrong names",
@@ -83,11 +83,11 @@ MISCOPIED: Final = (
     Limit(
         "producer-ids", lambda release: not release.migrates_producer_ids_in_use,
         lambda facts, _: [paths.PRODUCER_ID_BLOCK] * facts.has_producer_ids,
-        "give out ids again that are in use, so that brokers drop messages as duplicates; 3.5.2 does not",
+        "give out producer ids again that are in use, so that brokers drop messages as duplicates; 3.5.2 does not",
     ),
     Limit(
         "pending-deletions", lambda release: release.skips_pending_deletions, lambda facts, _: facts.deleted_topics,
-        "copy these topics, which then stay",
+        "copy topics that are marked for deletion, which then stay",
     ),
 )  # fmt: skip
 """The metadata that older controllers of Apache Kafka copy wrongly. pykraft's controller copies it in every release."""

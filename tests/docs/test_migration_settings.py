@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from pykraft.migration_tools.release_limits import IGNORED, MISCOPIED
 from pykraft.migration_tools.setting_readers import GROUPS, Carry
 from tests.docs.checkout import ROOT, blocks
 from tests.migration_tools.orchestrator.generated_clusters import ACL_AUTHORIZER, ZOOKEEPER, cluster_of
@@ -19,6 +20,11 @@ def table():
 
 def test_the_page_has_the_table():
     assert table() in (ROOT / "docs" / PAGE).read_text("utf-8"), f"put this table into {PAGE}:\n{table()}"
+
+
+def test_the_page_has_the_limits_of_older_controllers():
+    rows = "\n".join(f"| `{each.name}` | {each.since} | {each.effect} |" for each in (*IGNORED, *MISCOPIED))
+    assert rows in (ROOT / "docs" / PAGE).read_text("utf-8"), f"put these rows into {PAGE}:\n{rows}"
 
 
 def test_the_controller_with_authentication_passes_the_dry_run():
