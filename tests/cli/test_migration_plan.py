@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 import shlex
+import socket
 from contextlib import asynccontextmanager, closing
 
 import pytest
@@ -35,6 +36,7 @@ default.replication.factor=2
 zookeeper.set.acl=true
 """
 FILES = ("--properties", "b.properties", "a.properties")
+_held = None
 
 
 def put(server, path, data):
@@ -63,10 +65,14 @@ def zookeeper(monkeypatch, tmp_path):
             yield port
 
     monkeypatch.setattr(zk_survey, "zookeeper", connect)
-    return server
+    with socket.socket() as held:  # The controller's port, which refuses connections.
+        held.bind(("127.0.0.1", 0))
+        monkeypatch.setitem(globals(), "_held", held)
+        yield server
 
 
-def plan(*arguments, voters="3000@127.0.0.1:1"):
+def plan(*arguments, voters=None):
+    voters = voters or f"3000@127.0.0.1:{_held.getsockname()[1]}"
     return main(["migration", "plan", "PLAN.toml", "--zookeeper", "zk:2181", "--voters", voters, *arguments])
 
 
@@ -78,7 +84,14 @@ def replace_in_files(directory, old, new, names="ab"):
 def test_the_controllers_files_follow_from_the_brokers(zookeeper, tmp_path, capsys):
     assert plan(*FILES, "--json", voters="3000@root@c1,3001@c2:9000") == 0
     written = [tmp_path / name for name in json.loads(capsys.readouterr().out)["files"]]
-    assert [path.stem for path in written] == ["broker-0", "broker-1", "controller-3000", "controller-3001", "client"]
+    assert [path.stem for path in written] == [
+        "broker-0",
+        "broker-1",
+        "controller-3000",
+        "controller-3001",
+        "client",
+        "prepare-directory",
+    ]
     assert {path.stat().st_mode & 0o777 for path in written} == {0o600}
     assert written[1].read_bytes() == (tmp_path / "b.properties").read_bytes()
     found = parse_plan((tmp_path / "PLAN.toml").read_text())
@@ -162,8 +175,8 @@ def test_no_file_is_overwritten(zookeeper, tmp_path, capsys):
     (lambda zk: register(zk, 1, "b", "-h"), (), "-h"),
     (lambda zk: register(zk, 1, "b", "h\U0001f600$(x)"), (), "$(x)"),
     (None, FILES[:2], "the file of broker 0 is missing"),
-    (None, (*FILES, "--log-dir", "/var"), "`format` would empty '/var'"),
-    (None, (*FILES, "--log-dir", "/var/.."), "`format` would empty"),
+    (None, (*FILES, "--log-dir", "/var"), "cannot use the directory '/var'"),
+    (None, (*FILES, "--log-dir", "/var/.."), "cannot use the directory"),
     (None, (*FILES, "--quorum", "dynamic"), "a dynamic quorum needs version 3.9"),
     (None, (*FILES, "--release", "3.9"), "register only at that version"),
     (None, ("--release", "3.9;x"), "is no version of Kafka"),
@@ -179,3 +192,55 @@ def test_bad_input_is_refused_and_nothing_is_written(zookeeper, tmp_path, capsys
 def test_any_text_is_written_as_toml():
     text = 'zk:2181/"\\\n\x7f\x00\U0001f600'
     assert parse_plan(first_plan(text, "id", {3000: "c"}, {1: "b"}, zk_tls_config_file=text)).zookeeper == text
+
+
+def test_a_controller_gets_no_port_of_a_broker_on_its_host(zookeeper, capsys):
+    assert plan(*FILES, voters="3000@127.0.0.2:1") == 2
+    assert "port 1, which is a port of broker 1 on the same host" in capsys.readouterr().err
+
+
+def dry_run_after(tmp_path, capfd, *, format_command=None, controller_line="", top=""):
+    """Return the exit code and the result of a dry run with an edited plan. Broker 0 has its data in /data/kafka."""
+    replace_in_files(tmp_path, "zookeeper.set.acl", "log.dirs=/data/kafka\nzookeeper.set.acl", "a")
+    assert plan(*FILES) == 0
+    path = tmp_path / "PLAN.toml"
+    text = re.sub(r"(?m)^(restart|stop|check) = .*", r'\1 = "test {id} -lt 3000"', path.read_text())
+    if format_command is not None:
+        text = re.sub(r"(?m)^format = .*", f'format = "{format_command}"', text)
+    path.write_text(top + text)
+    with (tmp_path / "nodes/controller-3000.properties").open("a") as file:
+        file.write(controller_line)
+    capfd.readouterr()
+    code = main(["migration", "run", "PLAN.toml", "--until", "finalized", "--dry-run", "--json"])
+    return code, json.loads(capfd.readouterr().out)
+
+
+def ids(findings):
+    return {found for text in findings for found in re.findall(r"id: ((?:shared|format)-\S+)", text)}
+
+
+DELETING = "ssh {host} 'sudo find DIRECTORY -mindepth 1 -delete'"
+SHARED = "shared-directory:controller-3000:0"
+
+
+@pytest.mark.parametrize(("edits", "blockers", "warnings"), [
+    ({"format_command": DELETING.replace("DIRECTORY", "/var/lib/kafka-controller")}, set(), {"format-deletes:format"}),
+    ({"format_command": DELETING.replace("DIRECTORY", "/data/kafka")}, {SHARED}, {"format-deletes:format"}),
+    ({"format_command": "rm -rf /data/*"}, {SHARED}, {"format-deletes:format"}),
+    ({"controller_line": "metadata.log.dir=/data//kafka/./quorum\n"}, {SHARED}, set()),
+    ({"controller_line": "log.dirs=/data/kafka-controller\n"}, {"format-directory:format:3000"}, set()),
+    ({"controller_line": "metadata.log.dir=/data\n", "top": f'accept = ["{SHARED}"]\n'}, set(), {SHARED}),
+])  # fmt: skip
+def test_a_dry_run_refuses_what_a_controller_would_share(zookeeper, tmp_path, capfd, edits, blockers, warnings):
+    code, result = dry_run_after(tmp_path, capfd, **edits)
+    assert (code, ids(result["waiting_for"]), ids(result["warnings"])) == (bool(blockers), blockers, warnings)
+
+
+@pytest.mark.parametrize("format_command", [None, DELETING.replace("DIRECTORY", "/srv/controller"), "./format {id}"])
+def test_a_dry_run_shows_each_command_and_marks_the_irreversible_ones(zookeeper, tmp_path, capfd, format_command):
+    _, result = dry_run_after(tmp_path, capfd, format_command=format_command)
+    commands = [(change["stage"], each) for change in result["changes"] for each in change["commands"]]
+    assert [each["name"] for _, each in commands] == ["format", *["restart", "check"] * 6]
+    assert commands[1][1]["text"] == "test 3000 -lt 3000"
+    marked = [(stage, each["name"]) for stage, each in commands if each["irreversible"]]
+    assert marked == [*[("quorum", "format")] * bool(format_command), ("finalized", "restart")]

@@ -13,7 +13,7 @@ from pykraft.cli.common import DONE, alias, in_trio, json_option
 from pykraft.common.address import PORT_MAX, HostPort
 from pykraft.config.properties import Properties
 from pykraft.migration_tools.orchestrator.controller_files import LOG_DIRECTORY, Quorum
-from pykraft.migration_tools.orchestrator.first_plan import LAST_RELEASE
+from pykraft.migration_tools.orchestrator.format_command import LAST_RELEASE
 from pykraft.migration_tools.orchestrator.new_plan import PlanRequest, existing_copies, write_plan
 from pykraft.migration_tools.preflight import SurveyedCluster
 from pykraft.migration_tools.zk_survey import dynamic_configs, granted_sessions, read_cluster_id, registered_brokers
@@ -58,7 +58,7 @@ def add_plan(parser: argparse.ArgumentParser) -> None:
     )  # fmt: skip
     parser.add_argument(
         "--log-dir", default=LOG_DIRECTORY, metavar="DIR",
-        help="the controllers' data directory, which `format` empties; {id} is replaced (default: %(default)s)",
+        help="the controllers' data directory, which no other node may use; {id} is replaced (default: %(default)s)",
     )  # fmt: skip
     parser.add_argument(
         "--release", metavar="RELEASE",

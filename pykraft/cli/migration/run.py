@@ -51,7 +51,9 @@ def add_run_options(parser: argparse.ArgumentParser, timeout_s: float, until: st
 
 def _add_shared(parser: argparse.ArgumentParser, until: str | None) -> None:
     add_run_options(parser, TIMEOUT_S, until)
-    parser.add_argument("--dry-run", action="store_true", help="only print the changes, and any reason to wait")
+    parser.add_argument(
+        "--dry-run", action="store_true", help="only print the changes, their commands, and any reason to wait"
+    )
     parser.add_argument(
         "--approve", choices=list(map(str, ApprovalScope)), default=str(ApprovalScope.EACH),
         help="ask for approval before each node, before each stage, or never (default: %(default)s)",
@@ -159,7 +161,14 @@ def result_json(result: RunResult, **more: object) -> str:
 
 def _dry_run_json(found: DryRun) -> str:
     changes = [
-        {"stage": phase, "node_id": node.node_id, "kind": node.kind, "mode": mode.name.lower(), "settings": settings}
-        for phase, node, mode, settings in found.changes
+        {
+            "stage": phase,
+            "node_id": node.node_id,
+            "kind": node.kind,
+            "mode": mode.name.lower(),
+            "settings": settings,
+            "commands": [each._asdict() for each in commands],
+        }
+        for phase, node, mode, settings, commands in found.changes
     ]
     return json.dumps({"changes": changes, "waiting_for": found.waiting_for, "warnings": found.warnings})

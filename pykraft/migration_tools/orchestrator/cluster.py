@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
-from typing import Final, NamedTuple, Self, TypeAlias, TypeVar
+from typing import Final, Self, TypeAlias, TypeVar
 
 import msgspec
 import trio
@@ -20,15 +20,16 @@ from pykraft.image.model import ZkMigrationState
 from pykraft.migration.operations import ZkOperation
 from pykraft.migration_tools import zk_survey as survey
 from pykraft.migration_tools.behaviour.observer import Logins
-from pykraft.migration_tools.effective_config import ONLY_FILES, LiveSettings
+from pykraft.migration_tools.effective_config import ONLY_FILES, EffectiveConfig, LiveSettings
 from pykraft.migration_tools.findings import Acceptances, Finding, Severity
-from pykraft.migration_tools.orchestrator import checks, partitions
+from pykraft.migration_tools.orchestrator import checks, partitions, shared_hosts
 from pykraft.migration_tools.orchestrator.behaviour_check import BehaviourCheck, Nodes, Occasion, advertised_listeners
 from pykraft.migration_tools.orchestrator.cluster_files import ClusterFiles
 from pykraft.migration_tools.orchestrator.failover import brokers_behind
 from pykraft.migration_tools.orchestrator.last_change import with_last_change
 from pykraft.migration_tools.orchestrator.lock import MigrationLock, read_state
 from pykraft.migration_tools.orchestrator.managed_node import CommandError, Execute, ManagedNode
+from pykraft.migration_tools.orchestrator.node_change import NodeChange, commands_of
 from pykraft.migration_tools.orchestrator.node_properties import (
     Kind,
     Mode,
@@ -41,7 +42,7 @@ from pykraft.migration_tools.orchestrator.node_properties import (
 )
 from pykraft.migration_tools.orchestrator.plan import Plan, PlanError
 from pykraft.migration_tools.orchestrator.state import ClusterState, NodeState, is_seen
-from pykraft.migration_tools.orchestrator.steps import Phase, changes_left
+from pykraft.migration_tools.orchestrator.steps import FORWARD, Phase, changes_left, is_new
 from pykraft.migration_tools.preflight import check_zookeeper
 from pykraft.migration_tools.status import StatusFacts
 from pykraft.migration_tools.status_facts import BROKER_TIMEOUT_S, LeadersLog, status_facts
@@ -57,24 +58,6 @@ DAY_S: Final = 86_400
 T = TypeVar("T")
 Connect: TypeAlias = Callable[[], AbstractAsyncContextManager[ZooKeeperPort]]
 """Opens a connection to ZooKeeper."""
-
-
-class NodeChange(NamedTuple):
-    """A change of one node to `mode`. `settings` has the removed (`- key=value`) and added (`+ key=value`) settings."""
-
-    phase: str
-    node: NodeState
-    mode: Mode
-    settings: Sequence[str]
-
-    def __str__(self) -> str:
-        return f"{self.phase}: {self.description}"
-
-    @property
-    def description(self) -> str:
-        is_stop = self.node.kind is Kind.CONTROLLER and self.mode is Mode.ZOOKEEPER
-        action = f"stop {self.node}" if is_stop else f"restart {self.node} in {self.mode.label} mode"
-        return "\n    ".join([action, *self.settings])
 
 
 class PlannedCluster:
@@ -185,8 +168,20 @@ class PlannedCluster:
                 with suppress(ZooKeeperError):  # ZooKeeper knows the last change, but may be gone already.
                     state = await self._poll_with_zookeeper(nodes, forward=forward, acquire_lock=acquire_lock)
         if state.lock_owner is None:
+            state = self._with_shared_hosts(state) if forward else state
             self.state, self.changed = state, None
         return state
+
+    def _with_shared_hosts(self, state: ClusterState) -> ClusterState:
+        """Add the findings about controllers that are still to be formatted, whatever mode the brokers are in."""
+        if not (new := [node.node_id for node in state.controllers if is_new(state, node)]):
+            return state
+        configs = {node_id: parse(settings.text) for node_id, settings in self.settings.items()}
+        configs |= {id_: EffectiveConfig(configs[id_], id_, self._live).running for id_ in self.plan.brokers.hosts}
+        blockers, warnings = self._sorted_out(shared_hosts.plan_findings(self.plan, configs, new))
+        return msgspec.structs.replace(
+            state, blockers=[*blockers, *state.blockers], warnings=[*state.warnings, *warnings]
+        )
 
     async def _poll_with_zookeeper(
         self, nodes: Sequence[NodeState], *, forward: bool, acquire_lock: bool
@@ -349,7 +344,9 @@ class PlannedCluster:
         changes, files = [], self.files
         for phase, node in changes_left(state, phases):
             text = files.text_for(node.node_id, phase.mode)
-            changes.append(NodeChange(phase.name, node, phase.mode, differences(texts[node.node_id], text)))
+            is_formatted = phase is FORWARD[0] and is_new(state, node) and not node.is_due
+            commands = commands_of(self.plan, node, phase.mode, is_new=is_formatted)
+            changes.append(NodeChange(phase.name, node, phase.mode, differences(texts[node.node_id], text), commands))
             texts[node.node_id] = text
         return changes
 

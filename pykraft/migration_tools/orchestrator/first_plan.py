@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import random
 import re
 from collections.abc import Mapping
 from contextlib import suppress
@@ -15,12 +14,17 @@ from pykraft.config.kafka_config import KafkaConfig
 from pykraft.migration.preconditions import some
 from pykraft.migration_tools.orchestrator.cluster_files import brokers_advertising
 from pykraft.migration_tools.orchestrator.controller_files import Quorum
+from pykraft.migration_tools.orchestrator.format_command import (
+    CONTROLLER_CONFIG,
+    LAST_RELEASE,
+    format_command,
+    install_command,
+)
 from pykraft.migration_tools.orchestrator.node_properties import Mode, has_generated_id, mode_of
 from pykraft.migration_tools.orchestrator.plan import REVERSIBLE_DAYS, SETTLE_S, PlanError, parse_plan
 from pykraft.migration_tools.preflight import SurveyedCluster
 from pykraft.migration_tools.preflight_properties import parse_version
 from pykraft.migration_tools.setting_readers import IBP
-from pykraft.protocol.uuids import random_uuid, uuid_to_text
 from pykraft.zookeeper.znodes import BrokerRegistration
 
 BROKER_FILE: Final = "nodes/broker-{id}.properties"
@@ -29,13 +33,8 @@ CLIENT_FILES: Final = {
     "command_config": "nodes/client.properties",
     "broker_command_config": "nodes/broker-client.properties",
 }
-LAST_RELEASE: Final = "3.9"
-"""The last release of Kafka that can migrate."""
 
-_WORD: Final = re.compile(r"[\w.-]+", re.ASCII)
-_DIRECTORY: Final = re.compile(r"(/(?!\.+(?:/|\Z))([\w.+=@-]|\{id\})+){2,}", re.ASCII)
 _INTER_BROKER_NAMES: Final = re.compile(r"INTER|REPLICA|BROKER|INSIDE|PRIVATE")
-_CONTROLLER_CONFIG: Final = "/etc/kafka-controller/server.properties"
 _BROKER_CONFIG: Final = "/etc/kafka/server.properties"
 
 
@@ -56,8 +55,6 @@ def first_plan(
     """
     files = {"zk_tls_config_file": zk_tls_config_file, **(client_files or {})}
     security = "".join(f"{key} = {_toml(path)}\n" for key, path in files.items() if path is not None)
-    # The file has secrets, and scp would leave it readable for the login user only.
-    install = f"ssh {{host}} sudo install -o kafka -m 600 /dev/stdin {_CONTROLLER_CONFIG} < {{properties}}"
     text = f"""\
 # ZooKeeper to KRaft migration plan, for `pykraft migration run` and `pykraft migration rollback`.
 #
@@ -71,13 +68,13 @@ reversible_days = {REVERSIBLE_DAYS}  # rollback window: days between the last br
 # notify = "curl -fsS --data-binary @- https://hooks.example.com/migration"  # runs on long waits and prompts
 # accept = []  # ids of blockers that you have judged harmless
 
-[controllers]  # `format` gives a controller an empty data directory before its first start
+[controllers]  # `format` prepares a controller's data directory before its first start, and deletes nothing
 properties = "{CONTROLLER_FILE}"
-format = {_toml(f"{install} && {_format(cluster_id, release, quorum or Quorum({}))}")}
-restart = "{install} && ssh {{host}} sudo systemctl restart kafka-controller"
+format = {_toml(format_command(cluster_id, release, quorum or Quorum({})))}
+restart = "{install_command()} && ssh {{host}} sudo systemctl restart kafka-controller"
 stop = "ssh {{host}} sudo systemctl stop kafka-controller"
 check = "ssh {{host}} systemctl is-active --quiet kafka-controller"
-# fetch = "ssh {{host}} sudo cat {_CONTROLLER_CONFIG} > {{properties}}"
+# fetch = "ssh {{host}} sudo cat {CONTROLLER_CONFIG} > {{properties}}"
 
 [controllers.hosts]
 {_hosts(controllers)}
@@ -93,28 +90,6 @@ check = "ssh {{host}} systemctl is-active --quiet kafka"
 """
     parse_plan(text)  # It refuses a host that a shell or ssh would take for more than a name.
     return text
-
-
-def _format(cluster_id: str, release: str, quorum: Quorum) -> str:
-    """Return the command that formats a controller. Two shells read it, so it takes only values without quoting."""
-    if not _WORD.fullmatch(cluster_id):
-        raise PlanError(f"/cluster/id in ZooKeeper has {cluster_id!r}, which is no cluster id: check --zookeeper")
-    if not _WORD.fullmatch(release) or parse_version(release) is None:
-        raise PlanError(f"{release!r} is no version of Kafka: give one such as {LAST_RELEASE}")
-    if not _DIRECTORY.fullmatch(quorum.log_directory):
-        raise PlanError(
-            f"`format` would empty {quorum.log_directory!r}: give an absolute path of at least two levels, with only"
-            " letters, digits and . _ -"
-        )
-    options = f"--cluster-id={cluster_id} --release-version {release} --config {_CONTROLLER_CONFIG}"
-    if quorum.is_dynamic:
-        rng = random.SystemRandom()
-        voters = (f"{id_}@{each}:{uuid_to_text(random_uuid(rng))}" for id_, each in sorted(quorum.addresses.items()))
-        options += " --standalone" if len(quorum.addresses) == 1 else f' --initial-controllers "{",".join(voters)}"'
-    return (
-        f"ssh {{host}} 'sudo find {quorum.log_directory} -mindepth 1 -delete &&"
-        f" sudo -u kafka kafka-storage.sh format {options}'"
-    )
 
 
 def _toml(text: str) -> str:

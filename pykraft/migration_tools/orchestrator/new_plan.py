@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 import msgspec
 
+from pykraft.common.address import HostPort
 from pykraft.config.errors import ConfigError
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.config.properties import Properties
@@ -20,13 +22,15 @@ from pykraft.migration_tools.orchestrator.first_plan import (
     BROKER_FILE,
     CLIENT_FILES,
     CONTROLLER_FILE,
-    LAST_RELEASE,
     broker_host,
     brokers_release,
     first_plan,
     match_brokers,
 )
+from pykraft.migration_tools.orchestrator.format_command import LAST_RELEASE, SCRIPT, SCRIPT_FILE
+from pykraft.migration_tools.orchestrator.node_properties import Kind
 from pykraft.migration_tools.orchestrator.plan import PlanError
+from pykraft.migration_tools.orchestrator.shared_hosts import Footprint, footprint, shared
 from pykraft.migration_tools.preflight import SurveyedCluster
 from pykraft.migration_tools.preflight_properties import parse_version
 from pykraft.migration_tools.setting_readers import IBP
@@ -64,11 +68,12 @@ def write_plan(path: Path, request: PlanRequest, facts: SurveyedCluster) -> tupl
     contents = _copies({copies[node_id]: (name, bytes(files[name])) for node_id, name in names.items()})
     layers = {name: EffectiveConfig(configs[name], node_id, facts.live) for node_id, name in names.items()}
     controllers, advice = _controllers(path.parent, to_carry_over(layers), request)
+    hosts = {id_: broker_host(broker, configs.get(names.get(id_, ""))) for id_, broker in facts.brokers.items()}
     plan = first_plan(
         request.zookeeper,
         facts.cluster_id,
         request.hosts,
-        {id_: broker_host(broker, configs.get(names.get(id_, ""))) for id_, broker in facts.brokers.items()},
+        hosts,
         zk_tls_config_file=request.zk_tls_config_file,
         client_files={
             key: name
@@ -78,7 +83,10 @@ def write_plan(path: Path, request: PlanRequest, facts: SurveyedCluster) -> tupl
         release=release,
         quorum=request.quorum,
     )
-    contents |= controllers
+    _require_unshared(
+        request, [_broker(id_, host, configs.get(names.get(id_, "")), facts) for id_, host in hosts.items()]
+    )
+    contents |= controllers | _script(path.parent / SCRIPT_FILE)
     _create({path: plan.encode(), **contents})
     return list(contents), [*notes, *advice]
 
@@ -99,6 +107,34 @@ def _release(brokers: Mapping[str, KafkaConfig], request: PlanRequest) -> tuple[
         raise PlanError(f"a dynamic quorum needs version 3.9, and the brokers have {release}: use --quorum static")
     guess = f"No file tells the brokers' {IBP}: `format` has --release-version {release}. Correct it if they are older."
     return release, [] if known or request.release else [guess]
+
+
+def _broker(node_id: int, host: str, config: KafkaConfig | None, facts: SurveyedCluster) -> Footprint:
+    """Return a broker's footprint. Its registration has the listeners that were added with kafka-configs too."""
+    found = Footprint(Kind.BROKER, node_id, host) if config is None else footprint(Kind.BROKER, node_id, host, config)
+    binds = list(found.binds)
+    for endpoint in facts.brokers[node_id].endpoints:
+        with suppress(ValueError):
+            address = HostPort.parse(endpoint.partition("://")[2])
+            if address.host == host.strip("[]") and address.port not in {each.port for each in binds}:
+                binds.append(address)
+    return found._replace(binds=binds)
+
+
+def _require_unshared(request: PlanRequest, brokers: list[Footprint]) -> None:
+    for node_id, address in request.quorum.addresses.items():
+        directory = request.quorum.log_directory.replace("{id}", str(node_id))
+        controller = Footprint(Kind.CONTROLLER, node_id, request.hosts[node_id], [directory], [address])
+        for finding in shared(controller, brokers):
+            option = "--log-dir" if finding.code == "shared-directory" else "--voters"
+            raise PlanError(f"{finding.subject} {finding.problem}: with {option}, {finding.remedy}")
+
+
+def _script(path: Path) -> dict[Path, bytes]:
+    """Return the script of the `format` command, unless an earlier plan has left it there."""
+    if path.exists() and path.read_bytes() != SCRIPT.encode():
+        raise PlanError(f"{path} exists and has other content: remove it, or put the plan in another directory")
+    return {} if path.exists() else {path: SCRIPT.encode()}
 
 
 def _copies(sources: Mapping[Path, tuple[str, bytes]]) -> dict[Path, bytes]:

@@ -17,9 +17,10 @@ from pykraft.common.formats import FormatVersionError
 from pykraft.errors import is_expected
 from pykraft.migration_tools.findings import Finding, Severity, blockers
 from pykraft.migration_tools.orchestrator.behaviour_check import Occasion
-from pykraft.migration_tools.orchestrator.cluster import NodeChange, PlannedCluster
+from pykraft.migration_tools.orchestrator.cluster import PlannedCluster
 from pykraft.migration_tools.orchestrator.executor import Executor
 from pykraft.migration_tools.orchestrator.managed_node import CommandError
+from pykraft.migration_tools.orchestrator.node_change import NodeChange
 from pykraft.migration_tools.orchestrator.node_properties import Mode
 from pykraft.migration_tools.orchestrator.progress import Progress, as_warning
 from pykraft.migration_tools.orchestrator.progress import Reporter as Reporter

@@ -174,7 +174,7 @@ def _next_in_order(state: ClusterState, phases: Sequence[Phase]) -> Step:
 
 def _change(state: ClusterState, phases: Sequence[Phase], phase: Phase, node: NodeState) -> Step:
     """Return the change of a node, or the wait for it. Every CHANGE of a node that may be running comes from here."""
-    change = Step(Action.CHANGE, phase.name, node, phase.mode, is_new=_is_new(state, node))
+    change = Step(Action.CHANGE, phase.name, node, phase.mode, is_new=is_new(state, node))
     if phase is ROLLBACK[2] and state.has_no_controller and not state.is_rejected:
         return msgspec.structs.replace(change, is_urgent=True)
     if phases is ROLLBACK and _is_unused(state, node):
@@ -208,8 +208,8 @@ def _unfinished_change(state: ClusterState, phases: Sequence[Phase]) -> tuple[Ph
 def _resume(state: ClusterState, phases: Sequence[Phase], phase: Phase, node: NodeState) -> Step:
     """Complete a change: at once if the node is down, otherwise behind the gates of the first try."""
     no_effect = None if node.is_due else without_effect(state, node)
-    if is_down(state, node):
-        step = Step(Action.CHANGE, phase.name, is_urgent=node.is_due, is_new=_is_new(state, node))
+    if is_down(state, node) and not (state.blockers and not node.is_due and is_new(state, node)):  # It is formatted.
+        step = Step(Action.CHANGE, phase.name, is_urgent=node.is_due, is_new=is_new(state, node))
     elif reasons := _earlier_stages(state, phase, node):
         step = Step(Action.WAIT, phase.name, reasons=reasons)
     else:
@@ -295,7 +295,7 @@ def _rollback_window(state: ClusterState, phase: Phase) -> str | None:
     return f"the rollback window is open until {state.reversible_until} (`reversible_days` in the plan)"
 
 
-def _is_new(state: ClusterState, node: NodeState) -> bool:
+def is_new(state: ClusterState, node: NodeState) -> bool:
     """Whether a controller has not joined this migration yet. A controller that an unfinished rollback stopped has
     joined, and its data must be kept."""
     zookeeper = state.zookeeper
