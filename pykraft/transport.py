@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 import socket
 import struct
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
 
@@ -59,7 +59,8 @@ class KafkaRequest(msgspec.Struct, frozen=True):
     `broker_id` is the broker that it is sent to or, for a request in an Envelope, the one that forwards it, if known.
     With an `error`, an interceptor rejects it: the response has that error, where Kafka places it.
     `faults` says what interceptors did to it. `error_topic` and `error_partition` limit the error. A broker that serves
-    clients gives its `topic_ids` by name.
+    clients gives its `topic_ids` by name, and for an incremental Fetch the function that will `complete` the decoded
+    request with the other partitions of its session.
     """
 
     frame: bytes
@@ -71,6 +72,7 @@ class KafkaRequest(msgspec.Struct, frozen=True):
     error_topic: str | None = None
     error_partition: int | None = None
     topic_ids: Mapping[str, bytes] | None = None
+    complete: Callable[[Any], None] | None = None
 
 
 class Traffic(msgspec.Struct):

@@ -51,7 +51,7 @@ class ClientService:
         self.metadata_fetcher = metadata_fetcher
         self.config = config = broker_config(broker, properties)
         self.replicas = ReplicaManager(broker, config)
-        self.replica_fetcher = ReplicaFetcher(broker, config, self.replicas)
+        self.replica_fetcher = ReplicaFetcher(broker, self.replicas)
         self.forwarder = Forwarder(channel, broker.release)
         self.log_dirs = LogDirs(broker, channel, lifecycle, self.replicas)
         self.services: BrokerServices | None = None

@@ -26,12 +26,14 @@ STORED_BYTES_MAX: Final = 512 * 1024 * 1024
 _POSITIVE: Final = (
     "broker.heartbeat.interval.ms", "fetch.max.bytes", "message.max.bytes", "min.insync.replicas",
     "replica.fetch.backoff.ms", "replica.fetch.max.bytes", "replica.fetch.response.max.bytes",
-    "replica.fetch.wait.max.ms", "replica.lag.time.max.ms",
+    "replica.fetch.wait.max.ms", "replica.lag.time.max.ms", "quota.window.num", "quota.window.size.seconds",
+    "replication.quota.window.num", "replication.quota.window.size.seconds",
 )  # fmt: skip
 _CHOICES: Final = {
     "log.message.timestamp.type": {"CreateTime", "LogAppendTime"},
     "compression.type": {"producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"},
     "log.cleanup.policy": {"compact", "delete"},
+    "replica.selector.class": {"org.apache.kafka.common.replica.RackAwareReplicaSelector"},
 }
 OBEYED: Final = frozenset({
     *_POSITIVE, *_CHOICES, "broker.rack", "log.message.timestamp.after.max.ms", "log.message.timestamp.before.max.ms",

@@ -152,7 +152,7 @@ class ControllerMutationQuotas:
             return user, ""
         if self._levels == {(CLIENT_ID, USER)}:
             return user, client_id
-        for entity in _entities(user, client_id):
+        for entity in quota_entities(user, client_id):
             if entity in self._rates:
                 types = {entity_type for entity_type, _ in entity}
                 return user if USER in types else "", client_id if CLIENT_ID in types else ""
@@ -160,13 +160,13 @@ class ControllerMutationQuotas:
 
     def _rate(self, user: str, client_id: str) -> float:
         wanted = tuple(entity_type for entity_type, name in ((CLIENT_ID, client_id), (USER, user)) if name)
-        for entity in _entities(user, client_id):
+        for entity in quota_entities(user, client_id):
             if tuple(entity_type for entity_type, _ in entity) == wanted and entity in self._rates:
                 return self._rates[entity]
         return _NO_LIMIT
 
 
-def _entities(user: str, client_id: str) -> list[QuotaEntity]:
+def quota_entities(user: str, client_id: str) -> list[QuotaEntity]:
     """The entities whose quota may apply to a client; the first that has one decides."""
     return [
         ((CLIENT_ID, client_id), (USER, user)),

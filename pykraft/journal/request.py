@@ -92,8 +92,14 @@ class Request(msgspec.Struct, Generic[RequestT, ResponseT], eq=False, dict=True)
 
     @cached_property
     def message(self) -> RequestT:
-        """The decoded request, one of `pykraft.protocol.messages`. Raises ProtocolError."""
-        return cast("RequestT", decode_request(self.sent.frame).body)
+        """The decoded request, one of `pykraft.protocol.messages`. Raises ProtocolError.
+
+        An incremental Fetch at a cluster's broker lists all partitions of its session, and not only those in the frame.
+        """
+        message = decode_request(self.sent.frame).body
+        if self.sent.complete is not None:
+            self.sent.complete(message)
+        return cast("RequestT", message)
 
     @property
     def response(self) -> ResponseT:

@@ -121,7 +121,7 @@ def test_transactions_and_the_newer_group_protocols_are_not_offered():
     ("key", "value", "message"),
     [
         ("replica.lag.time.ms", "1", "did you mean replica.lag.time.max.ms"),
-        ("replica.selector.class", "a.B", "do not support the setting replica.selector.class"),
+        ("replica.selector.class", "a.B", "give .*RackAwareReplicaSelector"),
         ("replica.lag.time.max.ms", "soon", "replica.lag.time.max.ms=soon"),
         ("replica.fetch.wait.max.ms", "0", "at least 1"),
         ("log.message.timestamp.type", "Now", "CreateTime or LogAppendTime"),

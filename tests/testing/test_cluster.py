@@ -81,7 +81,7 @@ def test_brokers_get_ids_ports_and_racks():
         ({"node_id": 5}, "choose the broker ids"),
         ({"ssl_keystore_location": "keys"}, "without TLS or SASL"),
         ({"zookeeper_connect": "in-memory"}, "no ZooKeeper"),
-        ({"replica_selector_class": "Near"}, "do not support the setting replica.selector.class"),
+        ({"replica_selector_class": "Near"}, "RackAwareReplicaSelector"),
         ({"broker_session_timeout_ms": 500, "broker_heartbeat_interval_ms": 500}, "would be fenced"),
     ],
 )

@@ -11,10 +11,10 @@ from typing import Final
 from pykraft.broker.context import ClientContext
 from pykraft.broker.metadata.metadata_cache import missing_topic_error, nodes, offline_replicas
 from pykraft.broker.registry import handles
-from pykraft.broker.replication.replica_manager import INTERNAL_TOPICS
 from pykraft.broker.settings import number
 from pykraft.controller.authorizer import AclOperation, AclResourceType, authorized_operations
 from pykraft.controller.errors import ApiError
+from pykraft.controller.topic_names import INTERNAL_TOPICS
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import NO_LEADER, PartitionRegistration
 from pykraft.protocol.api import ApiKey

@@ -18,11 +18,11 @@ from pykraft.broker.metadata.metadata_cache import (
     offline_replicas,
 )
 from pykraft.broker.registry import handles
-from pykraft.broker.replication.replica_manager import INTERNAL_TOPICS
 from pykraft.broker.topic_creation import TopicCreator
 from pykraft.controller.authorizer import AclOperation, AclResourceType, authorized_operations
 from pykraft.controller.describe_cluster import cluster_operations
 from pykraft.controller.errors import ApiError
+from pykraft.controller.topic_names import INTERNAL_TOPICS
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import NO_LEADER, PartitionRegistration
 from pykraft.protocol.api import ApiKey

@@ -13,10 +13,11 @@ from pykraft.broker.context import ClientContext
 from pykraft.broker.leader_hints import LeaderHints
 from pykraft.broker.registry import handles
 from pykraft.broker.replication.partition import SimulatedPartition
-from pykraft.broker.replication.replica_manager import INTERNAL_TOPICS, wait_for_commits
+from pykraft.broker.replication.replica_manager import wait_for_commits
 from pykraft.broker.storage.log_validator import NO_TRANSACTIONS, InvalidRecordsError, is_transactional, only_batch
 from pykraft.controller.authorizer import AclOperation
 from pykraft.controller.errors import ApiError, default_error
+from pykraft.controller.topic_names import INTERNAL_TOPICS
 from pykraft.gate import NoResponseError, OneWayRequestError
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode

@@ -6,6 +6,8 @@ import logging
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any
 
+from pykraft.broker.apis.fetch import Fetches
+from pykraft.broker.client_quotas import ClientQuotas
 from pykraft.broker.context import BrokerServices, ClientContext, InjectedError
 from pykraft.broker.registry import registry
 from pykraft.common.address import HostPort
@@ -30,6 +32,8 @@ class Dispatcher:
     def __init__(self, services: BrokerServices) -> None:
         self._services = services
         self._handlers = registry().handlers
+        self._quotas = services.part(ClientQuotas)
+        self.session_completion = services.part(Fetches).completion
 
     @property
     def topic_ids(self) -> Mapping[str, bytes]:
@@ -64,14 +68,20 @@ class Dispatcher:
             listener=services.broker.listener_name,
         )
         context = ClientContext(services, key, header.request_api_version, requester, request.frame, wait_disconnected)
-        handler = self._handlers.get(key)
         if request.error:
             context.injected = InjectedError(request.error, request.error_topic, request.error_partition)
+        if self._quotas.is_active:
+            return await self._quotas.enforce(context, request.peer, body, self._handle(context, body))
+        return await self._handle(context, body)
+
+    async def _handle(self, context: ClientContext, body: Message) -> Message | bytes:
+        services, key = self._services, context.api_key
+        handler = self._handlers.get(key)
         try:
             if context.injected is not None and (handler is None or not handler.injects):
                 raise context.injected.as_error()
             if handler is None:
-                return await services.forwarder.forward(request.frame, requester)
+                return await services.forwarder.forward(context.frame, context.requester)
             if handler.needs is not None:
                 context.check_cluster_operation(handler.needs)
             response: Message = await handler.handle(context, body)

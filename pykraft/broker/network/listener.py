@@ -123,8 +123,11 @@ class BrokerListener:
         try:
             if faults.current is not HEALTHY:
                 await faults.admit(frame)
-            topic_ids = None if self.dispatcher is None else self.dispatcher.topic_ids
-            request = KafkaRequest(frame, peer, True, broker.broker_id, topic_ids=topic_ids)
+            if (dispatcher := self.dispatcher) is None:
+                request = KafkaRequest(frame, peer, True, broker.broker_id)
+            else:
+                topic_ids, complete = dispatcher.topic_ids, dispatcher.session_completion(frame)
+                request = KafkaRequest(frame, peer, True, broker.broker_id, topic_ids=topic_ids, complete=complete)
             response = await self.gate.pass_on(request, respond, is_incoming=True)
             if faults.current is not HEALTHY:
                 await faults.release(frame)

@@ -16,19 +16,19 @@ _BROKER_EPOCHS_SINCE: Final = 3
 def alter_partition_request(
     leader_id: int,
     broker_epoch: int,
-    changes: Mapping[TopicPartition, tuple[PartitionRegistration, list[int]]],
+    changes: Mapping[TopicPartition, tuple[PartitionRegistration, Mapping[int, int]]],
     version: int,
     image: MetadataImage,
 ) -> m.AlterPartitionRequestData:
-    """Build a leader's request; `changes` has the current state and the new ISR of each partition."""
+    """Build a leader's request; `changes` has each partition's current state, and its new ISR with broker epochs."""
     topics: dict[bytes, m.TopicData] = {}
     for (topic_id, number), (state, isr) in changes.items():
         partition = m.PartitionData(number, state.leader_epoch, partition_epoch=state.partition_epoch)
         if version < _BROKER_EPOCHS_SINCE:
-            partition.new_isr = isr
+            partition.new_isr = list(isr)
         else:
             partition.new_isr_with_epochs = [
-                m.BrokerState(each, image.brokers[each].epoch if each in image.brokers else -1) for each in isr
+                m.BrokerState(each, broker_epoch if each == leader_id else epoch) for each, epoch in isr.items()
             ]
         name = topic.name if (topic := image.topics_by_id.get(topic_id)) else ""
         topics.setdefault(topic_id, m.TopicData(topic_name=name, topic_id=topic_id)).partitions.append(partition)
@@ -39,8 +39,9 @@ def expand_isrs(
     image: MetadataImage, leader_id: int, broker_id: int, version: int
 ) -> m.AlterPartitionRequestData | None:
     """Build a leader's request that adds a broker to the ISRs it is missing from; None if there are none."""
+    epochs = {each.id: each.epoch for each in image.brokers.values()}
     changes = {
-        TopicPartition(topic.id, number): (state, [*state.isr, broker_id])
+        TopicPartition(topic.id, number): (state, {each: epochs.get(each, -1) for each in (*state.isr, broker_id)})
         for topic in image.topics_by_name.values()
         for number, state in topic.partitions.items()
         if state.leader == leader_id and broker_id in state.replicas and broker_id not in state.isr

@@ -6,12 +6,13 @@ Sources: Partition.scala, Replica.scala, AbstractFetcherThread.scala.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from typing import Final, NamedTuple, Protocol
 
 from msgspec.structs import replace
 
+from pykraft.broker.replication.throttle import ReplicationThrottle
 from pykraft.broker.storage.log_validator import LogConfig, validate
 from pykraft.broker.storage.record_batch import split_batches, stamped
 from pykraft.broker.storage.replica_log import SimulatedLog, Storage
@@ -40,6 +41,8 @@ class ReplicaHost(Protocol):
     release: Release
     lag_time_max_s: float
     storage: Storage
+    leader_throttle: ReplicationThrottle
+    follower_throttle: ReplicationThrottle
 
     def now_s(self) -> float:
         """Return the monotonic time."""
@@ -53,13 +56,24 @@ class ReplicaHost(Protocol):
     def is_isr_eligible(self, broker_id: int, broker_epoch: int) -> bool:
         """Return whether a broker that fetches with this broker epoch may join ISRs."""
 
-    def check_isrs_by(self, deadline_s: float) -> None:
-        """Have `check_isr` of the leaders called, and their proposals sent, no later than that time."""
+    def is_stale(self, broker_id: int, broker_epoch: int) -> bool:
+        """Return whether a broker has registered again since it had this broker epoch."""
+
+    def check_isr_by(self, replica: SimulatedPartition, deadline_s: float) -> None:
+        """Have `check_isr` of a leader called, and its proposal sent, no later than that time."""
+
+
+@dataclass(slots=True, eq=False)
+class Presence:
+    """When a fetch session was last used, and whether its request waits now. That holds for all its partitions."""
+
+    seen_s: float
+    is_waiting: bool = False
 
 
 @dataclass(slots=True)
 class Follower:
-    """A follower as its leader sees it. `waiting` counts its Fetch requests that wait for records."""
+    """A follower as its leader sees it. `presence` is of the session in which it fetches in this leader epoch."""
 
     caught_up_s: float
     end_offset: int = -1
@@ -68,7 +82,7 @@ class Follower:
     fetched_s: float = -math.inf
     leader_end_offset: int = -1
     """The leader's end offset at `fetched_s`."""
-    waiting: int = 0
+    presence: Presence | None = None
 
 
 class Appended(NamedTuple):
@@ -82,8 +96,8 @@ class Appended(NamedTuple):
 class SimulatedPartition:
     """A replica. `state` is from the metadata, or from a later AlterPartition response.
 
-    `proposed` is the ISR that the leader requests from the controller. `watchers` are called after each change of the
-    log or the state.
+    `proposed` is the ISR that the leader requests from the controller, with the broker epoch in which it has seen each
+    member. `watchers` are called after each change of the log or the state.
     """
 
     def __init__(self, host: ReplicaHost, topic: str, index: int, state: PartitionRegistration) -> None:
@@ -91,21 +105,20 @@ class SimulatedPartition:
         self.config = LogConfig()
         self.log = SimulatedLog(host.storage)
         self.followers: dict[int, Follower] = {}
-        self.proposed: tuple[int, ...] | None = None
+        self.proposed: dict[int, int] | None = None
         self.awaits_metadata = False
         """Whether the controller has rejected `proposed` as outdated; the request may still have had its effect."""
-        self.watchers: set[Callable[[], None]] = set()
+        self.watchers: dict[Callable[[], None], None] = {}
+        self.is_leader_throttled = self.is_follower_throttled = False
+        self.is_leader = False
+        self._is_lagging = True
+        """Whether the follower's log has ended before the leader's high watermark, or it does not know yet."""
         self._host = host
         self._epoch_start_offset = 0
         self.stop()
 
     def __str__(self) -> str:
         return f"{self.topic}-{self.index}"
-
-    @property
-    def is_leader(self) -> bool:
-        """Whether this replica is the leader."""
-        return self.state.leader == self._host.broker_id
 
     @property
     def is_committing(self) -> bool:
@@ -118,6 +131,7 @@ class SimulatedPartition:
         if not is_new_epoch and state.partition_epoch <= self.state.partition_epoch:
             return
         self.state, self.proposed, self.awaits_metadata = state, None, False
+        self.is_leader, self._is_lagging = state.leader == self._host.broker_id, self._is_lagging or is_new_epoch
         known = self.followers if was_leader else {}
         others = [each for each in state.replicas if each != self._host.broker_id] if self.is_leader else []
         self.followers = {each: known.get(each) or Follower(-math.inf) for each in others}
@@ -126,14 +140,17 @@ class SimulatedPartition:
             self.log.begin_epoch(state.leader_epoch, self.log.end_offset)
             for broker_id, follower in self.followers.items():
                 follower.caught_up_s = self._host.now_s() if broker_id in state.isr else -math.inf
-        self._host.check_isrs_by(-math.inf)
+                follower.presence = None
+        if self.followers:
+            self._host.check_isr_by(self, -math.inf)
+            self.expand_isr()
         self.advance()
         self._notify()
 
     def stop(self) -> None:
         """Neither lead nor follow until the next `update`; the log stays."""
         self.state = replace(self.state, leader=NO_LEADER, leader_epoch=-1, partition_epoch=-1)
-        self.followers, self.proposed = {}, None
+        self.followers, self.proposed, self.is_leader = {}, None, False
         self._notify()
 
     def check_epoch(self, leader_epoch: int) -> None:
@@ -153,7 +170,7 @@ class SimulatedPartition:
             )
 
     def _notify(self) -> None:
-        for watcher in self.watchers:
+        for watcher in tuple(self.watchers):
             watcher()
 
     # -- the leader's log ----------------------------------------------------------------------------------------
@@ -168,19 +185,18 @@ class SimulatedPartition:
                 f" of {self._min_isr} for partition {self}",
             )
         now_ms = self._host.wall_time_ms()
-        log, append_time_ms = self.log, now_ms if self.config.has_log_append_time else -1
-        batch = validate(batch, self.config, str(self), now_ms)
-        stored = log.producers.check(read_header(batch), str(self))
+        log, append_time_ms, name = self.log, now_ms if self.config.has_log_append_time else -1, str(self)
+        batch = validate(batch, self.config, name, now_ms)
+        stored = log.producers.check(read_header(batch), name)
         if stored is not None:
             return Appended(stored.base_offset, stored.next_offset, stored.max_timestamp_ms)
         self._host.check_room(self.topic, len(batch))
         base_offset = log.end_offset
         for follower in self.followers.values():
-            if follower.waiting:
-                self.note_caught_up(follower)
+            self._note_caught_up(follower)
         log.append(stamped(batch, base_offset, self.state.leader_epoch))
         if self.followers:
-            self._host.check_isrs_by(self._host.now_s() + self._host.lag_time_max_s / 2)
+            self._host.check_isr_by(self, self._host.now_s() + self._host.lag_time_max_s / 2)
         self.advance()
         self._notify()
         return Appended(base_offset, log.end_offset, append_time_ms)
@@ -226,28 +242,49 @@ class SimulatedPartition:
         return min(configured, len(self.state.replicas)) if self._host.release.commits_only_with_min_isr else configured
 
     @property
-    def _maximal_isr(self) -> set[int]:
-        return {*self.state.isr, *(self.proposed or ())}
+    def _maximal_isr(self) -> Collection[int]:
+        return self.state.isr if self.proposed is None else {*self.state.isr, *self.proposed}
 
-    def on_follower_fetch(self, broker_id: int, broker_epoch: int, wanted: FetchPartition) -> None:
-        """Note the position of a follower whose log matches, and propose it for the ISR if it has caught up."""
-        follower, now_s = self.followers[broker_id], self._host.now_s()
+    def throttles(self, broker_id: int) -> bool:
+        """Return whether the leader's throttle keeps records from a follower for now."""
+        host = self._host
+        is_subject = self.is_leader_throttled and broker_id >= 0 and broker_id not in self.state.isr
+        return is_subject and host.leader_throttle.is_exceeded(host.now_s())
+
+    def on_follower_fetch(self, broker_id: int, broker_epoch: int, wanted: FetchPartition, presence: Presence) -> None:
+        """Note the position of a follower whose log matches, and propose it for the ISR if it has caught up.
+
+        Raises ApiError for the request of an earlier incarnation.
+        """
+        if self._host.is_stale(broker_id, broker_epoch):
+            raise ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"Broker epoch {broker_epoch} is stale.")
+        follower, now_s = self.followers[broker_id], presence.seen_s
         if wanted.fetch_offset >= follower.leader_end_offset:
             follower.caught_up_s = max(follower.caught_up_s, follower.fetched_s)
         has_deleted = wanted.log_start_offset > follower.start_offset
         follower.end_offset, follower.start_offset = wanted.fetch_offset, wanted.log_start_offset
         follower.broker_epoch, follower.fetched_s, follower.leader_end_offset = broker_epoch, now_s, self.log.end_offset
-        self.note_caught_up(follower)
+        follower.presence = presence
+        self._note_caught_up(follower)
         if broker_id not in self.state.isr:
             self._expand_isr(broker_id)
-            self._host.check_isrs_by(now_s + self._host.lag_time_max_s / 2)
+        if follower.end_offset != self.log.end_offset:
+            self._host.check_isr_by(self, now_s + self._host.lag_time_max_s / 2)
         if self.advance() or has_deleted:
             self._notify()
 
-    def note_caught_up(self, follower: Follower) -> None:
-        """Note the time if a follower that is fetching right now has the whole log."""
-        if follower.end_offset == self.log.end_offset:
-            follower.caught_up_s = self._host.now_s()
+    def on_follower_left(self, broker_id: int, presence: Presence) -> None:
+        """Note that a session of a follower no longer has this partition."""
+        follower = self.followers.get(broker_id)
+        if follower is not None and follower.presence is presence:
+            self._note_caught_up(follower)
+            follower.presence = None
+
+    def _note_caught_up(self, follower: Follower) -> None:
+        """Count a follower that has the whole log as caught up at the last use of its session."""
+        if follower.end_offset == self.log.end_offset and (presence := follower.presence) is not None:
+            seen_s = self._host.now_s() if presence.is_waiting else presence.seen_s
+            follower.caught_up_s = max(follower.caught_up_s, seen_s)
 
     def _expand_isr(self, broker_id: int) -> None:
         follower = self.followers[broker_id]
@@ -256,8 +293,12 @@ class SimulatedPartition:
             and follower.end_offset >= max(self.log.high_watermark, self._epoch_start_offset)
             and self._host.is_isr_eligible(broker_id, follower.broker_epoch)
         ):
-            self.proposed = (*self.state.isr, broker_id)
-            self._host.check_isrs_by(-math.inf)
+            self._propose((*self.state.isr, broker_id))
+            self._host.check_isr_by(self, -math.inf)
+
+    def _propose(self, isr: tuple[int, ...]) -> None:
+        """Fix the broker epochs now: by the time of a retry, a member may be back with an empty disk (KIP-903)."""
+        self.proposed = {each: self.followers[each].broker_epoch if each in self.followers else -1 for each in isr}
 
     def check_isr(self) -> float:
         """Propose an ISR without the lagging followers. Returns the time when another follower could be lagging."""
@@ -269,7 +310,7 @@ class SimulatedPartition:
         }
         in_sync = tuple(each for each in self.state.isr if deadlines.get(each, math.inf) > now_s)
         if self.proposed is None and len(in_sync) < len(self.state.isr):
-            self.proposed = in_sync
+            self._propose(in_sync)
         if self.advance():
             self._notify()
         return min((each for each in deadlines.values() if each > now_s), default=math.inf)
@@ -277,7 +318,7 @@ class SimulatedPartition:
     def expand_isr(self) -> None:
         """Propose a follower for the ISR that waits at the end of the log, and may have become eligible."""
         for broker_id, follower in self.followers.items():
-            if follower.waiting and broker_id not in self.state.isr:
+            if broker_id not in self.state.isr and follower.presence is not None and follower.presence.is_waiting:
                 self._expand_isr(broker_id)
 
     def complete_isr_change(self, sent: PartitionRegistration, result: alter_partition_response.PartitionData) -> None:
@@ -292,7 +333,6 @@ class SimulatedPartition:
             self.awaits_metadata = True  # Stays so only if the response has no later state.
             if result.leader_epoch == sent.leader_epoch:
                 self.update(replace(sent, isr=tuple(result.isr), partition_epoch=result.partition_epoch))
-                self.expand_isr()
 
     def advance(self) -> bool:
         """Advance the leader's high watermark, and return whether it has moved.
@@ -300,17 +340,21 @@ class SimulatedPartition:
         The high watermark also waits for followers that are about to join the ISR, or they might never reach it.
         """
         host, log = self._host, self.log
-        if not self.is_leader or (len(self.state.isr) < self._min_isr and host.release.commits_only_with_min_isr):
+        if not self.is_leader or log.high_watermark >= log.end_offset:
             return False
-        isr, recent_s, offset = self._maximal_isr, host.now_s() - host.lag_time_max_s, log.end_offset
+        isr, offset = self._maximal_isr, log.end_offset
         for broker_id, follower in self.followers.items():
             if broker_id in isr or (
-                follower.caught_up_s > recent_s and host.is_isr_eligible(broker_id, follower.broker_epoch)
+                follower.caught_up_s > host.now_s() - host.lag_time_max_s
+                and host.is_isr_eligible(broker_id, follower.broker_epoch)
             ):
                 offset = min(offset, follower.end_offset)
-        has_moved = offset > log.high_watermark
-        log.high_watermark = max(log.high_watermark, offset)
-        return has_moved
+        if offset <= log.high_watermark:
+            return False
+        if len(self.state.isr) < self._min_isr and host.release.commits_only_with_min_isr:
+            return False
+        log.high_watermark = offset
+        return True
 
     # -- as a follower -------------------------------------------------------------------------------------------
 
@@ -321,17 +365,38 @@ class SimulatedPartition:
             self.index, self.state.leader_epoch, log.end_offset, log.last_epoch, log.start_offset, max_bytes
         )
 
-    def append_fetched(self, response: PartitionData) -> None:
-        """Apply the leader's Fetch response, which has no error. Raises CorruptBatchError."""
+    def holds_back(self, now_s: float) -> bool:
+        """Return whether the follower's throttle keeps it from fetching for now."""
+        return self.is_follower_throttled and self._is_lagging and self._host.follower_throttle.is_exceeded(now_s)
+
+    def append_fetched(self, response: PartitionData, leaders_log: SimulatedLog | None = None) -> bool:
+        """Apply the leader's Fetch response, which has no error, and return whether `next_fetch` has changed.
+
+        Batches share their memory with `leaders_log`. Raises CorruptBatchError.
+        """
         log, diverging = self.log, response.diverging_epoch
+        before = log.start_offset, log.end_offset
         if diverging.end_offset >= 0:
             own_end_offset = log.end_of_epoch(diverging.epoch)[1]
             log.truncate(diverging.end_offset if own_end_offset < 0 else min(diverging.end_offset, own_end_offset))
         else:
             for batch in split_batches(response.records or b""):
-                check_crc(batch, header := read_header(batch), 0)
+                header = read_header(batch)
+                if (shared := leaders_log and leaders_log.find_copy(batch, header.next_offset)) is None:
+                    check_crc(batch, header, 0)
                 if header.next_offset > log.end_offset:
-                    log.append(batch)
+                    log.append(shared or batch, header)
             log.high_watermark = max(log.start_offset, min(response.high_watermark, log.end_offset))
             log.delete_before(response.log_start_offset)
+            self._is_lagging = log.end_offset < response.high_watermark
+            if self.is_follower_throttled and response.records:
+                self._host.follower_throttle.record(len(response.records), self._host.now_s())
         self._notify()
+        return diverging.end_offset >= 0 or before != (log.start_offset, log.end_offset)
+
+    def restart_at(self, start_offset: int) -> None:
+        """Continue at the leader's start offset, unless the log reaches into the leader's, and so is no cause."""
+        log = self.log
+        if log.end_offset < start_offset or (log.last_epoch < 0 and log.end_offset != start_offset):
+            log.restart_at(start_offset)
+            self._notify()

@@ -4,12 +4,16 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Awaitable, Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
+from functools import partial
 from typing import Final, TypeAlias
 
 import trio
 
+from pykraft.broker.rate import Rate
+from pykraft.broker.replication.follower_session import FetchSettings, FollowerSession
 from pykraft.broker.replication.partition import SimulatedPartition
+from pykraft.broker.replication.throttle import ReplicationThrottle
 from pykraft.broker.settings import STORED_BYTES_MAX, number
 from pykraft.broker.state import BrokerState
 from pykraft.broker.storage.log_validator import LogConfig
@@ -19,13 +23,14 @@ from pykraft.broker.wakeup import Wakeup
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.controller.configs.effective import broker_configs, topic_defaults
 from pykraft.controller.errors import ApiError, default_error
+from pykraft.controller.topic_names import INTERNAL_TOPICS as INTERNAL_TOPICS
 from pykraft.image.delta import MetadataDelta
 from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import PartitionRegistration, ResourceType, TopicPartition
+from pykraft.image.model import NO_LEADER, PartitionRegistration, ResourceType, TopicPartition
 from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.messages.fetch_request import FetchPartition
 from pykraft.protocol.uuids import Uuid
 
-INTERNAL_TOPICS: Final = frozenset({"__consumer_offsets", "__transaction_state", "__share_group_state"})
 RESERVED_BYTES: Final = 64 * 1024 * 1024
 """The broker's own records may exceed the limit by this much, so that consumers still commit when it is reached."""
 
@@ -41,32 +46,46 @@ class ReplicaManager:
     the ISR. `changed` is notified after each change of the metadata.
     """
 
-    def __init__(self, broker: BrokerState, config: ControllerConfig, stored_bytes_max: int = STORED_BYTES_MAX) -> None:
-        self.broker_id, self.release = broker.broker_id, config.release
-        self.lag_time_max_s = number(config, "replica.lag.time.max.ms") / 1000
-        self.storage, self.stored_bytes_max = Storage(), stored_bytes_max
+    def __init__(
+        self, broker: BrokerState, config: ControllerConfig, clock: Callable[[], float] = trio.current_time
+    ) -> None:
+        self.broker_id = broker.broker_id
+        self.storage, self.stored_bytes_max = Storage(), STORED_BYTES_MAX
         self.partitions: dict[TopicPartition, SimulatedPartition] = {}
+        self.sessions: dict[int, FollowerSession] = {}
+        """What the followers fetch, by leader."""
         self.held: set[TopicPartition] = set()
         """The replicas that do not fetch, so that they stay out of sync. The hold ends when one leads or is removed."""
         self.topic_ids: dict[str, Uuid] = {}
         self.changed = Wakeup()
-        self._broker, self._config = broker, config
-        self._failed: set[TopicPartition] = set()
+        self.isr_check_s = math.inf
+        """The time when `isr_proposals` has to be called next."""
+        self.on_earlier_isr_check: Callable[[], object] = lambda: None
+        self._broker, self._clock = broker, clock
         self._leadership_watchers: list[LeadershipWatcher] = []
-        self._isr_check = trio.CancelScope()
+        self._isr_checks: dict[SimulatedPartition, None] = {}
+        self._failed: set[TopicPartition] = set()
+        self._topic_defaults: dict[str, str] = {}
+        self._default_log_config = LogConfig()
+        self.reconfigure(config)
 
     def reconfigure(self, config: ControllerConfig) -> None:
         """Take the settings and the release of a broker that is not running."""
-        self._config, self.release = config, config.release
+        self.config, self.release = config, config.release
+        self.lag_time_max_s = number(config, "replica.lag.time.max.ms") / 1000
+        self._fetch_settings = FetchSettings.of(config)
+        window = number(config, "replication.quota.window.num"), number(config, "replication.quota.window.size.seconds")
+        self.leader_throttle = ReplicationThrottle("leader", self.broker_id, Rate(*window))
+        self.follower_throttle = ReplicationThrottle("follower", self.broker_id, Rate(*window))
 
     # -- finding replicas ----------------------------------------------------------------------------------------
 
     def find(self, topic: str, index: int) -> SimulatedPartition:
-        """Return a replica on this broker. Raises ApiError NOT_LEADER_OR_FOLLOWER or UNKNOWN_TOPIC_OR_PARTITION."""
+        """Return a replica on this broker. Raises ApiError if it has none, or its log directory has failed."""
         replica = self.partitions.get(key := TopicPartition(self.topic_ids.get(topic, b""), index))
-        if key in self._failed:
-            raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"The log directory of {topic}-{index} is offline.")
         if replica is not None:
+            if self._failed and key in self._failed:
+                raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"The log directory of {replica} is offline.")
             return replica
         if self.state_of(topic, index) is None:
             raise default_error(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
@@ -114,68 +133,98 @@ class ReplicaManager:
 
     def on_metadata(self, image: MetadataImage, delta: MetadataDelta | None) -> None:
         """Apply a change of the metadata; without a delta, anything may have changed."""
-        if delta is None:
-            self.topic_ids = {name: topic.id for name, topic in image.topics_by_name.items()}
-            changed = {topic.id: list(topic.partitions) for topic in image.topics_by_id.values()}
+        if delta is None or any(each.type == ResourceType.BROKER for each in delta.configs):
+            self._configure_broker(image)
+            reconfigured: Iterable[str] = image.topics_by_name
         else:
-            for change in delta.topics.values():
-                self.topic_ids.pop(change.name, None)
-                if topic := image.topics_by_name.get(change.name):
-                    self.topic_ids[topic.name] = topic.id
-            changed = {topic_id: list(change.partitions) for topic_id, change in delta.topics.items()}
-        for key in [key for key in self.partitions if key.topic_id not in image.topics_by_id]:
-            self.remove(key)
-        defaults = topic_defaults(broker_configs(image, self._config), self.release)
-        for topic_id, indexes in changed.items():
-            if topic := image.topics_by_id.get(topic_id):
-                config = LogConfig.of({**defaults, **image.topic_configs(topic.name)})
-                for index in indexes:
-                    if self.broker_id in topic.partitions[index].replicas:
-                        self.update(TopicPartition(topic_id, index), topic.name, topic.partitions[index], config)
-                    else:
-                        self.remove(TopicPartition(topic_id, index))
-        if delta is None or delta.configs:
-            is_for_all = delta is None or any(each.type == ResourceType.BROKER for each in delta.configs)
-            names = self.topic_ids if delta is None or is_for_all else [each.name for each in delta.configs]
-            configs = {name: LogConfig.of({**defaults, **image.topic_configs(name)}) for name in names}
+            reconfigured = [each.name for each in delta.configs if each.type == ResourceType.TOPIC]
+        if delta is None:
+            self.topic_ids.clear()
+            self.topic_ids.update((name, topic.id) for name, topic in image.topics_by_name.items())
+            for key in [key for key in self.partitions if key.topic_id not in image.topics_by_id]:
+                self.remove(key)
+        changed: dict[str, Iterable[int]] = {}
+        for topic_id, change in () if delta is None else delta.topics.items():
+            self.topic_ids.pop(change.name, None)
+            if topic := image.topics_by_name.get(change.name):
+                self.topic_ids[topic.name] = topic.id
+            if change.removed is None:
+                changed[change.name] = change.partitions
+            for index in () if change.removed is None else change.removed.partitions:
+                self.remove(TopicPartition(topic_id, index))
+        changed |= {name: topic.partitions for name in reconfigured if (topic := image.topics_by_name.get(name))}
+        for name, indexes in changed.items():
+            self._follow_topic(image, name, indexes)
+        if delta is not None and delta.brokers:
             for replica in self.partitions.values():
-                replica.config = configs.get(replica.topic, replica.config)
-        for replica in self.partitions.values():
-            replica.expand_isr()
-        self.check_isrs_by(-math.inf)
+                if replica.is_leader and len(replica.state.isr) < len(replica.state.replicas):
+                    replica.expand_isr()
+                    self.check_isr_by(replica, -math.inf)
         self.changed.notify()
+
+    def _configure_broker(self, image: MetadataImage) -> None:
+        configs = broker_configs(image, self.config)
+        self._topic_defaults = topic_defaults(configs, self.release)
+        self._default_log_config = LogConfig.of(self._topic_defaults)
+        for throttle in (self.leader_throttle, self.follower_throttle):
+            throttle.configure(configs.merged())
+
+    def _follow_topic(self, image: MetadataImage, name: str, indexes: Iterable[int]) -> None:
+        topic, own = image.topics_by_name[name], image.topic_configs(name)
+        config = LogConfig.of({**self._topic_defaults, **own}) if own else self._default_log_config
+        as_leader, as_follower = self.leader_throttle.partitions(own), self.follower_throttle.partitions(own)
+        for index in indexes:
+            if self.broker_id in (state := topic.partitions[index]).replicas:
+                replica = self.update(TopicPartition(topic.id, index), name, state, config)
+                replica.is_leader_throttled, replica.is_follower_throttled = index in as_leader, index in as_follower
+            elif (topic.id, index) in self.partitions:
+                self.remove(TopicPartition(topic.id, index))
 
     def update(
         self, key: TopicPartition, topic: str, state: PartitionRegistration, config: LogConfig | None = None
-    ) -> None:
+    ) -> SimulatedPartition:
         """Lead or follow a partition, as its state says; the replica is created if necessary."""
-        if key in self._failed:
-            return
         replica = self.partitions.get(key)
         if replica is None:
             replica = self.partitions[key] = SimulatedPartition(self, topic, key.partition, state)
-        before = _led_epoch(replica)
-        replica.config = config or replica.config
-        replica.update(state)
-        if replica.is_leader:
-            self.held.discard(key)
-        self._report(replica, before)
+        before = replica.state
+        if config is not None and config != replica.config:
+            replica.config = config
+            self.check_isr_by(replica, -math.inf)  # A lower min.insync.replicas may free the high watermark.
+        if key not in self._failed:
+            replica.update(state)
+            self._after_change(key, replica, before)
+        return replica
 
     def remove(self, key: TopicPartition) -> None:
         """Delete a replica and its records, if the broker has it."""
         if (replica := self.partitions.pop(key, None)) is not None:
             self.held.discard(key)
-            before = _led_epoch(replica)
-            replica.stop()
+            self._failed.discard(key)
+            self._stop(key, replica)
             replica.log.restart_at(0)
-            self._report(replica, before)
 
     def fail(self, key: TopicPartition) -> None:
         """Take a replica offline until the broker's next start, as the failure of its log directory does."""
         self._failed.add(key)
-        before = _led_epoch(replica := self.partitions[key])
-        replica.stop()
-        self._report(replica, before)
+        self._stop(key, self.partitions[key])
+
+    def release_held(self) -> None:
+        """Let the `held` replicas fetch."""
+        held, self.held = self.held, set()
+        for key in held:
+            if (replica := self.partitions.get(key)) is not None:
+                self._fetch(key, replica)
+        self.changed.notify()
+
+    def stop(self) -> None:
+        """Forget everything but the logs, at the end of an incarnation."""
+        self._leadership_watchers.clear()
+        self._failed.clear()
+        self._isr_checks, self.isr_check_s = {}, math.inf
+        self.sessions.clear()
+        for replica in self.partitions.values():
+            replica.stop()
 
     def lose_disk(self) -> None:
         """Delete all replicas of a broker that is not running."""
@@ -183,24 +232,71 @@ class ReplicaManager:
         for key in list(self.partitions):
             self.remove(key)
 
-    def stop(self) -> None:
-        """Forget everything but the logs, at the end of an incarnation."""
-        self._leadership_watchers.clear()
-        self._failed.clear()
-        for replica in self.partitions.values():
-            replica.stop()
-
-    def _report(self, replica: SimulatedPartition, before: int | None) -> None:
+    def _stop(self, key: TopicPartition, replica: SimulatedPartition) -> None:
+        before = replica.state
+        replica.stop()
+        self._after_change(key, replica, before)
         self.changed.notify()
-        if (epoch := _led_epoch(replica)) != before:
+
+    def _after_change(self, key: TopicPartition, replica: SimulatedPartition, before: PartitionRegistration) -> None:
+        state, session = replica.state, self.sessions.get(before.leader)
+        is_fetched = session is not None and key in session.replicas
+        if (state.leader, state.leader_epoch) == (before.leader, before.leader_epoch):
+            if session is not None and is_fetched:
+                session.on_isr_change(key)
+            return
+        if session is not None and is_fetched:
+            session.remove(key)
+        self._fetch(key, replica)
+        if replica.is_leader:
+            self.held.discard(key)
+        if self.broker_id in (state.leader, before.leader):
             for watcher in self._leadership_watchers:
-                watcher(replica.topic, replica.index, epoch)
+                watcher(replica.topic, replica.index, state.leader_epoch if replica.is_leader else None)
+
+    def _fetch(self, key: TopicPartition, replica: SimulatedPartition) -> None:
+        leader = replica.state.leader
+        if leader not in (NO_LEADER, self.broker_id) and key not in self.held:
+            if leader not in self.sessions:
+                self.sessions[leader] = FollowerSession(self, self._fetch_settings)
+            self.sessions[leader].add(key, replica)
+
+    # -- reading from followers ----------------------------------------------------------------------------------
+
+    def preferred_read_replica(self, replica: SimulatedPartition, rack: str, wanted: FetchPartition) -> int:
+        """Return the follower that a consumer in a rack should read from, or -1. Source: RackAwareReplicaSelector."""
+        if not rack or not replica.is_leader or rack == self._broker.rack:
+            return -1
+        brokers = self._broker.metadata_log.image.brokers
+        candidates = (
+            (follower.end_offset, follower.caught_up_s, each)
+            for each, follower in replica.followers.items()
+            if each in replica.state.isr and follower.start_offset <= wanted.fetch_offset <= follower.end_offset
+            if each in brokers and brokers[each].rack == rack and not brokers[each].fenced
+        )
+        return max(candidates, default=(0, 0, -1))[2]
+
+    # -- changing ISRs -------------------------------------------------------------------------------------------
+
+    def isr_proposals(self) -> dict[TopicPartition, SimulatedPartition]:
+        """Check the leaders that asked for it, and return those with an ISR to send to the controller."""
+        replicas, self._isr_checks, self.isr_check_s = self._isr_checks, {}, math.inf
+        proposals = {}
+        for replica in replicas:
+            if replica.is_leader:
+                deadline_s = replica.check_isr()
+                if replica.proposed is not None and not replica.awaits_metadata:
+                    proposals[TopicPartition(self.topic_ids[replica.topic], replica.index)] = replica
+                    self._isr_checks[replica] = None
+                if deadline_s < math.inf:
+                    self.check_isr_by(replica, deadline_s)
+        return proposals
 
     # -- the host of the replicas --------------------------------------------------------------------------------
 
     def now_s(self) -> float:
         """Return the time of the event loop."""
-        return trio.current_time()
+        return self._clock()
 
     def wall_time_ms(self) -> int:
         """Return the time since 1970."""
@@ -225,31 +321,22 @@ class ReplicaManager:
             known and not known.fenced and not known.in_controlled_shutdown and broker_epoch in (-1, known.epoch)
         )
 
-    def check_isrs_by(self, deadline_s: float) -> None:
-        """Make `wait_isr_check` return no later than that time."""
-        if deadline_s < self._isr_check.deadline:
-            self._isr_check.deadline = deadline_s
+    def is_stale(self, broker_id: int, broker_epoch: int) -> bool:
+        """Return whether a broker has registered again since it had this broker epoch."""
+        known = self._broker.metadata_log.image.brokers.get(broker_id)
+        return known is not None and 0 <= broker_epoch < known.epoch
 
-    async def wait_isr_check(self) -> None:
-        """Wait until a leader has an ISR to propose, or one of its followers could be lagging."""
-        try:
-            with self._isr_check:
-                await trio.sleep_forever()
-        finally:
-            self._isr_check = trio.CancelScope()
-
-
-def _led_epoch(replica: SimulatedPartition) -> int | None:
-    return replica.state.leader_epoch if replica.is_leader else None
+    def check_isr_by(self, replica: SimulatedPartition, deadline_s: float) -> None:
+        """Have `isr_proposals` check a leader, and `isr_check_s` no later than that time."""
+        if replica.is_leader:
+            self._isr_checks[replica] = None
+            if deadline_s < self.isr_check_s:
+                self.isr_check_s = deadline_s
+                self.on_earlier_isr_check()
 
 
-async def wait_for(
-    replicas: Collection[SimulatedPartition],
-    condition: Callable[[], bool],
-    timeout_s: float,
-    interruption: Callable[[], Awaitable[object]] = trio.sleep_forever,
-) -> None:
-    """Wait until `condition` holds after a change of a replica, until the timeout, or until `interruption` returns."""
+async def wait_for(replicas: Collection[SimulatedPartition], condition: Callable[[], bool], timeout_s: float) -> None:
+    """Wait until `condition` holds after a change of a replica, or until the timeout."""
 
     def check() -> None:
         if not waiting.cancel_called and condition():
@@ -259,24 +346,37 @@ async def wait_for(
         return
     with trio.move_on_after(timeout_s) as waiting:
         for replica in replicas:
-            replica.watchers.add(check)
+            replica.watchers[check] = None
         try:
-            await interruption()
+            await trio.sleep_forever()
         finally:
             for replica in replicas:
-                replica.watchers.discard(check)
+                replica.watchers.pop(check, None)
 
 
 async def wait_for_commits(appends: Sequence[tuple[SimulatedPartition, int]], timeout_s: float) -> list[ErrorCode]:
     """Return the result of each (replica, end offset) that was just appended with acks=all."""
-    results: dict[int, ErrorCode] = {}
+    results = [replica.commit_result(end_offset) for replica, end_offset in appends]
+    watchers: dict[int, Callable[[], None]] = {}
 
-    def is_complete() -> bool:
-        for position, (replica, end_offset) in enumerate(appends):
-            if position not in results and (result := replica.commit_result(end_offset)) is not None:
-                results[position] = result
-        return len(results) == len(appends)
+    def check(position: int) -> None:
+        replica, end_offset = appends[position]
+        results[position] = result = replica.commit_result(end_offset)
+        if result is not None:
+            del replica.watchers[watchers.pop(position)]
+            if not watchers:
+                complete.set()
 
-    if not is_complete():
-        await wait_for([replica for replica, _ in appends], is_complete, timeout_s)
-    return [results.get(position, ErrorCode.REQUEST_TIMED_OUT) for position in range(len(appends))]
+    if None in results and timeout_s > 0:
+        complete = trio.Event()
+        for position, (replica, _) in enumerate(appends):
+            if results[position] is None:
+                watchers[position] = partial(check, position)
+                replica.watchers[watchers[position]] = None
+        try:
+            with trio.move_on_after(timeout_s):
+                await complete.wait()
+        finally:
+            for position, watcher in watchers.items():
+                appends[position][0].watchers.pop(watcher, None)
+    return [ErrorCode.REQUEST_TIMED_OUT if each is None else each for each in results]

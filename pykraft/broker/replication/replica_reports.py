@@ -1,11 +1,8 @@
-"""What a fake broker reports to the controller about its replicas: ISR changes, and their log directories.
-
-Sources: AlterPartitionManager.scala, AssignmentsManager.java.
-"""
+"""Sends the ISR changes that a broker's leaders propose to the controller. Source: AlterPartitionManager.scala."""
 
 from __future__ import annotations
 
-import math
+from itertools import islice
 from typing import Final
 
 import trio
@@ -14,61 +11,55 @@ from pykraft.broker.controller_client.channel import ControllerChannel
 from pykraft.broker.replication.isr import alter_partition_request
 from pykraft.broker.replication.replica_manager import ReplicaManager
 from pykraft.broker.state import BrokerState
-from pykraft.image.model import DIRECTORY_UNASSIGNED, TopicPartition
+from pykraft.image.model import TopicPartition
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
-from pykraft.protocol.messages import assign_replicas_to_dirs_request as dirs
-from pykraft.protocol.uuids import Uuid
+from pykraft.protocol.messages.alter_partition_response import AlterPartitionResponseData
 from pykraft.transport import Connection
 
 RETRY_BACKOFF_S: Final = 0.05
+ISR_CHANGES_MAX: Final = 5_000
+"""In one request: a controller rejects one that would write more than 10,000 records."""
+
+
+class IsrChanges:
+    """The proposals of a broker's leaders that are due: `sent` has the state and the new ISR of each partition."""
+
+    def __init__(self, replicas: ReplicaManager) -> None:
+        self._replicas, self._leaders = replicas, dict(islice(replicas.isr_proposals().items(), ISR_CHANGES_MAX))
+        self.sent = {key: (each.state, each.proposed or {}) for key, each in self._leaders.items()}
+
+    def complete(self, response: AlterPartitionResponseData) -> bool:
+        """Apply the controller's response, and return whether all the partitions have a new state."""
+        for topic in response.topics:
+            topic_id = self._replicas.topic_ids.get(topic.topic_name, topic.topic_id)
+            for result in topic.partitions:
+                if (key := TopicPartition(topic_id, result.partition_index)) in self.sent:
+                    self._leaders[key].complete_isr_change(self.sent[key][0], result)
+        return all(self._leaders[key].state is not state for key, (state, _) in self.sent.items())
 
 
 async def alter_isrs(
     broker: BrokerState, channel: ControllerChannel, replicas: ReplicaManager, connection: Connection
 ) -> None:
     """Send AlterPartition whenever the ISRs of the partitions that the broker leads should change."""
+
+    def wake_earlier() -> None:
+        waiting.deadline = replicas.isr_check_s
+
+    waiting, replicas.on_earlier_isr_check = trio.CancelScope(), wake_earlier
     while True:
-        leaders = {key: each for key, each in replicas.partitions.items() if each.is_leader}
-        replicas.check_isrs_by(min((each.check_isr() for each in leaders.values()), default=math.inf))
-        changes = {
-            key: (each.state, list(each.proposed))
-            for key, each in leaders.items()
-            if each.proposed is not None and not each.awaits_metadata
-        }
-        if not changes:
-            await replicas.wait_isr_check()
+        changes = IsrChanges(replicas)
+        if not changes.sent:
+            with trio.move_on_at(replicas.isr_check_s) as waiting:
+                await trio.sleep_forever()
             continue
         version = channel.version(ApiKey.ALTER_PARTITION)
-        request = alter_partition_request(broker.broker_id, broker.epoch, changes, version, broker.metadata_log.image)
+        request = alter_partition_request(
+            broker.broker_id, broker.epoch, changes.sent, version, broker.metadata_log.image
+        )
         response = await channel.send(connection, request, version)
         if response.error_code == ErrorCode.NOT_CONTROLLER:
             raise ConnectionError("not the active controller")
-        for topic in response.topics:
-            topic_id = replicas.topic_ids.get(topic.topic_name, topic.topic_id)
-            for result in topic.partitions:
-                if (key := TopicPartition(topic_id, result.partition_index)) in changes:
-                    leaders[key].complete_isr_change(changes[key][0], result)
-        if any(leaders[key].state is sent for key, (sent, _) in changes.items()):
+        if not changes.complete(response):
             await trio.sleep(RETRY_BACKOFF_S)
-
-
-async def assign_directory(
-    broker: BrokerState, channel: ControllerChannel, replicas: ReplicaManager, directory: Uuid, connection: Connection
-) -> None:
-    """Send AssignReplicasToDirs for the replicas that the controller has in no log directory yet."""
-    while True:
-        unassigned = [
-            dirs.TopicData(key.topic_id, [dirs.PartitionData(key.partition)])
-            for key, each in replicas.partitions.items()
-            if (broker.broker_id, DIRECTORY_UNASSIGNED)
-            in zip(each.state.replicas, each.state.directories, strict=False)
-        ]
-        if not unassigned or broker.epoch < 0:
-            await replicas.changed.wait()
-            continue
-        directories = [dirs.DirectoryData(directory, unassigned)]
-        request = dirs.AssignReplicasToDirsRequestData(broker.broker_id, broker.epoch, directories)
-        if (await channel.send(connection, request)).error_code == ErrorCode.NOT_CONTROLLER:
-            raise ConnectionError("not the active controller")
-        await trio.sleep(RETRY_BACKOFF_S)

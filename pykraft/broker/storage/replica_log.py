@@ -5,21 +5,15 @@ Sources: UnifiedLog.scala, LeaderEpochFileCache.java.
 
 from __future__ import annotations
 
-from bisect import bisect_right
+from array import array
+from bisect import bisect_left, bisect_right
 from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import NamedTuple
 
 from pykraft.broker.storage.producer_state import ProducerStates
 from pykraft.broker.storage.record_batch import Record, decode_records
-from pykraft.log.batch import read_header
-
-
-class StoredBatch(NamedTuple):
-    """A batch of records and the offset after it."""
-
-    next_offset: int
-    data: bytes
+from pykraft.log.batch import BatchHeader, read_header
 
 
 class EpochStart(NamedTuple):
@@ -43,20 +37,57 @@ class SimulatedLog:
         self.start_offset = self.end_offset = self.high_watermark = self.size_bytes = 0
         self.producers = ProducerStates()
         self._storage = storage
-        self._batches: list[StoredBatch] = []
+        self._batches: list[bytes] = []
+        self._next_offsets = array("q")
+        """The offset after each batch."""
+        self._positions = array("q", [0])
+        """The number of bytes that were appended before each batch, and at the end in all."""
         self._epochs: list[EpochStart] = []
 
     # -- reading -------------------------------------------------------------------------------------------------
 
     @property
     def last_epoch(self) -> int:
-        """The leader epoch of the last record, -1 for none."""
-        return read_header(self._batches[-1].data).leader_epoch if self._batches else -1
+        """The latest leader epoch, -1 for none. It has no record if this replica has led without a write.
+
+        A follower has to send that epoch too, so that its leader has it truncated. Left in place, the entry would move
+        the start of the epoch before it.
+        """
+        return self._epochs[-1].epoch if self._epochs else -1
 
     def batches(self, offset: int, end_offset: int) -> Iterator[bytes]:
         """Yield the batches from the one that contains `offset` to the last one that ends by `end_offset`."""
         for index in range(self._index(offset), self._index(end_offset)):
-            yield self._batches[index].data
+            yield self._batches[index]
+
+    def read(self, offset: int, end_offset: int, bytes_max: int, *, has_one_batch: bool) -> bytes:
+        """Return `batches`, cut off at `bytes_max` even inside a batch, as Kafka does.
+
+        If the first batch is larger than that, the result is empty, unless it `has_one_batch` in any case.
+        """
+        first, end, positions = self._index(offset), self._index(end_offset), self._positions
+        if first >= end:
+            return b""
+        if len(self._batches[first]) >= bytes_max:
+            return self._batches[first] if has_one_batch or len(self._batches[first]) == bytes_max else b""
+        limit = positions[first] + bytes_max
+        end = bisect_left(positions, limit, first, end)
+        found = self._batches[first:end]
+        if positions[end] > limit:
+            found[-1] = found[-1][: limit - positions[end]]
+        return b"".join(found)
+
+    def readable_bytes(self, offset: int, end_offset: int, bytes_max: int) -> int:
+        """Return the size of what `read` returns with at least one batch."""
+        first, end = self._index(offset), self._index(end_offset)
+        if first >= end:
+            return 0
+        return min(self._positions[end] - self._positions[first], max(bytes_max, len(self._batches[first])))
+
+    def find_copy(self, batch: bytes, next_offset: int) -> bytes | None:
+        """Return this log's own copy of a batch, if it has one, so that another replica can share its memory."""
+        index = self._index(next_offset) - 1
+        return self._batches[index] if index >= 0 and self._batches[index] == batch else None
 
     def records(self) -> Iterator[Record]:
         """Yield all records. Raises ApiError for a batch that cannot be read."""
@@ -65,8 +96,8 @@ class SimulatedLog:
 
     def find_timestamp(self, timestamp_ms: int) -> Record | None:
         """Return the first record whose timestamp is at least `timestamp_ms`. Raises ApiError as `records` does."""
-        for _, batch in self._batches:
-            if not 0 <= read_header(batch).max_timestamp_ms < timestamp_ms:  # See `_max_timestamp_ms`.
+        for batch in self._batches:
+            if read_header(batch).max_timestamp_ms >= timestamp_ms:
                 for record in decode_records(batch):
                     if record.timestamp_ms >= timestamp_ms and record.offset >= self.start_offset:
                         return record
@@ -74,7 +105,7 @@ class SimulatedLog:
 
     def find_max_timestamp(self) -> Record | None:
         """Return the first record with the largest timestamp. Raises ApiError as `records` does."""
-        largest = max((_max_timestamp_ms(each.data) for each in self._batches), default=-1)
+        largest = max((read_header(each).max_timestamp_ms for each in self._batches), default=-1)
         return self.find_timestamp(largest) if largest >= 0 else None
 
     def epoch_at(self, offset: int) -> int:
@@ -83,14 +114,16 @@ class SimulatedLog:
 
     def end_of_epoch(self, epoch: int) -> tuple[int, int]:
         """Return the latest known epoch up to `epoch`, and its end offset; (-1, -1) for an epoch after all known."""
+        if self._epochs and self._epochs[-1].epoch == epoch:
+            return epoch, self.end_offset
         later = bisect_right(self._epochs, epoch, key=lambda each: each.epoch)
         if epoch >= 0 and later < len(self._epochs):
             return self._epochs[later - 1].epoch if later else epoch, self._epochs[later].offset
-        return (epoch, self.end_offset) if self._epochs and self._epochs[-1].epoch == epoch else (-1, -1)
+        return -1, -1
 
     def _index(self, offset: int) -> int:
         """Return the number of batches that end by `offset`."""
-        return bisect_right(self._batches, offset, key=lambda each: each.next_offset)
+        return bisect_right(self._next_offsets, offset)
 
     # -- writing -------------------------------------------------------------------------------------------------
 
@@ -100,23 +133,27 @@ class SimulatedLog:
             self._epochs = [each for each in self._epochs if each.epoch < epoch and each.offset < offset]
             self._epochs.append(EpochStart(epoch, offset))
 
-    def append(self, batch: bytes) -> None:
-        """Append a batch that has its offsets and leader epoch."""
-        header = read_header(batch)
+    def append(self, batch: bytes, header: BatchHeader | None = None) -> None:
+        """Append a batch that has its offsets and leader epoch; `header` saves reading it again."""
+        header = header or read_header(batch)
         self.begin_epoch(header.leader_epoch, header.base_offset)
         self.producers.add(header)
-        self._batches.append(StoredBatch(header.next_offset, batch))
         self.end_offset = header.next_offset
+        self._batches.append(batch)
+        self._next_offsets.append(self.end_offset)
+        self._positions.append(self._positions[-1] + len(batch))
         self._grow(len(batch))
 
     def truncate(self, end_offset: int) -> None:
         """Remove the batches that end after an offset."""
-        self._remove(slice(self._index(end_offset), None))
+        kept = self._index(end_offset)
+        self._grow(self._positions[kept] - self._positions[-1])
+        del self._batches[kept:], self._next_offsets[kept:], self._positions[kept + 1 :]
         self.start_offset = min(self.start_offset, end_offset)
-        self.end_offset = self._batches[-1].next_offset if self._batches else self.start_offset
+        self.end_offset = self._next_offsets[-1] if self._batches else self.start_offset
         self.high_watermark = min(self.high_watermark, self.end_offset)
         self._epochs = [each for each in self._epochs if each.offset < self.end_offset]
-        self.producers.truncate(self.end_offset, (read_header(each.data) for each in self._batches))
+        self.producers.truncate(self.end_offset, map(read_header, self._batches))
 
     def restart_at(self, offset: int) -> None:
         """Remove everything, and continue at an offset."""
@@ -128,20 +165,12 @@ class SimulatedLog:
         offset = min(offset, self.high_watermark)
         if offset > self.start_offset:
             self.start_offset, epoch = offset, self.epoch_at(offset)
-            self._remove(slice(self._index(offset)))
+            removed = self._index(offset)
+            self._grow(self._positions[0] - self._positions[removed])
+            del self._batches[:removed], self._next_offsets[:removed], self._positions[:removed]
             if epoch >= 0:
                 self._epochs = [EpochStart(epoch, offset), *(each for each in self._epochs if each.epoch > epoch)]
-
-    def _remove(self, batches: slice) -> None:
-        self._grow(-sum(len(each.data) for each in self._batches[batches]))
-        del self._batches[batches]
 
     def _grow(self, size: int) -> None:
         self.size_bytes += size
         self._storage.used_bytes += size
-
-
-def _max_timestamp_ms(batch: bytes) -> int:
-    """Return a batch's largest timestamp. Some producers, such as sarama 1.38, leave it at -1 for the broker to set."""
-    stated_ms = read_header(batch).max_timestamp_ms
-    return stated_ms if stated_ms >= 0 else max((each.timestamp_ms for each in decode_records(batch)), default=-1)

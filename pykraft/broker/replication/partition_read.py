@@ -1,0 +1,215 @@
+"""One partition of a Fetch: whether it has enough to return, and its part of the response; no IO.
+
+Sources: ReplicaManager.readFromLog, DelayedFetch.scala, RackAwareReplicaSelector.java.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final, NamedTuple
+
+from pykraft.broker.replication.partition import Presence, SimulatedPartition
+from pykraft.broker.replication.replica_manager import ReplicaManager
+from pykraft.broker.storage.compression import Compression
+from pykraft.controller.errors import ApiError
+from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.messages import fetch_response as m
+from pykraft.protocol.messages.fetch_request import FetchPartition
+from pykraft.protocol.uuids import Uuid
+
+FOLLOWER_READS_SINCE: Final = 11
+TOPIC_IDS_SINCE: Final = 13
+"""Versions of Fetch. Source: FetchRequest.json."""
+_STORAGE_ERROR_SINCE: Final = 6
+_ZSTD_SINCE: Final = 10
+_BEFORE_READING: Final = (
+    ErrorCode.UNKNOWN_TOPIC_ID, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.TOPIC_AUTHORIZATION_FAILED,
+)  # fmt: skip
+"""The errors that Kafka finds before it reads: they end no consumer's wait, and come last in the response."""
+_NO_ERROR: Final = ErrorCode.NONE
+
+
+class Fetcher(NamedTuple):
+    """The sender of a Fetch, with all that its results depend on. `follower_id` is negative for a consumer.
+
+    `access` stands for its permissions: it differs whenever they may differ.
+    """
+
+    version: int
+    follower_id: int = -1
+    broker_epoch: int = -1
+    rack: str = ""
+    is_read_committed: bool = False
+    access: object = None
+
+
+def rejected(index: int, code: int) -> m.PartitionData:
+    """Return the response for a partition with an error."""
+    return m.PartitionData(index, code, high_watermark=-1, records=b"")
+
+
+class PartitionRead:
+    """A partition in a fetch session. `topic` and `topic_id` are as in the request, which has one of them.
+
+    After `begin` it has a `replica` or an `error`. `position` is its place in the order of the session.
+    """
+
+    __slots__ = (
+        "_on_change", "_preferred", "_presence", "_sent", "error", "name", "position", "replica", "topic", "topic_id",
+        "wanted",
+    )  # fmt: skip
+
+    def __init__(
+        self,
+        topic: str,
+        topic_id: Uuid,
+        wanted: FetchPartition,
+        presence: Presence,
+        on_change: Callable[[PartitionRead], None],
+    ) -> None:
+        self.topic = self.name = topic
+        self.topic_id, self.wanted = topic_id, wanted
+        self.replica: SimulatedPartition | None = None
+        self.error, self.position = _NO_ERROR, 0
+        self._presence, self._on_change = presence, on_change
+        self._preferred = -1
+        self._sent: tuple[int, int] | None = None
+        """The high watermark and the log start offset that the fetcher knows."""
+
+    def __call__(self) -> None:
+        """Report a change of the replica, which this object watches."""
+        self._on_change(self)
+
+    @property
+    def is_unread(self) -> bool:
+        """Whether the partition has an error that Kafka finds before it reads."""
+        return self.error in _BEFORE_READING
+
+    def begin(self, replicas: ReplicaManager, fetcher: Fetcher, check: Callable[[str, int], None]) -> None:
+        """Find the replica, and tell it the position of a follower. `check` may reject a partition with ApiError."""
+        wanted, follower_id = self.wanted, fetcher.follower_id
+        try:
+            if fetcher.version >= TOPIC_IDS_SINCE:
+                self.name = replicas.topic_name(self.topic_id)
+            check(self.name, wanted.partition)
+            replica = replicas.find(self.name, wanted.partition)
+            if self.replica is not replica:
+                self.end(fetcher)
+            self._preferred = replicas.preferred_read_replica(replica, fetcher.rack, wanted) if follower_id < 0 else -1
+            if self._divergence(replica, fetcher) is None and follower_id >= 0:
+                self.unwatch()
+                replica.on_follower_fetch(follower_id, fetcher.broker_epoch, wanted, self._presence)
+        except ApiError as error:
+            self.end(fetcher)
+            self.error = error.code
+        else:
+            self.replica, self.error = replica, _NO_ERROR
+            self.watch()
+
+    def watch(self) -> None:
+        """Report the replica's changes."""
+        if self.replica is not None:
+            self.replica.watchers[self] = None
+
+    def unwatch(self) -> None:
+        """Ignore the replica's changes until the next `begin` or `watch`."""
+        if self.replica is not None:
+            self.replica.watchers.pop(self, None)
+
+    def end(self, fetcher: Fetcher) -> None:
+        """Leave the replica: the fetcher no longer fetches it."""
+        if self.replica is not None:
+            self.unwatch()
+            self.replica.on_follower_left(fetcher.follower_id, self._presence)
+            self.replica = None
+
+    def _divergence(self, replica: SimulatedPartition, fetcher: Fetcher) -> m.EpochEndOffset | None:
+        """Return the divergence of the fetcher's log, if any. Raises ApiError."""
+        epoch, follower_id = self.wanted.current_leader_epoch, fetcher.follower_id
+        if follower_id >= 0 or fetcher.version < FOLLOWER_READS_SINCE or replica.state.leader_epoch < 0:
+            replica.check_leader(epoch)
+        else:
+            replica.check_epoch(epoch)
+        if follower_id >= 0 and follower_id not in replica.followers:
+            code = ErrorCode.UNKNOWN_LEADER_EPOCH if epoch >= 0 else ErrorCode.NOT_LEADER_OR_FOLLOWER
+            raise ApiError(code, f"Replica {follower_id} is not recognized as a valid replica of {replica}.")
+        return None if self._preferred >= 0 else replica.divergence(self.wanted)
+
+    def available_bytes(self, fetcher: Fetcher) -> int | None:
+        """Return how much the partition adds to the request's MinBytes; None if the fetcher should wait no longer."""
+        replica, wanted, follower_id = self.replica, self.wanted, fetcher.follower_id
+        if replica is None:
+            return 0 if follower_id < 0 and self.is_unread else None
+        try:
+            if self._preferred >= 0 or self._divergence(replica, fetcher) is not None:
+                return None
+        except ApiError:
+            return None
+        log = replica.log
+        if follower_id >= 0 and 0 <= wanted.log_start_offset < log.start_offset:
+            return None
+        end_offset = log.high_watermark if follower_id < 0 else log.end_offset
+        if wanted.fetch_offset >= end_offset or replica.throttles(follower_id):
+            return 0
+        return log.readable_bytes(wanted.fetch_offset, end_offset, wanted.partition_max_bytes)
+
+    def result(self, fetcher: Fetcher, bytes_max: int, *, is_first: bool) -> m.PartitionData:
+        """Read at most `bytes_max`, or one whole batch if it `is_first` in the response."""
+        replica, wanted, follower_id = self.replica, self.wanted, fetcher.follower_id
+        if replica is None:
+            return self._rejected(self.error, fetcher)
+        try:
+            divergence = self._divergence(replica, fetcher)
+        except ApiError as error:
+            return self._rejected(error.code, fetcher)
+        if fetcher.version < _ZSTD_SINCE and replica.config.compression is Compression.ZSTD:
+            return rejected(wanted.partition, ErrorCode.UNSUPPORTED_COMPRESSION_TYPE)
+        log = replica.log
+        result = m.PartitionData(
+            wanted.partition, 0, log.high_watermark, log.high_watermark, log.start_offset, aborted_transactions=None,
+            preferred_read_replica=self._preferred, records=b"",
+        )  # fmt: skip
+        if divergence is not None:
+            result.diverging_epoch = divergence
+        elif self._preferred < 0:
+            if fetcher.is_read_committed:
+                result.aborted_transactions = []
+            end_offset = log.high_watermark if follower_id < 0 else log.end_offset
+            if wanted.fetch_offset < end_offset and not replica.throttles(follower_id):
+                bytes_max = min(bytes_max, wanted.partition_max_bytes)
+                result.records = log.read(wanted.fetch_offset, end_offset, bytes_max, has_one_batch=is_first)
+        return result
+
+    def _rejected(self, code: ErrorCode, fetcher: Fetcher) -> m.PartitionData:
+        is_unknown = code is ErrorCode.KAFKA_STORAGE_ERROR and fetcher.version < _STORAGE_ERROR_SINCE
+        result = rejected(self.wanted.partition, ErrorCode.NOT_LEADER_OR_FOLLOWER if is_unknown else code)
+        if code not in _BEFORE_READING:
+            result.aborted_transactions = None
+        return result
+
+    def has_news(self, result: m.PartitionData) -> bool:
+        """Return whether an incremental response has to include a result."""
+        return bool(
+            result.records
+            or result.error_code
+            or self._sent != (result.high_watermark, result.log_start_offset)
+            or result.diverging_epoch.end_offset >= 0
+            or result.preferred_read_replica >= 0
+        )
+
+    def note_sent(self, result: m.PartitionData) -> None:
+        """Remember what the fetcher knows from now on."""
+        self._sent = None if result.error_code else (result.high_watermark, result.log_start_offset)
+
+    def forget_sent(self) -> None:
+        """Put the partition into the next response, with news or without."""
+        self._sent = None
+
+    def is_at_rest(self, fetcher: Fetcher, result: m.PartitionData) -> bool:
+        """Return whether the next result has no news, unless the request or the replica changes."""
+        replica, follower_id = self.replica, fetcher.follower_id
+        if replica is None or result.error_code or result.diverging_epoch.end_offset >= 0:
+            return False
+        if follower_id >= 0:
+            return self.wanted.fetch_offset >= replica.log.end_offset and follower_id in replica.state.isr
+        return self.wanted.fetch_offset >= replica.log.high_watermark and not (fetcher.rack and replica.is_leader)

@@ -1,0 +1,93 @@
+"""The fetch sessions of a broker, by id; no IO. Sources: FetchManager and FetchSessionCache in FetchSession.scala."""
+
+from __future__ import annotations
+
+from random import Random
+from typing import Final
+
+from pykraft.broker.replication.fetch_session import FetchSession
+from pykraft.broker.replication.partition_read import TOPIC_IDS_SINCE, Fetcher
+from pykraft.broker.replication.replica_manager import ReplicaManager
+from pykraft.controller.errors import ApiError, default_error
+from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.messages.fetch_request import FetchRequestData
+
+NEW_SESSION: Final = 0
+NO_SESSION: Final = -1
+"""The session epochs of a full request."""
+EVICTION_AGE_S: Final = 120.0
+_INT32_MAX: Final = 2**31 - 1
+
+
+def next_epoch(epoch: int) -> int:
+    """Return the session epoch of the request after one with `epoch`."""
+    return epoch % _INT32_MAX + 1
+
+
+class FetchSessionCache:
+    """Keeps up to `slots` sessions for one incarnation of a broker."""
+
+    def __init__(self, replicas: ReplicaManager, slots: int, rng: Random) -> None:
+        self.sessions: dict[int, FetchSession] = {}
+        self._replicas, self._slots, self._random = replicas, slots, rng
+        self._of_followers: dict[tuple[int, str | None], FetchSession] = {}
+
+    def open(self, request: FetchRequestData, fetcher: Fetcher, client_id: str | None = None) -> FetchSession:
+        """Return the session of a request, with the request's changes; one without an id is to be closed after it.
+
+        Raises ApiError with an error of the session.
+        """
+        session = self.sessions.get(request.session_id)
+        if request.session_epoch in (NEW_SESSION, NO_SESSION):
+            self.remove(session)
+            session = FetchSession(self._replicas, fetcher)
+            session.update(request)
+            if request.session_epoch == NEW_SESSION:
+                self._add(session, client_id)
+            return session
+        if session is None:
+            raise ApiError(ErrorCode.FETCH_SESSION_ID_NOT_FOUND, f"There is no fetch session {request.session_id}.")
+        if session.epoch != request.session_epoch:
+            raise default_error(ErrorCode.INVALID_FETCH_SESSION_EPOCH)
+        if (session.fetcher.version >= TOPIC_IDS_SINCE) != (fetcher.version >= TOPIC_IDS_SINCE):
+            raise default_error(ErrorCode.FETCH_SESSION_TOPIC_ID_ERROR)
+        session.epoch = next_epoch(session.epoch)
+        session.update(request)
+        if not len(session):
+            self.remove(session)
+        return session
+
+    def _add(self, session: FetchSession, client_id: str | None) -> None:
+        if (follower_id := session.fetcher.follower_id) >= 0:
+            self.remove(self._of_followers.pop((follower_id, client_id), None))  # From before the follower's restart.
+        if len(self.sessions) >= self._slots:
+            self.remove(self._evictable(session))
+        if len(self.sessions) < self._slots:
+            while not session.id or session.id in self.sessions:
+                session.id = self._random.randint(1, _INT32_MAX)
+            session.epoch, self.sessions[session.id] = next_epoch(NEW_SESSION), session
+            if follower_id >= 0:
+                self._of_followers = {key: each for key, each in self._of_followers.items() if each.id}
+                self._of_followers[follower_id, client_id] = session
+
+    def _evictable(self, new: FetchSession) -> FetchSession | None:
+        """Return a session that is no longer used, or else one of less value than the new one."""
+        old_s = self._replicas.now_s() - EVICTION_AGE_S
+        oldest = min(self.sessions.values(), key=lambda each: each.presence.seen_s, default=None)
+        if oldest is None or oldest.presence.seen_s < old_s:
+            return oldest
+        candidates = (
+            each
+            for each in self.sessions.values()
+            if _value(each) < _value(new) and (each.created_s < old_s or _value(each)[0] < _value(new)[0])
+        )
+        return min(candidates, key=_value, default=None)
+
+    def remove(self, session: FetchSession | None) -> None:
+        """End a session, if it is in the cache."""
+        if session is not None and self.sessions.pop(session.id, None) is not None:
+            session.close()
+
+
+def _value(session: FetchSession) -> tuple[bool, int]:
+    return session.fetcher.follower_id >= 0, len(session)

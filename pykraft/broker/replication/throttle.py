@@ -1,0 +1,46 @@
+"""The throttle of a broker's replication as leader or as follower; no IO. Source: ReplicationQuotaManager.scala."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Container, Mapping
+from typing import Literal
+
+from pykraft.broker.rate import Rate
+from pykraft.config.values import trim
+
+_ALL = range(2**31)
+
+
+class ReplicationThrottle:
+    """Counts the bytes of the throttled replicas. While they exceed the rate, those that are not in sync get none."""
+
+    def __init__(self, side: Literal["leader", "follower"], broker_id: int, rate: Rate) -> None:
+        self._prefix, self._broker_id, self._rate = f"{side}.replication.throttled", broker_id, rate
+        self._bytes_per_s = math.inf
+
+    def configure(self, broker_configs: Mapping[str, str]) -> None:
+        """Take the rate from the broker's configs."""
+        value = trim(broker_configs.get(f"{self._prefix}.rate", ""))
+        self._bytes_per_s = int(value) if value.removeprefix("+").isdecimal() else math.inf
+
+    def partitions(self, topic_configs: Mapping[str, str]) -> Container[int]:
+        """Return the partitions of a topic whose replica on this broker is throttled."""
+        value = trim(topic_configs.get(f"{self._prefix}.replicas", ""))
+        if value == "*":
+            return _ALL
+        pairs = (trim(each).partition(":") for each in value.split(","))
+        return {
+            int(index)
+            for index, _, broker in pairs
+            if index.isdecimal() and broker.isdecimal() and int(broker) == self._broker_id
+        }
+
+    def record(self, size: int, now_s: float) -> None:
+        """Count bytes of a throttled replica, also if it is in sync."""
+        self._rate.record(size, now_s)
+
+    def is_exceeded(self, now_s: float) -> bool:
+        """Return whether the bytes so far are above the rate."""
+        total, elapsed_s = self._rate.measure(now_s)
+        return total / max(elapsed_s, self._rate.window_s) > self._bytes_per_s
