@@ -8,7 +8,7 @@ from typing import Final
 
 from pykraft.cli.common import CHECK_FAILED, DONE, json_option
 from pykraft.cli.progress import Bar
-from pykraft.simulator.seeds import play_all
+from pykraft.simulator.seeds import SCENARIOS, play_all
 
 SEEDS: Final = range(1, 1001)
 
@@ -19,14 +19,15 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "Simulate quorums of one to five controllers on a virtual clock, with crashes, pauses, slow disks and network"
         " partitions, and check after every step that no committed record is lost. A seed always reproduces the same"
         " run. With --scenario migration the controllers also migrate a cluster from a failing ZooKeeper, and"
-        " ZooKeeper and the brokers must end up consistent with the metadata log."
+        " ZooKeeper and the brokers must end up consistent with the metadata log. With --scenario replication,"
+        " brokers replicate under faults, and no acknowledged message may be lost without an unclean election."
     )
     parser.epilog = (
         "example: pykraft simulate --scenario migration --seeds 1..100\n"
         "Exit code: 0 all seeds passed, 1 a seed failed, 2 error."
     )
     parser.add_argument(
-        "--scenario", choices=("quorum", "migration"), default="quorum", help="scenario to run (default: %(default)s)"
+        "--scenario", choices=SCENARIOS, default="quorum", help="scenario to run (default: %(default)s)"
     )
     parser.add_argument(
         "--seeds", type=_seeds, default=SEEDS, metavar="FIRST[..LAST]", help="seeds to run (default: 1..1000)"

@@ -8,13 +8,16 @@ import os
 import signal
 from collections.abc import Iterator, Sequence
 from functools import partial
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from pykraft.simulator.simulation import Simulation, SimulationError
 from pykraft.simulator.trace import lines
 
+if TYPE_CHECKING:
+    from pykraft.simulator.replication.simulation import ReplicationSimulation
+
 SEEDS_AT_ONCE: Final = 8
-SCENARIOS: Final = ("quorum", "migration")
+SCENARIOS: Final = ("quorum", "migration", "replication")
 
 
 class Outcome(NamedTuple):
@@ -25,10 +28,14 @@ class Outcome(NamedTuple):
     trace: Sequence[str] = ()
 
 
-def simulation(scenario: str, seed: int) -> Simulation:
+def simulation(scenario: str, seed: int) -> Simulation | ReplicationSimulation:
     """The story that a seed tells in one of SCENARIOS."""
     if scenario == "quorum":
         return Simulation(seed)
+    if scenario == "replication":
+        from pykraft.simulator.replication.simulation import ReplicationSimulation
+
+        return ReplicationSimulation(seed)
     from pykraft.simulator.migration import MigrationSimulation  # it takes much of a server
 
     return MigrationSimulation(seed)

@@ -1,0 +1,106 @@
+"""The controller of a simulated cluster: its real operations on one image, without a quorum."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from typing import Any, Final, TypeVar
+
+from pykraft.broker.controller_client.identity import BrokerIdentity
+from pykraft.controller.configs.controller_config import ControllerConfig
+from pykraft.controller.election import elect_leaders
+from pykraft.controller.fencing import end_session, process_broker_heartbeat
+from pykraft.controller.heartbeats import BrokerHeartbeatManager
+from pykraft.controller.reassignment import alter_partition_reassignments
+from pykraft.controller.registration import register_broker
+from pykraft.controller.result import ControllerResult, OperationContext
+from pykraft.controller.topics import create_topics
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.image.metadata_version import FEATURE_NAME
+from pykraft.image.model import PartitionRegistration
+from pykraft.protocol.messages import alter_partition_reassignments_request as reassignments
+from pykraft.protocol.messages import create_topics_request as creation
+from pykraft.protocol.messages.elect_leaders_request import ElectLeadersRequestData, TopicPartitions
+from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
+from pykraft.simulator.replication.world import World
+
+T = TypeVar("T")
+
+CLUSTER_ID: Final = "simulated"
+TOPIC: Final = "t"
+_ELR: Final = "eligible.leader.replicas.version"
+_CREATE_TOPICS_VERSION: Final = 7
+
+
+class Controller:
+    """Commits at once. Sessions end only by `fence`. `on_change` gets each changed partition's index and old state."""
+
+    def __init__(
+        self, world: World, config: ControllerConfig, on_change: Callable[[Mapping[int, PartitionRegistration]], None]
+    ) -> None:
+        self.image = MetadataImage()
+        self.records: list[Any] = []
+        self._world, self._config, self._on_change = world, config, on_change
+        self._heartbeats = BrokerHeartbeatManager(config.broker_session_timeout_ms)
+        self._apply(FeatureLevelRecord(name=FEATURE_NAME, feature_level=config.release.metadata_versions[-1].value))
+        if any(each.name == _ELR for each in config.release.features):
+            self._apply(FeatureLevelRecord(name=_ELR, feature_level=1))
+
+    @property
+    def partitions(self) -> Mapping[int, PartitionRegistration]:
+        """The partitions of the one topic."""
+        topic = self.image.topics_by_name.get(TOPIC)
+        return {} if topic is None else topic.partitions
+
+    def run(self, operation: Callable[[OperationContext], ControllerResult[T]]) -> T:
+        """Run an operation and commit its records. Raises ApiError."""
+        before, next_offset = dict(self.partitions), len(self.records)
+        result = operation(
+            OperationContext(
+                self.image, self._config, self._heartbeats, CLUSTER_ID, next_offset, 0, 0, self._world.random
+            )
+        )
+        for record in result.records:
+            self._apply(record.message)
+        if result.session is not None:
+            self._heartbeats.apply(result.session, 0)
+        if result.records:
+            self._on_change({index: each for index, each in before.items() if self.partitions[index] is not each})
+        return result.response if result.rest is None else self.run(result.rest)
+
+    def _apply(self, record: Any) -> None:
+        self.image.apply(record, len(self.records), 1)
+        self.records.append(record)
+
+    def register(self, identity: BrokerIdentity, previous_epoch: int) -> None:
+        """Register a new incarnation, after the end of the previous one's session."""
+        self.fence(identity.id)
+        request = identity.registration(previous_broker_epoch=previous_epoch)
+        identity.epoch = self.run(partial(register_broker, request=request)).broker_epoch
+
+    def heartbeat(self, identity: BrokerIdentity, *, shuts_down: bool = False) -> None:
+        """Unfence a broker, or move its leaders away."""
+        self.run(partial(process_broker_heartbeat, request=identity.heartbeat_request(want_shut_down=shuts_down)))
+
+    def fence(self, broker_id: int) -> None:
+        """End a broker's session."""
+        self.run(partial(end_session, broker_id=broker_id))
+
+    def create_topic(self, assignments: Sequence[list[int]], min_isr: int) -> None:
+        """Create the one topic."""
+        topic = creation.CreatableTopic(
+            TOPIC, -1, -1, [creation.CreatableReplicaAssignment(*each) for each in enumerate(assignments)],
+            [creation.CreatableTopicConfig("min.insync.replicas", str(min_isr))],
+        )  # fmt: skip
+        self.run(lambda ctx: create_topics(ctx, creation.CreateTopicsRequestData([topic]), _CREATE_TOPICS_VERSION))
+
+    def reassign(self, index: int, replicas: list[int]) -> None:
+        """Move a partition to other replicas, or change their order."""
+        topic = reassignments.ReassignableTopic(TOPIC, [reassignments.ReassignablePartition(index, replicas)])
+        request = reassignments.AlterPartitionReassignmentsRequestData(topics=[topic])
+        self.run(partial(alter_partition_reassignments, request=request))
+
+    def elect(self, index: int, *, is_unclean: bool = False) -> None:
+        """Elect the preferred replica, or any one of a partition without a leader."""
+        request = ElectLeadersRequestData(int(is_unclean), [TopicPartitions(TOPIC, [index])])
+        self.run(partial(elect_leaders, request=request))

@@ -1,0 +1,90 @@
+"""What always holds for a replicated partition. Only an unclean election or a lost disk may lose records."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Mapping
+
+from pykraft.broker.replication.partition import SimulatedPartition
+from pykraft.broker.storage.replica_log import SimulatedLog
+from pykraft.log.batch import HEADER_SIZE, read_header
+from pykraft.simulator.invariants import InvariantError
+
+
+class PartitionInvariants:
+    """What is known of one partition since the beginning. Only what clients could see counts as a violation."""
+
+    def __init__(self, name: str) -> None:
+        self.may_lose = self.may_repeat = False
+        """Whether committed records may be lost, and whether the idempotent producer's retries may be stored twice."""
+        self._name = name
+        self._committed: dict[int, bytes] = {}
+        """The batches by base offset, as they were when a high watermark first passed them."""
+        self._acknowledged: dict[int, bytes] = {}
+        self._checked_to: dict[SimulatedPartition, int] = {}
+        self._leader_epochs: dict[int, int] = {}
+        self._latest = 0, 0
+        """The highest latest offset that a leader would have told a consumer, and that leader's epoch."""
+
+    def _fail(self, reason: str) -> InvariantError:
+        return InvariantError(f"{self._name}: {reason}")
+
+    def check(self, broker_id: int, replica: SimulatedPartition) -> None:
+        """Check a replica that may have changed."""
+        log, epoch = replica.log, replica.state.leader_epoch
+        if 0 <= epoch < self._leader_epochs.get(broker_id, 0):
+            raise self._fail(f"broker {broker_id} has gone back to leader epoch {epoch}")
+        self._leader_epochs[broker_id] = max(epoch, self._leader_epochs.get(broker_id, 0))
+        if not log.start_offset <= log.high_watermark <= log.end_offset:
+            raise self._fail(f"broker {broker_id} has its high watermark outside its log")
+        if self.may_lose:
+            return
+        checked_to = self._checked_to.get(replica, 0)
+        if log.end_offset < checked_to:
+            raise self._fail(f"broker {broker_id} has truncated the committed offsets from {log.end_offset} on")
+        if log.high_watermark > checked_to:
+            self._checked_to[replica] = log.high_watermark
+            for batch in log.batches(checked_to, log.high_watermark):
+                self.is_committed(f"broker {broker_id}", batch)
+        if replica.is_leader and epoch >= self._latest[1]:
+            if (log.end_offset if replica.is_committing else log.high_watermark) < self._latest[0]:
+                raise self._fail(f"leader {broker_id} has gone back behind the committed offset {self._latest[0]}")
+            if log.high_watermark > self._latest[0]:
+                self._latest = log.high_watermark, epoch
+
+    def is_committed(self, who: str, batch: bytes) -> None:
+        """Check a batch that is below a high watermark."""
+        header = read_header(batch)
+        for offset in () if self.may_lose else range(header.base_offset, header.next_offset):
+            if self._committed.setdefault(offset, batch) != batch:
+                what = "an acknowledged record is lost" if offset in self._acknowledged else "the replicas differ"
+                raise self._fail(f"{what}: {who} has another one at offset {offset}, below the high watermark")
+
+    def is_acknowledged(self, base_offset: int, batch: bytes) -> None:
+        """Check a batch that was acknowledged with acks=all."""
+        if not self.may_lose and self._committed.get(base_offset, b"")[HEADER_SIZE:] != batch[HEADER_SIZE:]:
+            raise self._fail(f"a batch is acknowledged at offset {base_offset}, where it is not committed")
+        self._acknowledged |= dict.fromkeys(range(base_offset, base_offset + read_header(batch).record_count), batch)
+
+    def has_lost_records(self, replica: SimulatedPartition) -> None:
+        """Note that a fault has taken records from the end of a replica's log."""
+        self._checked_to[replica] = min(self._checked_to.get(replica, 0), replica.log.end_offset)
+
+    def check_end(self, logs: Mapping[int, SimulatedLog], leader: int) -> None:
+        """Check the logs of all replicas, which have caught up."""
+        start_offset = max(each.start_offset for each in logs.values())
+        expected = list(logs[leader].batches(start_offset, logs[leader].end_offset))
+        for broker_id, log in logs.items():
+            if list(log.batches(start_offset, log.end_offset)) != expected:
+                raise self._fail(f"the replicas differ: broker {broker_id} and leader {leader}, which are in sync")
+        headers = [read_header(each) for each in expected]
+        if (epochs := [each.leader_epoch for each in headers]) != sorted(epochs):
+            raise self._fail(f"the leader epochs in the log go back: {epochs}")
+        if not self.may_lose:
+            if logs[leader].end_offset <= max(self._acknowledged, default=-1):
+                raise self._fail("an acknowledged record is lost: the log ends before it")
+            for batch in expected:
+                self.is_committed(f"leader {leader}", batch)
+        sent = Counter((each.producer_id, each.base_sequence) for each in headers if each.producer_id >= 0)
+        if not (self.may_lose or self.may_repeat) and max(sent.values(), default=1) > 1:
+            raise self._fail("a batch of an idempotent producer is stored twice")

@@ -1,0 +1,72 @@
+"""The virtual clock and the network of a simulated cluster."""
+
+from __future__ import annotations
+
+import heapq
+import itertools
+import math
+from collections import deque
+from collections.abc import Callable, Iterator
+from random import Random
+from typing import TypeAlias
+
+from pykraft.simulator.invariants import InvariantError
+from pykraft.simulator.simulation import NOTES_MAX, STEPS_AT_ONCE_MAX, Note
+
+Task: TypeAlias = Iterator[int]
+"""Does its work in steps, and yields the wait in ms before the next."""
+
+
+class World:
+    """Runs what is due, in order. While it `has_faults`, messages are slow or lost."""
+
+    def __init__(self, seed: int) -> None:
+        self.random = Random(seed)
+        self.now_ms = 0
+        self.notes: deque[Note] = deque(maxlen=NOTES_MAX)
+        self.has_faults = False
+        self._delay_ms_max = self.random.choice((2, 2, 20, 100))
+        self._loss = self.random.choice((0, 0, 0.02, 0.1))
+        self._due: list[tuple[int, int, Callable[[], object]]] = []
+        self._numbers = itertools.count()
+
+    def now_s(self) -> float:
+        """Return the virtual time."""
+        return self.now_ms / 1000
+
+    def note(self, node_id: int | None, text: str) -> None:
+        """Keep a line for the trace."""
+        self.notes.append(Note(self.now_ms, node_id, text))
+
+    def after(self, wait_ms: int, happen: Callable[[], object]) -> None:
+        """Call a function later."""
+        heapq.heappush(self._due, (self.now_ms + wait_ms, next(self._numbers), happen))
+
+    def at(self, time_s: float, happen: Callable[[], object]) -> None:
+        """Call a function just after a time, which may be past, or infinite."""
+        if time_s < math.inf:
+            self.after(int(max(0, time_s * 1000 - self.now_ms)) + 1, happen)
+
+    def start(self, task: Task) -> None:
+        """Run the first step of a task now, and the others when they are due."""
+        if (wait_ms := next(task, None)) is not None:
+            self.after(wait_ms, lambda: self.start(task))
+
+    def delay_ms(self) -> int:
+        """Return the time that the next message takes."""
+        return 1 + int(self.random.random() ** 3 * self._delay_ms_max) if self.has_faults else 1
+
+    def is_lost(self) -> bool:
+        """Return whether the connection breaks under the next message."""
+        return self.has_faults and self.random.random() < self._loss
+
+    def play(self, duration_ms: int) -> None:
+        """Let time pass. Raises InvariantError."""
+        end_ms, due, steps = self.now_ms + duration_ms, self._due, 0
+        while due and due[0][0] <= end_ms:
+            time_ms, _, happen = heapq.heappop(due)
+            self.now_ms, steps = time_ms, steps + 1 if time_ms == self.now_ms else 0
+            if steps > STEPS_AT_ONCE_MAX:
+                raise InvariantError("the brokers are in a loop that takes no time")
+            happen()
+        self.now_ms = end_ms
