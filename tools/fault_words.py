@@ -7,12 +7,15 @@ python -m tools.fault_words --check    exit with 1 if they are out of date
 from __future__ import annotations
 
 import sys
+from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 from pykraft.faults.kinds import KINDS, RuleOptions
 from pykraft.testing.http.brokers import BROKERS
-from pykraft.testing.http.routes import Route
+from pykraft.testing.http.replay import REPLAY
+from pykraft.testing.http.routes import Route, Routes
 from pykraft.testing.http.serve import all_tables
 from tools import page_parts
 from tools.page_parts import table
@@ -45,9 +48,9 @@ def render_routes(page: str) -> str:
     return page_parts.put(page, "requests", "\n\n".join(tables))
 
 
-def render_broker_routes(page: str) -> str:
-    """Return the page with the current routes of a cluster's brokers."""
-    return page_parts.put(page, "requests", table("route | arguments | effect", map(_route, BROKERS)))
+def render_more_routes(routes: Routes, page: str) -> str:
+    """Return the page with the current routes that a command has besides those of a controller."""
+    return page_parts.put(page, "requests", table("route | arguments | effect", map(_route, routes)))
 
 
 def _route(route: Route) -> tuple[str, str, str]:
@@ -60,9 +63,10 @@ def _route(route: Route) -> tuple[str, str, str]:
 
 
 if __name__ == "__main__":
-    pages = {
+    pages: dict[Path, Callable[[str], str]] = {
         DOCS / "faults.md": render_options,
         DOCS / "control-api.md": render_routes,
-        DOCS / "cluster.md": render_broker_routes,
+        DOCS / "cluster.md": partial(render_more_routes, BROKERS),
+        DOCS / "replay.md": partial(render_more_routes, REPLAY),
     }
     sys.exit(page_parts.main("tools.fault_words", pages))

@@ -214,15 +214,20 @@ class Editor:
             self._rewrite_host(struct)
 
     def _rewrite_host(self, endpoint: Any) -> None:
-        hosts = self._edits.hosts
-        target = hosts.get(f"{endpoint.host}:{endpoint.port}") or hosts.get(endpoint.host)
-        if target is not None:
-            host, colon, port = target.rpartition(":")
-            endpoint.host = host if colon else target
-            endpoint.port = int(port) if colon else endpoint.port
+        if (found := mapped_address(self._edits.hosts, endpoint.host, endpoint.port)) is not None:
+            endpoint.host, endpoint.port = found
 
     def _node(self, number: int) -> int:
         return self._edits.node_ids.get(number, number)
+
+
+def mapped_address(hosts: Mapping[str, str], host: str, port: int) -> tuple[str, int] | None:
+    """Return the address to which `hosts` maps an address or its host, or None if it names neither."""
+    target = hosts.get(f"{host}:{port}") or hosts.get(host)
+    if target is None:
+        return None
+    new_host, colon, new_port = target.rpartition(":")
+    return (new_host, int(new_port)) if colon else (target, port)
 
 
 def _decoded(value: bytes, offset: int) -> ApiMessageAndVersion:

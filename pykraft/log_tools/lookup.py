@@ -10,7 +10,7 @@ from pykraft.log.checkpoint import BOOTSTRAP_NAME
 from pykraft.log.meta_properties import read_meta_properties
 from pykraft.log_tools.locate import base_offset, log_root
 from pykraft.log_tools.points import resolve
-from pykraft.log_tools.recorded import NotALogError, RecordedLog
+from pykraft.log_tools.recorded import NotALogError, Point, RecordedLog
 from pykraft.protocol.messages.leader_change_message import LeaderChangeMessage
 
 SUFFIXES: Final = (".log", ".checkpoint")
@@ -34,7 +34,7 @@ def is_log_file(path: Path) -> bool:
         return False
 
 
-def offset_at(log: RecordedLog, point: str | None) -> int | None:
+def offset_at(log: RecordedLog, point: Point | None) -> int | None:
     """Return the offset that `point` names, or the last offset at that time. Raises like `RecordedLog.image`."""
     if point is None:
         return None

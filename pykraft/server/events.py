@@ -68,13 +68,18 @@ EVENTS: Final[Mapping[str, Event]] = {
         ("records", "batches", "topics", "partitions", "duration_ms", "read_ms"),
     ),
     "zk_writes": Event("changes were written to ZooKeeper", ("operations", "offset", "lag", "duration_ms", "snapshot")),
-    "served": Event("only `pykraft log serve`: brokers can read the log up to this offset", ("end_offset",)),
+    "served": Event("only a replay: brokers can read the whole log, up to this offset", ("end_offset",)),
+    "change": Event(
+        "only a replay: a change was released; the fields are those of `log history --json`",
+        ("kind", "text", "tone", "topic", "partition", "broker", "config", "old", "new", "offset", "timestamp_ms"),
+    ),
 }
 """All that a controller reports, by name."""
 
 EventName: TypeAlias = Literal[
     "ready", "leader", "no_leader", "broker_registered", "broker_refused", "broker_unfenced", "broker_fenced",
     "broker_unregistered", "migration_state", "migration_waiting", "migration_copied", "zk_writes", "served",
+    "change",
 ]  # fmt: skip
 """The keys of `EVENTS`, for completion in editors."""
 

@@ -58,7 +58,8 @@ class NodeRunner:
         hold = self.hold if self._config.zookeeper_metadata_migration_enable else None
         self.gate = FaultGate(self._rules, self._journal, hold, self._config.node_id, self.is_standby)
         async with trio.open_nursery() as nursery:
-            node: Node = await nursery.start(run_node, self._config, self._settings, emit, self.gate)
+            run = self._settings.stand_in or run_node
+            node: Node = await nursery.start(run, self._config, self._settings, emit, self.gate)
             self._settings = node.bound_settings or self._settings
             self.node, self._is_ready = node, True
             diagnostic("the start callback", on_start)(node)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import os
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from itertools import combinations
 from pathlib import Path
@@ -87,6 +87,8 @@ class NodeSettings(msgspec.Struct, frozen=True):
     """Whether the node runs without metrics if their address is in use."""
     on_wait: Callable[[str | None], None] | None = None
     """Gets what the node's start waits for in ZooKeeper, and None when that wait is over."""
+    stand_in: Callable[..., Awaitable[None]] | None = None
+    """Runs behind the gate in place of `run_node`, with its arguments: the server of a replay."""
 
 
 def parse_initial_controllers(text: str) -> tuple[InitialController, ...]:

@@ -7,6 +7,7 @@
 | `kraft_quorum` | test | a quorum of three controllers |
 | `kraft_cluster` | test | a controller and brokers that serve Kafka clients |
 | `kraft_cluster_factory` | session | starts such clusters for fixtures of any scope |
+| `kraft_replay` | test | starts replays of recorded logs |
 | `simulated_brokers` | test | starts simulated brokers |
 | `zookeeper`, `kafka_broker`, `kafka_cluster` | test | real servers, shared by tests with the same options |
 | `zookeeper_factory`, `kafka_cluster_factory` | session | start real servers for fixtures of any scope |
@@ -39,6 +40,7 @@ if TYPE_CHECKING:
     from pykraft.testing.migration.handle import KafkaMigration
     from pykraft.testing.quorum_handle import Quorum
     from pykraft.testing.real_kafka import KafkaCluster, SharedKafka
+    from pykraft.testing.replay_handle import Replay
     from pykraft.testing.simulated_group import StartBrokers
 
 MARKS: Final = {
@@ -118,6 +120,22 @@ def kraft_cluster_factory() -> Generator[Callable[..., Cluster], None, None]:
             from pykraft.testing.cluster_handle import cluster
 
             return stack.enter_context(cluster(*arguments, **options))
+
+        yield start
+
+
+@pytest.fixture
+def kraft_replay() -> Generator[Callable[..., Replay], None, None]:
+    """A function that starts a replay of a recorded log, with the arguments of `pykraft.testing.replay`.
+
+    The replay runs until the end of the test.
+    """
+    with _logs(), ExitStack() as stack:
+
+        def start(*arguments: Any, **options: Any) -> Replay:
+            from pykraft.testing.replay_handle import replay
+
+            return stack.enter_context(replay(*arguments, **options))
 
         yield start
 
@@ -402,6 +420,7 @@ _FIXTURES: Final = (
     *MARKS,
     "kraft_controller_factory",
     "kraft_cluster_factory",
+    "kraft_replay",
     "simulated_brokers",
     "zookeeper_factory",
     "kafka_cluster_factory",

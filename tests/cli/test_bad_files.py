@@ -59,6 +59,7 @@ FAULTS = ("add on Fetch", "list", "remove 1", "release 1", "clear", "requests", 
 FAULTS += ("fence 1", "unfence 1", "migration go", "restart", "wait 1", "check", "mark", "reset")
 TLS = "listeners=CONTROLLER://:0 controller.listener.names=CONTROLLER listener.security.protocol.map=CONTROLLER:SSL"
 CLUSTER = "cluster --port 0"
+SERVE = f"log serve {RELEASED}/data --isolate"
 CLIENT = f"{STATUS} --command-config"
 LIVE = ("history", "diagnose", "stats", "dump", "image", "verify", "view", "follow", "fetch --to copy")
 LIVE += ("export --parquet tables", "compare data")
@@ -76,12 +77,12 @@ READERS = [
         "client", f"{ZOOKEEPER} --zk-tls-config-file BAD", "zk dump", f"zk diff {QUORUM}", "migration preflight",
         STATUS, WAIT, FINALIZE, "migration plan new.toml --voters 9@c",
     ),
-    *each("fault plan", "--faults BAD", "controller", RECORD, "lab up --data lab", CLUSTER),
+    *each("fault plan", "--faults BAD", "controller", RECORD, "lab up --data lab", CLUSTER, SERVE),
     Reader("fault plan", f"migration rehearse plan.toml --dump {RELEASED}/zk-raw.json --faults BAD"),
     *each(
         "token", f"--control {ADDRESS} --control-token BAD", *(f"faults {words}" for words in FAULTS), "controller"
     ),
-    Reader("token", f"{CLUSTER} --control 127.0.0.1:0 --control-token BAD"),
+    *each("token", "--control 127.0.0.1:0 --control-token BAD", CLUSTER, SERVE),
     *each("plan", "BAD", "migration run", "migration rollback", "migration rehearse", "migration agent --node-id 1"),
     Reader("dump", "migration rehearse plan.toml --dump BAD"),
     *each("report", "BAD", "conformance matrix", "conformance replay --case C-MUP-01"),
@@ -91,7 +92,7 @@ READERS = [
         f"journal replay --to {ADDRESS}", "journal diff journal",
     ),
     Reader("journal", "journal diff BAD journal"),
-    *each("journal to append to", "--journal BAD", RECORD, "controller", CLUSTER),
+    *each("journal to append to", "--journal BAD", RECORD, "controller", CLUSTER, SERVE),
     Reader("image", "log diff BAD.json image.json", "BAD.json"),
     Reader("image", "log diff image.json BAD.json", "BAD.json"),
     *(

@@ -2,20 +2,25 @@
 
 from __future__ import annotations
 
+import shutil
 import sys
 import time
 from contextlib import closing
 
 import pytest
 
+from pykraft import open_log
 from pykraft.lab.cluster import Lab
 from pykraft.lab.errors import LabError
 from pykraft.lab.process import EventProcess
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages.metadata_request import MetadataRequestData
 from pykraft.protocol.messages.metadata_response import MetadataResponseData
+from pykraft.testing.real_kafka import STARTED
+from pykraft.testing.replay_handle import Replay, replay
 from tests.kafka.admin_sides import Connection
-from tests.log_tools.samples import CONTROLLER_DATA
+from tests.log_tools.following import follow
+from tests.log_tools.samples import CONTROLLER_DATA, DATA
 
 pytestmark = [pytest.mark.kafka, pytest.mark.timeout(300)]
 
@@ -58,3 +63,22 @@ def _metadata(port: int) -> MetadataResponseData:
         if time.monotonic() > deadline:
             raise LabError(f"the broker knows only {[topic.name for topic in answer.topics]}")
         time.sleep(0.1)
+
+
+def test_a_broker_agrees_with_the_image_after_each_step(lab: Lab) -> None:
+    """Broker 99 only watches. Broker 11 is in the log, so it also leads and follows, with peers that do not respond."""
+    log = open_log(DATA / "incident/follower")
+    with replay(log) as r:
+        ports = {each: _start(lab, r, each) for each in (99, 11)}
+        for each in lab.nodes.values():
+            each.process.wait_log(STARTED, TIMEOUT_S)
+        assert len(follow(r, log, ports)) >= 20
+
+
+def _start(lab: Lab, r: Replay, broker_id: int) -> int:
+    """Start a broker with the replay's properties, and return its port."""
+    properties = r.broker_properties(broker_id)
+    shutil.copytree(properties.pop("log.dirs"), lab.folder / f"broker-{broker_id}/data")
+    extra = properties | {"advertised.listeners": properties["listeners"]}
+    lab.kraft_broker(broker_id, r.cluster_id, properties["controller.quorum.voters"], extra=extra, wait=False)
+    return int(properties["listeners"].rpartition(":")[2])

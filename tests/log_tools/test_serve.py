@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import tempfile
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -11,6 +12,7 @@ import pytest
 import trio
 import trio.testing
 
+from pykraft.gate import Gate
 from pykraft.log.batch import iter_batches
 from pykraft.log_tools.recorded import RecordedLog
 from pykraft.protocol.errors import ErrorCode
@@ -26,7 +28,8 @@ from pykraft.protocol.messages.fetch_snapshot_request import (
     TopicSnapshot,
 )
 from pykraft.protocol.uuids import METADATA_TOPIC_ID
-from pykraft.server.recorded_log import ReplayServer, ReplaySettings
+from pykraft.server.replay.server import ReplayServer, ReplaySettings
+from pykraft.testing.start import node_of
 from tests.log_tools.samples import CONTROLLER_LOG, recorded
 from tests.server.client import Client, connected
 
@@ -34,14 +37,17 @@ CLUSTER = "X-9PC9aZTaKjyjLnbX3gmA"
 
 
 @asynccontextmanager
-async def served(log: Path, **settings: Any) -> AsyncIterator[Client]:
-    server = ReplayServer(RecordedLog.at(log), ReplaySettings(CLUSTER, 3000, **settings), lambda event, **fields: None)
-    async with trio.open_nursery() as nursery:
-        await nursery.start(server.run)
-        await trio.testing.wait_all_tasks_blocked()
-        async with connected(server.address) as client:
-            yield client
-        nursery.cancel_scope.cancel()
+async def served(log: Path, until: int | None = None, pace: float | None = None) -> AsyncIterator[Client]:
+    recorded_log = RecordedLog.at(log)
+    server = ReplayServer(recorded_log, ReplaySettings(None if pace else recorded_log.image(until).offset, until, pace))
+    with tempfile.TemporaryDirectory() as directory:
+        node, config = node_of(Path(directory), node_id=3000, cluster_id=CLUSTER)
+        async with trio.open_nursery() as nursery:
+            await nursery.start(server.run, config, node, lambda event, **fields: None, Gate())
+            await trio.testing.wait_all_tasks_blocked()
+            async with connected(server.address) as client:
+                yield client
+            nursery.cancel_scope.cancel()
 
 
 def fetch(offset: int, *, epoch: int = 1, last: int = 1, cluster: str = CLUSTER, wait_ms: int = 0) -> FetchRequestData:
@@ -72,13 +78,14 @@ async def test_up_to_an_offset() -> None:
 
 async def test_paced(autojump_clock: trio.testing.MockClock) -> None:
     async with served(CONTROLLER_LOG, pace=2.0) as client:
+        await trio.sleep(100)  # The clock starts with the first Fetch.
         begun = trio.current_time()
         offset, answers = 0, 0
         while offset < 155:
             found = await fetched(client, offset, last=min(offset, 1), wait_ms=60_000)
             offset, answers = found.high_watermark, answers + 1
-        # The log was recorded in 40.629 s.
-        assert trio.current_time() - begun == pytest.approx(40.629 / 2, abs=0.01)
+        times_ms = [each.timestamp_ms for each in RecordedLog.at(CONTROLLER_LOG)]
+        assert trio.current_time() - begun == pytest.approx((times_ms[-1] - times_ms[0]) / 1000 / 2, abs=0.01)
         assert answers > 90
 
 

@@ -24,7 +24,7 @@ from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
 from pykraft.protocol.records.topic_record import TopicRecord
 from pykraft.server.migration import broker_channels
 from pykraft.server.migration.broker_channels import BrokerChannels
-from pykraft.server.recorded_log import RecordedMetadata
+from pykraft.server.replay.server import RecordedMetadata
 
 TOPIC = bytes(15) + b"\x21"
 ANSWERS: dict[ApiKey, type[Any]] = {

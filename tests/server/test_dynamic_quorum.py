@@ -27,7 +27,7 @@ from pykraft.protocol.messages.update_features_request import FeatureUpdateKey, 
 from pykraft.protocol.messages.voters_record import Endpoint, KRaftVersionFeature, Voter, VotersRecord
 from pykraft.server import snapshots
 from pykraft.server.node import Node
-from pykraft.server.recorded_log import RecordedMetadata
+from pykraft.server.replay.server import RecordedMetadata
 from pykraft.server.storage import StorageError
 from pykraft.testing import serve_controller
 from tests.log_tools.samples import CONTROLLER_DATA

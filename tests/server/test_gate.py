@@ -21,7 +21,7 @@ from pykraft.protocol.records.register_broker_record import BrokerEndpoint, Regi
 from pykraft.raft.events import LogFlushed
 from pykraft.server.migration.broker_channels import BrokerChannels
 from pykraft.server.node import Node
-from pykraft.server.recorded_log import RecordedMetadata
+from pykraft.server.replay.server import RecordedMetadata
 from pykraft.testing import serve_controller
 from pykraft.transport import KafkaRequest
 from pykraft.zookeeper.errors import ConnectionLossError, NotConnectedError, ZooKeeperError

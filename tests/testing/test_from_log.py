@@ -1,5 +1,6 @@
 """A cluster from a log: real clients see the recorded state, and what was wrong stays wrong until the test mends it."""
 
+import gzip
 import json
 import shutil
 from contextlib import closing
@@ -165,7 +166,7 @@ def test_a_zookeeper_dump_gives_the_cluster_that_kafka_migrated(tmp_path):
     migrated = open_log(CONTROLLER_DATA).image()
     tree = json.loads((DATA / "zookeeper/zookeeper-after-dual-writes.json").read_text())
     del tree["/brokers/ids/2"]
-    (tmp_path / "dump.json").write_text(json.dumps(tree, indent=2), "utf-16")
+    (tmp_path / "dump.json").write_bytes(gzip.compress(json.dumps(tree, indent=2).encode("utf-16")))
     with cluster(from_log=tmp_path / "dump.json", **PATIENT) as c:
         assert {key: (each.rack, each.running) for key, each in c.brokers.items()} == {
             0: ("rack-0", True), 1: ("rack-1", True), 2: (None, False),

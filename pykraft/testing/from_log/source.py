@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import os
 import tempfile
+import zlib
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, TypeAlias, TypeVar
 
@@ -23,7 +25,8 @@ if TYPE_CHECKING:
 LogSource: TypeAlias = "str | os.PathLike[str] | RecordedLog"
 """A path as for `pykraft.open_log`, its result, or the `HOST:PORT,…` of running controllers."""
 
-_HEAD_BYTES: Final = 64
+_HEAD_BYTES: Final = 1024
+_GZIP_ONLY: Final = 16 + zlib.MAX_WBITS
 
 T = TypeVar("T")
 
@@ -85,7 +88,10 @@ def _is_dump(path: Path) -> bool:
     if not path.is_file():
         return False
     with path.open("rb") as file:
-        head = file.read(_HEAD_BYTES).translate(None, b" \t\r\n\0\xff\xfe\xef\xbb\xbf")  # any Unicode
+        head = file.read(_HEAD_BYTES)
+    with suppress(zlib.error):
+        head = zlib.decompressobj(_GZIP_ONLY).decompress(head, _HEAD_BYTES)
+    head = head.translate(None, b" \t\r\n\0\xff\xfe\xef\xbb\xbf")  # any Unicode
     return head.startswith((b'{"/', b'{"path":"/'))
 
 

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
+from functools import partial
 from pathlib import Path
 from random import Random
-from typing import Final
 
 from msgspec.structs import replace
 
 from pykraft.client.zk_reader import read_contents
-from pykraft.common.user_files import MIB, as_utf8, read_bytes
+from pykraft.common.documents import read_json
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.replay import apply_messages
 from pykraft.migration.zk_contents import PlainPasswords
@@ -20,8 +20,6 @@ from pykraft.zookeeper import paths, znodes
 from pykraft.zookeeper.dump import TreeDump, load_tree, tree_from_json
 from pykraft.zookeeper.fake.server import FakeZooKeeper
 
-DUMP_BYTES_MAX: Final = 2048 * MIB
-
 
 async def image_of_dump(path: Path) -> MetadataImage:
     """Return the cluster in a dump. A broker that has replicas and no registration is fenced.
@@ -29,7 +27,7 @@ async def image_of_dump(path: Path) -> MetadataImage:
     The image has no metadata.version, since ZooKeeper does not record the brokers' release. Raises ZnodeError,
     FormatVersionError, UserFileError.
     """
-    tree = tree_from_json(as_utf8(read_bytes(path, DUMP_BYTES_MAX), path), str(path))
+    tree = read_json(path, "a raw ZooKeeper dump", partial(tree_from_json, source=str(path)))
     port = FakeZooKeeper().connect()
     await load_tree(port, {key: replace(node, acls=None) for key, node in tree.items() if not _is_own(key)})
     contents = await read_contents(port, PlainPasswords(), strict=True)

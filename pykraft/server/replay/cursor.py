@@ -1,0 +1,132 @@
+"""The position of a replay in its recorded log: releases batches in order, and tells what they change."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import NamedTuple
+
+from pykraft.image.delta import MetadataDelta
+from pykraft.log.batch import Batch
+from pykraft.log_tools.changes import Change
+from pykraft.log_tools.errors import NotALogError, PointError
+from pykraft.log_tools.history import Selection, history
+from pykraft.log_tools.points import Window
+from pykraft.log_tools.recorded import LoggedBatch, RecordedLog, Replay
+from pykraft.server.replay.addresses import Addresses
+from pykraft.server.replay.served_log import ServedLog
+
+
+class Released(NamedTuple):
+    """What a batch or a transaction has changed: for the image's subscribers, and in the words of `log history`."""
+
+    delta: MetadataDelta
+    changes: list[Change]
+
+
+class Cursor:
+    """Releases whole batches and whole transactions up to `last_offset`. `image` is the cluster as brokers get it.
+
+    All methods raise LogError and OSError.
+    """
+
+    def __init__(
+        self, recorded: RecordedLog, directory: Path, addresses: Addresses, start: int | None, last_offset: int
+    ) -> None:
+        """Release the log through `start`, or else as far as a broker needs it to start: to its metadata.version."""
+        self.last_offset = last_offset
+        self._recorded, self._addresses = recorded, addresses
+        points = recorded.starting_points(last_offset if start is None else start)
+        if start is not None:
+            snapshot = next(iter(points), None)
+        else:
+            snapshot = points[-1] if points and (recorded.start_offset or not recorded.segments) else None
+        if snapshot is None and recorded.start_offset:
+            recorded.image(start)  # Raises an error that names the earliest point.
+        content = () if snapshot is None else map(addresses.mapped, recorded.snapshot_batches(snapshot.path))
+        self.log = ServedLog(directory, snapshot and snapshot.end, content)
+        self._replay = Replay.starting(RecordedLog.at(directory))
+        self.image = self._replay.image
+        self.time_ms: int | None = None
+        """The recorded time of the last batch that was released."""
+        self._unit_offset = self.offset
+        continues = recorded.segments and (snapshot is None or recorded.gap_before(snapshot) is None)
+        self._batches = recorded.batches(start=recorded.place_of(self.offset + 1)) if continues else iter(())
+        self._next = self._take()
+        self._changes: Iterator[Change] = iter(())
+        self._next_change: Change | None = None
+        self._release_first(start)
+        self._changes = self._history(Selection())
+        self._next_change = next(self._changes, None)
+
+    def _release_first(self, start: int | None) -> None:
+        if start is not None:
+            while self._next is not None and self.offset < start:
+                self.release()
+            return
+        while self._next is not None and not (self.image.features or self.image.brokers):
+            self.release()
+
+    @property
+    def offset(self) -> int:
+        """The last offset that is released."""
+        return self.log.end_offset - 1
+
+    @property
+    def next_time_ms(self) -> int | None:
+        """The recorded time of the next batch, or None at the end."""
+        return None if self._next is None else self._next.batch.header.max_timestamp_ms
+
+    @property
+    def next_change_offset(self) -> int:
+        """The offset of the next record that changes something, or else `last_offset`."""
+        return self.last_offset if self._next_change is None else self._next_change.offset
+
+    def release(self) -> Released:
+        """Release the next batch, and the rest of the transaction that it begins."""
+        batches, delta, self._unit_offset = list[Batch](), MetadataDelta(), self.log.end_offset
+        while (logged := self._next) is not None and (not batches or self.image.in_transaction):
+            batches.append(self._addresses.mapped(logged.batch))
+            if (changed := self._replay.apply(LoggedBatch(logged.path, logged.position, batches[-1]))) is not None:
+                delta.merge(changed)
+            self.time_ms, self._next = logged.batch.header.max_timestamp_ms, self._take()
+        self.log.append(batches)
+        changes = []
+        while self._next_change is not None and self._next_change.offset <= self.offset:
+            changes.append(self._next_change)
+            self._next_change = next(self._changes, None)
+        return Released(delta, changes)
+
+    def check_reachable(self, offset: int) -> None:
+        """Raise PointError unless an offset is in the batch that was released last, or later."""
+        if offset > self.last_offset:
+            raise PointError(f"the replay has no offset {offset}: it ends with {self.last_offset}")
+        if offset < self._unit_offset:
+            raise PointError(f"offset {offset} is past: the replay is at {self.offset}, and cannot go back")
+
+    def find(self, selection: Selection, matches: Callable[[Change], object]) -> int:
+        """Return the offset of the first change that is not released yet, is selected, and matches.
+
+        Raises SubjectError for a subject that the log lacks, and NotALogError if there is no such change.
+        """
+        kinds: dict[str, None] = {}
+        for change in self._history(selection):
+            if matches(change):
+                return change.offset
+            kinds[change.kind] = None
+        others = f"; the changes of this subject have the kinds {', '.join(kinds)}" if kinds else ""
+        raise NotALogError(f"no such change follows offset {self.offset}, so nothing was released{others}")
+
+    def _history(self, selection: Selection) -> Iterator[Change]:
+        if self._next is None:
+            return iter(())
+        return history(self._recorded, selection, Window(self.offset + 1, self.last_offset))
+
+    def _take(self) -> LoggedBatch | None:
+        """Read the next batch, unless the replay ends before its last record."""
+        is_over = self.image.offset >= self.last_offset  # What follows may be damaged.
+        logged = None if is_over else next(self._batches, None)
+        if logged is None or logged.batch.header.next_offset - 1 > self.last_offset:
+            self.last_offset = self.image.offset
+            return None
+        return logged

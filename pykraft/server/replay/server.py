@@ -1,0 +1,328 @@
+"""Serves a recorded metadata log to live brokers, to which it looks like an active controller.
+
+Fetch and FetchSnapshot return the recorded batches that have been released. A registration gets the epoch that the log
+has for the broker, a heartbeat gets what the broker wants. Nothing is ever written, and no other request is offered.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from contextlib import ExitStack
+from dataclasses import dataclass, field
+from itertools import count
+from typing import Final, TypeVar
+
+import msgspec
+import trio
+
+from pykraft.common.address import HostPort
+from pykraft.controller.authorizer import Authorizer
+from pykraft.controller.configs.controller_config import ControllerConfig
+from pykraft.controller.errors import ApiError
+from pykraft.controller.mutation_quotas import ControllerMutationQuotas
+from pykraft.gate import Gate
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.image.model import Endpoint
+from pykraft.log_tools.changes import Change
+from pykraft.log_tools.errors import PointError
+from pykraft.log_tools.recorded import RecordedLog
+from pykraft.protocol.api import ApiKey
+from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.messages import describe_quorum_response as described
+from pykraft.protocol.messages.broker_heartbeat_request import BrokerHeartbeatRequestData
+from pykraft.protocol.messages.broker_heartbeat_response import BrokerHeartbeatResponseData
+from pykraft.protocol.messages.broker_registration_request import BrokerRegistrationRequestData
+from pykraft.protocol.messages.broker_registration_response import BrokerRegistrationResponseData
+from pykraft.protocol.messages.fetch_request import FetchRequestData
+from pykraft.protocol.messages.fetch_response import FetchResponseData
+from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
+from pykraft.raft import responses, voter_set
+from pykraft.raft.divergence import Valid, Verdict, fetch_verdict
+from pykraft.raft.events import RaftRequest, RaftResponse
+from pykraft.raft.requests import FETCH_BYTES_MAX
+from pykraft.security.settings import SecurityProtocol
+from pykraft.server.clock import wall_clock
+from pykraft.server.events import Emit
+from pykraft.server.network.connection_limits import ConnectionLimits
+from pykraft.server.network.listener import BoundListener, Listener, bind
+from pykraft.server.registry import handler, top_level_code
+from pykraft.server.replay.addresses import Addresses
+from pykraft.server.replay.cursor import Cursor
+from pykraft.server.replay.followers import Followers
+from pykraft.server.replay.served_log import ServedLog
+from pykraft.server.scheduler import Scheduling
+from pykraft.server.services import Handler, MetadataWriter, Operation, ReadImage, RequestContext, Services
+from pykraft.server.settings import NodeSettings
+from pykraft.server.unsent import UnsentResponses
+from pykraft.server.writer import Publisher
+
+OFFERED: Final = (
+    ApiKey.FETCH, ApiKey.API_VERSIONS, ApiKey.FETCH_SNAPSHOT, ApiKey.BROKER_REGISTRATION, ApiKey.BROKER_HEARTBEAT,
+)  # fmt: skip
+LISTENER_NAME: Final = "CONTROLLER"
+NO_CHANGES: Final = "This is a recorded metadata log, which takes no changes."
+BATCHES_AT_ONCE: Final = 64
+"""Requests are served in between, about this often."""
+
+T = TypeVar("T")
+
+
+@dataclass(frozen=True, slots=True)
+class ReplaySettings:
+    """What to serve. The log is released through `start` at once, or else to its first state, and ends with `until`.
+
+    With a `pace` the rest follows from the first Fetch on, at that multiple of the recorded speed. `hosts` and
+    `isolate` are as for `Addresses`.
+    """
+
+    start: int | None = None
+    until: int | None = None
+    pace: float | None = None
+    hosts: Mapping[str, str] = field(default_factory=dict)
+    isolate: bool = False
+
+
+class ServedQuorum:
+    """The quorum of a recorded log: its last leader stays leader, and everything visible is committed."""
+
+    kraft_version = 0
+    leads = True
+
+    def __init__(self, served: ServedLog, leader: responses.Leader, cluster_id: str, followers: Followers) -> None:
+        self._followers = followers
+        self._log = served
+        self._leader = leader
+        self._cluster_id = cluster_id
+        self._moved = trio.Event()
+        self.first_fetch = trio.Event()
+
+    @property
+    def leader_id(self) -> int:
+        return self._leader.id
+
+    @property
+    def epoch(self) -> int:
+        return self._leader.epoch
+
+    @property
+    def high_watermark(self) -> int:
+        return self._log.end_offset
+
+    def leader_endpoint(self, listener: str) -> voter_set.Endpoint | None:
+        return self._leader.endpoint
+
+    def log_moved(self) -> None:
+        """Wake the Fetch requests that wait for records."""
+        self._moved.set()
+        self._moved = trio.Event()
+
+    async def ask(self, request: RaftRequest, api_version: int, listener: str) -> RaftResponse:
+        """Return the response to a Fetch. No other request of the quorum is offered; only the page describes it."""
+        if not isinstance(request, FetchRequestData):
+            unknown = described.PartitionData(error_code=ErrorCode.NOT_LEADER_OR_FOLLOWER)
+            return described.DescribeQuorumResponseData(topics=[described.TopicData(partitions=[unknown])])
+        if request.cluster_id is not None and request.cluster_id != self._cluster_id:
+            return FetchResponseData(error_code=ErrorCode.INCONSISTENT_CLUSTER_ID)
+        if not responses.fetches_metadata_partition(request):
+            return FetchResponseData(error_code=ErrorCode.INVALID_REQUEST)
+        wanted = request.topics[0].partitions[0]
+        if wanted.current_leader_epoch != self.epoch:
+            is_old = wanted.current_leader_epoch < self.epoch
+            error = ErrorCode.FENCED_LEADER_EPOCH if is_old else ErrorCode.UNKNOWN_LEADER_EPOCH
+            return self._response(api_version, error)
+        verdict = fetch_verdict(self._log, wanted.fetch_offset, wanted.last_fetched_epoch)
+        if not isinstance(verdict, Valid):
+            return self._response(api_version, ErrorCode.NONE, verdict)
+        self.first_fetch.set()
+        self._followers.fetched(max(request.replica_id, request.replica_state.replica_id), wanted.fetch_offset)
+        if wanted.fetch_offset >= self._log.end_offset:
+            with trio.move_on_after(max(0, request.max_wait_ms) / 1000):
+                await self._moved.wait()
+        response = self._response(api_version, ErrorCode.NONE)
+        if wanted.fetch_offset < self._log.end_offset:
+            partition = response.responses[0].partitions[0]
+            partition.records = self._log.read(wanted.fetch_offset, min(request.max_bytes, FETCH_BYTES_MAX))
+        return response
+
+    async def change_voters(self, request: object, writer: MetadataWriter) -> None:
+        raise _no_changes()
+
+    async def upgrade_kraft_version(self, writer: MetadataWriter) -> None:
+        raise _no_changes()
+
+    def _response(self, api_version: int, error: ErrorCode, verdict: Verdict | None = None) -> FetchResponseData:
+        leader = self._leader if api_version >= 17 else msgspec.structs.replace(self._leader, endpoint=None)
+        return responses.fetch(
+            leader, error, log_start_offset=self._log.start_offset, high_watermark=self._log.end_offset, verdict=verdict
+        )
+
+
+class RecordedMetadata:
+    """The image of a recorded log: it can be read but not changed."""
+
+    is_active = True
+
+    def __init__(self, image: MetadataImage) -> None:
+        self.publishers: list[Publisher] = []
+        self._image = image
+
+    def subscribe(self, publisher: Publisher) -> None:
+        """Call `publisher` after each batch or transaction that is released."""
+        self.publishers.append(publisher)
+
+    async def read(self, fn: ReadImage[T], /, scheduling: Scheduling = Scheduling.INLINE) -> T:
+        return fn(self._image)
+
+    async def write(self, op: Operation[T], /, **options: object) -> T:
+        raise _no_changes()
+
+
+def _no_changes() -> ApiError:
+    return ApiError(ErrorCode.NOT_CONTROLLER, NO_CHANGES)
+
+
+class RecordedBrokers:
+    """Gives a registering broker its recorded epoch, and grants the state that a heartbeat requests."""
+
+    def __init__(self, cursor: Cursor, last: MetadataImage, followers: Followers, emit: Emit) -> None:
+        self._cursor, self._last, self._followers, self._emit = cursor, last, followers, emit
+        self._offset_when_registered: dict[int, int] = {}
+
+    async def register(
+        self, context: RequestContext, request: BrokerRegistrationRequestData
+    ) -> BrokerRegistrationResponseData:
+        if request.cluster_id != context.services.cluster_id:
+            return BrokerRegistrationResponseData(error_code=ErrorCode.INCONSISTENT_CLUSTER_ID)
+        key, image = request.broker_id, self._cursor.image
+        recorded = image.brokers.get(key) or self._last.brokers.get(key)
+        self._offset_when_registered[key] = image.last_stable_offset
+        self._followers.applied(key, -1)
+        self._emit("broker_registered", broker_id=key, recorded=recorded is not None)
+        return BrokerRegistrationResponseData(broker_epoch=image.offset + 1 if recorded is None else recorded.epoch)
+
+    async def heartbeat(
+        self, context: RequestContext, request: BrokerHeartbeatRequestData
+    ) -> BrokerHeartbeatResponseData:
+        needed = self._offset_when_registered.setdefault(request.broker_id, self._cursor.image.last_stable_offset)
+        caught_up = request.current_metadata_offset >= needed
+        self._followers.applied(request.broker_id, request.current_metadata_offset)
+        return BrokerHeartbeatResponseData(
+            is_caught_up=caught_up, is_fenced=request.want_fence or not caught_up,
+            should_shut_down=request.want_shut_down,
+        )  # fmt: skip
+
+
+class ReplayServer:
+    """Runs in place of a controller, and has the members of a `Node` that a test's handle and the page use.
+
+    Its position outlasts a run. `last` is the cluster at the end of the replay.
+    """
+
+    migration = None
+    address: str
+    cluster_id: str
+    bound_settings: NodeSettings
+    services: Services
+    writer: RecordedMetadata
+    cursor: Cursor
+
+    def __init__(self, recorded: RecordedLog, settings: ReplaySettings) -> None:
+        """Raises LogError, OSError."""
+        self.last = recorded.image(settings.until)
+        if settings.start is not None and settings.start > self.last.offset:
+            raise PointError(f"the replay cannot start at offset {settings.start}: it ends with {self.last.offset}")
+        self.followers = Followers()
+        self.addresses = Addresses(settings.hosts, isolate=settings.isolate, listener_name=LISTENER_NAME)
+        self._recorded, self._settings = recorded, settings
+        self._has_run = False
+
+    async def run(
+        self,
+        config: ControllerConfig,
+        node: NodeSettings,
+        emit: Emit,
+        gate: Gate,
+        *,
+        task_status: trio.TaskStatus[ReplayServer] = trio.TASK_STATUS_IGNORED,
+    ) -> None:
+        """Listen and serve until cancelled, as `run_node` does. Raises ListenError, LogError, OSError."""
+        sockets = await bind(node.host, node.port)
+        with ExitStack() as stack:
+            for each in sockets:
+                stack.enter_context(each.socket)
+            own = self.addresses.own = HostPort(node.host, sockets[0].socket.getsockname()[1])
+            self.address, self.cluster_id, self._emit = str(own), node.cluster_id or "", emit
+            self.bound_settings = msgspec.structs.replace(node, port=own.port)
+            if not self._has_run:
+                directory, start = node.data_directory / METADATA_DIRECTORY, self._settings.start
+                self.cursor = Cursor(self._recorded, directory, self.addresses, start, self.last.offset)
+                self._has_run = True
+            leader = responses.Leader(config.node_id, self.last.epoch, own)
+            self._quorum = ServedQuorum(self.cursor.log, leader, self.cluster_id, self.followers)
+            self.writer = RecordedMetadata(self.cursor.image)
+            self.services = self._services(config, Endpoint(LISTENER_NAME, *own, SecurityProtocol.PLAINTEXT), gate)
+            listener = Listener(
+                self.services, [BoundListener(sockets, self.services.endpoint)], ConnectionLimits(config)
+            )
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(listener.serve)
+                emit(
+                    "ready", node_id=leader.id, cluster_id=self.cluster_id, listener=self.address, epoch=leader.epoch,
+                    end_offset=self.cursor.last_offset + 1,
+                )  # fmt: skip
+                self._report_end()
+                emit("leader", epoch=leader.epoch)
+                task_status.started(self)
+                if self._settings.pace is not None:
+                    await self._quorum.first_fetch.wait()
+                    await self.release(self.cursor.last_offset, self._settings.pace, lambda change: None)
+
+    async def release(self, offset: int, pace: float, on_change: Callable[[Change], None]) -> None:
+        """Release the log through an offset, at `pace` times the recorded speed. Raises LogError, OSError."""
+        cursor, begun_s = self.cursor, trio.current_time()
+        begun_ms = cursor.time_ms or cursor.next_time_ms or 0
+        for number in count():
+            if cursor.offset >= offset or (time_ms := cursor.next_time_ms) is None:
+                return
+            due_s = begun_s + (time_ms - begun_ms) / 1000 / pace
+            if due_s > trio.current_time() or number % BATCHES_AT_ONCE == BATCHES_AT_ONCE - 1:
+                await trio.sleep_until(due_s)
+                if cursor.offset >= offset or cursor.next_time_ms != time_ms:
+                    continue  # Another call has released it meanwhile.
+            delta, changes = cursor.release()
+            self._quorum.log_moved()
+            for publish in () if cursor.image.in_transaction else self.writer.publishers:
+                publish(cursor.image, delta)
+            for change in changes:
+                self._emit("change", **msgspec.to_builtins(change))
+                on_change(change)
+            self._report_end()
+
+    def _report_end(self) -> None:
+        if self.cursor.next_time_ms is None:
+            self._emit("served", end_offset=self.cursor.offset + 1)
+
+    def _services(self, config: ControllerConfig, endpoint: Endpoint, gate: Gate) -> Services:
+        brokers = RecordedBrokers(self.cursor, self.last, self.followers, self._emit)
+        own = {
+            ApiKey.BROKER_REGISTRATION: Handler(brokers.register, top_level_code),
+            ApiKey.BROKER_HEARTBEAT: Handler(brokers.heartbeat, top_level_code),
+        }
+        services = Services(
+            config=config,
+            cluster_id=self.cluster_id,
+            endpoint=endpoint,
+            apis={key: config.release.apis[key] for key in OFFERED},
+            handler=lambda key: own.get(key) or handler(key),
+            writer=self.writer,
+            quorum=self._quorum,
+            log=self.cursor.log,
+            authorizer=Authorizer(config),
+            mutation_quotas=ControllerMutationQuotas(1, 1),
+            now_ms=wall_clock(),
+            unsent=UnsentResponses(),
+            gate=gate,
+        )
+        services.features.load(self.cursor.image)
+        self.writer.subscribe(services.features.update)
+        return services

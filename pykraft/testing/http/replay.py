@@ -1,0 +1,75 @@
+"""The routes of `pykraft log serve` that release the recorded log."""
+
+from __future__ import annotations
+
+from typing import Annotated, Any, Final, TypedDict
+
+import msgspec
+
+from pykraft.log_tools.changes import Change
+from pykraft.testing.http.routes import Arguments, Int32, Routes, Seconds, about
+from pykraft.testing.replay_handle import WAIT_TIMEOUT_S, Replay
+
+REPLAY: Final = Routes("Replay of pykraft log serve")
+
+
+class Position(TypedDict):
+    """Where the replay is."""
+
+    offset: Annotated[int, about("the last offset that is released", 75)]
+    last_offset: Annotated[int, about("the offset with which the replay ends", 434)]
+
+
+class Progress(Position):
+    """Where the replay is, and what was released."""
+
+    changes: Annotated[
+        list[dict[str, Any]], about("as `log history --json` prints them", [{"kind": "broker-fenced", "offset": 75}])
+    ]
+
+
+class Subject(msgspec.Struct, forbid_unknown_fields=True):
+    """The first change that matches all given fields."""
+
+    topic: str | None = None
+    partition: Int32 | None = None
+    broker: Int32 | None = None
+    config: str | None = None
+    kind: str | None = None
+
+
+class Step(Arguments):
+    wait_for: Annotated[Int32 | tuple[Int32, ...], about("the ids of brokers that must have applied the records")] = ()
+    wait_s: Annotated[Seconds, about("wait this long for those brokers")] = WAIT_TIMEOUT_S
+
+
+class Advance(Step):
+    until: Annotated[
+        int | str | Subject | None,
+        about("an offset, a time, or an object that selects a change by topic, partition, broker, config and kind"),
+    ] = None
+    pace: Annotated[float | None, about("a multiple of the recorded speed; default: at once")] = None
+
+
+@REPLAY.add("GET /replay")
+def describe_replay(replay: Replay, arguments: Arguments) -> Position:
+    """Return the last `offset` that is released."""
+    return {"offset": replay.offset, "last_offset": replay.last_offset}
+
+
+@REPLAY.add("POST /replay/step")
+def step_replay(replay: Replay, arguments: Step) -> Progress:
+    """Release the next batch or transaction that changes something."""
+    return _progress(replay, replay.step(wait_for=arguments.wait_for, timeout_s=arguments.wait_s))
+
+
+@REPLAY.add("POST /replay/advance", example={"until": {"topic": "orders"}})
+def advance_replay(replay: Replay, arguments: Advance) -> Progress:
+    """Release the log through `until`, or to its end."""
+    until = msgspec.structs.asdict(arguments.until) if isinstance(arguments.until, Subject) else arguments.until
+    pace = float("inf") if arguments.pace is None else arguments.pace
+    return _progress(replay, replay.play(pace, until, wait_for=arguments.wait_for, timeout_s=arguments.wait_s))
+
+
+def _progress(replay: Replay, changes: list[Change]) -> Progress:
+    return {"offset": replay.offset, "last_offset": replay.last_offset, "changes": msgspec.to_builtins(changes)}

@@ -1,0 +1,244 @@
+"""The handle of a replay: a recorded log that brokers follow, which a test releases step by step."""
+
+from __future__ import annotations
+
+import math
+import random
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import closing, contextmanager
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final, NoReturn, TypeAlias
+
+from msgspec.structs import replace
+
+from pykraft.broker.mode import BrokerMode
+from pykraft.common.address import HostPort
+from pykraft.config.errors import ConfigError
+from pykraft.controller.releases import DEFAULT_RELEASE, Release
+from pykraft.faults.errors import FaultError, check_broker_id, unknown
+from pykraft.journal.journal import Journal
+from pykraft.log_tools import lookup
+from pykraft.log_tools.changes import Change
+from pykraft.log_tools.history import Selection
+from pykraft.log_tools.recorded import Point, RecordedLog
+from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.uuids import random_uuid, uuid_to_text
+from pykraft.server.events import Emit
+from pykraft.server.replay.addresses import LOOPBACK
+from pykraft.server.replay.server import LISTENER_NAME, NO_CHANGES, ReplayServer, ReplaySettings
+from pykraft.testing.cluster_layout import first_controller_id
+from pykraft.testing.controller_handle import Controller
+from pykraft.testing.errors import RejectedError, WaitTimeoutError
+from pykraft.testing.from_log.source import LogSource, opened
+from pykraft.testing.start import directory_or_temporary, node_of, running
+
+if TYPE_CHECKING:
+    from pykraft.protocol.message import Message
+    from pykraft.server.node import Node
+    from pykraft.testing.broker_properties import BrokerProperties
+
+WAIT_TIMEOUT_S: Final = 30.0
+HEARTBEAT_INTERVAL_MS: Final = 100
+"""A heartbeat tells what the broker has applied, so a step waits for one."""
+_SUBJECTS: Final = (*Selection._fields, "kind")
+
+Until: TypeAlias = Point | Mapping[str, Any] | Callable[[Change], object]
+"""An offset or a time; or the first change with a `topic`, `partition`, `broker`, `config` and `kind`, or for which a
+function is true."""
+Brokers: TypeAlias = int | Iterable[int]
+
+
+class Replay(Controller):
+    """A recorded log that looks like an active controller. `pykraft.testing.replay` starts one.
+
+    Rules, the journal, `read`, `wait` and `ui` are those of a controller, for the part of the log that is released.
+    Set-up methods raise RejectedError. `step`, `advance` and `play` release whole batches and transactions, and return
+    their changes as `log history` words them. With `wait_for`, a broker id or several, they return only when these
+    brokers have fetched and applied the records, and raise WaitTimeoutError after `timeout_s`.
+    """
+
+    def __init__(
+        self,
+        log: RecordedLog,
+        directory: Path,
+        settings: ReplaySettings,
+        *,
+        node_id: int | None = None,
+        cluster_id: str | None = None,
+        address: HostPort = HostPort(LOOPBACK, 0),  # noqa: B008 - immutable
+        journal: Journal | None = None,
+        emit: Emit | None = None,
+        on_start: Callable[[Node], None] | None = None,
+    ) -> None:
+        """Assemble a replay without starting it. Raises LogError, OSError. Not a stable API: tests use `replay`."""
+        self._log, self._is_isolated = log, settings.isolate
+        self._server = server = ReplayServer(log, settings)
+        if node_id is None and (node_id := lookup.last_leader(log)) is None:
+            node_id = min(server.last.controllers, default=first_controller_id(server.last.brokers))
+        cluster_id = cluster_id or lookup.cluster_id(log) or uuid_to_text(random_uuid(random.Random()))
+        release = max(Release.of_metadata_version(server.last.metadata_version), DEFAULT_RELEASE)
+        node, config = node_of(directory, str(release), node_id, cluster_id, *address)
+        super().__init__(replace(node, stand_in=server.run), config, journal=journal, emit=emit, on_start=on_start)
+        self._state.history.external_broker_ids.update(server.last.brokers)
+
+    def __repr__(self) -> str:
+        return f"<replay of {self._log.root} at {self.address}>"
+
+    @property
+    def offset(self) -> int:
+        """The last offset that is released."""
+        return self._server.cursor.offset
+
+    @property
+    def last_offset(self) -> int:
+        """The offset with which the replay ends."""
+        return self._server.cursor.last_offset
+
+    def step(self, *, wait_for: Brokers = (), timeout_s: float = WAIT_TIMEOUT_S) -> list[Change]:
+        """Release the next batch or transaction that changes something. After the last one, the result is empty."""
+        return self._release(lambda: self._server.cursor.next_change_offset, math.inf, wait_for, timeout_s)
+
+    def advance(
+        self, until: Until | None = None, *, wait_for: Brokers = (), timeout_s: float = WAIT_TIMEOUT_S, **subject: Any
+    ) -> list[Change]:
+        """Release the log at once through an offset, a time, or the first change that matches; by default to its end.
+
+        A change is selected by `topic`, `partition`, `broker` and `config` as in `log history`, and by its `kind`:
+        as keywords, or as a dictionary in `until`. A function in `until` gets each change. Raises LogError, and
+        releases nothing, if the point is past or the log does not have it.
+
+        >>> r.advance(topic="orders", kind="partition-offline", wait_for=1)
+        """
+        return self.play(math.inf, until, wait_for=wait_for, timeout_s=timeout_s, **subject)
+
+    def play(
+        self,
+        pace: float = 1.0,
+        until: Until | None = None,
+        *,
+        wait_for: Brokers = (),
+        timeout_s: float = WAIT_TIMEOUT_S,
+        **subject: Any,
+    ) -> list[Change]:
+        """Like `advance`, but at `pace` times the recorded speed. Returns when the last record is released."""
+        if type(pace) not in (int, float) or not pace > 0:
+            raise FaultError(f"pace={pace!r}: give a number above 0, such as 60 for a minute in each second")
+        offset = self._offset_of(until, subject)
+        return self._release(lambda: offset, pace, wait_for, timeout_s)
+
+    def _offset_of(self, until: Until | None, subject: Mapping[str, Any]) -> int:
+        cursor = self._server.cursor
+        if isinstance(until, Mapping):
+            subject, until = {**until, **subject}, None
+        for name in subject.keys() - _SUBJECTS:
+            raise unknown("subject of a change", name, _SUBJECTS)
+        if callable(until) or (until is None and subject):
+            selection = Selection(*map(subject.get, Selection._fields))
+            kind, matches = subject.get("kind"), until or (lambda change: True)
+            return cursor.find(selection, lambda change: kind in (None, change.kind) and matches(change))
+        if subject:
+            raise FaultError(f"until={until!r} is a point, and {', '.join(subject)} selects a change: give only one")
+        offset = cursor.last_offset if until is None else offset_of(self._log, until, "until")
+        cursor.check_reachable(offset)
+        return offset
+
+    def _release(self, offset: Callable[[], int], pace: float, wait_for: Brokers, timeout_s: float) -> list[Change]:
+        brokers = [*wait_for] if isinstance(wait_for, Iterable) else [wait_for]
+        for each in brokers:
+            check_broker_id(each, "wait_for")
+        changes: list[Change] = []
+        self._call(lambda _: self._server.release(offset(), pace, changes.append))
+        last, stable = self.read(lambda image: (image.offset, image.last_stable_offset))
+
+        def lacks() -> list[str]:
+            return [lack for each in brokers if (lack := self._server.followers.lack(each, last, stable))]
+
+        if not self._wait_for(lambda: not lacks(), timeout_s) and (found := lacks()):
+            raise WaitTimeoutError(f"offset {last} is released, but after {timeout_s} s {'; '.join(found)}")
+        return changes
+
+    def broker_properties(
+        self, /, node_id: int, *, mode: BrokerMode = "kraft", **overrides: object
+    ) -> BrokerProperties:
+        """Return the properties of a broker that follows the replay, as for a controller.
+
+        Its listener has the name that the recorded brokers have, so that its Metadata lists them. In an isolated
+        replay a broker with a recorded id listens where the log places that node.
+        """
+        from pykraft.lab.ports import free_port
+
+        check_broker_id(node_id, "node_id")
+        brokers = self._server.last.brokers
+        like = brokers.get(node_id) or next(iter(brokers.values()), None)
+        name = next((each.name for each in like.listeners if each.name != LISTENER_NAME), None) if like else None
+        name = name or "PLAINTEXT"
+        port = self._server.addresses.hand_over(node_id) if self._is_isolated else free_port()
+        own: dict[str, Any] = {
+            "listeners": f"{name}://{LOOPBACK}:{port}",
+            "inter_broker_listener_name": name,
+            "listener_security_protocol_map": f"{name}:PLAINTEXT,{LISTENER_NAME}:PLAINTEXT",
+            "broker_heartbeat_interval_ms": HEARTBEAT_INTERVAL_MS,
+        }
+        return super().broker_properties(node_id, mode=mode, **own | overrides)
+
+    def fence(self, broker: int, *, hold: bool = False) -> NoReturn:
+        """Raise RejectedError: only the recorded log fences brokers."""
+        raise RejectedError(f"broker {broker}: {NO_CHANGES}", ErrorCode.NOT_CONTROLLER)
+
+    def _set_up(self, subject: str, request: Message) -> NoReturn:
+        raise RejectedError(f"{subject}: {NO_CHANGES}", ErrorCode.NOT_CONTROLLER)
+
+
+def offset_of(log: RecordedLog, point: Point, name: str) -> int:
+    """Return the offset that a point names, or the last one at that time. Raises FaultError, LogError, OSError."""
+    if isinstance(point, bool) or not isinstance(point, Point):
+        raise FaultError(f"{name}={point!r}: give an offset, or a time such as '12:00:00' or '-10m'")
+    return lookup.offset_at(log, point) or 0
+
+
+@contextmanager
+def replay(
+    log: LogSource,
+    *,
+    start: Point | None = None,
+    until: Point | None = None,
+    isolate: bool = True,
+    hosts: Mapping[str, str] | None = None,
+    node_id: int | None = None,
+    cluster_id: str | None = None,
+    host: str = LOOPBACK,
+    port: int = 0,
+    skip_unknown: bool = False,
+) -> Iterator[Replay]:
+    """Serve a recorded log to brokers until the end of the block. The replay begins paused, at the first state of the
+    log or at `start`, and ends with the log or at `until`. Both take an offset or a time.
+
+    `log` is a path as for `pykraft.open_log`, or the `HOST:PORT` of a running controller, whose log is copied.
+    `node_id` and `cluster_id` are the recorded ones, if the log has them.
+
+    A broker connects to the addresses in the log, which may be production's. So the voters are mapped to the replay,
+    and all other nodes to local ports at which nothing listens. `hosts` maps a host or `host:port` to another instead,
+    and with `isolate=False` the remaining addresses stay as recorded.
+
+    Raises LogError for the log and its points, and UnmetRuleError at the end for a rule that never applied.
+
+    >>> with pykraft.testing.replay("incident.tgz") as r, pykraft.testing.simulated_brokers(r, [1]):
+    ...     changes = r.step(wait_for=1)
+    """
+    for target in (hosts or {}).values():
+        if type(target) is not str or not target:
+            raise ConfigError(f"hosts: {target!r} is neither a host nor host:port")
+        if ":" in target:
+            HostPort.parse(target)
+    with directory_or_temporary(None) as directory:
+        copy = Path(directory, "copy")
+        copy.mkdir()
+        recorded = opened(log, copy, skip_unknown=skip_unknown)
+        first = None if start is None else offset_of(recorded, start, "start")
+        last = None if until is None else offset_of(recorded, until, "until")
+        handle = Replay(
+            recorded, Path(directory, "served"), ReplaySettings(first, last, None, hosts or {}, isolate),
+            node_id=node_id, cluster_id=cluster_id, address=HostPort(host, port),
+        )  # fmt: skip
+        with closing(handle._server.addresses), running(handle):
+            yield handle

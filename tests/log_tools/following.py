@@ -1,0 +1,40 @@
+"""Compares the Metadata of a broker that follows a replay with the image of the recorded log."""
+
+from pykraft.protocol.messages.metadata_request import MetadataRequestData
+from pykraft.protocol.messages.metadata_response import MetadataResponseData
+from pykraft.transport import BlockingConnection
+
+WAIT_S = 90
+
+
+def metadata_at(port):
+    with BlockingConnection("127.0.0.1", port, "test", WAIT_S) as connection:
+        found = connection.ask(
+            MetadataRequestData(topics=None, allow_auto_topic_creation=False), 12, MetadataResponseData
+        )
+    partitions = {
+        (topic.name, topic.topic_id, p.partition_index): (p.leader_id, p.leader_epoch, p.replica_nodes, p.isr_nodes)
+        for topic in found.topics
+        for p in topic.partitions
+    }
+    return {each.node_id: each.rack for each in found.brokers}, partitions
+
+
+def metadata_of(image):
+    """Kafka names no leader that is fenced."""
+    alive = {key: each.rack for key, each in image.brokers.items() if not each.fenced}
+    return alive, {
+        (topic.name, topic.id, n): (p.leader if p.leader in alive else -1, p.leader_epoch, [*p.replicas], [*p.isr])
+        for topic in image.topics_by_id.values()
+        for n, p in topic.partitions.items()
+    }
+
+
+def follow(replay, log, ports):
+    """Step to the end of the log; after each step each broker must agree with the image. Returns the steps' changes."""
+    steps = []
+    while changes := replay.step(wait_for=ports, timeout_s=WAIT_S):
+        steps.append(changes)
+        for broker_id, port in ports.items():
+            assert metadata_at(port) == metadata_of(log.image(replay.offset)), (broker_id, replay.offset)
+    return steps

@@ -1,0 +1,131 @@
+"""A replay under control: steps, points, rules, and the addresses that brokers get."""
+
+import shutil
+import socket
+from contextlib import contextmanager
+
+import pytest
+
+from pykraft import open_log
+from pykraft.broker.broker import SimulatedBroker, running
+from pykraft.common.address import HostPort
+from pykraft.log.batch import ControlRecordType
+from pykraft.log.errors import LogError
+from pykraft.log_tools.image_json import image_to_json
+from pykraft.protocol.messages.voters_record import VotersRecord
+from pykraft.testing import FaultError, RejectedError, UnmetRuleError, WaitTimeoutError, controller, simulated_brokers
+from pykraft.testing.replay_handle import replay
+from tests.log_tools.following import WAIT_S, follow
+from tests.log_tools.samples import CONTROLLER_DATA, DATA, dump_text, recorded
+
+pytestmark = pytest.mark.integration
+
+INCIDENT = DATA / "incident/follower"
+
+
+@contextmanager
+def broker_with_metadata(r, broker_id):
+    broker = SimulatedBroker(broker_id, r.cluster_id, HostPort.parse(r.address))
+    broker.serve_clients({"broker.heartbeat.interval.ms": "10"})
+    with running([broker]):
+        broker.wait_unfenced(WAIT_S)
+        yield broker
+
+
+@pytest.mark.parametrize("path", [INCIDENT, CONTROLLER_DATA], ids=["incident", "migration"])
+def test_a_simulated_broker_agrees_with_the_image_after_each_step(path):
+    log = open_log(path)
+    with replay(path) as r, broker_with_metadata(r, 99) as broker:
+        first = r.offset
+        assert r.read(lambda image: (bool(image.features), image.brokers)) == (True, {})
+        steps = follow(r, log, {99: broker.port})
+        assert [change for each in steps for change in each] == [*log.history(start=first + 1)]
+        assert len(steps) >= (20 if path is INCIDENT else 10)
+        assert (r.offset, r.step()) == (log.image().offset, [])
+
+
+def test_advance_goes_to_a_point_or_a_change(kraft_replay):
+    log, r = open_log(INCIDENT), kraft_replay(INCIDENT, start=33)
+    assert r.offset == 33
+    assert r.advance(until=68)[-1].text == "Broker 14 fenced"  # The end of that batch.
+    assert (r.offset, r.advance(75)) == (75, [])
+    assert r.advance("08:10:16")[-1].offset == 78
+    assert r.advance(topic="orders", kind="partition-offline")[-3].offset == 208
+    assert r.advance({"broker": 16})[-1].kind == "broker-registered"
+    assert r.advance(lambda change: "unclean" in change.text)[-1].offset == r.offset == 237
+    for wrong in ({"until": 100}, {"until": 999}, {"topic": "ordres"}, {"kind": "none"}, {"until": "soon"}):
+        with pytest.raises(LogError):
+            r.advance(**wrong)
+    for wrong in ({"topics": "orders"}, {"until": 300, "topic": "orders"}, {"until": 2.5}, {"wait_for": "1"}):
+        with pytest.raises(FaultError):
+            r.advance(**wrong)
+    assert r.offset == 237
+    assert r.play(pace=1e4) == [*log.history(start=238)]
+    assert [each["offset"] for each in r.find_events("change", kind="unclean-election")] == [237]
+    assert r.find_events("served") == [{"event": "served", "end_offset": 435}]
+
+
+def test_rules_the_journal_and_a_restart(kraft_replay, simulated_brokers):
+    r = kraft_replay(INCIDENT, start=100)
+    [broker] = simulated_brokers(r, [14])
+    held = r.on("Fetch", broker=14, hold=True, times=None)
+    r.step()
+    held.wait(WAIT_S)
+    with pytest.raises(WaitTimeoutError, match="broker 14"):
+        r.step(wait_for=14, timeout_s=0.05)
+    held.remove()
+    r.restart()
+    r.advance(wait_for=14, timeout_s=WAIT_S)
+    assert broker.leaders["orders", 7] == -1
+    assert r.requests("BrokerRegistration", broker=14)
+    for change in (lambda: r.create_topic("t"), lambda: r.fence(14)):
+        with pytest.raises(RejectedError):
+            change()
+
+
+def test_a_rule_that_never_applies_fails():
+    with pytest.raises(UnmetRuleError), replay(INCIDENT) as r:
+        r.on("Fetch", drop=True)
+
+
+def test_a_replay_from_a_snapshot_and_from_a_text(tmp_path):
+    segment, snapshot = recorded("3.9.1")
+    shutil.copy(snapshot, tmp_path)
+    (tmp_path / "text").write_text(dump_text(segment, "3.9"))
+    expected = image_to_json(open_log(segment).image())["topics"]
+    for source, start in ((tmp_path / snapshot.name, None), (segment.parent, 95), (tmp_path / "text", 40)):
+        with replay(source, start=start) as r, simulated_brokers(r, [7]) as [broker]:
+            r.advance(wait_for=7, timeout_s=WAIT_S)
+            assert broker.read(image_to_json)["topics"] == expected
+
+
+def test_brokers_get_no_recorded_address_unless_told(tmp_path):
+    with controller(data_directory=tmp_path) as c, simulated_brokers(c, [11, 12]) as brokers:
+        c.create_topic("orders", 1, 2)
+    recorded_ports = {each.port for each in brokers}
+
+    def addresses(r):
+        r.advance()
+        served = open_log(r.data_directory)
+        voters = [
+            VotersRecord.decode(value, 0).voters[0].endpoints[0]
+            for each in served.batches()
+            for kind, value in zip(each.batch.control_types, each.batch.values, strict=False)
+            if kind == ControlRecordType.KRAFT_VOTERS
+        ]
+        image = served.image()
+        controllers = {f"{each.host}:{each.port}" for each in (*voters, *image.controllers[1].listeners)}
+        assert voters
+        return controllers, {
+            key: (each.listeners[0].host, each.listeners[0].port) for key, each in image.brokers.items()
+        }
+
+    with replay(tmp_path, hosts={brokers[1].address: "127.0.0.2:7"}) as r:
+        controllers, found = addresses(r)
+        assert (controllers, found[12]) == ({r.address}, ("127.0.0.2", 7))
+        with pytest.raises(ConnectionRefusedError):
+            socket.create_connection(found[11], WAIT_S)
+        assert r.broker_properties(11)["listeners"] == f"PLAINTEXT://127.0.0.1:{found[11][1]}"
+    with replay(tmp_path, isolate=False) as r:
+        controllers, found = addresses(r)
+        assert (controllers, {port for _, port in found.values()}) == ({c.address}, recorded_ports)
