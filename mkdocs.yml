@@ -95,6 +95,7 @@ nav:
       - Troubleshooting: troubleshooting.md
       - Metadata logs: recorded-logs.md
       - Incidents: incidents.md
+      - Replay: replay.md
       - Recover a lost quorum: lost-quorum.md
       - Request journal: journal.md
       - Web UI: ui.md

@@ -1,6 +1,6 @@
 """The examples of README, CONTRIBUTING and docs/ run exactly as printed, and whatever the pages name exists.
 
-- `python`: the blocks of a page form one test module, which pytest runs without a conftest.py.
+- `python`: the blocks of a page form one test module, which pytest runs without a conftest.py, beside incident/.
 - `console`: the commands run in a shell and print what is shown. /var/kafka/metadata is a recorded log, and
   incident/ has the logs of tests/data/incident.
 - `sh`: the commands and options exist. They need a cluster, as their first line says, or would change the checkout.
@@ -85,6 +85,7 @@ def run_python(page: str, folder: Path, *, needs_kafka: bool) -> None:
     """Run a page's blocks as one module of tests; blocks without any run when it is imported."""
     found = [block for block in blocks(PAGES[page], "python") if block.startswith(NEEDS) == needs_kafka]
     (folder / "test_page.py").write_text("\n\n".join([*found, "def test_it_can_be_imported(): pass\n"]))
+    shutil.copytree(ROOT / "tests/data/incident", folder / "incident")
     command = [sys.executable, "-m", "pytest", "-q", "-W", "error", "-p", "no:cacheprovider"]
     if "`trio_mode = true`" in PAGES[page]:
         command += ["-o", "trio_mode=true"]
