@@ -14,7 +14,7 @@ from typing import Final
 import pytest
 
 from pykraft.simulator.seeds import play
-from tests.simulator import migration_mutants, mutants
+from tests.simulator import migration_mutants, mutants, replication_mutants
 
 SEEDS_MAX: Final = 2_000
 
@@ -38,7 +38,7 @@ def main(names: list[str]) -> int:
         sys.stdout.write(f"{name}: {seed or f'not within {SEEDS_MAX} seeds'}\n")
         sys.stdout.flush()
         if seed is not None:
-            for path in map(Path, (mutants.__file__, migration_mutants.__file__)):
+            for path in map(Path, (mutants.__file__, migration_mutants.__file__, replication_mutants.__file__)):
                 found = re.sub(rf"@mutant\(\d+(.*\)\ndef {name}\()", rf"@mutant({seed}\1", path.read_text())
                 path.write_text(found)
     return 1 if missed else 0

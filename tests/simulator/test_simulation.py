@@ -1,4 +1,4 @@
-"""Whatever happens to a quorum or a migration, nothing acknowledged is lost; and the simulator notices mistakes."""
+"""Whatever happens in a scenario, nothing acknowledged is lost; and the simulator notices mistakes."""
 
 from __future__ import annotations
 
@@ -9,10 +9,11 @@ import pytest
 from pykraft.simulator.seeds import SCENARIOS, play, simulation
 from pykraft.simulator.trace import lines
 from tests.simulator import migration_mutants as migration_mutants  # adds its own
+from tests.simulator import replication_mutants as replication_mutants
 from tests.simulator.mutants import MUTANTS
 
 NIGHTLY = os.environ.get("PYKRAFT_PROFILE") == "nightly"
-SEEDS = {"quorum": 10_000 if NIGHTLY else 300, "migration": 10_000 if NIGHTLY else 10}
+SEEDS = dict.fromkeys(SCENARIOS, 10_000) if NIGHTLY else {"quorum": 300, "migration": 10, "replication": 100}
 SEARCHED_SEEDS = 300
 PARTS = 100 if NIGHTLY else 10
 
