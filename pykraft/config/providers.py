@@ -15,6 +15,7 @@ from typing import Final, NamedTuple
 
 from pykraft.common.user_files import MIB, UserFileError, read_bytes
 from pykraft.config.errors import ConfigError
+from pykraft.config.java_regex import JavaRegexError, compile_java
 from pykraft.config.properties import PROPERTIES_BYTES_MAX, Properties
 from pykraft.config.values import split_like_java, split_list
 
@@ -132,9 +133,9 @@ class Providers:
             raise ConfigError(f"EnvVarConfigProvider takes no path; write ${{{found.provider}:NAME}}")
         key = f"{PROVIDERS}.{found.provider}.param.allowlist.pattern"
         try:
-            is_allowed = re.fullmatch(self._written.get(key, ".*"), found.key, re.ASCII)
-        except (re.error, OverflowError, RecursionError) as error:
-            raise ConfigError(f"{key} is not a regular expression: {error}") from error
+            is_allowed = compile_java(self._written.get(key, ".*")).fullmatch(found.key)
+        except JavaRegexError as error:
+            raise ConfigError(f"{key} is not a regular expression of Java's that pykraft can use: {error}") from error
         if not is_allowed:
             raise ConfigError(f"{key} does not match {found.key}")
         if found.key not in self._environment:

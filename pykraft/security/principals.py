@@ -10,8 +10,8 @@ import re
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, TypeAlias
 
+from pykraft.config.java_regex import JavaRegexError, compile_java, find_all
 from pykraft.security.der import split_der
-from pykraft.security.java_regex import JavaRegexError, compile_java, find_all
 from pykraft.security.settings import ANONYMOUS, HandshakeError, SecurityError
 
 if TYPE_CHECKING:

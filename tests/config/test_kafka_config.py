@@ -37,6 +37,14 @@ def test_providers(secrets, written, value):
 
 
 @pytest.mark.parametrize(
+    ("pattern", "is_allowed"), [(r"\p{Upper}+", True), (r"\QNAME\E", True), (r"\p{Lower}+", False)]
+)
+def test_the_allowlist_is_a_pattern_of_java(pattern, is_allowed):
+    settings = {"key": "${env:NAME}", "config.providers.env.param.allowlist.pattern": pattern}
+    assert ("key" in KafkaConfig.of(PROVIDERS | settings, ENVIRONMENT).known) is is_allowed
+
+
+@pytest.mark.parametrize(
     ("written", "more", "reason"),
     [
         ("${vault:a:b}", {}, "config.providers.vault.class is 'org.example.Vault'"),

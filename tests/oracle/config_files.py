@@ -192,7 +192,7 @@ class Generator:
         }
         if self.chance(0.5):
             settings[f"config.providers.{self.pick(file, directory)}.param.allowed.paths"] = f"/dev,{self.folder}"
-            settings[f"config.providers.{env}.param.allowlist.pattern"] = self.pick(r"V_\w+", "V_.*|NUMBER")
+            settings[f"config.providers.{env}.param.allowlist.pattern"] = self.pick(r"V_\w+", r"\QV_\E.*|\p{Upper}+")
         if self.chance(0.3):
             # A provider that finds nothing leaves the placeholder, which is no number.
             outside = self.folder.parent / "outside"

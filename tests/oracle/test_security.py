@@ -9,11 +9,11 @@ from random import Random
 import pytest
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, pkcs12
 
+from pykraft.config.java_regex import JavaRegexError, compile_java, find_all
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.lab import jars
 from pykraft.security import support
 from pykraft.security.jaas import expand_properties, parse_jaas, parse_jaas_file
-from pykraft.security.java_regex import JavaRegexError, compile_java, find_all
 from pykraft.security.key_stores import own_keys, trusted_certificates
 from pykraft.security.principals import principal_rules
 from pykraft.security.scram import HASHES, scram_client
