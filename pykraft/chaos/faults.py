@@ -110,6 +110,9 @@ class Comeback(OfBroker, frozen=True, kw_only=True):
         if self.port and self.broker == "all":
             raise FaultError(f"port={self.port}: brokers cannot share a port, so give 0 for free ones")
 
+    def describe(self, subject: str) -> str:
+        return super().describe(subject) + _changes(self, "an empty disk" * self.empty_disk)
+
 
 class Outage(Comeback, frozen=True, kw_only=True):
     """Brokers are down until the fault is ended."""
@@ -122,6 +125,13 @@ class OfPartitions(Fault, frozen=True, kw_only=True):
 
     topic: Topic = None
     partition: Partition = None
+
+
+def _changes(fault: Comeback | RollingRestart, *more: str) -> str:
+    """Say how brokers differ when they come back."""
+    release, versions = fault.release and f"Kafka {fault.release}", "older API versions" * bool(fault.api_versions)
+    changes = " and ".join(filter(None, [*more, release, versions, "another port" * (fault.port is not None)]))
+    return changes and f", and comes back with {changes}"
 
 
 def _check_software(release: str | None, api_versions: Mapping[str, int] | None) -> None:
@@ -172,7 +182,7 @@ class Start(Comeback, frozen=True):
 class RollingRestart(Fault, frozen=True, kw_only=True):
     """Each broker restarts, once the one before it is in its ISRs again. With `release`, a rolling upgrade."""
 
-    sentence = "the brokers restart one after the other"
+    sentence = "each broker restarts in turn"
     release: NewRelease = None
     api_versions: ApiVersions = None
     port: Annotated[Literal[0] | None, _about("0: come back on other ports")] = None
@@ -180,6 +190,9 @@ class RollingRestart(Fault, frozen=True, kw_only=True):
 
     def __post_init__(self) -> None:
         _check_software(self.release, self.api_versions)
+
+    def describe(self, subject: str) -> str:
+        return self.sentence + _changes(self)
 
 
 class AddBroker(Fault, frozen=True, kw_only=True):
@@ -364,6 +377,12 @@ class On(Lasting, frozen=True, kw_only=True):
 
     def __post_init__(self) -> None:
         ON.make(Rules(), self.rule)
+
+    def describe(self, subject: str) -> str:
+        harm = "lost" if self.rule.get("lose_response") else "cut short" if "truncate" in self.rule else None
+        if harm is None or self.rule.keys() - {"api", "lose_response", "truncate", "times"} != {"probability"}:
+            return subject
+        return f"{self.rule['probability']:.0%} of {self.rule['api']} responses are {harm}"
 
     @property
     def options(self) -> dict[str, Any]:

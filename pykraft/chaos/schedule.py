@@ -41,6 +41,11 @@ class Schedule(NamedTuple):
     duration_s: float
     steps: tuple[Step, ...]
 
+    @property
+    def moves_ports(self) -> bool:
+        """Whether brokers come back on other ports, so that clients need a bootstrap address that stays."""
+        return any(getattr(each.fault, "port", None) is not None for each in self.steps)
+
     def lasting(self, duration_s: float) -> Schedule:
         """Return the schedule with another duration, without the steps that begin after it."""
         return self._replace(duration_s=duration_s, steps=tuple(each for each in self.steps if each.at_s <= duration_s))
@@ -65,7 +70,7 @@ def load_schedule(source: str | os.PathLike[str]) -> Schedule:
     name, path = os.fspath(source), Path(source)
     if source in shipped_names():
         path = SHIPPED / f"{source}.toml"
-    elif re.fullmatch(r"[\w-]+", name) and not path.exists() and shipped_names():
+    elif re.fullmatch(r"[\w-]+", name) and not path.exists():
         raise unknown("schedule or file", name, shipped_names())
     try:
         document = read_toml(path, "a schedule")

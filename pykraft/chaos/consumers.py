@@ -1,0 +1,212 @@
+"""Follows what consumers are sent, where they fetch, and what their groups commit; no IO."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Container, Iterable, Iterator, Mapping
+from dataclasses import dataclass
+from typing import Final, NamedTuple, TypeAlias
+
+from pykraft.chaos.evidence import Evidence
+from pykraft.chaos.ranges import Ranges
+
+PartitionName: TypeAlias = tuple[str, int]
+_KEEP_POLLING: Final = "keep polling after errors; if the application does, try a later version of the client"
+
+
+class Bounds(NamedTuple):
+    """A partition's topic id, its log start offset and its high watermark."""
+
+    topic_id: bytes
+    start: int
+    end: int
+
+
+class Fetched(NamedTuple):
+    """A partition in a consumer's Fetch. `offset` is None if the fetch session has it; `sent` are the offsets of the
+    whole batches in the response."""
+
+    client: str
+    broker: int
+    time_s: float
+    offset: int | None
+    sent: range = range(0)
+    is_out_of_range: bool = False
+
+
+@dataclass(slots=True)
+class _Position:
+    """A client at one partition: the offset up to which it has been sent, or from which it fetches."""
+
+    topic_id: bytes
+    offset: int
+    broker: int
+    moved_s: float
+    fetched_s: float
+    was_at_end: bool = False
+    out_of_range_s: float | None = None
+
+
+class _Joined(NamedTuple):
+    """A group's first JoinGroup, and the topics of all."""
+
+    client: str
+    topics: set[str]
+    broker: int
+    time_s: float
+
+
+class Behind(NamedTuple):
+    """A group, or the consumers without one, that has not reached an offset of a partition."""
+
+    name: PartitionName
+    group: str | None
+    client: str
+    offset: int
+    wanted: int
+    broker: int
+    moved_s: float
+
+
+class Consumers:
+    """The consumers by client id. A Fetch names no group, so a client's group is the one in its other requests."""
+
+    def __init__(self) -> None:
+        self.records_sent = self.records_redelivered = 0
+        self.longest_stall_s = 0.0
+        self._groups = defaultdict[str, set[str]](set)
+        self._joined: dict[str, _Joined] = {}
+        self._positions = defaultdict[PartitionName, dict[str, _Position]](dict)
+        self._sent = defaultdict[tuple[bytes, int], Ranges](Ranges)
+        self._sent_to = defaultdict[tuple[bytes, int, str | None], Ranges](Ranges)
+        self._committed = defaultdict[tuple[bytes, int], dict[str, int]](dict)
+        self._reported = defaultdict[tuple[bytes, int], Ranges](Ranges)
+        self._passed: list[tuple[bytes, Evidence]] = []
+        self._behind_since_s: dict[tuple[PartitionName, str | None], float] = {}
+
+    @property
+    def clients(self) -> set[str]:
+        """The client ids that have fetched."""
+        return {client for each in self._positions.values() for client in each}
+
+    @property
+    def partitions(self) -> list[PartitionName]:
+        """The partitions that have been fetched."""
+        return list(self._positions)
+
+    def assume_sent(self, topic_id: bytes, partition: int, end: int) -> None:
+        """Count the records from before the run as sent."""
+        self._sent[topic_id, partition].add(0, end)
+
+    def on_group(self, client: str, group: str) -> None:
+        """Note that a client belongs to a group."""
+        self._groups[client].add(group)
+
+    def on_join(self, client: str, group: str, topics: Iterable[str], broker: int, now_s: float) -> None:
+        """Note that a client subscribes to topics."""
+        self.on_group(client, group)
+        self._joined.setdefault(group, _Joined(client, set(), broker, now_s)).topics.update(topics)
+
+    def never_fetched(self, filled: Container[str]) -> Iterator[Evidence]:
+        """Yield the groups that have subscribed to one of the `filled` topics, and of which no member has fetched."""
+        fetching = {group for client in self.clients for group in self._groups.get(client, ())}
+        for group, (client, topics, broker, time_s) in self._joined.items():
+            if group not in fetching and (topic := next((each for each in sorted(topics) if each in filled), None)):
+                what = f"it began to join the group for topic {topic}, and has never fetched"
+                yield Evidence("stalled", what, _KEEP_POLLING, time_s, time_s + 1, client, group, topic, broker=broker)
+
+    def _group_of(self, client: str) -> str | None:
+        return ", ".join(sorted(self._groups.get(client, ()))) or None
+
+    def on_fetch(self, name: PartitionName, bounds: Bounds, fetched: Fetched) -> None:
+        """Note one partition of a Fetch that has ended."""
+        client, now_s, key = fetched.client, fetched.time_s, (bounds.topic_id, name[1])
+        known = self._positions[name].get(client)
+        if known is None or known.topic_id != bounds.topic_id:
+            known = self._positions[name][client] = _Position(bounds.topic_id, -1, fetched.broker, now_s, now_s)
+        offset = known.offset if fetched.offset is None else fetched.offset
+        if known.out_of_range_s is not None and offset != known.offset:
+            if self._committed.get(key):
+                what = "{records} {were} passed over by a reset after OFFSET_OUT_OF_RANGE"
+                found = Evidence("skipped", what, "use auto.offset.reset=earliest", known.out_of_range_s, now_s, client)
+                suspects = ("delete_records", "recreate_topic")
+                self._pass(name, bounds, 0 if offset < known.offset else known.offset, offset, found, suspects)
+            known.out_of_range_s = None
+        if fetched.is_out_of_range:
+            known.out_of_range_s = known.out_of_range_s or now_s
+        if fetched.sent:
+            start = fetched.sent.start if fetched.offset is None else fetched.offset
+            offset, own = fetched.sent.stop, self._sent_to[(*key, self._group_of(client))]
+            self.records_sent += offset - start
+            self.records_redelivered += offset - start - sum(end - first for first, end in own.missing(start, offset))
+            own.add(start, offset)
+            self._sent[key].add(start, offset)
+        if offset != known.offset:
+            known.offset, known.moved_s = offset, now_s
+        known.broker, known.fetched_s, known.was_at_end = fetched.broker, now_s, offset >= bounds.end
+
+    def on_commit(
+        self, name: PartitionName, bounds: Bounds, client: str, group: str, offset: int, now_s: float
+    ) -> None:
+        """Note an offset that the coordinator has accepted."""
+        committed = self._committed[bounds.topic_id, name[1]]
+        before, committed[group] = committed.get(group, offset), offset
+        what = "{records} {were} passed over by a commit before any consumer was sent them"
+        advice = "commit only the offset after the last record that was processed"
+        self._pass(name, bounds, before, offset, Evidence("skipped", what, advice, now_s, now_s, client, group), None)
+
+    def _pass(
+        self,
+        name: PartitionName,
+        bounds: Bounds,
+        start: int,
+        end: int,
+        found: Evidence,
+        suspects: tuple[str, ...] | None,
+    ) -> None:
+        key = bounds.topic_id, name[1]
+        group = found.group or self._group_of(found.client or "")
+        found = found._replace(group=group, topic=name[0], partition=name[1], suspects=suspects)
+        for unsent in self._sent[key].missing(max(start, bounds.start), end):
+            for first, after in self._reported[key].missing(*unsent):
+                self._reported[key].add(first, after)
+                self._passed.append((bounds.topic_id, found._replace(start=first, records=after - first)))
+
+    def skipped(self, ends: Mapping[tuple[bytes, int], int]) -> Iterator[Evidence]:
+        """Yield the records that a commit or a reset has passed. `ends` has each partition's last high watermark."""
+        for topic_id, found in self._passed:
+            if (records := min(found.records, ends.get((topic_id, found.partition or 0), 0) - found.start)) > 0:
+                yield found._replace(records=records)
+
+    def behind(self, wanted: Mapping[PartitionName, Bounds], since_s: float) -> Iterator[Behind]:
+        """Yield who has not reached the `wanted` ends. A client that read to the end before `since_s` and has not
+        fetched again is done."""
+        for name, bounds in wanted.items():
+            best: dict[str | None, Behind] = {}
+            for client, each in self._positions.get(name, {}).items():
+                if each.fetched_s < since_s and each.was_at_end:
+                    continue
+                is_valid = each.topic_id == bounds.topic_id and each.out_of_range_s is None
+                offset, group = each.offset if is_valid else -1, self._group_of(client)
+                if group not in best or offset > best[group].offset:
+                    best[group] = Behind(name, group, client, offset, bounds.end, each.broker, each.moved_s)
+            yield from (each for each in best.values() if max(each.offset, bounds.start) < bounds.end)
+
+    def sample(self, current: Mapping[PartitionName, Bounds], since_s: float, now_s: float) -> None:
+        """Measure how long consumers stay where they are while records wait for them."""
+        before, self._behind_since_s = self._behind_since_s, {}
+        for each in self.behind(current, since_s):
+            key = each.name, each.group
+            self._behind_since_s[key] = max(before.get(key, now_s), each.moved_s)
+            self.longest_stall_s = max(self.longest_stall_s, now_s - self._behind_since_s[key])
+
+
+def stalled(behind: Behind, start_offset: int) -> Evidence:
+    """Return the evidence for a consumer that has stayed behind."""
+    first = max(behind.offset, start_offset)
+    return Evidence(
+        "stalled", "{records} {were} never fetched, although the cluster had healed",
+        _KEEP_POLLING, behind.moved_s,
+        behind.moved_s + 1, behind.client, behind.group, *behind.name, first, behind.wanted - first, "Fetch",
+        behind.broker,
+    )  # fmt: skip

@@ -1,0 +1,213 @@
+"""Reads each request of a chaos run as it ends, and keeps what the verdict needs of it; no IO."""
+
+from __future__ import annotations
+
+import time
+from collections import Counter
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from typing import Any, Final
+
+from pykraft.broker.network.conditions import follower_of
+from pykraft.broker.network.connection import Exchange
+from pykraft.broker.replication.partition import SimulatedPartition
+from pykraft.broker.replication.replica_manager import INTERNAL_TOPICS
+from pykraft.broker.storage.record_batch import split_batches
+from pykraft.chaos.consumers import Bounds, Consumers, Fetched, PartitionName
+from pykraft.chaos.evidence import Evidence
+from pykraft.chaos.producers import Producers
+from pykraft.chaos.writes import Attempt, PartitionWrites
+from pykraft.controller.errors import ApiError
+from pykraft.image.model import TopicPartition
+from pykraft.log.batch import HEADER_SIZE, read_header
+from pykraft.protocol.api import ApiKey
+from pykraft.protocol.errors import ErrorCode, ProtocolError, error_name
+from pykraft.protocol.frame import decode_request, decode_request_header, decode_response
+from pykraft.protocol.messages.consumer_protocol_subscription import ConsumerProtocolSubscription
+
+ATTEMPTS_MAX: Final = 2_000_000
+"""A batch in a Produce request takes about 600 bytes here, and each of its records 16."""
+NO_RESPONSE: Final = "no response"
+_GROUP_KEY: Final = 0
+
+
+class Ledger:
+    """An observer for the brokers' listeners. All methods run in the brokers' thread; times are seconds since 1970.
+
+    `leader_of` returns the current leader of a partition. `acknowledged` and `delivered` count records, and `failed`
+    batches, by the second.
+    """
+
+    def __init__(self, leader_of: Callable[[TopicPartition], SimulatedPartition | None]) -> None:
+        self.producers, self.consumers = Producers(), Consumers()
+        self.attempts = 0
+        self.expects_consumer = False
+        self.first_use_s: float | None = None
+        self.acknowledged, self.delivered, self.failed = Counter[int](), Counter[int](), Counter[int]()
+        self._leader_of = leader_of
+        self._writes: dict[TopicPartition, PartitionWrites] = {}
+        self._begin_offsets: dict[TopicPartition, int] = {}
+        self._bounds: dict[TopicPartition, Bounds] = {}
+        self._epoch_s = time.time() - time.monotonic()
+        self._readers: dict[int, Callable[[Exchange, str, Any, Any], None]] = {
+            ApiKey.PRODUCE: self._on_produce,
+            ApiKey.FETCH: self._on_fetch,
+            ApiKey.OFFSET_COMMIT: self._on_commit,
+            ApiKey.FIND_COORDINATOR: self._on_find_coordinator,
+            ApiKey.JOIN_GROUP: self._on_join,
+            ApiKey.HEARTBEAT: self._on_group,
+        }
+
+    def now_s(self) -> float:
+        """Return the time, on a clock that does not jump."""
+        return self._epoch_s + time.monotonic()
+
+    def begin_at(self, key: TopicPartition, end_offset: int, *, may_be_read: bool) -> None:
+        """Leave out the records that a partition had before the run."""
+        self._begin_offsets[key] = end_offset
+        if may_be_read:
+            self.consumers.assume_sent(*key, end_offset)
+
+    def __call__(self, exchange: Exchange) -> None:
+        """Read a request and its response."""
+        if (read := self._readers.get(int.from_bytes(exchange.request[:2]))) is None:
+            return
+        try:
+            header = decode_request_header(exchange.request)[0]
+            if follower_of(header.client_id) is not None:
+                return
+            request, response = decode_request(exchange.request).body, None
+            if exchange.response is not None:
+                response = decode_response(exchange.response, header.request_api_key, header.request_api_version).body
+        except ProtocolError:
+            return  # Its client cannot have meant or read anything by it.
+        read(exchange, header.client_id or "", request, response)
+
+    @staticmethod
+    def _topic(exchange: Exchange, name: str, topic_id: bytes) -> tuple[str, bytes] | None:
+        """Return the name and the id of a topic that a request names by either."""
+        image = exchange.broker.metadata_log.image
+        topic = image.topics_by_name.get(name) if name else image.topics_by_id.get(topic_id)
+        return None if topic is None or topic.name in INTERNAL_TOPICS else (topic.name, topic.id)
+
+    def bounds(self, key: TopicPartition) -> Bounds:
+        """Return a partition's offsets; while it has no leader, the last known ones."""
+        if (leader := self._leader_of(key)) is not None:
+            self._bounds[key] = Bounds(key.topic_id, leader.log.start_offset, leader.log.high_watermark)
+        return self._bounds.get(key) or Bounds(key.topic_id, 0, 0)
+
+    def _on_produce(self, exchange: Exchange, client: str, request: Any, response: Any) -> None:
+        results = {
+            (topic.name, topic.topic_id, each.index): each
+            for topic in (() if response is None else response.responses)
+            for each in topic.partition_responses
+        }
+        now_s = self.now_s()
+        self.first_use_s = self.first_use_s or now_s
+        for topic in request.topic_data:
+            named = self._topic(exchange, topic.name, topic.topic_id)
+            for data in topic.partition_data:
+                if named is None or len(data.records or b"") < HEADER_SIZE:
+                    continue
+                key = TopicPartition(named[1], data.index)
+                if (writes := self._writes.get(key)) is None:
+                    writes = self._writes[key] = PartitionWrites(named[0], data.index, self._begin_offsets.get(key, 0))
+                try:
+                    records = writes.fingerprints(bytes(data.records))
+                except ApiError:
+                    continue
+                attempt = Attempt(
+                    client, exchange.peer, exchange.broker.broker_id, self._epoch_s + exchange.arrived_s, now_s,
+                    request.acks, read_header(data.records).producer_id >= 0, records, None,
+                    was_abandoned=exchange.was_abandoned and request.acks != 0,
+                )  # fmt: skip
+                if (result := results.get((topic.name, topic.topic_id, data.index))) is None:
+                    attempt.error = NO_RESPONSE if request.acks else None
+                elif result.error_code:
+                    attempt.error = error_name(result.error_code)
+                else:
+                    attempt.base_offset = result.base_offset
+                if records.contents:
+                    self._add(writes, attempt)
+
+    def _add(self, writes: PartitionWrites, attempt: Attempt) -> None:
+        self.attempts += 1
+        writes.attempts.append(attempt)
+        self.producers.add(writes.topic, writes.partition, attempt)
+        if attempt.error is None:
+            self.acknowledged[int(attempt.ended_s)] += len(attempt.records.contents)
+        else:
+            self.failed[int(attempt.ended_s)] += 1
+
+    def _on_fetch(self, exchange: Exchange, client: str, request: Any, response: Any) -> None:
+        if exchange.was_abandoned or max(request.replica_id, request.replica_state.replica_id) >= 0:
+            return
+        now_s, before = self.now_s(), self.consumers.records_sent
+        self.first_use_s = self.first_use_s or now_s
+        offsets = {
+            (t.topic, t.topic_id, each.partition): each.fetch_offset for t in request.topics for each in t.partitions
+        }
+        topics = () if response is None else response.responses
+        results = {(t.topic, t.topic_id, each.partition_index): each for t in topics for each in t.partitions}
+        for place in offsets | results:
+            if (named := self._topic(exchange, *place[:2])) is None:
+                continue
+            fetched = Fetched(client, exchange.broker.broker_id, now_s, offsets.get(place))
+            if (result := results.get(place)) is not None:
+                headers = [read_header(each) for each in split_batches(result.records or b"")]
+                sent = range(headers[0].base_offset, headers[-1].next_offset) if headers else range(0)
+                fetched = fetched._replace(
+                    sent=sent, is_out_of_range=result.error_code == ErrorCode.OFFSET_OUT_OF_RANGE
+                )
+            self.consumers.on_fetch((named[0], place[2]), self.bounds(TopicPartition(named[1], place[2])), fetched)
+        self.delivered[int(now_s)] += self.consumers.records_sent - before
+
+    def _on_find_coordinator(self, exchange: Exchange, client: str, request: Any, response: Any) -> None:
+        self.expects_consumer |= request.key_type == _GROUP_KEY
+
+    def _on_join(self, exchange: Exchange, client: str, request: Any, response: Any) -> None:
+        topics: list[str] = []
+        if request.protocol_type == "consumer" and request.protocols:
+            with suppress(ProtocolError):  # Every version begins as version 0 does.
+                topics = ConsumerProtocolSubscription.decode_prefix(request.protocols[0].metadata, 0, 2)[0].topics
+        self.consumers.on_join(client, request.group_id, topics, exchange.broker.broker_id, self.now_s())
+
+    def _on_group(self, exchange: Exchange, client: str, request: Any, response: Any) -> None:
+        self.consumers.on_group(client, request.group_id)
+
+    def _on_commit(self, exchange: Exchange, client: str, request: Any, response: Any) -> None:
+        topics = () if response is None else response.topics
+        done = {
+            (t.name, t.topic_id, each.partition_index) for t in topics for each in t.partitions if not each.error_code
+        }
+        for topic in request.topics:
+            named = self._topic(exchange, topic.name, topic.topic_id)
+            for each in topic.partitions:
+                index, offset = each.partition_index, each.committed_offset
+                if named is not None and offset >= 0 and (topic.name, topic.topic_id, index) in done:
+                    bounds = self.bounds(TopicPartition(named[1], index))
+                    self.consumers.on_commit((named[0], index), bounds, client, request.group_id, offset, self.now_s())
+
+    def follow_logs(self) -> None:
+        """Read what the leaders have appended to the partitions that producers write, and note truncations."""
+        now_s = self.now_s()
+        for key, writes in self._writes.items():
+            if (leader := self._leader_of(key)) is not None:
+                writes.follow(leader.log, now_s)
+                writes.replicas, writes.min_isr = len(leader.state.replicas), leader.config.min_insync_replicas
+
+    def read_bounds(self, topic_ids: dict[str, bytes]) -> dict[PartitionName, Bounds]:
+        """Return the offsets of the existing partitions that consumers have fetched."""
+        names = [each for each in self.consumers.partitions if each[0] in topic_ids]
+        return {name: self.bounds(TopicPartition(topic_ids[name[0]], name[1])) for name in names}
+
+    def filled_topics(self) -> set[str]:
+        """Return the topics that exist and have got records in the run."""
+        logs = {each: leader.log for key, each in self._writes.items() if (leader := self._leader_of(key))}
+        return {each.topic for each, log in logs.items() if log.high_watermark > log.start_offset}
+
+    def evidence(self) -> Iterator[Evidence]:
+        """Yield the records that are lost, duplicated, reordered or skipped. Call `follow_logs` first."""
+        for writes in self._writes.values():
+            yield from writes.evidence()
+        yield from self.consumers.skipped({key: each.end for key, each in self._bounds.items()})

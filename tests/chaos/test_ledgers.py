@@ -1,0 +1,219 @@
+"""The ledgers find each kind of harm in a history that has it, and none in histories that only look alike."""
+
+from random import Random
+
+import pytest
+
+from pykraft.broker.storage.record_batch import encode_batch, stamped, with_crc
+from pykraft.chaos.consumers import Bounds, Consumers, Fetched
+from pykraft.chaos.producers import Producers
+from pykraft.chaos.ranges import Ranges
+from pykraft.chaos.writes import Attempt, Fingerprints, PartitionWrites
+from pykraft.log.batch import HEADER_SIZE, LOG_APPEND_TIME_ATTRIBUTE, read_header
+
+NAME, ID = ("t", 0), b"id"
+
+
+def test_ranges_agree_with_a_set():
+    random = Random(0)
+    for _ in range(200):
+        ranges, model = Ranges(), set()
+        for _ in range(6):
+            start, end = random.randrange(20), random.randrange(20)
+            assert [n for a, b in ranges.missing(start, end) for n in range(a, b)] == sorted(
+                {*range(start, end)} - model
+            )
+            assert all(a < b for a, b in ranges.missing(start, end))
+            ranges.add(start, end)
+            model.update(range(start, end))
+            assert {n for n in range(20) if n in ranges} == model
+            assert len([*ranges]) == len({n for n in model if n - 1 not in model})
+
+
+class History:
+    """A leader's log, and the attempts of producers. A record's timestamp is its letter's place in the alphabet."""
+
+    def __init__(self, append_time=False):
+        self.writes, self.producers = PartitionWrites("t", 0), Producers()
+        self.start_offset = self.epoch = self.now_s = 0
+        self.stored, self.append_time = [], append_time
+
+    @property
+    def end_offset(self):
+        return read_header(self.stored[-1]).next_offset if self.stored else 0
+
+    def batches(self, offset, end_offset):
+        return [each for each in self.stored if offset < read_header(each).next_offset <= end_offset]
+
+    def send(self, letters, error=None, *, stores=None, acks=-1, peer="a", at=None, idempotent=False, abandoned=False):
+        """Without an `error`, the batch is stored and acknowledged; with `at`, acknowledged as stored before."""
+        batch = encode_batch([(None, each.encode()) for each in letters], ord(letters[0]))
+        offset = self.end_offset if at is None else at
+        self.now_s += 1
+        if (error is None and at is None) if stores is None else stores:
+            header = read_header(batch)
+            if self.append_time:
+                header = header._replace(attributes=LOG_APPEND_TIME_ATTRIBUTE, max_timestamp_ms=self.now_s)
+            self.stored.append(stamped(with_crc(header, batch[HEADER_SIZE:]), offset, self.epoch))
+        offset = -1 if error or acks == 0 else offset
+        attempt = Attempt(
+            "p", peer, 1, self.now_s, self.now_s, acks, idempotent, Fingerprints.of(batch), error, offset, abandoned
+        )
+        self.writes.attempts.append(attempt)
+        self.producers.add("t", 0, attempt)
+
+    def follow(self):
+        self.now_s += 1
+        self.writes.follow(self, self.now_s)
+
+    def truncate(self, batches):
+        del self.stored[-batches:]
+        self.epoch += 1
+
+    def found(self):
+        self.follow()
+        return sorted((each.kind, each.start) for each in self.writes.evidence())
+
+
+@pytest.fixture(params=[False, True], ids=["create time", "append time"])
+def h(request):
+    return History(request.param)
+
+
+@pytest.mark.parametrize("was_followed", [False, True])
+def test_truncated_records_are_lost(h, was_followed):
+    h.send("a", acks=1)
+    h.send("bc", acks=1)
+    if was_followed:
+        h.follow()
+    h.truncate(1)
+    h.send("de", acks=1)
+    assert h.found() == [("lost", 1), ("lost", 2)]
+
+
+def test_a_rejected_record_without_acks_is_lost(h):
+    h.send("a", acks=0)
+    h.send("b", acks=0, stores=False)
+    assert h.found() == [("lost", -1)]
+
+
+def test_one_of_two_equal_records_is_lost(h):
+    h.send("a")
+    h.send("a")
+    assert h.found() == []
+    h.truncate(1)
+    assert h.found() == [("lost", 1)]
+
+
+@pytest.mark.parametrize("acks", [0, -1])
+@pytest.mark.parametrize("was_followed", [False, True])
+def test_deleted_records_are_not_lost(h, was_followed, acks):
+    h.send("a", acks=acks)
+    if was_followed:
+        h.follow()
+    h.start_offset = 1
+    h.send("b")
+    assert h.found() == []
+
+
+def test_a_loss_outlasts_a_deletion(h):
+    h.send("a")
+    h.truncate(1)
+    h.send("b")
+    h.follow()
+    h.start_offset = 1
+    assert h.found() == [("lost", 0)]
+
+
+def test_a_retry_duplicates_even_in_other_batches(h):
+    h.send("aa", "no response", stores=True)
+    h.send("a", peer="b")
+    h.send("a", peer="b")
+    assert h.found() == [("duplicated", 2), ("duplicated", 3)]
+
+
+def test_a_request_that_a_frozen_broker_reads_after_its_retry_duplicates(h):
+    h.send("a", peer="b")
+    h.send("a", "no response", stores=True, abandoned=True)
+    assert h.found() == [("duplicated", 1)]
+    assert [*h.producers.stalled(0, ["t"])] == []
+
+
+def test_an_idempotent_retry_and_an_equal_record_are_no_duplicates(h):
+    h.send("a", "no response", stores=True, idempotent=True)
+    h.send("a", at=0, idempotent=True)
+    h.send("a", idempotent=True)
+    h.send("a", "no response", stores=True, idempotent=True)
+    assert h.found() == []
+
+
+@pytest.mark.parametrize(("peer", "found"), [("a", [("reordered", 1)]), ("another producer's", [])])
+def test_a_retry_behind_a_later_record_of_its_producer_is_reordered(h, peer, found):
+    h.send("a", "NOT_ENOUGH_REPLICAS")
+    h.send("b", peer=peer)
+    h.send("a")
+    assert h.found() == found
+
+
+def test_retries_in_their_order_are_not_reordered(h):
+    h.send("b", "OUT_OF_ORDER_SEQUENCE_NUMBER", idempotent=True)  # A broker that died had "a", unread.
+    h.send("c", "OUT_OF_ORDER_SEQUENCE_NUMBER", idempotent=True)
+    for each in "abc":
+        h.send(each, idempotent=True)
+    assert h.found() == []
+
+
+def test_a_producer_stalls_until_it_succeeds():
+    h = History()
+    h.send("a", "MESSAGE_TOO_LARGE")
+    assert [*h.producers.stalled(0, ["t"])] == []
+    h.send("a", "NOT_LEADER_OR_FOLLOWER")
+    assert [len([*h.producers.stalled(0, topics)]) for topics in (["t"], [])] == [1, 0]
+    h.send("a")
+    assert [*h.producers.stalled(0, ["t"])] == []
+
+
+def fetch(consumers, offset, end=None, *, client="c", bounds=(0, 100), **options):
+    sent = range(0) if end is None else range(offset, end)
+    consumers.on_fetch(NAME, Bounds(ID, *bounds), Fetched(client, 1, 10.0, offset, sent, **options))
+
+
+def commit(consumers, offset, start=0):
+    consumers.on_commit(NAME, Bounds(ID, start, 100), "c", "g", offset, 10.0)
+
+
+def skipped(consumers, end=100):
+    return [(each.start, each.records, each.advice.split()[0]) for each in consumers.skipped({(ID, 0): end})]
+
+
+def test_a_commit_skips_what_exists_and_no_consumer_was_sent():
+    consumers = Consumers()
+    commit(consumers, 10)
+    fetch(consumers, 10, 20)
+    fetch(consumers, 15, 30, client="other")
+    commit(consumers, 30)
+    assert (skipped(consumers), consumers.records_redelivered) == ([], 5)
+    commit(consumers, 50, start=40)
+    assert [skipped(consumers, end) for end in (100, 45, 40)] == [[(40, 10, "commit")], [(40, 5, "commit")], []]
+
+
+@pytest.mark.parametrize(("reset_to", "found"), [(60, []), (100, [(60, 40, "use")])])
+def test_a_reset_skips_once(reset_to, found):
+    consumers = Consumers()
+    commit(consumers, 5)
+    fetch(consumers, 5, bounds=(60, 100), is_out_of_range=True)
+    fetch(consumers, reset_to, bounds=(60, 100))
+    commit(consumers, reset_to, start=60)
+    assert skipped(consumers) == found
+
+
+def test_a_group_is_behind_until_any_member_arrives():
+    consumers, wanted = Consumers(), {NAME: Bounds(ID, 0, 100)}
+    for client, group in [("old", "g"), ("new", "g"), ("idle", "h")]:
+        consumers.on_join(client, group, ["t"], 1, 0.0)
+    assert [[each.group for each in consumers.never_fetched(filled)] for filled in (["t"], [])] == [["g", "h"], []]
+    fetch(consumers, 0, 10, client="old")
+    fetch(consumers, 0, 20, client="idle")
+    fetch(consumers, 10, 100, client="new")
+    assert [(each.group, each.offset) for each in consumers.behind(wanted, 0)] == [("h", 20)]
+    assert [*consumers.never_fetched(["t"])] == []
