@@ -62,7 +62,8 @@ def _name(request: Request) -> str:
         return host
     if follower := _FETCHER.fullmatch(request.client_id or ""):
         return f"broker {follower[1]}"
-    broker = broker_of(request.client_id) if is_at_broker(request) else request.broker
+    broker = None if is_at_broker(request) else request.broker
+    broker = broker_of(request.client_id) if broker is None else broker  # An anonymous Fetch names no broker.
     return (request.client_id or host) if broker is None else f"broker {broker}"
 
 

@@ -43,11 +43,12 @@ _NODE_FIELDS: Final = {
 class Subjects:
     """Names the subjects of a journal's requests, which it is given in order.
 
-    A topic that a request gives by id has its name if an earlier response had both.
+    A topic that a request gives by id has its name if an earlier response had both, or `topics` has it by then.
     """
 
-    def __init__(self) -> None:
-        self._topics: dict[bytes, str] = {_METADATA_TOPIC_ID: METADATA_TOPIC}
+    def __init__(self, topics: dict[bytes, str] | None = None) -> None:
+        self._topics = {} if topics is None else topics
+        self._topics[_METADATA_TOPIC_ID] = METADATA_TOPIC
 
     def of(self, request: Request) -> list[str]:
         """Return the distinct subjects of a request; none for a request that cannot be decoded."""

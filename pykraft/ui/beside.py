@@ -17,7 +17,7 @@ from multiprocessing import Pipe
 from multiprocessing.connection import Connection
 from operator import attrgetter
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeAlias
 
 import trio
 
@@ -25,14 +25,19 @@ from pykraft.gate import KilledError
 from pykraft.journal.request import Request
 from pykraft.server.events import Emit
 from pykraft.server.node import Node
+from pykraft.ui.clients_view import ClientsView
 from pykraft.ui.present import Ask, ask_of
 from pykraft.ui.serve import Place
 
 log = logging.getLogger(__name__)
 
 SEND_INTERVAL_S: Final = 0.2
+CLIENTS_INTERVAL_S: Final = 0.5
 END_S_MAX: Final = 5.0
 """How long the process may take to end before it is killed."""
+
+Clients: TypeAlias = Callable[[], ClientsView | None]
+"""Returns what the clients' page of a cluster shows now."""
 
 
 class Shown(NamedTuple):
@@ -44,7 +49,9 @@ class Shown(NamedTuple):
     address: str | None = None
 
 
-def show_beside(place: Place, shown: Shown, journal: Iterable[Request], ask: Ask) -> subprocess.Popen[bytes]:
+def show_beside(
+    place: Place, shown: Shown, journal: Iterable[Request], ask: Ask, clients: Clients | None = None
+) -> subprocess.Popen[bytes]:
     """Start the process, which takes over the place; it ends when its stdin is closed, and so with this process.
 
     `journal` gives the latest requests each time it is asked, oldest first; `ask` looks at the controller.
@@ -61,18 +68,22 @@ def show_beside(place: Place, shown: Shown, journal: Iterable[Request], ask: Ask
     their_looks.close()
     for fd in sockets:
         os.close(fd)
-    requests.send((shown, place.token, place.link))
-    threading.Thread(target=_send, args=(process, requests, journal), name="ui-requests", daemon=True).start()
+    requests.send((shown, place.token, place.link, clients is not None))
+    threading.Thread(target=_send, args=(process, requests, journal, clients), name="ui-requests", daemon=True).start()
     threading.Thread(target=_answer, args=(looks, ask), name="ui-looks", daemon=True).start()
     return process
 
 
-def _send(process: subprocess.Popen[bytes], pipe: Connection, journal: Iterable[Request]) -> None:
-    """Send requests until the process ends."""
+def _send(
+    process: subprocess.Popen[bytes], pipe: Connection, journal: Iterable[Request], clients: Clients | None
+) -> None:
+    """Send requests until the process ends; before them the clients' view, which has the names of their topics."""
     try:
         for requests in dealt_with(journal):
+            if clients is not None and (view := clients()) is not None:
+                pipe.send(view)
             pipe.send(requests)
-            time.sleep(SEND_INTERVAL_S)
+            time.sleep(SEND_INTERVAL_S if clients is None else CLIENTS_INTERVAL_S)
     except OSError:
         if process.wait():
             log.warning("the UI process exited with code %d; the controller keeps running", process.returncode)
@@ -127,6 +138,7 @@ async def run_with_pages(
     journal: Iterable[Request],
     run: Callable[[Emit, Callable[[Node], None]], Awaitable[None]],
     emit: Emit,
+    clients: Clients | None = None,
 ) -> None:
     """Run a controller and show it, with the link in the event `ready`. `run` gets what reports events and what takes
     the node each time it has started. Raises ListenError, and what `run` raises."""
@@ -144,7 +156,7 @@ async def run_with_pages(
         nonlocal ask, process
         ask = ask_of(node)
         if process is None:
-            process = show_beside(place, shown, journal, lambda look: ask(look))
+            process = show_beside(place, shown, journal, lambda look: ask(look), clients)
 
     try:
         await run(report, on_start)

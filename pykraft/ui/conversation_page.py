@@ -71,6 +71,8 @@ class ConversationPage:
         """With `can_send`, each request has a button to send it again."""
         self._reading = reading
         self._can_send = can_send
+        self.topic_names: dict[bytes, str] = {}
+        """By id, for topics that no request names."""
         self._kept: tuple[int, list[Line]] = 0, []
         """The number of the first line, and the lines."""
         self._by_record: dict[int, int] = {}
@@ -95,7 +97,7 @@ class ConversationPage:
         self._reading.run(self._take(requests), on_more)
 
     def _take(self, requests: Iterable[Request | None]) -> Iterator[Line | None]:
-        kept_bytes, reader = 0, LineReader()
+        kept_bytes, reader = 0, LineReader(self.topic_names)
         for request in requests:
             if request is None:
                 yield None

@@ -2,32 +2,41 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
+from itertools import islice
 from typing import Final
 
-from pykraft.journal.request import Request, decode_response_to_with_version
+from pykraft.broker.storage.record_batch import decode_records, split_batches
+from pykraft.controller.errors import ApiError
+from pykraft.journal.request import Request, decode_response_to_with_version, is_at_broker
 from pykraft.protocol.errors import ProtocolError, error_name
 from pykraft.protocol.fields import FieldBytes, FrameFields, request_fields, response_fields
 from pykraft.protocol.message import AnyStruct
 from pykraft.protocol.uuids import uuid_to_text
-from pykraft.ui.elements import Element, e, shortened
+from pykraft.ui.elements import Element, Node, e, shortened
+from pykraft.ui.record_text import data_text
 
 ROWS_MAX: Final = 400
 HEX_BYTES_MAX: Final = 24
 """Of one field."""
 TEXT_MAX: Final = 300
 DEPTH_MAX: Final = 6
+RECORDS_MAX: Final = 10
+"""Of one partition."""
 
 
 def frame_tables(request: Request) -> Iterator[Element]:
     """The request, and its response if there is one."""
-    frame, answer = request.sent.frame, request.answer
+    frame, answer, has_records = request.sent.frame, request.answer, is_at_broker(request)
     yield e("h2", "Request ", e("small", f"{len(frame):,} bytes"))
     try:
-        yield from _table(request_fields(frame), frame)
+        yield from _table(request_fields(frame), frame, has_records)
         if answer is not None:
             yield e("h2", "Response ", e("small", f"{len(answer):,} bytes"))
-            yield from _table(response_fields(answer, request.header.request_api_key, _answer_version(request)), answer)
+            yield from _table(
+                response_fields(answer, request.header.request_api_key, _answer_version(request)), answer, has_records
+            )
     except ProtocolError as error:
         yield e("p", str(error), class_="bad")
         yield e("p", e("code", _hex(frame if answer is None else answer)))
@@ -40,7 +49,8 @@ def _answer_version(request: Request) -> int:
         return request.version
 
 
-def _table(found: FrameFields, frame: bytes) -> Iterator[Element]:
+def _table(found: FrameFields, frame: bytes, has_records: bool) -> Iterator[Element]:
+    """With `has_records`, the fields `records` hold those of clients, and not those of the metadata log."""
     fields = [*found.header, *found.body]
     rows = []
     for number, field in enumerate(fields[:ROWS_MAX]):
@@ -52,17 +62,39 @@ def _table(found: FrameFields, frame: bytes) -> Iterator[Element]:
         is_error = name == "errorCode" and bool(field.value)
         rows.append(e(
             "tr",
-            e("th", name, scope="row", class_=f"depth-{depth}" if depth else None, title=field.path),
+            e("th", *_words(name), scope="row", class_=f"depth-{depth}" if depth else None, title=field.path),
             e("td", e("bdi", value), class_="bad" if is_error else None),
             e("td", e("code", _hex(frame[field.start : min(inside, field.end)]))),
             class_="header" if number < len(found.header) else None,
         ))  # fmt: skip
+        if has_records and name == "records" and isinstance(field.value, bytes):
+            rows += _record_rows(field.value, min(depth + 1, DEPTH_MAX))
     head = e("thead", e("tr", *(e("th", title, scope="col") for title in ("Field", "Value", "Bytes"))))
     yield e("div", e("table", head, e("tbody", *rows), class_="fields"), class_="wide")
     if len(fields) > ROWS_MAX:
         yield e("p", f"and {len(fields) - ROWS_MAX:,} more; `pykraft journal show --json` has all", class_="more")
     if found.problem is not None:
         yield e("p", found.problem, class_="bad")
+
+
+def _words(name: str) -> list[Node]:
+    """Let a long field name break only between its words."""
+    return [part for word in re.split(r"(?=[A-Z])", name) for part in (e("wbr"), word)][1:]
+
+
+def _record_rows(batches: bytes, depth: int) -> list[Element]:
+    """Return a row with the key and the value of each of the first records; none for what cannot be read."""
+    try:
+        records = [
+            *islice((each for batch in split_batches(batches) for each in decode_records(batch)), RECORDS_MAX + 1)
+        ]
+    except (ApiError, ValueError):
+        return []
+    texts = [(f"record {each.offset}", f"key {data_text(each.key)}, value {data_text(each.value)}") for each in records]
+    return [
+        e("tr", e("th", name, scope="row", class_=f"depth-{depth}"), e("td", e("bdi", text), colspan=2))
+        for name, text in texts[:RECORDS_MAX] + [("…", "more records")] * (len(texts) > RECORDS_MAX)
+    ]
 
 
 def _value(name: str, field: FieldBytes) -> str:

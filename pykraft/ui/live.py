@@ -16,7 +16,9 @@ import trio
 from pykraft.journal.request import Request
 from pykraft.server.event_loop import favour_event_loop
 from pykraft.transport import BlockingConnection, FrameError
+from pykraft.ui import clients_page
 from pykraft.ui.beside import Shown
+from pykraft.ui.clients_view import ClientsView
 from pykraft.ui.cluster_page import ClusterPage
 from pykraft.ui.conversation_page import ConversationPage
 from pykraft.ui.page import Page, Reading, View
@@ -28,18 +30,22 @@ PAGES: Final = MappingProxyType({"Cluster": "?", "Requests": "?page=requests"})
 
 
 class LivePages:
-    """Two pages under one address. `requests` gives those that were dealt with, and None when there is no other one for
-    now; `ask` looks at the controller."""
+    """The pages under one address. `requests` gives those that were dealt with, and None when there is no other one for
+    now; for a cluster that `has_clients`, also its views of them. `ask` looks at the controller."""
 
-    def __init__(self, shown: Shown, requests: Iterator[Request | None], ask: Ask) -> None:
+    def __init__(
+        self, shown: Shown, requests: Iterator[Request | ClientsView | None], ask: Ask, *, has_clients: bool = False
+    ) -> None:
         self._shown, self._received = shown, requests
-        self._requests = ConversationPage(Reading(shown.name, PAGES), can_send=shown.address is not None)
+        self._links = {**PAGES, "Clients": clients_page.LINK} if has_clients else PAGES
+        self._clients: tuple[int, ClientsView | None] = 0, None
+        self._requests = ConversationPage(Reading(shown.name, self._links), can_send=shown.address is not None)
         self._watch = Watch(ask)
-        self._cluster = ClusterPage(Reading(shown.name, PAGES), self._requests.cause, self._watch.present)
+        self._cluster = ClusterPage(Reading(shown.name, self._links), self._requests.cause, self._watch.present)
 
     @property
     def version(self) -> int:
-        return self._cluster.version + self._requests.version + self._watch.version
+        return self._cluster.version + self._requests.version + self._watch.version + self._clients[0]
 
     @property
     def is_read(self) -> bool:
@@ -50,11 +56,16 @@ class LivePages:
 
     def opening(self, query: Mapping[str, str]) -> View:
         """While the log is read. Raises LinkError."""
-        return self._page(query).opening(query)._replace(version=self.version)
+        return self._clients_page(query) or self._page(query).opening(query)._replace(version=self.version)
 
     def show(self, query: Mapping[str, str]) -> View:
         """What a link asks for. Raises LinkError, LogError, OSError."""
-        return self._page(query).show(query)._replace(version=self.version)
+        return self._clients_page(query) or self._page(query).show(query)._replace(version=self.version)
+
+    def _clients_page(self, query: Mapping[str, str]) -> View | None:
+        if query.get("page") != "clients" or "Clients" not in self._links:
+            return None
+        return clients_page.clients_page(self._clients[1], self.version, self._links)
 
     def send_again(self, number: int) -> None:
         """Send a request once more, and wait a little for the answer. Raises LinkError, OSError."""
@@ -71,7 +82,19 @@ class LivePages:
 
     def read_requests(self, on_more: Callable[[], None]) -> None:
         """Follow what is said."""
-        self._requests.read(self._received, on_more)
+
+        def requests() -> Iterator[Request | None]:
+            for each in self._received:
+                if not isinstance(each, ClientsView):
+                    yield each
+                    continue
+                self._requests.topic_names.update(each.topic_names)
+                count, shown = self._clients
+                if shown is None or each._replace(duration_s=0) != shown._replace(duration_s=0):
+                    self._clients = count + 1, each
+                    on_more()
+
+        self._requests.read(requests(), on_more)
 
     @property
     def reads(self) -> tuple[Read, ...]:
@@ -87,7 +110,7 @@ def main(requests: int, looks: int, *sockets: int) -> None:
 
 
 async def _serve(requests: Connection, looks: Connection, sockets: tuple[int, ...]) -> None:
-    shown, token, link = requests.recv()
+    shown, token, link, has_clients = requests.recv()
     listeners = [trio.SocketListener(trio.socket.from_stdlib_socket(socket.socket(fileno=fd))) for fd in sockets]
 
     def ask(look: Look) -> Present | None:
@@ -95,7 +118,7 @@ async def _serve(requests: Connection, looks: Connection, sockets: tuple[int, ..
         found: Present | None = looks.recv()
         return found
 
-    pages = LivePages(shown, _received(requests), ask)
+    pages = LivePages(shown, _received(requests), ask, has_clients=has_clients)
     send_again = None if shown.address is None else pages.send_again
     async with trio.open_nursery() as nursery:
         place = Place(listeners, token, link)
@@ -104,9 +127,10 @@ async def _serve(requests: Connection, looks: Connection, sockets: tuple[int, ..
         nursery.cancel_scope.cancel()
 
 
-def _received(pipe: Connection) -> Iterator[Request | None]:
-    """The requests that the controller's process sends in lists, until it ends."""
+def _received(pipe: Connection) -> Iterator[Request | ClientsView | None]:
+    """The views, and the requests that the controller's process sends in lists, until it ends."""
     with suppress(EOFError):
         while True:
-            yield from pipe.recv()
+            received = pipe.recv()
+            yield from [received] if isinstance(received, ClientsView) else received
             yield None

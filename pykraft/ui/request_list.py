@@ -49,8 +49,8 @@ class Line(NamedTuple):
 class LineReader:
     """Turns the requests of a journal into lines, whatever their bytes are."""
 
-    def __init__(self) -> None:
-        self._parties, self._subjects = Parties(), Subjects()
+    def __init__(self, topic_names: dict[bytes, str] | None = None) -> None:
+        self._parties, self._subjects = Parties(), Subjects(topic_names)
         self._applied: dict[str, str] = {}
 
     def read(self, request: Request) -> Line:

@@ -1,0 +1,159 @@
+"""The clients' page of a cluster: the verdict of a chaos run, faults over time, groups and partitions."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Final
+
+from pykraft.log_tools.formatting import clock
+from pykraft.ui.clients_view import Bar, ClientsView, FindingView, GroupView, PartitionView
+from pykraft.ui.elements import Element, Node, e
+from pykraft.ui.lanes import COLUMNS_MAX, percent
+from pykraft.ui.page import View
+from pykraft.ui.record_text import data_text
+from pykraft.ui.site import document, policy_hash, style
+
+LINK: Final = "?page=clients"
+FINDINGS_MAX: Final = 50
+LAGS_MAX: Final = 6
+WIDTH_PERCENT_MIN: Final = 0.4
+_TICKS_S: Final = (1, 2, 5, 10, 30, 60, 300, 1800, 7200, 86_400)
+
+
+def clients_page(view: ClientsView | None, version: int, links: Mapping[str, str]) -> View:
+    """Return the page. `links` lead to the pages beside it, by their titles."""
+    tabs = [e("a", title, href=link, aria_current="page" if link == LINK else None) for title, link in links.items()]
+    nav = e("nav", *tabs, aria_label="Pages") if tabs else None
+    if view is None:
+        return View("Clients", LINK, version, [e("header", e("h1", "Reading …"), nav)])
+    began = e("p", f"from {clock(view.began_ms, with_day=True)} UTC")
+    title = e("h1", e("bdi", view.verdict or "Clients"), class_="bad" if view.findings else None)
+    main = [*_findings(view), *(e("p", each, class_="remark") for each in view.remarks)]
+    main += [*_groups(view.groups), *_partitions(view.partitions, view.partition_count)]
+    nodes: list[Node] = [
+        e("header", title, began, nav),
+        e("section", *main, class_="main clients"),
+        e("section", e("h2", "Faults"), _fault_list(view), class_="side"),
+        e("footer", *_timeline(view), class_="run"),
+    ]
+    return View(view.verdict or "Clients", LINK, version, nodes)
+
+
+def exported_clients(view: ClientsView) -> str:
+    """Return the page as one file, which needs neither a script nor a network."""
+    policy = f"default-src 'none'; style-src {policy_hash(style())}; img-src data:"
+    guard = e("meta", http_equiv="Content-Security-Policy", content=policy)
+    return document(clients_page(view, 0, {}), guard, e("style", style()))
+
+
+def _findings(view: ClientsView) -> Iterator[Element]:
+    faults = {each.number: each for each in view.faults}
+
+    def item(finding: FindingView) -> Element:
+        fault = faults.get(finding.fault_number or 0)
+        facts = {"Cause": fault and f"{fault.text} at {fault.at_s:.1f} s", "Remedy": finding.advice}
+        rows = (part for name, fact in facts.items() if fact for part in (e("dt", name), e("dd", e("bdi", fact))))
+        return e("li", e("b", finding.kind, class_="bad"), e("div", e("bdi", finding.what), e("dl", *rows)))
+
+    if view.findings:
+        yield e("ul", *map(item, view.findings[:FINDINGS_MAX]), class_="findings")
+    if len(view.findings) > FINDINGS_MAX:
+        yield e("p", f"and {len(view.findings) - FINDINGS_MAX:,} more; --json has all", class_="more")
+
+
+def _table(titles: Sequence[str], rows: Iterable[Sequence[Node]]) -> Element:
+    head = e("thead", e("tr", *(e("th", each, scope="col") for each in titles)))
+    body = e("tbody", *(e("tr", *(e("td", e("bdi", cell)) for cell in row)) for row in rows))
+    return e("div", e("table", head, body, class_="list"), class_="wide")
+
+
+def _groups(groups: Sequence[GroupView]) -> Iterator[Element]:
+    def row(group: GroupView) -> list[Node]:
+        lags = sorted(((lag, name) for name, lag in group.lags.items() if lag), reverse=True)
+        behind = [f"{name}: {lag:,}" for lag, name in lags[:LAGS_MAX]] + ["…"] * (len(lags) > LAGS_MAX)
+        lag = f"{sum(group.lags.values()):,}" if group.lags else "no commit"
+        return [group.name, group.state, ", ".join(group.members) or "none", lag, ", ".join(behind)]
+
+    yield e("h3", "Consumer groups")
+    if groups:
+        yield _table(("Group", "State", "Members", "Lag", "Behind in"), map(row, groups))
+    else:
+        yield e("p", "No client has used a group.", class_="quiet")
+
+
+def _partitions(partitions: Sequence[PartitionView], count: int) -> Iterator[Element]:
+    def row(each: PartitionView) -> list[Node]:
+        leader: Node = str(each.leader) if each.leader >= 0 else e("span", "none", class_="bad")
+        tone = "warn" if len(each.isr) < len(each.replicas) else None
+        isr = e("span", f"{len(each.isr)} of {len(each.replicas)}", class_=tone)
+        offsets = f"{each.start:,} to {each.end - 1:,}" if each.end > each.start else ""
+        latest = [e("code", data_text(data)) for data in each.latest[1:]] if each.latest else ["", ""]
+        return [each.name, leader, isr, f"{each.end - each.start:,}" if each.leader >= 0 else "", offsets, *latest]
+
+    yield e("h3", "Partitions")
+    if partitions:
+        titles = "Partition", "Leader", "In sync", "Messages", "Offsets", "Latest key", "Latest value"
+        yield _table(titles, map(row, partitions))
+    else:
+        yield e("p", "The cluster has no topic.", class_="quiet")
+    if count > len(partitions):
+        yield e("p", f"and {count - len(partitions):,} more, with fewer messages", class_="more")
+
+
+def _causes(view: ClientsView) -> set[int | None]:
+    return {each.fault_number for each in view.findings}
+
+
+def _fault_list(view: ClientsView) -> Element:
+    def item(fault: Bar) -> Element:
+        lasted_s = None if fault.until_s is None else fault.until_s - fault.at_s
+        details = ["still lasts" if lasted_s is None else f"for {lasted_s:.1f} s" * (lasted_s >= 0.1), fault.remark]
+        text = e("bdi", fault.text, class_="bad" if fault.number in causes else None if fault.lanes else "quiet")
+        small = e("small", e("bdi", "; ".join(filter(None, details))))
+        return e("li", e("a", e("time", f"{fault.at_s:.1f} s"), e("div", text, small)))
+
+    causes = _causes(view)
+    if not view.faults:
+        return e("p", "No fault has been injected by name.", class_="empty")
+    return e("ol", *map(item, view.faults), class_="moments faults")
+
+
+def _lane(label: str, shapes: Iterable[Element], kind: str = "", scale: str | None = None) -> Element:
+    name = e("span", e("bdi", label), None if scale is None else e("small", scale), class_="label", title=label)
+    return e("div", name, e("svg", *shapes), class_=f"lane {kind}".strip())
+
+
+def _timeline(view: ClientsView) -> Iterator[Element]:
+    """Yield a lane for the faults of each node, for the clients' rates and for the findings, over a linear time."""
+    total_s, causes = max(view.duration_s, 1.0), _causes(view)
+
+    def place(at_s: float) -> float:
+        return 100 * min(max(at_s, 0), total_s) / total_s
+
+    def bar(text: str, at_s: float, until_s: float | None, tone: str) -> Element:
+        width = max(WIDTH_PERCENT_MIN, place(total_s if until_s is None else until_s) - place(at_s))
+        x = percent(min(place(at_s), 100 - width))
+        return e("rect", e("title", text), x=x, width=percent(width), height="100%", class_=tone)
+
+    for label in sorted(
+        {label for each in view.faults for label in each.lanes}, key=lambda each: (each[0], len(each), each)
+    ):
+        own = sorted((each for each in view.faults if label in each.lanes), key=lambda each: each.number in causes)
+        yield _lane(label, (bar(b.text, b.at_s, b.until_s, "bad" if b.number in causes else "calm") for b in own))
+    for label, counts in view.rates.items():
+        step = math.ceil(len(counts) / COLUMNS_MAX) or 1
+        columns = {at: max(counts[at : at + step]) for at in range(0, len(counts), step)}
+        top, tone = max(columns.values(), default=0), "warn" if label.startswith("failed") else "calm"
+        heights = {at: 100 * count / top for at, count in columns.items() if count}
+        shapes = (
+            e("rect", x=percent(place(at)), width=percent(place(at + step) - place(at)), y=percent(100 - height),
+              height=percent(height), class_=tone)
+            for at, height in heights.items()
+        )  # fmt: skip
+        yield _lane(label, shapes, "chart", f"≤ {top:,}/s")
+    for kind in dict.fromkeys(each.kind for each in view.findings):
+        yield _lane(kind, (bar(each.what, each.at_s, each.at_s, "bad") for each in view.findings if each.kind == kind))
+    tick_s = next((each for each in _TICKS_S if total_s / each <= 12), _TICKS_S[-1])
+    ticks = range(0, math.ceil(total_s * 0.97), tick_s)
+    yield _lane("", (e("text", f"{each} s", x=percent(place(each)), y="1em") for each in ticks), "axis")

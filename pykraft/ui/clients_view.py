@@ -1,0 +1,73 @@
+"""What the clients' page shows of a cluster at one moment: plain data, which passes to the page's process."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
+
+
+class RecordView(NamedTuple):
+    """A record, with the beginnings of its key and value."""
+
+    offset: int
+    key: bytes | None
+    value: bytes | None
+
+
+class PartitionView(NamedTuple):
+    """A partition as its leader has it. `start` and `end` are the log start offset and the high watermark."""
+
+    name: str
+    leader: int
+    isr: Sequence[int]
+    replicas: Sequence[int]
+    start: int
+    end: int
+    latest: RecordView | None
+
+
+class GroupView(NamedTuple):
+    """A consumer group. `members` are client ids; `lags` has the records after its committed offset by partition."""
+
+    name: str
+    state: str
+    members: Sequence[str]
+    lags: Mapping[str, int]
+
+
+class Bar(NamedTuple):
+    """A fault or a finding on the timeline, in seconds after its start. `lanes` are the labels of its lanes."""
+
+    text: str
+    lanes: Sequence[str]
+    at_s: float
+    until_s: float | None
+    number: int = 0
+    remark: str | None = None
+
+
+class FindingView(NamedTuple):
+    """A finding, with the number of the fault that led to it."""
+
+    kind: str
+    what: str
+    advice: str | None
+    at_s: float
+    fault_number: int | None
+
+
+class ClientsView(NamedTuple):
+    """`verdict` is the headline of a chaos run, and `remarks` are its notes and figures. `rates` has, for each label,
+    a count for each second after `began_ms`. `partition_count` includes those that `partitions` leaves out."""
+
+    began_ms: int
+    duration_s: float
+    verdict: str | None
+    remarks: Sequence[str]
+    findings: Sequence[FindingView]
+    faults: Sequence[Bar]
+    rates: Mapping[str, Sequence[int]]
+    groups: Sequence[GroupView]
+    partitions: Sequence[PartitionView]
+    partition_count: int
+    topic_names: Mapping[bytes, str]
