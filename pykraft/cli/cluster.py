@@ -7,6 +7,7 @@ import logging
 import os
 import sys
 from contextlib import closing
+from importlib import import_module
 from pathlib import Path
 from typing import NamedTuple
 
@@ -37,6 +38,13 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "example: pykraft cluster --port 0 --control 127.0.0.1:0 --override min.insync.replicas=2 --json\n"
         "example: pykraft cluster --from-log /var/kafka/metadata --until 03:15:00"
     )
+    cluster_options(parser, port=9092)
+    json_option(parser, "print events as JSON lines; the first is `ready`, with bootstrap_servers")
+    parser.set_defaults(func=run)
+
+
+def cluster_options(parser: argparse.ArgumentParser, port: int) -> None:
+    """Add the options that describe a cluster, with a default `port`."""
     option = parser.add_argument
     one_of = parser.add_mutually_exclusive_group().add_argument
     one_of("--brokers", type=int, metavar="N", help="number of brokers, with ids from 1 (default: 3)")
@@ -52,8 +60,9 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )  # fmt: skip
     option("--cluster-id", metavar="ID", help="the cluster id (default: random)")
     option(
-        "--port", "--ports", type=_numbers, default=[9092], metavar="PORT,…",
-        help="the first of the brokers' consecutive ports, or one for each broker; 0 takes free ports (default: 9092)",
+        "--port", "--ports", type=_numbers, default=[port], metavar="PORT,…",
+        help="the first of the brokers' consecutive ports, or one for each broker; 0 takes free ports"
+        f" (default: {port})",
     )  # fmt: skip
     option(
         "--host", default="127.0.0.1", metavar="HOST",
@@ -73,14 +82,14 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help="give clients one bootstrap address that leads to any running broker, and stays when brokers move to other"
         " ports; 0 takes a free port",
     )  # fmt: skip
-    option("--log-dirs", type=int, default=1, metavar="N", help="each broker's log directories (default: 1)")
+    option("--log-dirs", type=int, metavar="N", help="each broker's log directories (default: 1)")
     option(
         "--racks", type=lambda text: text.split(","), default=[], metavar="RACK,…",
         help="the brokers' racks, assigned round-robin",
     )  # fmt: skip
     option(
         "--topic", action="append", default=[], type=_topic, metavar="NAME[:PARTITIONS[:REPLICAS]]",
-        help="create a topic; can be repeated (defaults: num.partitions and default.replication.factor, both 1)",
+        help="create a topic; can be repeated (defaults: num.partitions and default.replication.factor)",
     )  # fmt: skip
     option(
         "--authorizer", action="store_true",
@@ -114,12 +123,10 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )  # fmt: skip
     option(
         "--ui", type=host_port, metavar="HOST:PORT",
-        help="serve a web page with the cluster's metadata, requests and responses",
+        help="serve a web page with the cluster's clients, metadata, requests and responses",
     )  # fmt: skip
     alias(parser, "--faults", "--f")  # Abbreviations from before --from-log and --until.
     alias(parser, "--ui", "--u")
-    json_option(parser, "print events as JSON lines; the first is `ready`, with bootstrap_servers")
-    parser.set_defaults(func=run)
 
 
 def _numbers(text: str) -> list[int]:
@@ -136,21 +143,27 @@ def _topic(text: str) -> Topic:
     return Topic(name, *map(int, counts))
 
 
-def run(options: argparse.Namespace) -> int:
-    """Run the cluster. Returns 0 after SIGTERM or SIGINT, and raises the error that ends it before."""
+def prepare(options: argparse.Namespace) -> None:
+    """Check the options of a cluster, read its log if it has one, and set the process up for it."""
     if options.control_token is not None and options.control is None:
         raise UsageError("--control-token is for --control: give that, too")
     favour_event_loop()
     with importing():
-        import trio
-
-        from pykraft.cli.cluster_output import Output
-        from pykraft.cli.cluster_process import serve
-
+        import_module("pykraft.cli.cluster_process")
     set_up_logging()
     if "PYKRAFT_LOG" not in os.environ:
         logging.getLogger("pykraft").setLevel(logging.WARNING)  # The controller's log would bury the addresses.
     options.shape = shape_of(options)
+
+
+def run(options: argparse.Namespace) -> int:
+    """Run the cluster. Returns 0 after SIGTERM or SIGINT, and raises the error that ends it before."""
+    prepare(options)
+    import trio
+
+    from pykraft.cli.cluster_output import Output
+    from pykraft.cli.cluster_process import serve
+
     with closing(Output(sys.stdout.buffer, as_json=options.json)) as emit:
         trio.run(serve, options, emit)
     return DONE

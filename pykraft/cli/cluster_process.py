@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import argparse
 import tempfile
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import ExitStack, closing
 from functools import partial
 from pathlib import Path
@@ -25,7 +25,17 @@ CHECK_INTERVAL_S: Final = 1.0
 
 
 async def serve(options: argparse.Namespace, emit: Emit) -> None:
-    """Run the cluster until SIGTERM or SIGINT. Features that the options do not name are not imported."""
+    """Run the cluster until SIGTERM or SIGINT."""
+    async with until_signal() as nursery:
+        nursery.start_soon(run_cluster, options, emit, _keep)
+
+
+async def _keep(cluster: Cluster) -> None:
+    await trio.sleep_forever()
+
+
+async def run_cluster(options: argparse.Namespace, emit: Emit, use: Callable[[Cluster], Awaitable[None]]) -> None:
+    """Run the cluster until `use` returns. Features that the options do not name are not imported."""
     token = read_token(options.control_token)
     check_plan(options.faults)
     with ExitStack() as stack:
@@ -35,16 +45,23 @@ async def serve(options: argparse.Namespace, emit: Emit) -> None:
 
             sink = stack.enter_context(closing(JournalFile(options.journal, "controller")))
         journal = Journal(sink=sink, requests_kept_max=REQUESTS_KEPT_MAX if options.control or options.ui else 0)
-        run = partial(_run, options, directory, journal, token)
-        async with until_signal() as nursery:
-            if options.ui is None:
-                nursery.start_soon(run, emit)
-            else:
-                from pykraft.ui.beside import Shown, run_with_pages
+        started: list[Cluster] = []
 
-                broker_ids = options.shape.brokers if options.shape else options.broker_ids or ()
-                shown = Shown("cluster", directory / str(first_controller_id(broker_ids)))
-                nursery.start_soon(run_with_pages, shown, options.ui, journal, run, emit)
+        async def note_and_use(cluster: Cluster) -> None:
+            started.append(cluster)
+            await use(cluster)
+
+        run = partial(_run, options, directory, journal, token, note_and_use)
+        if options.ui is None:
+            await run(emit)
+        else:
+            from pykraft.ui.beside import Shown, run_with_pages
+
+            broker_ids = options.shape.brokers if options.shape else options.broker_ids or ()
+            shown = Shown("pykraft", directory / str(first_controller_id(broker_ids)))
+            await run_with_pages(
+                shown, options.ui, journal, run, emit, lambda: started[0]._clients_view() if started else None
+            )
 
 
 async def _run(
@@ -52,6 +69,7 @@ async def _run(
     directory: Path,
     journal: Journal,
     token: str | None,
+    use: Callable[[Cluster], Awaitable[None]],
     emit: Emit,
     on_start: Callable[[Node], None] | None = None,
 ) -> None:
@@ -77,20 +95,26 @@ async def _run(
                 emit("ready", **_description(cluster), topics=[each.name for each in options.topic], **reported)
                 is_ready = True
                 started.set()
-                while True:
-                    await trio.sleep(CHECK_INTERVAL_S)
-                    cluster.check()
+                nursery.start_soon(_check, cluster)
+                await use(cluster)
+                nursery.cancel_scope.cancel()
     finally:
         with trio.CancelScope(shield=True):
             is_ready = False
             await trio.to_thread.run_sync(cluster.stop)
 
 
+async def _check(cluster: Cluster) -> None:
+    while True:
+        await trio.sleep(CHECK_INTERVAL_S)
+        cluster.check()
+
+
 def _assemble(
     options: argparse.Namespace, directory: Path, journal: Journal, emit: Emit, on_start: Callable[[Node], None] | None
 ) -> Cluster:
     given = {"brokers": options.broker_ids or options.brokers, "stored_bytes_max": options.max_stored_bytes}
-    given |= {"release": options.release, "shape": options.shape}
+    given |= {"release": options.release, "shape": options.shape, "log_dirs": options.log_dirs}
     return Cluster(
         directory,
         dict(options.override),
@@ -101,7 +125,6 @@ def _assemble(
         port=_first_or_all(options.port),
         advertised_port=options.advertised_port and _first_or_all(options.advertised_port),
         racks=options.racks,
-        log_dirs=options.log_dirs,
         bootstrap_port=options.bootstrap_port,
         authorizer=options.authorizer,
         journal=journal,

@@ -30,6 +30,7 @@ TASKS: Final = {
     },
     "test clients, brokers and controllers": {
         "cluster": "run a Kafka cluster for tests: controllers, and in-memory brokers for real clients",
+        "chaos": "run an application against a cluster with faults, and report lost or duplicated records and stalls",
         "conformance": "test any controller or broker implementation against the KRaft protocol",
         "faults": "inject faults into a running controller and inspect its requests",
         "simulate": "simulate controller quorums with fault injection on a virtual clock",

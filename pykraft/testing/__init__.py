@@ -14,6 +14,9 @@ __all__ = [
     "AsyncQuorum",
     "AsyncRule",
     "BrokerProperties",
+    "ChaosError",
+    "ChaosReport",
+    "ChaosRun",
     "Cluster",
     "ConfigError",
     "Controller",
@@ -23,7 +26,9 @@ __all__ = [
     "ErrorCode",
     "FakeZooKeeper",
     "FaultError",
+    "Finding",
     "Handle",
+    "InjectedFault",
     "Journal",
     "KafkaCluster",
     "KafkaMigration",
@@ -61,6 +66,8 @@ __all__ = [
 
 if TYPE_CHECKING:
     from pykraft.broker.broker import SimulatedBroker, SimulatedBrokerError
+    from pykraft.chaos.findings import Finding
+    from pykraft.chaos.report import ChaosReport
     from pykraft.config.errors import ConfigError
     from pykraft.faults.crash import CrashRule
     from pykraft.faults.disk import DiskRule
@@ -85,9 +92,11 @@ if TYPE_CHECKING:
         in_thread,
     )
     from pykraft.testing.broker_properties import BrokerProperties
+    from pykraft.testing.chaos_run import ChaosRun
     from pykraft.testing.cluster_handle import Cluster, cluster
     from pykraft.testing.controller_handle import Controller
-    from pykraft.testing.errors import ControllerError, RejectedError, WaitTimeoutError
+    from pykraft.testing.errors import ChaosError, ControllerError, RejectedError, WaitTimeoutError
+    from pykraft.testing.fault_injector import InjectedFault
     from pykraft.testing.handle import Handle
     from pykraft.testing.history import Mark
     from pykraft.testing.migration.handle import KafkaMigration, MigratingBroker
@@ -109,6 +118,9 @@ else:
         "AsyncQuorum": "pykraft.testing.async_handle",
         "AsyncRule": "pykraft.testing.async_handle",
         "BrokerProperties": "pykraft.testing.broker_properties",
+        "ChaosError": "pykraft.testing.errors",
+        "ChaosReport": "pykraft.chaos.report",
+        "ChaosRun": "pykraft.testing.chaos_run",
         "Cluster": "pykraft.testing.cluster_handle",
         "ConfigError": "pykraft.config.errors",
         "Controller": "pykraft.testing.controller_handle",
@@ -118,7 +130,9 @@ else:
         "ErrorCode": "pykraft.protocol.errors",
         "FakeZooKeeper": "pykraft.zookeeper.fake.server",
         "FaultError": "pykraft.faults.errors",
+        "Finding": "pykraft.chaos.findings",
         "Handle": "pykraft.testing.handle",
+        "InjectedFault": "pykraft.testing.fault_injector",
         "Journal": "pykraft.journal.journal",
         "KafkaCluster": "pykraft.testing.real_kafka",
         "KafkaMigration": "pykraft.testing.migration.handle",

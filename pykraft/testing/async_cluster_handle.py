@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Coroutine, Mapping
+from collections.abc import AsyncIterator, Coroutine, Mapping
+from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, Any, Final, Self
 
 from pykraft.broker.broker import SimulatedBroker
-from pykraft.testing.async_handle import AsyncQuorum, Attribute, _Calls, _Front, asynchronous, awaitable
+from pykraft.testing.async_handle import AsyncQuorum, Attribute, _Calls, _Front, asynchronous, awaitable, in_thread
 from pykraft.testing.cluster_handle import Cluster, cluster
 
 if TYPE_CHECKING:
+    from pykraft.testing.chaos_run import ChaosRun
     from pykraft.testing.fault_injector import InjectedFault
 
 
@@ -73,6 +75,18 @@ class AsyncCluster(AsyncQuorum):
     def inject(self, fault: str, /, **options: object) -> Coroutine[Any, Any, AsyncFault]:
         """Begin a fault by its name, as in `async with await c.inject("freeze", broker=2)`."""
         return self._calls.make("inject", lambda: AsyncFault(self.sync.inject(fault, **options), self._calls))
+
+    @asynccontextmanager
+    async def chaos(self, **options: Any) -> AsyncIterator[ChaosRun]:
+        """`Cluster.chaos` for `async with`. Loop while `run.is_running`: `run.wait()` would block the event loop."""
+        block = self.sync.chaos(**options)
+        run = await in_thread(block.__enter__)
+        try:
+            yield run
+        except BaseException as error:
+            block.__exit__(type(error), error, error.__traceback__)  # A cancelled task cannot await.
+            raise
+        await in_thread(lambda: block.__exit__(None, None, None))
 
     @property
     def brokers(self) -> Mapping[int, AsyncBroker]:

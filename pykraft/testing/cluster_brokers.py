@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from pykraft.broker.broker import SimulatedBroker, join
@@ -15,6 +15,7 @@ if TYPE_CHECKING:
     from pykraft.broker.network.connection import Observer
     from pykraft.broker.network.listener import BrokerListener
     from pykraft.broker.replication.partition import SimulatedPartition
+    from pykraft.protocol.messages.offset_commit_value import OffsetCommitValue
 
 T = TypeVar("T")
 
@@ -82,12 +83,14 @@ class ClusterBrokers:
         keys = dict.fromkeys(key for broker in self for key in _replicas(broker))
         return {key: leader for key in keys if (leader := self.leader_of(key)) is not None}
 
-    def groups(self) -> list[Group]:
-        """Return the consumer groups of all running coordinators."""
+    def groups(self) -> list[tuple[Group, Mapping[tuple[str, int], OffsetCommitValue]]]:
+        """Return the consumer groups of all running coordinators, each with its committed offsets."""
         from pykraft.broker.groups.coordinator import GroupCoordinator
 
         parts = (broker.serve_clients().services for broker in self if broker.running)
-        return [group for each in parts if each is not None for group in each.part(GroupCoordinator).groups()]
+        coordinators = [each.part(GroupCoordinator) for each in parts if each is not None]
+        found = {group.id: (group, each) for each in coordinators for group in each.groups()}
+        return [(group, each.shard(group.id).offsets(group.id)) for group, each in found.values()]
 
 
 def _replicas(broker: SimulatedBroker) -> dict[TopicPartition, SimulatedPartition]:

@@ -6,14 +6,17 @@ import errno
 import inspect
 import logging
 import os
+import random
 import socket
 import sys
 import threading
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
+
+import trio
 
 from pykraft.broker import broker as fake_broker
 from pykraft.broker.broker import SimulatedBroker, SimulatedBrokerError
@@ -22,6 +25,7 @@ from pykraft.broker.settings import STORED_BYTES_MAX
 from pykraft.common.address import PORT_MAX, HostPort
 from pykraft.config.errors import ConfigError
 from pykraft.controller.known_keys import check_keys
+from pykraft.faults.errors import FaultError
 from pykraft.faults.requests import RequestRule
 from pykraft.faults.rule import Frequency
 from pykraft.journal.journal import Journal
@@ -40,12 +44,15 @@ if TYPE_CHECKING:
     from pykraft.chaos.schedule import Schedule
     from pykraft.image.metadata_image import MetadataImage
     from pykraft.log_tools.recorded import Point
+    from pykraft.testing.chaos_run import ChaosRun
     from pykraft.testing.fault_injector import FaultInjector, InjectedFault
     from pykraft.testing.from_log.shape import Shape
     from pykraft.testing.from_log.source import LogSource
+    from pykraft.ui.clients_view import ClientsView
 
 METADATA_TIMEOUT_S: Final = 30.0
 HOLD_CHECK_INTERVAL_S: Final = 0.05
+SEEDS_DRAWN: Final = 1_000_000
 ALWAYS: Final = Frequency(times=None)
 
 log = logging.getLogger(__name__)
@@ -133,6 +140,8 @@ class Cluster(Quorum):
             self._bootstrap = BootstrapAddress(host, bootstrap_port, self._brokers.serving)
         self._advertised_host = advertised_host or host
         self._fault_injector: FaultInjector | None = None
+        self._latest_run: ChaosRun | None = None
+        self._started_s = time.time()
         self._injector_lock = threading.Lock()
         self._broker_thread: ExitStack | None = None
         self._broker_stalls = Stalls()
@@ -205,6 +214,77 @@ class Cluster(Quorum):
             runner.join()
         return runner.faults
 
+    def chaos(
+        self,
+        *,
+        seed: int | None = None,
+        schedule: str | os.PathLike[str] | Schedule | None = None,
+        duration_s: float | None = None,
+        allow: Collection[str] = (),
+        recreate_topics: bool = False,
+        catch_up_s: float = 60.0,
+        start_timeout_s: float = 60.0,
+    ) -> AbstractContextManager[ChaosRun]:
+        """Put the cluster through a schedule of faults while the block runs, and give a verdict on its clients.
+
+        The schedule is drawn from `seed` (by default a random one) and lasts `duration_s` (30), or is a file or a
+        shipped `schedule`. It begins with the first Produce or Fetch, for which it waits `start_timeout_s`. With
+        `recreate_topics` a seed also deletes a topic and creates it again. Then the cluster heals, and a client that
+        does not advance for `catch_up_s` has stalled. The block should last while `run.is_running`; if it ends sooner,
+        so does the run, with a warning.
+
+        Raises ChaosError, an AssertionError, at the end of the block for a finding whose kind is not in `allow`, or
+        if no client produced or consumed; and FaultError for invalid options.
+
+        >>> with c.chaos(seed=1) as run:
+        ...     while not run.wait(0.01):
+        ...         producer.produce("orders", next(orders))
+        """
+        from pykraft.testing.chaos_run import around_block
+
+        return around_block(
+            self._chaos_run(seed, schedule, duration_s, allow, recreate_topics, catch_up_s, start_timeout_s)
+        )
+
+    def _chaos_run(
+        self,
+        seed: int | None,
+        source: str | os.PathLike[str] | Schedule | None,
+        duration_s: float | None,
+        allow: Collection[str],
+        recreate_topics: bool,
+        catch_up_s: float,
+        start_timeout_s: float,
+    ) -> ChaosRun:
+        from pykraft.testing.chaos_run import ChaosRun, chosen_schedule
+
+        if source is not None and seed is not None:
+            raise FaultError("give either a seed or a schedule")
+        if source is None and seed is None:
+            seed = random.randrange(SEEDS_DRAWN)
+        schedule = chosen_schedule(
+            self._brokers, seed or 0, source, duration_s, recreate_topics=recreate_topics,
+            controllers=len(self.controllers), session_timeout_s=self.broker_session_timeout_ms / 1000,
+        )  # fmt: skip
+        if schedule.moves_ports and self._bootstrap is None:
+            raise FaultError(f"{schedule.name} moves brokers to other ports: start the cluster with bootstrap_port=0")
+        self._latest_run = ChaosRun(
+            self._injector(), self._brokers, schedule, seed=seed, allow=allow, catch_up_s=catch_up_s,
+            start_timeout_s=start_timeout_s,
+        )  # fmt: skip
+        return self._latest_run
+
+    def _clients_view(self) -> ClientsView | None:
+        """Return what the clients' page shows; None while the brokers' thread does not run."""
+        from pykraft.testing.cluster_view import clients_view
+
+        with suppress(trio.RunFinishedError, trio.Cancelled, SimulatedBrokerError):
+            return self._brokers.call(clients_view, self._brokers, self.faults, self._latest_run, self._started_s)
+        return None
+
+    def _page_of_clients(self) -> Callable[[], ClientsView | None]:
+        return self._clients_view
+
     def _injector(self) -> FaultInjector:
         from pykraft.testing.fault_effects import FaultEffects  # Most clusters do without these imports.
         from pykraft.testing.fault_injector import FaultInjector
@@ -236,6 +316,7 @@ class Cluster(Quorum):
             self._wait_for_brokers(START_TIMEOUT_S if timeout_s is None else timeout_s)
             if shape is not None:
                 self._load(shape)
+            self._started_s = time.time()
 
     def stop(self) -> None:
         """End the brokers and the controllers, and remove all rules. Raises the error of a node that failed."""

@@ -2,9 +2,25 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from pykraft.errors import PykraftError
 from pykraft.faults.errors import FaultError
 from pykraft.protocol.errors import ErrorCode
+
+if TYPE_CHECKING:
+    from pykraft.chaos.report import ChaosReport
+
+
+class ChaosError(PykraftError, AssertionError):
+    """A chaos run has a finding, or no client took part in it. `report` is the verdict."""
+
+    def __init__(self, message: str, report: ChaosReport) -> None:
+        super().__init__(message, report)
+        self.report = report
+
+    def __str__(self) -> str:
+        return str(self.args[0])
 
 
 class ControllerError(PykraftError):

@@ -74,7 +74,7 @@ class Targets:
         if fault.broker == "all":
             return list(self._brokers.by_id)
         if fault.broker == "coordinator":
-            sizes = self._brokers.call(lambda: {each.id: len(each.members) for each in self._brokers.groups()})
+            sizes = self._brokers.call(lambda: {each.id: len(each.members) for each, _ in self._brokers.groups()})
             found = self.group_partitions(fault.group or max(sizes, key=sizes.__getitem__, default=""))[0]
         else:
             found = self.fullest(self.partitions(fault.topic, fault.partition))

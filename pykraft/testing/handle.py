@@ -50,6 +50,7 @@ if TYPE_CHECKING:
     from pykraft.protocol.message import Message, RequestMessage
     from pykraft.server.events import EventName
     from pykraft.testing.broker_properties import BrokerProperties
+    from pykraft.ui.clients_view import ClientsView
 
 log = logging.getLogger(__name__)
 
@@ -605,9 +606,13 @@ class Handle(ABC):
         thread = self._wait_available()
         place = thread.call(lambda _: Place.at("127.0.0.1", 0))
         shown = Shown(f"controller {thread.config.node_id}", thread.data_directory, thread.address)
-        show_beside(place, shown, self.journal, thread.call)
+        show_beside(place, shown, self.journal, thread.call, self._page_of_clients())
         open_in_browser(place.link)
         return place.link
+
+    def _page_of_clients(self) -> Callable[[], ClientsView | None] | None:
+        """Return the source of the clients' page, which only a cluster with its own brokers has."""
+        return None
 
     # -- lifecycle ---------------------------------------------------------------------------------------------------
 

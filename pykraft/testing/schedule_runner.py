@@ -10,7 +10,7 @@ from pykraft.chaos.schedule import Schedule, Step
 from pykraft.faults.errors import FaultError
 from pykraft.testing.fault_injector import FaultInjector, InjectedFault
 
-_IN_ORDER = (f.CreateTopic, f.CreatePartitions, f.DeleteTopic, f.Reassign, f.AddBroker)
+_IN_ORDER = (f.CreateTopic, f.CreatePartitions, f.DeleteTopic, f.Reassign, f.AddBroker, f.On)
 """Later steps build on these, and they take no time to speak of."""
 
 

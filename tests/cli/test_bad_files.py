@@ -57,6 +57,7 @@ WAIT, FINALIZE = f"migration wait --until dual-write {QUORUM}", f"migration fina
 CONFORMANCE, DIFF = f"conformance controller {QUORUM}", f"zk diff {ZOOKEEPER} {QUORUM}"
 FAULTS = ("add on Fetch", "list", "remove 1", "release 1", "clear", "requests", "events", "brokers", "topics")
 FAULTS += ("fence 1", "unfence 1", "migration go", "restart", "wait 1", "check", "mark", "reset")
+FAULTS += ("inject move_leader", "injected", "end")
 TLS = "listeners=CONTROLLER://:0 controller.listener.names=CONTROLLER listener.security.protocol.map=CONTROLLER:SSL"
 CLUSTER = "cluster --port 0"
 SERVE = f"log serve {RELEASED}/data --isolate"
@@ -84,6 +85,13 @@ READERS = [
     ),
     *each("token", "--control 127.0.0.1:0 --control-token BAD", CLUSTER, SERVE),
     *each("plan", "BAD", "migration run", "migration rollback", "migration rehearse", "migration agent --node-id 1"),
+    *(
+        Reader(kind, f"chaos {option} BAD -- true")
+        for kind, option in (
+            ("fault plan", "--schedule"), ("fault plan", "--faults"), ("journal to append to", "--journal"),
+            ("token", "--control 127.0.0.1:0 --control-token"), ("client", f"{QUORUM} --command-config"),
+        )
+    ),
     Reader("dump", "migration rehearse plan.toml --dump BAD"),
     *each("report", "BAD", "conformance matrix", "conformance replay --case C-MUP-01"),
     *each("known failures", "--known-failures BAD", CONFORMANCE, "conformance broker {properties}"),
@@ -130,7 +138,7 @@ READERS = [
     Reader("client", "migration agent plan.toml --node-id 0", "nodes/broker-0.properties"),
 ]  # fmt: skip
 
-WRITTEN = {"--report", "--junit-xml", "--html", "--export", "--svg", "--parquet"}
+WRITTEN = {"--report", "--junit", "--junit-xml", "--html", "--export", "--svg", "--parquet"}
 WRITTEN_BY = {
     "log edit target",
     "log fetch --to",

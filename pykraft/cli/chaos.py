@@ -1,0 +1,74 @@
+"""`pykraft chaos`: runs an application against a cluster that has a bad day, and says whether it came to harm."""
+
+from __future__ import annotations
+
+import argparse
+from pathlib import Path
+
+from pykraft.chaos.evidence import KINDS
+from pykraft.cli.cluster import cluster_options, prepare
+from pykraft.cli.common import UsageError, json_option
+
+SHIPPED = Path(__file__).parents[1] / "chaos" / "schedules"
+RUNS_MAX = 1000
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    """Arguments of `chaos`."""
+    parser.usage = "%(prog)s [options] [--seed N | --schedule FILE_OR_NAME] -- COMMAND [ARGUMENT ...]"
+    parser.description = (
+        "Start a cluster, run COMMAND against it, and put the cluster through a schedule of faults. Then heal the"
+        " cluster, let the application catch up, end it with SIGTERM, and report records that were lost, duplicated,"
+        " reordered or skipped, and clients that stalled.\n"
+        "COMMAND finds the cluster in KAFKA_BOOTSTRAP_SERVERS, or as {bootstrap_servers} in its arguments. Topics"
+        " default to three replicas and min.insync.replicas=2. A seed fixes the faults, not the application's timing.\n"
+        "Exit code: 0 no finding, 1 a finding, 2 the application never produced or consumed, or an error."
+    )
+    parser.epilog = (
+        "example: pykraft chaos --topic orders:3 --seed 1 -- python app.py\n"
+        "example: pykraft chaos --schedule lost-responses -- java -jar app.jar --brokers {bootstrap_servers}\n"
+        "example: pykraft chaos --runs 5 --allow duplicated --junit chaos.xml -- ./app\n\n"
+        f"Shipped schedules: {', '.join(sorted(each.stem for each in SHIPPED.glob('*.toml')))}"
+    )
+    parser.add_argument("command", nargs="+", metavar="COMMAND", help="the application and its arguments, after --")
+    group = parser.add_argument_group("the run")
+    option, one_of = group.add_argument, group.add_mutually_exclusive_group().add_argument
+    one_of("--seed", type=int, metavar="N", help="draw the faults from this seed (default: a random one)")
+    one_of("--schedule", metavar="FILE_OR_NAME", help="take the faults from a TOML file, or a shipped schedule")
+    option("--duration", type=float, metavar="SECONDS", help="the time of faults (default: 30, or the schedule's)")
+    option("--runs", type=int, default=1, metavar="N", help="try N seeds in a row, each on a new cluster (default: 1)")
+    option("--recreate-topics", action="store_true", help="let a seed also delete a topic and create it again")
+    option(
+        "--allow", action="append", default=[], choices=KINDS, metavar="KIND",
+        help=f"accept findings of a kind: {', '.join(KINDS)}; can be repeated",
+    )  # fmt: skip
+    option(
+        "--catch-up", type=float, default=60.0, metavar="SECONDS",
+        help="a client that does not advance for this long after the healing has stalled (default: 60)",
+    )  # fmt: skip
+    option(
+        "--start-timeout", type=float, default=60.0, metavar="SECONDS",
+        help="wait this long for the application's first Produce or Fetch (default: 60)",
+    )  # fmt: skip
+    option("--junit", type=Path, metavar="FILE", help="write the verdict as JUnit XML")
+    option("--html", type=Path, metavar="FILE", help="write the page of the first run with a finding, or of the last")
+    json_option(parser, "print the verdict as one JSON object; the application's stdout goes to stderr")
+    cluster_options(parser, port=0)
+    parser.set_defaults(func=run)
+
+
+def run(options: argparse.Namespace) -> int:
+    """Run the application through each schedule, and return the exit code of the verdict."""
+    if not 1 <= options.runs <= RUNS_MAX:
+        raise UsageError(f"--runs {options.runs}: give 1 to {RUNS_MAX}")
+    if options.schedule is not None and options.recreate_topics:
+        raise UsageError("--recreate-topics is for a seed: add a step `recreate_topic` to the schedule instead")
+    for path in filter(None, (options.junit, options.html)):
+        if path.is_dir() or not path.parent.is_dir():
+            raise UsageError(f"{path} cannot be written: give a file in a directory that exists")
+    prepare(options)
+    import trio
+
+    from pykraft.cli.chaos_process import run_all
+
+    return trio.run(run_all, options)

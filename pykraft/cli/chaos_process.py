@@ -1,0 +1,175 @@
+"""The runs of `pykraft chaos`: a cluster and the application's process for each, their progress, and the verdict."""
+
+from __future__ import annotations
+
+import argparse
+import os
+import random
+import signal
+import sys
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+import msgspec
+import trio
+
+from pykraft.chaos.faults import FailLogDir
+from pykraft.chaos.report import ChaosReport, junit_xml, report_lines
+from pykraft.chaos.schedule import Schedule, load_schedule
+from pykraft.cli.cluster_process import run_cluster
+from pykraft.cli.colour import Painter
+from pykraft.cli.common import CANNOT_RUN, CHECK_FAILED, DONE, UsageError, say
+from pykraft.cli.signals import until_signal
+from pykraft.common.polling import async_poll
+from pykraft.common.terminal import one_line
+from pykraft.testing.chaos_run import ChaosRun
+from pykraft.testing.cluster_handle import SEEDS_DRAWN, Cluster
+
+PLACEHOLDER: Final = "{bootstrap_servers}"
+TERMINATION_S: Final = 10.0
+"""The time between SIGTERM and SIGKILL."""
+CHECK_INTERVAL_S: Final = 0.1
+
+
+async def run_all(options: argparse.Namespace) -> int:
+    """Do the runs until SIGTERM or SIGINT, print the verdict, and return the exit code."""
+    runs = _Runs(options)
+    async with until_signal() as nursery:
+
+        async def run_and_end() -> None:
+            await runs.run()
+            nursery.cancel_scope.cancel()
+
+        nursery.start_soon(run_and_end)
+    if not runs.is_concluded:
+        say(f"pykraft chaos: interrupted after {len(runs.reports)} of {options.runs} runs")
+        return CANNOT_RUN
+    if any(each.findings for each in runs.reports):
+        return CHECK_FAILED
+    return DONE if all(each.was_used for each in runs.reports) else CANNOT_RUN
+
+
+class _Runs:
+    def __init__(self, options: argparse.Namespace) -> None:
+        self.reports: list[ChaosReport] = []
+        self.is_concluded = False
+        self._options = options
+        self._schedule = None if options.schedule is None else load_schedule(options.schedule)
+        self._first_seed = random.randrange(SEEDS_DRAWN) if options.seed is None else options.seed
+        _fit_cluster(options, self._schedule)
+
+    async def run(self) -> None:
+        while not self.is_concluded:
+            await run_cluster(self._options, self._on_event, self._use)
+
+    def _on_event(self, event: str, **fields: object) -> None:
+        if event == "ready":
+            labels = {"bootstrap_servers": "cluster", "ui": "web page", "control": "control", "control_token": "token"}
+            say("; ".join(f"{label} {fields[name]}" for name, label in labels.items() if name in fields))
+            for each in getattr(self._options.shape, "left_out", ()):
+                say(one_line(each))
+
+    async def _use(self, cluster: Cluster) -> None:
+        options, seed = self._options, self._first_seed + len(self.reports) if self._schedule is None else None
+        run = cluster._chaos_run(
+            seed, self._schedule, options.duration, options.allow, options.recreate_topics, options.catch_up,
+            options.start_timeout,
+        )  # fmt: skip
+        report = await _run_application(run, options.command, cluster.bootstrap_servers, quiet=options.json)
+        if options.html and not any(each.findings for each in self.reports):
+            from pykraft.ui.clients_page import exported_clients
+
+            view = await trio.to_thread.run_sync(cluster._clients_view)
+            assert view is not None
+            options.html.write_text(exported_clients(view), encoding="utf-8")
+        self.reports.append(report)
+        if not options.json:
+            painter = Painter()
+            for line in ([], *report_lines(report)):
+                painter.line(*line)
+            sys.stdout.flush()
+        if len(self.reports) == options.runs or not report.was_used:
+            self._conclude()
+            if options.ui:
+                say("The web page stays until Ctrl-C.")
+                await trio.sleep_forever()
+
+    def _conclude(self) -> None:
+        options, reports = self._options, self.reports
+        self.is_concluded = True
+        if options.junit:
+            options.junit.write_bytes(junit_xml(reports))
+        if options.json:
+            findings = [msgspec.to_builtins(each) | {"seed": run.seed} for run in reports for each in run.findings]
+            print(msgspec.json.encode({"findings": findings, "runs": reports}).decode(), flush=True)
+        elif len(reports) > 1:
+            failed = ", ".join(dict.fromkeys(each.schedule for each in reports if each.findings))
+            count = sum(bool(each.findings) for each in reports)
+            print(f"\n{count} of {len(reports)} runs had findings{f': {failed}' if failed else ''}", flush=True)
+
+
+def _fit_cluster(options: argparse.Namespace, schedule: Schedule | None) -> None:
+    """Give the cluster the defaults of a chaos run, and what the schedule needs."""
+    named = options.shape.brokers if options.shape else options.broker_ids
+    replicas = min(3, len(named) if named else 3 if options.brokers is None else options.brokers)
+    defaults = {"default.replication.factor": str(max(1, replicas)), "min.insync.replicas": str(max(1, replicas - 1))}
+    if options.shape is not None:  # Recorded topics without a setting of their own may have one replica.
+        del defaults["min.insync.replicas"]
+    options.override = [*defaults.items(), *options.override]
+    if schedule is not None:
+        if options.bootstrap_port is None and schedule.moves_ports:
+            options.bootstrap_port = 0
+        if options.log_dirs is None and any(isinstance(each.fault, FailLogDir) for each in schedule.steps):
+            options.log_dirs = 2
+
+
+async def _run_application(run: ChaosRun, words: Sequence[str], bootstrap_servers: str, *, quiet: bool) -> ChaosReport:
+    """Run a command in a session of its own, so that signals reach all its processes, until it or the run ends."""
+    command = [each.replace(PLACEHOLDER, bootstrap_servers) for each in words]
+    crash, ended_s, process = None, 0.0, None
+    await trio.to_thread.run_sync(run._begin, lambda at_s, text: say(f"{at_s:6.1f} s  {one_line(text)}"))
+    try:
+        try:
+            process = await trio.lowlevel.open_process(
+                command, env={**os.environ, "KAFKA_BOOTSTRAP_SERVERS": bootstrap_servers}, start_new_session=True,
+                stdout=sys.stderr.fileno() if quiet else None,
+            )  # fmt: skip
+        except OSError as error:
+            raise UsageError(f"{command[0]} cannot be run: {error.strerror}") from None
+        while run.is_running and process.poll() is None:  # noqa: ASYNC110 - the run has its own threads
+            await trio.sleep(CHECK_INTERVAL_S)
+        if (code := process.poll()) is not None:
+            how = f"exited with code {code}" if code >= 0 else f"was ended by signal {-code}"
+            crash, ended_s = f"the application {how}" if code else None, time.time()
+            say(f"The application {how}.")
+    finally:
+        with trio.CancelScope(shield=True):
+            run._runner.interrupted.set()
+            if process is not None:
+                await _terminate(process)
+            report = await trio.to_thread.run_sync(partial(run._finish, crash, ended_s, Path()))
+    return report
+
+
+async def _terminate(process: trio.Process) -> None:
+    async def has_ended() -> bool:
+        process.poll()
+        return not _signal_all(process, 0)
+
+    if _signal_all(process, signal.SIGTERM) and not await async_poll(has_ended, TERMINATION_S):
+        if process.poll() is None:
+            say(f"The application has not ended {TERMINATION_S:g} s after SIGTERM, and is killed.")
+        _signal_all(process, signal.SIGKILL)
+    await process.wait()
+
+
+def _signal_all(process: trio.Process, number: int) -> bool:
+    """Send a signal to the application's process group, and return whether that still exists."""
+    with suppress(ProcessLookupError, PermissionError):
+        os.killpg(process.pid, number)
+        return True
+    return False

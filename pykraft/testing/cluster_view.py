@@ -1,0 +1,90 @@
+"""Collects what the clients' page shows of a cluster."""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Final
+
+from pykraft.broker.replication.partition import SimulatedPartition
+from pykraft.broker.replication.replica_manager import INTERNAL_TOPICS
+from pykraft.broker.storage.record_batch import decode_records
+from pykraft.chaos.report import UNSEEN, figure_lines, headline
+from pykraft.controller.errors import ApiError
+from pykraft.testing.chaos_run import ChaosRun, fault_row
+from pykraft.testing.cluster_brokers import ClusterBrokers
+from pykraft.testing.fault_injector import InjectedFault
+from pykraft.testing.fault_targets import Found, Targets
+from pykraft.ui.clients_view import Bar, ClientsView, FindingView, GroupView, PartitionView, RecordView
+from pykraft.ui.record_text import SHOWN_BYTES_MAX
+
+ROWS_MAX: Final = 200
+"""Of partitions, groups and faults."""
+LATEST_RECORDS_MAX: Final = 30
+"""The fullest partitions show their latest record, for which a whole batch is read."""
+
+
+def clients_view(
+    brokers: ClusterBrokers, faults: Sequence[InjectedFault], run: ChaosRun | None, started_s: float
+) -> ClientsView:
+    """Return the view since the start of the latest chaos run, or else of the cluster. Runs in the brokers' thread."""
+    everything, leaders = Targets(brokers).everything(), brokers.leaders()
+    found = [(each, leaders.get(each.key)) for each in everything if each.topic not in INTERNAL_TOPICS]
+    ends = {(each.topic, each.key.partition): leader.log.high_watermark for each, leader in found if leader}
+    fullest = sorted(found, key=lambda each: -ends.get((each[0].topic, each[0].key.partition), 0))[:ROWS_MAX]
+    rows = {each.key: _partition(each, leader, n < LATEST_RECORDS_MAX) for n, (each, leader) in enumerate(fullest)}
+    groups = [
+        GroupView(
+            group.id, group.state.value, sorted(each.client_id for each in group.members.values()),
+            {f"{t}-{n}": max(0, ends[t, n] - each.offset) for (t, n), each in offsets.items() if (t, n) in ends},
+        )
+        for group, offsets in sorted(brokers.groups(), key=lambda each: each[0].id)[:ROWS_MAX]
+    ]  # fmt: skip
+    begun_s = started_s if run is None else run._begun_s
+    view = ClientsView(
+        int(begun_s * 1000), time.time() - begun_s, None, (), (),
+        [_bar(each, begun_s) for each in faults[-ROWS_MAX:] if (each.ended_ms or math.inf) >= begun_s * 1000], {},
+        groups, [rows[each.key] for each, _ in found if each.key in rows], len(found),
+        {each.key.topic_id: each.topic for each in everything},
+    )  # fmt: skip
+    return view if run is None else _with_run(view, run)
+
+
+def _with_run(view: ClientsView, run: ChaosRun) -> ClientsView:
+    report, ledger = run.report or run._report([]), run._ledger
+    seconds = range(round(run._begun_s), round(run._begun_s + report.duration_s) + 1)
+    counts = {"acknowledged": ledger.acknowledged, "failed batches": ledger.failed, "consumed": ledger.delivered}
+    return view._replace(
+        duration_s=report.duration_s,
+        verdict=headline(report) if run.report else f"Running {report.schedule}",
+        remarks=[*report.notes, *figure_lines(report.figures), *([UNSEEN] if run.report else [])],
+        findings=[FindingView(f.kind, f.what, f.advice, f.at_s, f.fault_number) for f in report.findings],
+        rates={label: [each[second] for second in seconds] for label, each in counts.items() if each},
+    )
+
+
+def _bar(fault: InjectedFault, begun_s: float) -> Bar:
+    row = fault_row(fault, begun_s)
+    if row.skipped is not None:
+        return Bar(f"{row.name} was skipped", (), row.at_s, row.at_s, row.number, row.skipped)
+    lanes = [f"broker {each}" for each in row.brokers] or ["cluster"]
+    return Bar(
+        row.description, ["requests"] if row.name == "on" else lanes, row.at_s, row.until_s, row.number, row.note
+    )
+
+
+def _partition(found: Found, leader: SimulatedPartition | None, with_record: bool) -> PartitionView:
+    if leader is None:
+        return PartitionView(str(found), -1, (), found.state.replicas, 0, 0, None)
+    log, state, latest = leader.log, leader.state, None
+    if with_record and log.high_watermark > log.start_offset:
+        with suppress(ApiError):
+            for batch in log.batches(log.high_watermark - 1, log.high_watermark):
+                record = decode_records(batch)[-1]
+                key, value = (each and each[: SHOWN_BYTES_MAX + 1] for each in (record.key, record.value))
+                latest = RecordView(record.offset, key, value)
+    return PartitionView(
+        str(found), state.leader, state.isr, state.replicas, log.start_offset, log.high_watermark, latest
+    )
