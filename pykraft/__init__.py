@@ -1,4 +1,4 @@
-"""pykraft: a Kafka cluster and a KRaft controller that you can start in a test.
+"""pykraft: a KRaft controller that starts inside a test, for ZooKeeper migrations, conformance and log replay.
 
 The names in `__all__` are the stable API for programs that read metadata logs and Kafka's messages; docs/library.md
 explains them. Each is imported when it is first used, so that `import pykraft` costs next to nothing.

@@ -19,13 +19,14 @@ from pykraft.log.batch import (
     ControlRecordType,
     check_crc,
     decode_batch,
+    decode_body,
     encode_batches,
     encode_control_batch,
 )
 from pykraft.log.epochs import OffsetAndEpoch
 from pykraft.log.errors import CorruptBatchError, CorruptLogError, LogWriteError
 from pykraft.log.files import open_private, sync_directory, write_all
-from pykraft.log.segment import iter_file, read_chunks
+from pykraft.log.segment import Decode, iter_file, read_chunks
 from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.messages.snapshot_footer_record import SnapshotFooterRecord
 from pykraft.protocol.messages.snapshot_header_record import SnapshotHeaderRecord
@@ -87,7 +88,7 @@ class _BatchOrder:
             )
 
 
-def iter_checkpoint(path: Path) -> Iterator[Batch]:
+def iter_checkpoint(path: Path, decode: Decode = decode_body) -> Iterator[Batch]:
     """The batches of a checkpoint, including its first and last one, which are control batches.
 
     Raises `CorruptLogError` for damage or a file that does not begin with a snapshot header or end with a
@@ -95,7 +96,7 @@ def iter_checkpoint(path: Path) -> Iterator[Batch]:
     """
     order = _BatchOrder(path)
     try:
-        for position, batch in iter_file(path):
+        for position, batch in iter_file(path, decode=decode):
             order.take(batch.header, batch.control_types, position)
             yield batch
     except CorruptBatchError as bad:

@@ -8,6 +8,7 @@ from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from typing import TypeAlias
 
 from pykraft.log.batch import (
     HEADER_SIZE,
@@ -23,6 +24,9 @@ from pykraft.log.errors import CorruptBatchError
 from pykraft.log.files import open_private
 from pykraft.log.joined import join
 from pykraft.log.no_ops import NO_OP_BATCH_BYTES, run_length
+
+Decode: TypeAlias = Callable[[bytes, int, BatchHeader, int], Batch]
+"""A function like `decode_body`."""
 
 SUFFIX = ".log"
 _KAFKAS_SUFFIXES = (".index", ".timeindex", ".snapshot")
@@ -83,7 +87,7 @@ def read_chunks(
         wanted = max(READ_CHUNK_BYTES, needed)
 
 
-def iter_file(path: Path, *, start: int = 0) -> Iterator[tuple[int, Batch]]:
+def iter_file(path: Path, *, start: int = 0, decode: Decode = decode_body) -> Iterator[tuple[int, Batch]]:
     """(byte position, batch) of each batch of a `.log` or `.checkpoint` file from `start` on, every field checked.
 
     Takes no lock. Raises `CorruptBatchError` at the first damage, OSError.
@@ -91,7 +95,7 @@ def iter_file(path: Path, *, start: int = 0) -> Iterator[tuple[int, Batch]]:
     fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
         for chunk, at, header, position, _ in read_chunks(fd, start, os.fstat(fd).st_size):
-            yield position, decode_body(chunk, at, header, position)
+            yield position, decode(chunk, at, header, position)
     finally:
         os.close(fd)
 

@@ -23,7 +23,7 @@ class DamagedLogError(CorruptLogError):
         last = damage.offset - 1
         remedy = "there is nothing before it"
         if last >= start_offset:
-            remedy = f"up to offset {last} it can be read (`pykraft log image --until {last}`, or --salvage)"
+            remedy = f"up to offset {last} it can be read (`pykraft log image --until {last}`)"
         elif damage.reason.startswith("base offset"):
             remedy += "; `pykraft log image --salvage` reads a log that begins later than its name says"
         if later is not None:

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from itertools import repeat
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, Literal, NamedTuple, Self
@@ -19,7 +20,7 @@ from pykraft.image.replay import apply_values
 from pykraft.log.batch import Batch
 from pykraft.log.checkpoint import iter_checkpoint, last_contained_timestamp_ms
 from pykraft.log.errors import CorruptBatchError, CorruptLogError
-from pykraft.log.joined import Joined, batch_of
+from pykraft.log.joined import Joined
 from pykraft.log.no_ops import NO_OP_BATCH_BYTES
 from pykraft.log.recovery import not_torn_because
 from pykraft.log.segment import read_chunks
@@ -31,6 +32,7 @@ from pykraft.log_tools.errors import log, warn_once
 from pykraft.log_tools.locate import Checkpoint as Checkpoint
 from pykraft.log_tools.locate import base_offset, log_files
 from pykraft.log_tools.seek import first_batch, last_batch
+from pykraft.log_tools.tolerance import tolerant_batch_of
 from pykraft.log_tools.unknown_types import REMEDY, SKIPPED, UnknownTypes, unknown_type
 from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.message import Message
@@ -190,7 +192,7 @@ class RecordedLog:
                 size = os.fstat(fd).st_size
                 chunks = read_chunks(fd, begin, size, skip_no_ops=no_ops == "last", joined=joined)
                 for chunk, at, header, position, skipped in chunks:
-                    batch = batch_of(chunk, at, header, position)
+                    batch = tolerant_batch_of(path, chunk, at, header, position)
                     if header.base_offset != expected + skipped:
                         reason = f"base offset {header.base_offset}, not {expected}"
                         raise CorruptBatchError(header.base_offset, position, reason)
@@ -226,7 +228,7 @@ class RecordedLog:
         """Yield the validated batches of a checkpoint. Raises CorruptLogError, OSError."""
         unknown = self._unknown
         try:
-            for batch in iter_checkpoint(path):
+            for batch in iter_checkpoint(path, partial(tolerant_batch_of, path)):
                 yield batch if unknown is None else unknown.without(batch, path)
         finally:
             if unknown is not None:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -18,13 +19,14 @@ from pykraft.log.epochs import FILE_NAME as EPOCHS_FILE_NAME
 from pykraft.log.epochs import EpochCache
 from pykraft.log.errors import CorruptBatchError, LogStateError
 from pykraft.log.files import read_state_file
-from pykraft.log.joined import Joined, batch_of
+from pykraft.log.joined import Joined
 from pykraft.log.quorum_state import FILE_NAME as QUORUM_STATE_NAME
 from pykraft.log.quorum_state import read_quorum_state
 from pykraft.log.segment import read_chunks
 from pykraft.log_tools.control import CONTROL_RECORDS
 from pykraft.log_tools.locate import base_offset
 from pykraft.log_tools.recorded import Checkpoint, LoggedBatch, Progress, RecordedLog, is_unfinished
+from pykraft.log_tools.tolerance import tolerant_batch_of
 from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.message import Message
 from pykraft.protocol.record_frame import decode_record
@@ -39,6 +41,14 @@ class Finding(NamedTuple):
     offset: int | None
     position: int
     text: str
+
+
+@dataclass(frozen=True, slots=True)
+class _BadBatch:
+    """A batch that cannot be decoded. `next_offset` is that of its header, if the header is readable."""
+
+    finding: Finding
+    next_offset: int | None
 
 
 class Verifier:
@@ -75,11 +85,12 @@ class Verifier:
                 yield Finding(path, expected, 0, text)
                 expected, replay.broken = base, True
             for item in self._batches(path, is_segment=True):
-                if isinstance(item, Finding):
-                    replay.broken = True
-                    if path == log.segments[-1] and is_unfinished(path, item.position, expected):
-                        item = item._replace(text=f"{item.text}: {UNFINISHED}")
-                    yield item
+                if isinstance(item, _BadBatch):
+                    replay.broken, finding = True, item.finding
+                    if path == log.segments[-1] and is_unfinished(path, finding.position, expected):
+                        finding = finding._replace(text=f"{finding.text}: {UNFINISHED}")
+                    yield finding
+                    expected = item.next_offset or expected
                     continue
                 position, batch, skipped = item
                 header = batch.header
@@ -120,7 +131,7 @@ class Verifier:
             yield Finding(log.segments[0], log.start_offset, 0, text)
             replay.broken = True
 
-    def _batches(self, path: Path, *, is_segment: bool = False) -> Iterator[Finding | tuple[int, Batch, int]]:
+    def _batches(self, path: Path, *, is_segment: bool = False) -> Iterator[_BadBatch | tuple[int, Batch, int]]:
         """(position, batch, NoOp batches skipped before it) of each intact batch, and what is wrong with the others."""
         with path.open("rb") as file:
             end = os.fstat(file.fileno()).st_size
@@ -131,10 +142,10 @@ class Verifier:
                         if isinstance(header, Joined) and header.leader_epoch < self._epoch:  # Each is a finding.
                             yield from ((*part, 0) for part in header.parts(position))
                         else:
-                            yield position, batch_of(chunk, at, header, position), skipped
+                            yield position, tolerant_batch_of(path, chunk, at, header, position), skipped
                         self.batches += header.record_count if isinstance(header, Joined) else 1 + skipped
                     except CorruptBatchError as bad:
-                        yield Finding(path, header.base_offset, position, bad.reason)
+                        yield _BadBatch(Finding(path, header.base_offset, position, bad.reason), header.next_offset)
                     if self._progress is not None and (skipped or not self.batches & 63 or header.record_count > 1):
                         self._progress(self._done + position + header.size, self._total)
             except CorruptBatchError as bad:
@@ -143,7 +154,7 @@ class Verifier:
                     text = f"{end - bad.position} bytes at the end are not a batch"
                 elif not text.startswith("the batch needs"):
                     text += "; the rest of the file cannot be read"
-                yield Finding(path, bad.offset, bad.position, text)
+                yield _BadBatch(Finding(path, bad.offset, bad.position, text), None)
         self._done += end
 
     def _records(self, path: Path, position: int, batch: Batch, replay: _Replay, first: int) -> Iterator[Finding]:
@@ -173,9 +184,9 @@ class Verifier:
         expected, last = 0, 0
         types: list[list[int]] = []
         for item in self._batches(path):
-            if isinstance(item, Finding):
-                replay.broken = True
-                yield item
+            if isinstance(item, _BadBatch):
+                replay.broken, expected = True, item.next_offset or expected
+                yield item.finding
                 continue
             last, batch, _ = item
             types += [list(batch.control_types)]

@@ -5,9 +5,10 @@ import random
 import pytest
 
 from pykraft.conformance.case import SkippedError
-from pykraft.conformance.controller.batches import Irregularity, read_batches
+from pykraft.conformance.controller.batches import read_batches
 from pykraft.log.batch import CONTROL_ATTRIBUTE, CRC_START, batch_crc
 from pykraft.log.errors import CorruptBatchError
+from pykraft.log.irregular import Irregularity
 from tests.conformance.irregular_logs import batch
 
 VALUES = [b"first", b"second"]

@@ -9,7 +9,6 @@ from typing import Final
 
 from pykraft.client.metadata_log import fetch_request
 from pykraft.conformance.case import FailedError, Group, Level, Mutant, SkippedError, expect, on, require
-from pykraft.conformance.controller.batches import Irregularity
 from pykraft.conformance.controller.metadata_log import Record
 from pykraft.conformance.controller.quorum_requests import fetch, first_batch
 from pykraft.conformance.controller.target import Controller
@@ -20,6 +19,7 @@ from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.metadata_version import FEATURE_NAME, MetadataVersion
 from pykraft.image.model import NO_LEADER
 from pykraft.log.batch import CRC_START, HEADER_SIZE, ControlRecordType, batch_crc, encode_batch
+from pykraft.log.irregular import Irregularity
 from pykraft.protocol.api import record_versions, releases
 from pykraft.protocol.errors import ErrorCode, ProtocolError
 from pykraft.protocol.message import Message

@@ -1,0 +1,102 @@
+"""Decodes batches that another implementation has written, and notes where they differ from Kafka's.
+
+`pykraft.log.batch` accepts only what Kafka writes, which keeps it fast. This reader goes on wherever the values can be
+found. Source of what Kafka accepts: RecordsIterator.readBatch and readRecord.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Callable
+from enum import Enum
+from typing import Final, TypeAlias
+
+from pykraft.log.batch import CONTROL_ATTRIBUTE, Batch, BatchHeader
+
+VARLONG_BYTES_MAX: Final = 10
+_CONTROL_KEY: Final = struct.Struct(">hh")
+
+
+class Irregularity(Enum):
+    """A difference from Kafka's logs: the field, its regular value, and whether Kafka's reader rejects it."""
+
+    TIMESTAMP_DELTA = "timestamp delta of a record", "0", True
+    KEY = "key of a metadata record", "none", True
+    HEADERS = "headers of a record", "none", True
+    OFFSET_DELTA = "offset delta of a record", "its index in the batch", False
+    RECORD_ATTRIBUTES = "attributes of a record", "0", False
+    BATCH_ATTRIBUTES = "attributes of a batch", "no compression, and no flag but the control flag", False
+    CONTROL_KEY = "key of a control record", "4 bytes of version 0", False
+    PADDING = "unused bytes in a batch", "none", False
+    REPLAY = "replay of a record", "success", False
+
+    def __init__(self, field: str, regular: str, is_rejected: bool) -> None:
+        self.field = field
+        self.regular = regular
+        self.is_rejected = is_rejected
+
+
+Note: TypeAlias = Callable[[Irregularity, str], object]
+"""Receives an irregularity with its value and offset."""
+
+
+class _Bytes:
+    """Reads the parts of a batch or record. Raises ValueError at the end of the bytes."""
+
+    def __init__(self, data: bytes) -> None:
+        self._data = data
+        self.left = len(data)
+
+    def take(self, size: int) -> bytes:
+        if not 0 <= size <= self.left:
+            raise ValueError(f"a length of {size} bytes where {self.left} are left")
+        start = len(self._data) - self.left
+        self.left -= size
+        return self._data[start : start + size]
+
+    def varint(self) -> int:
+        value = 0
+        for number in range(VARLONG_BYTES_MAX):
+            (byte,) = self.take(1)
+            value |= (byte & 0x7F) << 7 * number
+            if not byte & 0x80:
+                return (value >> 1) ^ -(value & 1)
+        raise ValueError("a varint without an end")
+
+    def sized(self) -> bytes | None:
+        size = self.varint()
+        return None if size < 0 else self.take(size)
+
+
+def decode_irregular(header: BatchHeader, body: bytes, note: Note) -> Batch:
+    """Decode the uncompressed records of a batch, and note each irregularity. Raises ValueError, struct.error."""
+    if header.attributes & ~CONTROL_ATTRIBUTE:
+        note(Irregularity.BATCH_ATTRIBUTES, f"{header.attributes:#x} at offset {header.base_offset}")
+    records, batch = _Bytes(body), Batch(header, [], [])
+    for index in range(header.record_count):
+        record = _Bytes(records.take(records.varint()))
+        (attributes,), timestamp_delta, offset_delta = record.take(1), record.varint(), record.varint()
+        key, value, headers = record.sized(), record.sized(), record.varint()
+        if not value:
+            raise ValueError(f"record {index} has no value")
+        batch.values.append(value)
+        found = {
+            Irregularity.RECORD_ATTRIBUTES: attributes and f"{attributes}",
+            Irregularity.TIMESTAMP_DELTA: timestamp_delta and f"{timestamp_delta}",
+            Irregularity.OFFSET_DELTA: offset_delta != index and f"{offset_delta} in record {index}",
+            Irregularity.HEADERS: headers and f"{headers}",
+            Irregularity.PADDING: not headers and record.left and f"{record.left} in a record",
+        }
+        if header.is_control:
+            version, control_type = _CONTROL_KEY.unpack_from(key or b"")
+            batch.control_types.append(control_type)
+            size = len(key or b"")
+            found[Irregularity.CONTROL_KEY] = (version or size != _CONTROL_KEY.size) and f"{size} bytes of v{version}"
+        elif key is not None:
+            found[Irregularity.KEY] = f"{len(key)} bytes"
+        for kind, actual in found.items():
+            if actual:
+                note(kind, f"{actual} at offset {header.base_offset + index}")
+    if records.left:
+        note(Irregularity.PADDING, f"{records.left} after the records at offset {header.base_offset}")
+    return batch
