@@ -40,7 +40,7 @@ write a controller, begin with [the wire protocol](controller-protocol.md).
 
 | part | meaning |
 |---|---|
-| MUST | otherwise a broker or client breaks, or loses data |
+| MUST | a real broker, controller or client depends on it; a *should* in such a rule only warns |
 | SHOULD | a careful implementation does this; the suite only warns |
 | KAFKA | what Apache Kafka does; only an exact replacement for one of its releases needs it |
 | releases | the Kafka releases to which the rule applies, unless that is all from 3.4 on |

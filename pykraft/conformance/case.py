@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from contextvars import ContextVar
 from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Any, Final, Generic, TypeAlias, TypeVar
@@ -30,7 +31,7 @@ class Level(StrEnum):
     """How serious a failure of a case is."""
 
     MUST = "MUST"
-    """A broker or client breaks, or loses data."""
+    """A real broker, controller or client depends on it. Its other parts are checked in `recommended`."""
     SHOULD = "SHOULD"
     """Recommended behaviour. A failure is a warning."""
     KAFKA = "KAFKA"
@@ -113,6 +114,33 @@ def own_check() -> Iterator[None]:
     except FailedError as failure:
         failure.step = None
         raise
+
+
+_departures: Final = ContextVar[list[FailedError]]("departures")
+
+
+@contextmanager
+def collected_departures() -> Iterator[list[FailedError]]:
+    """Yield a list that receives the failures of `recommended` in the block."""
+    token = _departures.set([])
+    try:
+        yield _departures.get()
+    finally:
+        _departures.reset(token)
+
+
+@contextmanager
+def recommended(*, is_harmless: bool = True) -> Iterator[None]:
+    """Check a part of a rule on which no real node depends: a difference is a warning, and the case goes on.
+
+    The block only compares values. Unless `is_harmless`, a difference fails the case as usual.
+    """
+    try:
+        yield
+    except FailedError as failure:
+        if not is_harmless:
+            raise
+        _departures.get().append(failure)
 
 
 @dataclass(frozen=True, slots=True)
@@ -223,6 +251,18 @@ def expect_errors(wanted: Mapping[str, object], found: Mapping[str, int]) -> Non
     rows = [compared("errorCode", code, found.get(label), label) for label, code in wanted.items()]
     if any(row.differs for row in rows):
         raise FailedError({row.part: row.expected for row in rows}, {row.part: row.actual for row in rows}, rows=rows)
+
+
+def expect_rejection(response: Any, error_code: int, **wanted: object) -> None:
+    """Require an error that Kafka's nodes treat like any other. Its code and the `wanted` fields are recommended."""
+    with recommended(is_harmless=bool(response.error_code)):
+        expect(response, error_code=error_code, **wanted)
+
+
+def expect_rejections(found: Mapping[str, int], error_code: int) -> None:
+    """As `expect_rejection`, for the error codes of several requests by their labels."""
+    with recommended(is_harmless=all(found.values())):
+        expect_errors(dict.fromkeys(found, error_code), found)
 
 
 def expect_error_pairs(pairs: Mapping[str, tuple[int, object]]) -> None:

@@ -14,7 +14,16 @@ import trio
 
 from pykraft.common.spelling import nearest
 from pykraft.conformance import report
-from pykraft.conformance.case import Case, FailedError, Group, Level, Option, SkippedError, decisive
+from pykraft.conformance.case import (
+    Case,
+    FailedError,
+    Group,
+    Level,
+    Option,
+    SkippedError,
+    collected_departures,
+    decisive,
+)
 from pykraft.conformance.known import KnownFailures
 from pykraft.conformance.report import Result, Verdict, applicable, exchanges, result
 from pykraft.conformance.rows import plain
@@ -179,10 +188,12 @@ async def _run_with_retries(case: Case[T], target: T, attempts: int, *, strict: 
             found = await _run(case, target)
         is_deposed = target.leader_epoch != epoch and case.needs is not Option.DISRUPTIVE
         is_disturbed = stalls or is_deposed or found.seconds > target.session_s
-        if found.verdict not in (Verdict.FAIL, Verdict.ERROR) or not is_disturbed:
+        if found.verdict in (Verdict.PASS, Verdict.SKIP) or not is_disturbed:
             break
     if found.verdict is Verdict.FAIL and case.level is Level.SHOULD and not strict and found.reason != NO_CONNECTION:
         found.verdict = Verdict.WARN
+    if found.verdict is Verdict.WARN and strict:
+        found.verdict = Verdict.FAIL
     return found
 
 
@@ -194,18 +205,26 @@ async def _run(case: Case[T], target: T) -> Result:
     try:
         async with target.case() as traffic:
             try:
-                with trio.fail_after(CASE_TIMEOUT_S):
+                with trio.fail_after(CASE_TIMEOUT_S), collected_departures() as departures:
                     await case.check(target)
+                if departures:
+                    verdict, fields = Verdict.WARN, _judged(departures[0])[1]
+                    fields["rows"] = list(dict.fromkeys(row for each in departures for row in each.rows))
+                    checked_s = _last_time_s(traffic)
             except Exception as error:
-                checked_s = round(max((each.time_s for each in traffic), default=0), 4)
+                checked_s = _last_time_s(traffic)
                 if isinstance(error, ExceptionGroup):
                     raise decisive(error) from None
                 raise
     except Exception as error:
         verdict, fields = _judged(decisive(error))
     seconds = round(trio.current_time() - begun_s, 3)
-    wire = exchanges(traffic, math.inf if verdict in (Verdict.FAIL, Verdict.ERROR) else PASSED_BYTES_MAX)
+    wire = exchanges(traffic, PASSED_BYTES_MAX if verdict in (Verdict.PASS, Verdict.SKIP) else math.inf)
     return result(case, verdict, seconds=seconds, wire=wire, checked_s=checked_s, **fields)
+
+
+def _last_time_s(traffic: Iterable[Sent]) -> float:
+    return round(max((each.time_s for each in traffic), default=0), 4)
 
 
 def _judged(error: BaseException) -> tuple[Verdict, dict[str, Any]]:

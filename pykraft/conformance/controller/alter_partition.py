@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from pykraft.conformance.case import Group, Level, expect, expect_errors, on, only, require
+from pykraft.conformance.case import Group, Level, expect, expect_errors, expect_rejections, on, only, require
 from pykraft.conformance.controller.partitions import BROKER_EPOCHS_SINCE_VERSION, Partition, new_partition
 from pykraft.conformance.controller.target import Controller
 from pykraft.image.model import LeaderRecoveryState
@@ -36,8 +36,8 @@ async def _after_shrinking(controller: Controller) -> tuple[int, ErrorCode]:
 
 @GROUP.case(
     "C-ISR-01", Level.MUST, "AlterPartition with a wrong BrokerEpoch gets a top-level STALE_BROKER_EPOCH",
-    rule="A controller must reject AlterPartition with a top-level STALE_BROKER_EPOCH, and change nothing, when the "
-    "sender is not registered or its BrokerEpoch is not the registered one.",
+    rule="A controller must reject AlterPartition with a top-level error, and change nothing, when the sender is not "
+    "registered or its BrokerEpoch is not the registered one. The error should be STALE_BROKER_EPOCH.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, AlterPartition, Fetch v13+",
     source="ReplicationControlManagerTest.testInvalidAlterPartitionRequests",
     mutant=on("AlterPartition", change={"error_code": "NONE"}),
@@ -54,7 +54,7 @@ async def other_broker_epoch(controller: Controller) -> None:
         request = partition.request(*partition.replicas)
         request.broker_id, request.broker_epoch = broker_id, epoch
         codes[label] = (await controller.send(request)).error_code
-    expect_errors(dict.fromkeys(codes, ErrorCode.STALE_BROKER_EPOCH), codes)
+    expect_rejections(codes, ErrorCode.STALE_BROKER_EPOCH)
     await partition.expect_unchanged()
 
 
@@ -127,8 +127,8 @@ async def old_partition_epoch(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-ISR-06", Level.MUST, "AlterPartition from a follower gets INVALID_REQUEST",
-    rule="A controller must reject an AlterPartition from a broker that does not lead the partition with "
+    "C-ISR-06", Level.SHOULD, "AlterPartition from a follower gets INVALID_REQUEST",
+    rule="A controller should reject an AlterPartition from a broker that does not lead the partition with "
     "INVALID_REQUEST, and change nothing.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, AlterPartition, Fetch v13+",
     source="ReplicationControlManagerTest.testInvalidAlterPartitionRequests",
@@ -142,8 +142,8 @@ async def by_a_follower(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-ISR-07", Level.MUST, "an ISR with a non-replica, with a duplicate or without the leader gets INVALID_REQUEST",
-    rule="A controller must reject a new ISR with INVALID_REQUEST when it is empty, lacks the leader, has a broker "
+    "C-ISR-07", Level.SHOULD, "an ISR with a non-replica, with a duplicate or without the leader gets INVALID_REQUEST",
+    rule="A controller should reject a new ISR with INVALID_REQUEST when it is empty, lacks the leader, has a broker "
     "twice, or has a broker that is no replica.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, AlterPartition, Fetch v13+",
     source="ReplicationControlManagerTest.testInvalidAlterPartitionRequests",
@@ -301,8 +301,8 @@ async def unknown_partition(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-ISR-16", Level.MUST, "changing LeaderRecoveryState from RECOVERED to RECOVERING gets INVALID_REQUEST",
-    rule="A controller must reject an AlterPartition that changes LeaderRecoveryState from RECOVERED back to "
+    "C-ISR-16", Level.SHOULD, "changing LeaderRecoveryState from RECOVERED to RECOVERING gets INVALID_REQUEST",
+    rule="A controller should reject an AlterPartition that changes LeaderRecoveryState from RECOVERED back to "
     "RECOVERING with INVALID_REQUEST.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, AlterPartition v1+, Fetch v13+",
     source="ReplicationControlManager.validateAlterPartitionData; KIP-704",

@@ -7,7 +7,7 @@ from contextlib import suppress
 from typing import Any, Final
 
 from pykraft.client.api_versions import NodeApiVersions
-from pykraft.conformance.case import FailedError, Group, Level, SkippedError, expect, on, require
+from pykraft.conformance.case import FailedError, Group, Level, SkippedError, expect, on, recommended, require
 from pykraft.conformance.controller.target import Controller
 from pykraft.conformance.needs import Need, unmet
 from pykraft.conformance.rows import Comparison
@@ -84,8 +84,8 @@ def _names(ranges: Mapping[Any, object]) -> dict[str, object]:
 
 @GROUP.case(
     "C-AV-01", Level.MUST, "ApiVersions v0 to v2 list each API once, sorted by API key",
-    rule="The response to ApiVersions v0 to v2 must list ApiVersions itself, and each API once, in ascending order of "
-    "API key, with a MinVersion no higher than its MaxVersion.",
+    rule="The response to ApiVersions v0 to v2 must list ApiVersions itself, and each API once, with a MinVersion no "
+    "higher than its MaxVersion. The APIs should be in ascending order of their keys.",
     source="ApiVersionsRequestTest.testApiVersionsRequestValidationV0ThroughControllerListener",
     mutant=LISTS_NOTHING,
 )  # fmt: skip
@@ -96,7 +96,10 @@ async def first_versions(controller: Controller) -> None:
         response = await connection.send(ApiVersionsRequestData(), version)
         expect(response, error_code=ErrorCode.NONE)
         keys = [each.api_key for each in response.api_keys]
-        require(keys == sorted(set(keys)), "ApiVersionsResponse.apiKeys", "unique API keys in ascending order", keys)
+        with recommended(is_harmless=len(keys) == len(set(keys))):
+            require(
+                keys == sorted(set(keys)), "ApiVersionsResponse.apiKeys", "unique API keys in ascending order", keys
+            )
         require(
             ApiKey.API_VERSIONS in keys, "ApiVersionsResponse.apiKeys", "API key 18 (ApiVersions) in the list", keys
         )
@@ -115,8 +118,9 @@ async def _send_unknown_version(connection: WireConnection, version: int) -> Non
 
 @GROUP.case(
     "C-AV-02", Level.MUST, "a too new ApiVersions gets UNSUPPORTED_VERSION in v0, with the supported range",
-    rule="To an ApiVersions request of a version that it does not support, a controller must respond in version 0 with "
-    "UNSUPPORTED_VERSION and the range of ApiVersions alone, and keep the connection open for a retry.",
+    rule="To an ApiVersions request of a version that it does not support, a controller must respond in version 0 "
+    "with UNSUPPORTED_VERSION, and keep the connection open for a retry. The response should have the range of "
+    "ApiVersions alone.",
     apis="ApiVersions",
     source="ApiVersionsRequest.getErrorResponse; KIP-511",
     mutant=on("ApiVersions", change={"error_code": "NONE"}),
@@ -127,9 +131,13 @@ async def unknown_version(controller: Controller) -> None:
     lowest, highest = controller.versions[ApiKey.API_VERSIONS]
     for version in (highest + 1, 99, 32_767):
         await _send_unknown_version(connection, version)
-        response = await connection.response(ApiKey.API_VERSIONS, 0)
+        response = await connection.response(ApiKey.API_VERSIONS, 0, sent_version=version)
         own = [ApiVersion(ApiKey.API_VERSIONS, lowest, highest)]
-        expect(response, error_code=ErrorCode.UNSUPPORTED_VERSION, api_keys=own)
+        expect(response, error_code=ErrorCode.UNSUPPORTED_VERSION)
+        # A client retries with the MaxVersion of ApiVersions, or with 0 if the response does not list it.
+        retried = NodeApiVersions.of(response).get(ApiKey.API_VERSIONS, (0, 0))[1]
+        with recommended(is_harmless=lowest <= retried <= highest):
+            expect(response, api_keys=own)
 
 
 @GROUP.case(

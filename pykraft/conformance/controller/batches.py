@@ -6,7 +6,6 @@ import struct
 from collections.abc import Iterator
 
 from pykraft.broker.storage.compression import Compression, decompress
-from pykraft.conformance.case import SkippedError
 from pykraft.controller.errors import ApiError
 from pykraft.log.batch import (
     COMPRESSION_MASK,
@@ -20,13 +19,12 @@ from pykraft.log.batch import (
 )
 from pykraft.log.errors import CorruptBatchError
 from pykraft.log.irregular import Note, decode_irregular
-from pykraft.protocol.errors import ErrorCode
 
 
 def read_batches(data: bytes, note: Note = lambda *_: None) -> Iterator[Batch]:
     """Yield the batches in the bytes of a response or snapshot, without a last one that is cut off.
 
-    Raises CorruptBatchError, and SkippedError for a compression whose library is not installed.
+    Raises CorruptBatchError.
     """
     data, position = whole_batches(data), 0
     while position < len(data):
@@ -54,6 +52,4 @@ def _decompressed(codec: int, body: bytes) -> bytes:
     try:
         return decompress(Compression(codec), body)
     except ApiError as error:
-        if error.code == ErrorCode.UNSUPPORTED_COMPRESSION_TYPE:
-            raise SkippedError(str(error), cause=str(error)) from None
         raise ValueError(str(error)) from None

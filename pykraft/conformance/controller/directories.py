@@ -10,6 +10,7 @@ from pykraft.conformance.case import (
     expect,
     expect_error_pairs,
     expect_errors,
+    expect_rejection,
     on,
     only,
     require,
@@ -132,8 +133,8 @@ async def unknown_directory(controller: Controller) -> None:
 
 @GROUP.case(
     "C-DIR-05", Level.MUST, "AssignReplicasToDirs with a wrong BrokerEpoch gets STALE_BROKER_EPOCH",
-    rule="A controller must reject AssignReplicasToDirs with a top-level STALE_BROKER_EPOCH when the BrokerEpoch is "
-    "not the registered one.",
+    rule="A controller must reject AssignReplicasToDirs with a top-level error when the BrokerEpoch is not the "
+    "registered one. The error should be STALE_BROKER_EPOCH.",
     apis="BrokerRegistration, BrokerHeartbeat, AssignReplicasToDirs, Fetch v13+",
     source="ClusterControlManager.checkBrokerEpoch", since="3.7",
     mutant=on("AssignReplicasToDirs", change={"error_code": "NONE"}),
@@ -141,7 +142,7 @@ async def unknown_directory(controller: Controller) -> None:
 async def other_broker_epoch(controller: Controller) -> None:
     broker, *_ = await broker_with_two_dirs(controller)
     request = AssignReplicasToDirsRequestData(broker.id, broker.epoch - 1, [])
-    expect(await controller.send(request), error_code=ErrorCode.STALE_BROKER_EPOCH)
+    expect_rejection(await controller.send(request), ErrorCode.STALE_BROKER_EPOCH)
 
 
 @GROUP.case(

@@ -82,9 +82,9 @@ async def heartbeat_closes(
 
 
 @GROUP.case(
-    "C-COD-01", Level.MUST, "a flexible request whose header lacks the tagged fields closes the connection",
+    "C-COD-01", Level.SHOULD, "a flexible request whose header lacks the tagged fields closes the connection",
     rule="When a request of a flexible version lacks the tagged fields of its header, so that the body cannot be "
-    "parsed, the controller must close the connection.",
+    "parsed, the controller should close the connection.",
     apis="BrokerHeartbeat",
     source="RequestHeader.parse; RequestContext.parseRequest",
     mutant=KEEPS_OPEN,
@@ -140,8 +140,8 @@ async def tag_in_the_body(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-COD-06", Level.MUST, "a tagged field longer than its frame closes the connection",
-    rule="When a tagged field claims more bytes than its frame has left, the controller must close the connection.",
+    "C-COD-06", Level.SHOULD, "a tagged field longer than its frame closes the connection",
+    rule="When a tagged field claims more bytes than its frame has left, the controller should close the connection.",
     apis="BrokerHeartbeat",
     source="RequestContext.parseRequest",
     mutant=KEEPS_OPEN,
@@ -151,8 +151,8 @@ async def long_tag(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-COD-07", Level.MUST, "a truncated request body closes the connection",
-    rule="When a frame ends before the last field of the request body, the controller must close the connection.",
+    "C-COD-07", Level.SHOULD, "a truncated request body closes the connection",
+    rule="When a frame ends before the last field of the request body, the controller should close the connection.",
     apis="BrokerHeartbeat",
     source="RequestContext.parseRequest",
     mutant=KEEPS_OPEN,
@@ -173,8 +173,8 @@ async def long_body(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-COD-09", Level.MUST, "an array longer than its frame closes the connection at once",
-    rule="When an array claims more elements than its frame could hold, the controller must close the connection at "
+    "C-COD-09", Level.SHOULD, "an array longer than its frame closes the connection at once",
+    rule="When an array claims more elements than its frame could hold, the controller should close the connection at "
     "once.",
     apis="CreateTopics v5+",
     source="MessageDataGenerator.generateVariableLengthReader",
@@ -186,8 +186,9 @@ async def long_array(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-COD-10", Level.MUST, "a string longer than its frame closes the connection at once",
-    rule="When a string claims more bytes than its frame has left, the controller must close the connection at once.",
+    "C-COD-10", Level.SHOULD, "a string longer than its frame closes the connection at once",
+    rule="When a string claims more bytes than its frame has left, the controller should close the connection at "
+    "once.",
     apis="BrokerRegistration",
     source="Readable.readString",
     mutant=KEEPS_OPEN,
@@ -198,9 +199,9 @@ async def long_string(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-COD-11", Level.MUST, "null in a non-nullable string closes the connection",
-    rule="When a request has null in a string that its schema does not declare nullable, the controller must close the "
-    "connection.",
+    "C-COD-11", Level.SHOULD, "null in a non-nullable string closes the connection",
+    rule="When a request has null in a string that its schema does not declare nullable, the controller should close "
+    "the connection.",
     apis="BrokerRegistration",
     source="MessageDataGenerator.generateVariableLengthReader",
     mutant=KEEPS_OPEN,
@@ -213,8 +214,8 @@ async def null_string(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-COD-12", Level.MUST, "an array with a negative length closes the connection",
-    rule="When an array of a non-flexible version has a length below -1, the controller must close the connection.",
+    "C-COD-12", Level.SHOULD, "an array with a negative length closes the connection",
+    rule="When an array of a non-flexible version has a length below -1, the controller should close the connection.",
     apis="DeleteTopics v0-3",
     source="MessageDataGenerator.generateVariableLengthReader",
     mutant=KEEPS_OPEN,
@@ -225,8 +226,8 @@ async def negative_array(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-COD-13", Level.MUST, "an unknown API key closes the connection",
-    rule="When a request has an API key that the controller does not know, the controller must close the connection "
+    "C-COD-13", Level.SHOULD, "an unknown API key closes the connection",
+    rule="When a request has an API key that the controller does not know, the controller should close the connection "
     "without a response.",
     source="EdgeCaseRequestTest.testInvalidApiKeyRequest",
     mutant=KEEPS_OPEN,
@@ -249,9 +250,9 @@ async def broker_api(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-COD-15", Level.MUST, "a version that ApiVersions does not list closes the connection",
+    "C-COD-15", Level.SHOULD, "a version that ApiVersions does not list closes the connection",
     rule="When a request other than ApiVersions has a version outside the range that the controller lists, the "
-    "controller must close the connection.",
+    "controller should close the connection.",
     apis="BrokerHeartbeat",
     source="EdgeCaseRequestTest.testInvalidApiVersionRequest",
     mutant=KEEPS_OPEN,
@@ -311,8 +312,8 @@ async def every_version(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-COD-18", Level.MUST, "a ClientId longer than its frame closes the connection",
-    rule="When the ClientId of a request header claims more bytes than the frame has, the controller must close the "
+    "C-COD-18", Level.SHOULD, "a ClientId longer than its frame closes the connection",
+    rule="When the ClientId of a request header claims more bytes than the frame has, the controller should close the "
     "connection.",
     apis="BrokerHeartbeat",
     source="RequestHeader.parse",

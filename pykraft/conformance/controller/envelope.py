@@ -121,9 +121,9 @@ async def addresses(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-ENV-04", Level.MUST, "unparsable RequestData gets UNSUPPORTED_VERSION, and the connection stays open",
-    rule="A controller must respond with UNSUPPORTED_VERSION to an Envelope whose RequestData is empty, truncated, or "
-    "of an unknown API or version, and must not close the broker's connection.",
+    "C-ENV-04", Level.SHOULD, "unparsable RequestData gets UNSUPPORTED_VERSION, and the connection stays open",
+    rule="A controller should respond with UNSUPPORTED_VERSION to an Envelope whose RequestData is empty, truncated, "
+    "or of an unknown API or version, and should not close the broker's connection.",
     apis="Envelope, DeleteTopics",
     source="EnvelopeUtils.parseForwardedRequestHeader; EnvelopeUtils.parseForwardedRequest",
     mutant=ACCEPTED,
@@ -143,9 +143,9 @@ async def unreadable(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-ENV-05", Level.MUST, "an Envelope with an API that is not forwardable gets INVALID_REQUEST",
-    rule="A controller must reject an Envelope with INVALID_REQUEST when the request inside is of an API that brokers "
-    "do not forward, such as Fetch, ApiVersions or Envelope.",
+    "C-ENV-05", Level.SHOULD, "an Envelope with an API that is not forwardable gets INVALID_REQUEST",
+    rule="A controller should reject an Envelope with INVALID_REQUEST when the request inside is of an API that "
+    "brokers do not forward, such as Fetch, ApiVersions or Envelope.",
     apis="Envelope, Fetch v13+",
     source="EnvelopeUtils.handleEnvelopeRequest",
     mutant=ACCEPTED,

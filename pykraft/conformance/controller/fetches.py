@@ -16,7 +16,9 @@ from pykraft.conformance.case import (
     concurrently,
     expect,
     expect_errors,
+    expect_rejection,
     on,
+    recommended,
     require,
 )
 from pykraft.conformance.controller.batches import read_batches
@@ -65,8 +67,9 @@ async def fetch_of_new_records(controller: Controller) -> FetchRequestData:
 
 @GROUP.case(
     "C-FET-01", Level.MUST, "a Fetch at offset 0 gets the first records or a SnapshotId",
-    rule="To a Fetch at offset 0, the quorum leader must respond with its CurrentLeader, its HighWatermark, and either "
-    "the batches from offset 0 or the SnapshotId of a snapshot that ends at or after its log start offset.",
+    rule="To a Fetch at offset 0, the quorum leader must respond with its CurrentLeader, its HighWatermark, and "
+    "either the batches from offset 0 or a SnapshotId. LogStartOffset should be 0 with the batches, and at most the "
+    "end offset of the snapshot.",
     apis="Fetch v13+",
     source="KafkaRaftClient.handleFetchRequest",
     mutant=WITHOUT_RECORDS,
@@ -83,7 +86,8 @@ async def from_the_beginning(controller: Controller) -> None:
         partition.high_watermark,
     )
     if partition.snapshot_id.epoch < 0:
-        expect(partition, log_start_offset=0)
+        with recommended():
+            expect(partition, log_start_offset=0)
         require(
             first_batch(partition).base_offset == 0,
             "baseOffset of the first batch",
@@ -92,12 +96,9 @@ async def from_the_beginning(controller: Controller) -> None:
         )
     else:
         end = partition.snapshot_id.end_offset
-        require(
-            0 <= partition.log_start_offset <= end,
-            f"{PARTITION}.logStartOffset",
-            f"0 to {end}",
-            partition.log_start_offset,
-        )
+        with recommended():
+            start = partition.log_start_offset
+            require(0 <= start <= end, f"{PARTITION}.logStartOffset", f"0 to {end}", start)
 
 
 @GROUP.case(
@@ -135,8 +136,8 @@ async def topic_by_name(controller: Controller) -> None:
 
 @GROUP.case(
     "C-FET-04", Level.MUST, "a wrong ClusterId gets INCONSISTENT_CLUSTER_ID, and a null ClusterId is accepted",
-    rule="The quorum leader must reject a Fetch with the ClusterId of another cluster with a top-level "
-    "INCONSISTENT_CLUSTER_ID, and accept a Fetch whose ClusterId is null.",
+    rule="The quorum leader must reject a Fetch with the ClusterId of another cluster with a top-level error, and "
+    "accept a Fetch whose ClusterId is null. The error should be INCONSISTENT_CLUSTER_ID.",
     apis="Fetch v13+",
     source="KafkaRaftClientTest.testFetchRequestClusterIdValidation",
     mutant=ACCEPTED,
@@ -145,7 +146,7 @@ async def another_cluster(controller: Controller) -> None:
     request = await fetch_at_end(controller)
     expect(await fetch(controller, request), error_code=ErrorCode.NONE)
     request.cluster_id = uuid_to_text(random_uuid(controller.random))
-    expect(await controller.send(request), error_code=ErrorCode.INCONSISTENT_CLUSTER_ID)
+    expect_rejection(await controller.send(request), ErrorCode.INCONSISTENT_CLUSTER_ID)
 
 
 @GROUP.case(
@@ -465,12 +466,14 @@ async def epoch_without_records(controller: Controller) -> None:
     mutant=on("Fetch", change={"responses": {"partitions": {"diverging_epoch": {"end_offset": 1}}}}),
 )  # fmt: skip
 async def diverging_epoch(controller: Controller) -> None:
-    epoch = (await leadership(controller)).leader_epoch
+    epoch, no_earlier = (await leadership(controller)).leader_epoch, "the log has no records of an earlier epoch"
+    if epoch < 2:
+        raise SkippedError(no_earlier)
     response = await fetch(controller, fetch_request(epoch, BEYOND, epoch - 1))
     expect(response, error_code=ErrorCode.NONE)
     end = response.diverging_epoch
     if response.snapshot_id.epoch >= 0 or end.epoch == 0:
-        raise SkippedError("the log has no records of an earlier epoch")
+        raise SkippedError(no_earlier)
     require(0 < end.epoch < epoch, f"{PARTITION}.divergingEpoch.epoch", f"1 to {epoch - 1}", end.epoch)
     following = first_batch(await fetch(controller, fetch_request(epoch, end.end_offset, end.epoch)))
     is_next = following.base_offset == end.end_offset and following.leader_epoch > end.epoch

@@ -80,9 +80,9 @@ async def correlation_ids(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-FRM-04", Level.MUST, "a negative frame size closes that connection and no other",
-    rule="When a frame's size prefix is negative, the controller must close that connection and keep serving its other "
-    "connections.",
+    "C-FRM-04", Level.SHOULD, "a negative frame size closes that connection and no other",
+    rule="When a frame's size prefix is negative, the controller should close that connection and keep serving its "
+    "other connections.",
     source="NetworkReceive.readFrom",
     mutant=KEEPS_OPEN,
 )  # fmt: skip
@@ -116,8 +116,8 @@ async def empty(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-FRM-07", Level.MUST, "a truncated request header closes the connection",
-    rule="When a frame ends inside the request header, the controller must close the connection without a response.",
+    "C-FRM-07", Level.SHOULD, "a truncated request header closes the connection",
+    rule="When a frame ends inside the request header, the controller should close the connection without a response.",
     source="EdgeCaseRequestTest.testMalformedHeaderRequest",
     mutant=KEEPS_OPEN,
 )  # fmt: skip
@@ -128,8 +128,8 @@ async def half_a_header(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-FRM-08", Level.MUST, "EOF inside a frame closes the connection without a response",
-    rule="When a client closes its side of the connection before a frame is complete, the controller must close the "
+    "C-FRM-08", Level.SHOULD, "EOF inside a frame closes the connection without a response",
+    rule="When a client closes its side of the connection before a frame is complete, the controller should close the "
     "connection without handling the partial request.",
     source="NetworkReceive.readFrom",
     mutant=KEEPS_OPEN,
@@ -191,8 +191,8 @@ async def lost_connections(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-FRM-12", Level.MUST, "a client that never reads its responses does not block other clients",
-    rule="A client that sends requests and never reads the responses must not keep the controller from handling "
+    "C-FRM-12", Level.SHOULD, "a client that never reads its responses does not block other clients",
+    rule="A client that sends requests and never reads the responses should not keep the controller from handling "
     "heartbeats on other connections.",
     apis="BrokerRegistration, BrokerHeartbeat, Fetch v13+",
     source="SocketServer.processCompletedReceives",

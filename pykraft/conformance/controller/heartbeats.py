@@ -4,7 +4,18 @@ from __future__ import annotations
 
 from typing import Final
 
-from pykraft.conformance.case import Group, Level, SkippedError, expect, expect_errors, on, only, require
+from pykraft.conformance.case import (
+    Group,
+    Level,
+    SkippedError,
+    expect,
+    expect_rejection,
+    expect_rejections,
+    on,
+    only,
+    require,
+)
+from pykraft.conformance.controller.brokers import Broker
 from pykraft.conformance.controller.partitions import created_partition, new_partition
 from pykraft.conformance.controller.target import Controller
 from pykraft.image.model import NO_LEADER, PartitionRegistration
@@ -31,21 +42,21 @@ def _leaders(state: PartitionRegistration) -> str:
 
 @GROUP.case(
     "C-HB-01", Level.MUST, "a heartbeat of an unregistered broker gets STALE_BROKER_EPOCH",
-    rule="A controller must respond to the heartbeat of a broker that is not registered with STALE_BROKER_EPOCH and "
-    "IsFenced.",
+    rule="A controller must reject the heartbeat of a broker that is not registered. The response should have "
+    "STALE_BROKER_EPOCH and IsFenced.",
     apis="BrokerHeartbeat",
     source="ClusterControlManager.checkBrokerEpoch",
     mutant=on("BrokerHeartbeat", change={"error_code": "NONE"}),
 )  # fmt: skip
 async def not_registered(controller: Controller) -> None:
     broker = await controller.broker()
-    expect(await broker.heartbeat(), error_code=ErrorCode.STALE_BROKER_EPOCH, is_fenced=True)
+    expect_rejection(await broker.heartbeat(), ErrorCode.STALE_BROKER_EPOCH, is_fenced=True)
 
 
 @GROUP.case(
     "C-HB-02", Level.MUST, "a heartbeat with a wrong BrokerEpoch gets STALE_BROKER_EPOCH",
-    rule="A controller must reject a heartbeat whose BrokerEpoch is lower or higher than that of the registration with "
-    "STALE_BROKER_EPOCH.",
+    rule="A controller must reject a heartbeat whose BrokerEpoch is lower or higher than that of the registration. "
+    "The error should be STALE_BROKER_EPOCH.",
     apis="BrokerRegistration, BrokerHeartbeat",
     source="ClusterControlManager.checkBrokerEpoch",
     mutant=on("BrokerHeartbeat", change={"error_code": "NONE"}),
@@ -54,7 +65,7 @@ async def another_epoch(controller: Controller) -> None:
     (broker,) = await controller.live_brokers(1)
     epochs = {"BrokerEpoch - 1": broker.epoch - 1, "BrokerEpoch + 1": broker.epoch + 1}
     codes = {label: (await broker.heartbeat(broker_epoch=epoch)).error_code for label, epoch in epochs.items()}
-    expect_errors(dict.fromkeys(epochs, ErrorCode.STALE_BROKER_EPOCH), codes)
+    expect_rejections(codes, ErrorCode.STALE_BROKER_EPOCH)
 
 
 @GROUP.case(
@@ -114,8 +125,8 @@ async def falls_behind(controller: Controller) -> None:
 
 @GROUP.case(
     "C-HB-07", Level.MUST, "WantFence fences an active broker, and a heartbeat without it unfences the broker",
-    rule="A controller must fence an unfenced broker that sends WantFence, and unfence it at its next heartbeat "
-    "without WantFence.",
+    rule="A controller must fence an unfenced broker that sends WantFence, unfence it at its next heartbeat without "
+    "WantFence, and write both to the log.",
     apis="BrokerRegistration, BrokerHeartbeat",
     source="BrokerHeartbeatManager.calculateNextBrokerState",
     mutant=NOT_FENCED,
@@ -123,7 +134,15 @@ async def falls_behind(controller: Controller) -> None:
 async def fenced_and_back(controller: Controller) -> None:
     (broker,) = await controller.live_brokers(1)
     expect(await broker.heartbeat(want_fence=True), error_code=ErrorCode.NONE, is_fenced=True)
+    await _expect_in_log(controller, broker, fenced=True)
     expect(await broker.heartbeat(), error_code=ErrorCode.NONE, is_fenced=False)
+    await _expect_in_log(controller, broker, fenced=False)
+
+
+async def _expect_in_log(controller: Controller, broker: Broker, *, fenced: bool) -> None:
+    if controller.serves_log:
+        found = (await controller.registration(broker)).fenced
+        require(found == fenced, "the broker is fenced in the metadata log", fenced, found)
 
 
 @GROUP.case(

@@ -114,9 +114,9 @@ def _leader_in(value: bytes) -> int:
 
 
 @GROUP.case(
-    "C-LOG-03", Level.MUST, "every leader epoch begins with a LeaderChangeMessage",
-    rule="The first batch of each leader epoch must be a control batch that begins with a LeaderChangeMessage naming "
-    "that epoch's leader.",
+    "C-LOG-03", Level.SHOULD, "every leader epoch begins with a LeaderChangeMessage",
+    rule="The first batch of each leader epoch should be a control batch that begins with a LeaderChangeMessage "
+    "naming that epoch's leader.",
     apis="Fetch v13+",
     source="LeaderState.appendStartOfEpochControlRecords",
     mutant=log_with(NoOpRecord()),

@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import Final
 
-from pykraft.conformance.case import Group, Level, Option, expect, expect_error_pairs, on, require
+from pykraft.conformance.case import Group, Level, Option, expect, expect_error_pairs, expect_rejection, on, require
 from pykraft.conformance.controller.partitions import new_partition
 from pykraft.conformance.controller.quorum_requests import expect_reachable
 from pykraft.conformance.controller.target import Controller
@@ -125,8 +125,8 @@ async def unknown_controller(controller: Controller) -> None:
 
 @GROUP.case(
     "C-CLU-06", Level.MUST, "after UnregisterBroker, heartbeats get STALE_BROKER_EPOCH until a new registration",
-    rule="A controller must reject the heartbeats of an unregistered broker with STALE_BROKER_EPOCH, and let that "
-    "broker register and be unfenced again.",
+    rule="A controller must reject the heartbeats of an unregistered broker, and let that broker register and be "
+    "unfenced again. The error should be STALE_BROKER_EPOCH.",
     apis="BrokerRegistration, BrokerHeartbeat, UnregisterBroker",
     source="ClusterControlManager.checkBrokerEpoch",
     mutant=on("BrokerHeartbeat", nth=2, change={"error_code": "NONE"}),
@@ -134,7 +134,7 @@ async def unknown_controller(controller: Controller) -> None:
 async def unregistered_alive(controller: Controller) -> None:
     (broker,) = await controller.live_brokers(1)
     expect(await controller.send(UnregisterBrokerRequestData(broker.id)), error_code=ErrorCode.NONE)
-    expect(await broker.heartbeat(), error_code=ErrorCode.STALE_BROKER_EPOCH)
+    expect_rejection(await broker.heartbeat(), ErrorCode.STALE_BROKER_EPOCH)
     await broker.serve()
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from itertools import pairwise
 from typing import Final
 
-from pykraft.conformance.case import Group, Level, expect, expect_errors, on, require
+from pykraft.conformance.case import Group, Level, expect, expect_rejections, on, require
 from pykraft.conformance.controller.target import Controller
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.allocate_producer_ids_request import AllocateProducerIdsRequestData
@@ -52,8 +52,8 @@ async def blocks(controller: Controller) -> None:
 
 @GROUP.case(
     "C-PID-02", Level.MUST, "AllocateProducerIds with a wrong BrokerEpoch gets STALE_BROKER_EPOCH",
-    rule="A controller must reject AllocateProducerIds with STALE_BROKER_EPOCH when the sender is not registered or "
-    "its BrokerEpoch is stale.",
+    rule="A controller must reject AllocateProducerIds when the sender is not registered or its BrokerEpoch is stale. "
+    "The error should be STALE_BROKER_EPOCH.",
     apis="BrokerRegistration, BrokerHeartbeat, AllocateProducerIds",
     source="ClusterControlManager.checkBrokerEpoch",
     mutant=on("AllocateProducerIds", change={"error_code": "NONE"}),
@@ -67,7 +67,7 @@ async def other_broker_epoch(controller: Controller) -> None:
             ("unregistered broker", unknown.id, 0),
         )
     }
-    expect_errors(dict.fromkeys(found, ErrorCode.STALE_BROKER_EPOCH), found)
+    expect_rejections(found, ErrorCode.STALE_BROKER_EPOCH)
 
 
 @GROUP.case(

@@ -6,7 +6,17 @@ from typing import Final
 
 from msgspec.structs import astuple
 
-from pykraft.conformance.case import Group, Level, SkippedError, expect, expect_errors, on, one_of, require
+from pykraft.conformance.case import (
+    Group,
+    Level,
+    SkippedError,
+    expect,
+    expect_errors,
+    expect_rejection,
+    expect_rejections,
+    on,
+    require,
+)
 from pykraft.conformance.controller.brokers import UNUSED_PORT
 from pykraft.conformance.controller.target import Controller
 from pykraft.image.metadata_image import MetadataImage
@@ -51,8 +61,8 @@ async def new_broker(controller: Controller) -> None:
 
 @GROUP.case(
     "C-REG-02", Level.MUST, "a registration with a wrong ClusterId gets INCONSISTENT_CLUSTER_ID",
-    rule="A controller must reject a registration whose ClusterId is empty or of another cluster with "
-    "INCONSISTENT_CLUSTER_ID and BrokerEpoch -1.",
+    rule="A controller must reject a registration whose ClusterId is empty or of another cluster. The response should "
+    "have INCONSISTENT_CLUSTER_ID and BrokerEpoch -1.",
     apis="BrokerRegistration",
     source="ClusterControlManagerTest.testRegistrationWithIncorrectClusterId",
     mutant=ACCEPTED,
@@ -61,13 +71,13 @@ async def another_cluster(controller: Controller) -> None:
     broker = await controller.broker()
     for cluster_id in (uuid_to_text(random_uuid(controller.random)), ""):
         response = await broker.register(cluster_id=cluster_id)
-        expect(response, error_code=ErrorCode.INCONSISTENT_CLUSTER_ID, broker_epoch=-1)
+        expect_rejection(response, ErrorCode.INCONSISTENT_CLUSTER_ID, broker_epoch=-1)
 
 
 @GROUP.case(
     "C-REG-03", Level.MUST, "a broker that does not support the finalized metadata.version gets UNSUPPORTED_VERSION",
-    rule="A controller must reject a registration with UNSUPPORTED_VERSION when the broker's range of metadata.version "
-    "does not include the finalized level.",
+    rule="A controller must reject a registration when the broker's range of metadata.version does not include the "
+    "finalized level. The error should be UNSUPPORTED_VERSION.",
     apis="BrokerRegistration, Fetch v13+",
     source="ClusterControlManagerTest.testRegistrationWithUnsupportedMetadataVersion",
     mutant=ACCEPTED,
@@ -79,7 +89,7 @@ async def other_metadata_version(controller: Controller) -> None:
     for lowest, highest in ((level + 1, level + 1), (1, level - 1)):
         response = await broker.register(features=[Feature(FEATURE_NAME, lowest, highest), *others])
         codes[f"levels {lowest} to {highest}, finalized {level}"] = response.error_code
-    expect_errors(dict.fromkeys(codes, ErrorCode.UNSUPPORTED_VERSION), codes)
+    expect_rejections(codes, ErrorCode.UNSUPPORTED_VERSION)
 
 
 @GROUP.case(
@@ -132,7 +142,8 @@ async def feature_of_newer_brokers(controller: Controller) -> None:
 @GROUP.case(
     "C-REG-07", Level.MUST, "a second incarnation of an active broker gets DUPLICATE_BROKER_REGISTRATION",
     rule="While a broker has a valid session, a controller must reject a registration of the same BrokerId with "
-    "another IncarnationId with DUPLICATE_BROKER_REGISTRATION, and keep the first incarnation unfenced.",
+    "another IncarnationId, and keep the first incarnation unfenced. The error should be "
+    "DUPLICATE_BROKER_REGISTRATION.",
     apis="BrokerRegistration, BrokerHeartbeat",
     source="ClusterControlManager.registerBroker; KIP-631",
     mutant=on("BrokerRegistration", nth=2, change={"error_code": "NONE"}),
@@ -140,7 +151,7 @@ async def feature_of_newer_brokers(controller: Controller) -> None:
 async def another_incarnation(controller: Controller) -> None:
     (broker,) = await controller.live_brokers(1)
     response = await broker.register(incarnation_id=random_uuid(controller.random))
-    expect(response, error_code=ErrorCode.DUPLICATE_BROKER_REGISTRATION, broker_epoch=-1)
+    expect_rejection(response, ErrorCode.DUPLICATE_BROKER_REGISTRATION, broker_epoch=-1)
     expect(await broker.heartbeat(), error_code=ErrorCode.NONE, is_fenced=False)
 
 
@@ -218,7 +229,7 @@ async def back_after_shutdown(controller: Controller) -> None:
 @GROUP.case(
     "C-REG-12", Level.MUST, "a heartbeat of a replaced incarnation gets STALE_BROKER_EPOCH",
     rule="Once a new incarnation of a broker has registered, a controller must reject heartbeats with the previous "
-    "BrokerEpoch with STALE_BROKER_EPOCH.",
+    "BrokerEpoch. The error should be STALE_BROKER_EPOCH.",
     apis="BrokerRegistration, BrokerHeartbeat",
     source="ClusterControlManager.checkBrokerEpoch",
     mutant=on("BrokerHeartbeat", change={"error_code": "NONE"}),
@@ -228,13 +239,13 @@ async def replaced(controller: Controller) -> None:
     epoch = broker.epoch
     broker.restart()
     expect(await broker.register(), error_code=ErrorCode.NONE)
-    expect(await broker.heartbeat(broker_epoch=epoch), error_code=ErrorCode.STALE_BROKER_EPOCH)
+    expect_rejection(await broker.heartbeat(broker_epoch=epoch), ErrorCode.STALE_BROKER_EPOCH)
 
 
 @GROUP.case(
     "C-REG-13", Level.MUST, "without a migration, IsMigratingZkBroker gets BROKER_ID_NOT_REGISTERED",
-    rule="A controller that does not migrate from ZooKeeper must reject a registration that has IsMigratingZkBroker "
-    "with BROKER_ID_NOT_REGISTERED.",
+    rule="A controller that does not migrate from ZooKeeper must reject a registration that has IsMigratingZkBroker. "
+    "The error should be BROKER_ID_NOT_REGISTERED.",
     apis="BrokerRegistration v1+",
     source="BrokerRegistrationRequestTest.testRegisterZkWithKRaftMigrationDisabled",
     mutant=ACCEPTED,
@@ -243,13 +254,13 @@ async def zookeeper_mode(controller: Controller) -> None:
     if controller.is_migrating:
         raise SkippedError("this controller migrates a cluster from ZooKeeper")
     response = await (await controller.broker()).register(is_migrating_zk_broker=True)
-    expect(response, error_code=ErrorCode.BROKER_ID_NOT_REGISTERED)
+    expect_rejection(response, ErrorCode.BROKER_ID_NOT_REGISTERED)
 
 
 @GROUP.case(
     "C-REG-14", Level.MUST, "missing, reserved or duplicate ids in LogDirs get INVALID_REGISTRATION",
-    rule="From metadata.version 3.7-IV2 on, a controller must reject a registration with INVALID_REGISTRATION when "
-    "LogDirs is empty, or has a reserved id, an id twice, or an id of another broker.",
+    rule="From metadata.version 3.7-IV2 on, a controller must reject a registration when LogDirs is empty, or has a "
+    "reserved id, an id twice, or an id of another broker. The error should be INVALID_REGISTRATION.",
     apis="BrokerRegistration, Fetch v13+",
     source="ClusterControlManagerTest.testRegisterWithDuplicateDirectoryId", since="3.7",
     mutant=ACCEPTED,
@@ -264,7 +275,7 @@ async def wrong_directories(controller: Controller) -> None:
         "another broker's id": [other.directory],
     }
     codes = {label: (await broker.register(log_dirs=directories)).error_code for label, directories in wrong.items()}
-    expect_errors(dict.fromkeys(wrong, ErrorCode.INVALID_REGISTRATION), codes)
+    expect_rejections(codes, ErrorCode.INVALID_REGISTRATION)
 
 
 @GROUP.case(
@@ -353,7 +364,7 @@ async def odd_but_accepted(controller: Controller) -> None:
 @GROUP.case(
     "C-REG-19", Level.MUST, "of two concurrent registrations with one BrokerId, only one gets a valid epoch",
     rule="When two incarnations of one BrokerId register at the same time, the controller must accept heartbeats only "
-    "with the higher of the two epochs, and reject the other with STALE_BROKER_EPOCH.",
+    "with the higher of the two epochs. The other should get STALE_BROKER_EPOCH.",
     apis="BrokerRegistration, BrokerHeartbeat",
     source="ClusterControlManager.checkBrokerEpoch",
     mutant=on("BrokerHeartbeat", change={"error_code": "NONE"}),
@@ -362,11 +373,11 @@ async def at_the_same_time(controller: Controller) -> None:
     broker = await controller.broker()
     requests = [broker.registration(incarnation_id=random_uuid(controller.random)) for _ in range(2)]
     responses = await controller.send_concurrently(*requests)
-    for response in responses:
-        expect(response, error_code=one_of(ErrorCode.NONE, ErrorCode.DUPLICATE_BROKER_REGISTRATION))
+    for response in (each for each in responses if each.error_code):
+        expect_rejection(response, ErrorCode.DUPLICATE_BROKER_REGISTRATION)
     loser, winner = sorted(each.broker_epoch for each in responses)
     broker.epoch = winner
-    expect(await broker.heartbeat(broker_epoch=loser), error_code=ErrorCode.STALE_BROKER_EPOCH)
+    expect_rejection(await broker.heartbeat(broker_epoch=loser), ErrorCode.STALE_BROKER_EPOCH)
     expect(await broker.heartbeat(), error_code=ErrorCode.NONE, is_fenced=False)
 
 

@@ -7,7 +7,7 @@ from typing import Final
 
 import trio
 
-from pykraft.conformance.case import FailedError, Group, Level, expect, expect_errors, on
+from pykraft.conformance.case import FailedError, Group, Level, expect, expect_errors, on, recommended
 from pykraft.conformance.controller.brokers import Broker
 from pykraft.conformance.controller.partitions import new_partition
 from pykraft.conformance.controller.target import Controller
@@ -43,24 +43,32 @@ async def wait_for_shutdown(controller: Controller, *brokers: Broker, others: Se
     raise FailedError(True, f"false for {timeout_s:g} s", "BrokerHeartbeatResponse.shouldShutDown")
 
 
+async def _expect_prompt_shutdown(controller: Controller, broker: Broker) -> None:
+    response = await broker.heartbeat(want_shut_down=True)
+    expect(response, error_code=ErrorCode.NONE)
+    with recommended():
+        expect(response, is_fenced=True, should_shut_down=True)
+    if not response.should_shut_down:
+        await wait_for_shutdown(controller, broker)
+
+
 @GROUP.case(
     "C-SHD-01", Level.MUST, "a broker that leads no partition gets ShouldShutDown at once",
-    rule="When a broker that leads no partition sends WantShutDown, the controller must fence it and set "
-    "ShouldShutDown in the first response.",
+    rule="When a broker that leads no partition sends WantShutDown, the controller must set ShouldShutDown. It should "
+    "do so in the first response, together with IsFenced.",
     apis="BrokerRegistration, BrokerHeartbeat",
     source="BrokerHeartbeatManager.calculateNextBrokerState",
     mutant=STAYS_UP,
 )  # fmt: skip
 async def leads_nothing(controller: Controller) -> None:
     (broker,) = await controller.live_brokers(1)
-    response = await broker.heartbeat(want_shut_down=True)
-    expect(response, error_code=ErrorCode.NONE, is_fenced=True, should_shut_down=True)
+    await _expect_prompt_shutdown(controller, broker)
 
 
 @GROUP.case(
     "C-SHD-02", Level.MUST, "a partition leader gets ShouldShutDown only after its leadership has moved",
     rule="When a partition leader sends WantShutDown, the controller must first move the leadership to another ISR "
-    "member, and set ShouldShutDown only in a later response.",
+    "member, and set ShouldShutDown only in a later response. Until then IsFenced should be false.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, Fetch v13+",
     source="ReplicationControlManagerTest.testProcessBrokerHeartbeatInControlledShutdown",
     mutant=STOPS_AT_ONCE,
@@ -69,7 +77,9 @@ async def hands_over(controller: Controller) -> None:
     first, second = await controller.live_brokers(2)
     partition = await new_partition(controller, first, second)
     response = await first.heartbeat(want_shut_down=True)
-    expect(response, error_code=ErrorCode.NONE, is_fenced=False, should_shut_down=False)
+    expect(response, error_code=ErrorCode.NONE, should_shut_down=False)
+    with recommended():
+        expect(response, is_fenced=False)
     await partition.expect_state(leader=second.id)
     await wait_for_shutdown(controller, first, others=[second])
 
@@ -169,16 +179,15 @@ async def together(controller: Controller) -> None:
 
 @GROUP.case(
     "C-SHD-09", Level.MUST, "a broker that was never unfenced gets ShouldShutDown at once",
-    rule="When a broker that is still fenced sends WantShutDown, the controller must set ShouldShutDown in the first "
-    "response.",
+    rule="When a broker that is still fenced sends WantShutDown, the controller must set ShouldShutDown. It should do "
+    "so in the first response, together with IsFenced.",
     apis="BrokerRegistration, BrokerHeartbeat",
     source="BrokerHeartbeatManager.calculateNextBrokerState",
     mutant=STAYS_UP,
 )  # fmt: skip
 async def never_served(controller: Controller) -> None:
     broker = await controller.fenced_broker()
-    response = await broker.heartbeat(want_shut_down=True)
-    expect(response, error_code=ErrorCode.NONE, is_fenced=True, should_shut_down=True)
+    await _expect_prompt_shutdown(controller, broker)
 
 
 @GROUP.case(
@@ -192,5 +201,5 @@ async def never_served(controller: Controller) -> None:
 async def leads_nothing_new(controller: Controller) -> None:
     first, second = await controller.live_brokers(2)
     await controller.topic([first, second])
-    expect(await first.heartbeat(want_shut_down=True), error_code=ErrorCode.NONE, is_fenced=False)
+    expect(await first.heartbeat(want_shut_down=True), error_code=ErrorCode.NONE)
     await (await new_partition(controller, first, second)).expect_state(leader=second.id, isr=(second.id,))

@@ -9,7 +9,17 @@ from typing import Final
 from msgspec.structs import replace
 
 from pykraft.client.metadata_log import fetch_request, fetch_snapshot_request
-from pykraft.conformance.case import Group, Level, SkippedError, expect, expect_errors, on, only, require
+from pykraft.conformance.case import (
+    Group,
+    Level,
+    SkippedError,
+    expect,
+    expect_errors,
+    expect_rejection,
+    on,
+    only,
+    require,
+)
 from pykraft.conformance.controller.metadata_log import AFTER_FIRST_RECORD, MetadataLog, metadata_partition
 from pykraft.conformance.controller.quorum_requests import describe, expect_leader_endpoint, fetch
 from pykraft.conformance.controller.target import Controller
@@ -48,8 +58,8 @@ async def error_of(controller: Controller, request: FetchSnapshotRequestData) ->
 
 @GROUP.case(
     "C-SNP-01", Level.MUST, "FetchSnapshot with a wrong ClusterId gets INCONSISTENT_CLUSTER_ID",
-    rule="The quorum leader must reject a FetchSnapshot with the ClusterId of another cluster with a top-level "
-    "INCONSISTENT_CLUSTER_ID.",
+    rule="The quorum leader must reject a FetchSnapshot with the ClusterId of another cluster with a top-level error. "
+    "The error should be INCONSISTENT_CLUSTER_ID.",
     apis="FetchSnapshot",
     source="KafkaRaftClientSnapshotTest.testFetchSnapshotRequestClusterIdValidation",
     mutant=ACCEPTED,
@@ -57,7 +67,7 @@ async def error_of(controller: Controller, request: FetchSnapshotRequestData) ->
 async def another_cluster(controller: Controller) -> None:
     request = fetch_snapshot_request(controller.log.leader_epoch, MISSING_SNAPSHOT, 0)
     request.cluster_id = uuid_to_text(random_uuid(controller.random))
-    expect(await controller.send(request), error_code=ErrorCode.INCONSISTENT_CLUSTER_ID)
+    expect_rejection(await controller.send(request), ErrorCode.INCONSISTENT_CLUSTER_ID)
 
 
 @GROUP.case(

@@ -29,6 +29,7 @@ from pykraft.conformance.case import (
 )
 from pykraft.conformance.controller.brokers import Broker
 from pykraft.conformance.controller.discovery import UNKNOWN_QUORUM, AdminBroker, Discovery
+from pykraft.conformance.controller.effects import Effects
 from pykraft.conformance.controller.metadata_log import LOG, MetadataLog
 from pykraft.conformance.controller.silence import Silence
 from pykraft.conformance.needs import Need
@@ -120,6 +121,7 @@ class Controller:
         self.looks_like = next((each for each in reversed(RELEASES) if dict(each.apis) == self.versions), None)
         self.release = settings.like_kafka or self.looks_like or RELEASES[-1]
         """The release whose cases apply."""
+        self._generation = settings.like_kafka or _generation(versions)
         self.is_migrating = versions.zk_migration_ready
         self.features = _broker_features(versions)
         self.random = random.Random(settings.seed)
@@ -133,6 +135,7 @@ class Controller:
         self._discovery = discovery
         self._admin_broker = admin_broker
         self._silence = Silence()
+        self._effects = Effects()
         self._connections: dict[str, WireConnection] = {}
         """The connection of `send` to each address."""
         self._brokers: list[Broker] = []
@@ -175,7 +178,7 @@ class Controller:
     @asynccontextmanager
     async def case(self) -> AsyncIterator[Traffic]:
         """Run a case in the block. Yields the traffic, and afterwards removes what the case has created."""
-        self.traffic = Traffic()
+        self.traffic, self._effects = Traffic(), Effects()
         async with AsyncExitStack() as self._exits:
             try:
                 yield self.traffic
@@ -184,11 +187,27 @@ class Controller:
                 if not await self._has_same_leader():  # The case may have failed because the leader changed.
                     with suppress(FailedError):
                         await self.follow_leader()
+                elif failure.cause is None and not failure.missing:
+                    failure.cause = await self._missing_effect()
                 raise
             finally:
                 with trio.CancelScope(shield=True, deadline=trio.current_time() + 2 * self.settings.timeout_s):
                     await self._remove()
                 self._connections.clear()
+
+    async def _missing_effect(self) -> str | None:
+        """Describe a change that the controller has acknowledged in this case, and that its log lacks."""
+        if self.serves_log and self._effects.may_explain:
+            with trio.move_on_after(self.settings.timeout_s), suppress(FailedError, SkippedError, OSError):
+                has_read_log = self._effects.has_read_log
+                await self.log.read()
+                return self._effects.missing(self.log, has_read_log=has_read_log)
+        return None
+
+    @property
+    def serves_log(self) -> bool:
+        """Whether the controller lists a Fetch in which the metadata log can be read, and responds to it."""
+        return LOG.version(self.versions) is not None and self.offers(LOG.key)
 
     def require_apis(self, case: Case[Any]) -> None:
         """Raises SkippedError when the controller does not list an API of the case, or never responds to it."""
@@ -198,6 +217,8 @@ class Controller:
             if self._admin_broker and need.key in ADMIN_APIS and not case.tests_listener:
                 offers.append(self._admin_broker.versions)
             if all(need.version(each) is None for each in offers):
+                if need.version(NodeApiVersions(self._generation.apis.items())) is None:
+                    raise SkippedError(f"needs {need}, which Kafka {self._generation} does not have")
                 missing.append(need.lacking(self.versions))
         if missing:
             raise MissingApiError(*missing)
@@ -236,7 +257,12 @@ class Controller:
         version = _version(request.API_KEY, versions, version)
         if address not in self._connections or not self._connections[address].is_usable:
             self._connections[address] = await self._connect_to_route(address)
-        return await self._silence.send(self._connections[address], request, version)
+        return await self._send_on(self._connections[address], request, version)
+
+    async def _send_on(self, connection: WireConnection, request: Message, version: int) -> Any:
+        response = await self._silence.send(connection, request, version)
+        self._effects.note(request, response)
+        return response
 
     async def _connect_to_route(self, address: str) -> WireConnection:
         """Raises OSError for the controller, which ends the run, and only FailedError for the broker."""
@@ -253,7 +279,7 @@ class Controller:
         connection = await self.connect(address)
 
         async def send(request: Message, version: int | None = None) -> Any:
-            return await self._silence.send(connection, request, _version(request.API_KEY, self.versions, version))
+            return await self._send_on(connection, request, _version(request.API_KEY, self.versions, version))
 
         return send
 
@@ -263,7 +289,7 @@ class Controller:
         for request in requests:
             address, versions = self._route(request.API_KEY)
             version = _version(request.API_KEY, versions)
-            tasks.append(partial(self._silence.send, await self._connect_to_route(address), request, version))
+            tasks.append(partial(self._send_on, await self._connect_to_route(address), request, version))
         return await concurrently(*tasks)
 
     async def repeat(self, send: Callable[[], Awaitable[T]], until: Callable[[T], bool]) -> T:
@@ -422,6 +448,13 @@ def _version(key: int, versions: NodeApiVersions, exactly: int | None = None, at
     if (version := need.version(versions)) is None:
         raise MissingApiError(need.lacking(versions))
     return version
+
+
+def _generation(response: ApiVersionsResponseData) -> Release:
+    """Return the oldest release with the controller's highest metadata.version. Its APIs are what can be missing."""
+    highest = next((each.max_version for each in response.supported_features if each.name == FEATURE_NAME), None)
+    able = (each for each in RELEASES if highest is not None and each.metadata_versions[-1] >= highest)
+    return next(able, RELEASES[-1])
 
 
 def _broker_features(response: ApiVersionsResponseData) -> list[Feature]:

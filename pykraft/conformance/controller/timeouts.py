@@ -25,6 +25,7 @@ from pykraft.conformance.case import (
     setting_up,
 )
 from pykraft.conformance.controller.brokers import Broker
+from pykraft.conformance.controller.effects import NOT_FENCED
 from pykraft.conformance.controller.observation import Failures, Observation
 from pykraft.conformance.controller.quorum_requests import describe, vote
 from pykraft.conformance.controller.target import BROKER_IDS, Controller
@@ -90,8 +91,7 @@ async def restarts(controller: Controller, broker: Broker, session: float) -> No
     expect(await broker.heartbeat(), error_code=ErrorCode.NONE)
     responded_s = trio.current_time()
     incarnation, latest_s = random_uuid(controller.random), responded_s + session * (1 + SLACK) + SLACK_S
-    while (response := await broker.register(incarnation_id=incarnation)).error_code:
-        expect(response, error_code=ErrorCode.DUPLICATE_BROKER_REGISTRATION)
+    while (await broker.register(incarnation_id=incarnation)).error_code:
         late_s = trio.current_time() - responded_s
         require(
             trio.current_time() < latest_s,
@@ -117,10 +117,9 @@ async def stops_heartbeats(controller: Controller, broker: Broker, session: floa
         after_s = trio.current_time() - begun_s
         if found is None or found.fenced:
             break
-        is_late = after_s > session * (1 + SLACK) + SLACK_S
-        require(
-            not is_late, "broker without heartbeats", f"fenced after {session:g} s", f"unfenced after {after_s:.1f} s"
-        )
+        if after_s > session * (1 + SLACK) + SLACK_S:
+            wanted, got = f"fenced after {session:g} s", f"unfenced after {after_s:.1f} s"
+            raise FailedError(wanted, got, "broker without heartbeats", cause=NOT_FENCED)
         await trio.sleep(session / PROBES_IN_SESSION)
     require(found, "metadata log", f"broker {broker.id}", "no such broker")
     # Its last heartbeat was a little earlier.
@@ -153,8 +152,8 @@ SESSION: Final = Observation(watch)
 
 @GROUP.case(
     "C-TIM-01", Level.MUST, "a new incarnation can register only after the session of the previous one has expired",
-    rule="A controller must reject a new incarnation of a broker with DUPLICATE_BROKER_REGISTRATION for "
-    "broker.session.timeout.ms after the last heartbeat of the previous one, and accept it soon after that.",
+    rule="A controller must reject a new incarnation of a broker for broker.session.timeout.ms after the last "
+    "heartbeat of the previous one, and accept it soon after that.",
     apis="BrokerRegistration, BrokerHeartbeat",
     source="BrokerHeartbeatManager.hasValidSession",
     mutant=on("BrokerRegistration", nth=5, change={"error_code": "NONE"}),

@@ -1,0 +1,102 @@
+"""Finds the acknowledged change that the metadata log lacks, so that the cases that fail for it share one cause."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from pykraft.conformance.controller.metadata_log import MetadataLog
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.protocol.message import Message
+from pykraft.protocol.messages.alter_partition_request import AlterPartitionRequestData
+from pykraft.protocol.messages.broker_heartbeat_request import BrokerHeartbeatRequestData
+from pykraft.protocol.messages.broker_registration_request import BrokerRegistrationRequestData
+from pykraft.protocol.messages.create_topics_request import CreateTopicsRequestData
+from pykraft.protocol.messages.fetch_request import FetchRequestData
+from pykraft.protocol.records.broker_registration_change_record import BrokerRegistrationChangeRecord
+from pykraft.protocol.records.fence_broker_record import FenceBrokerRecord
+from pykraft.protocol.records.partition_change_record import PartitionChangeRecord
+from pykraft.protocol.records.register_broker_record import RegisterBrokerRecord
+from pykraft.protocol.records.topic_record import TopicRecord
+from pykraft.protocol.records.unfence_broker_record import UnfenceBrokerRecord
+
+NOT_REGISTERED: Final = "registrations are not written to the metadata log"
+NOT_UNFENCED: Final = "unfencing is not written to the metadata log"
+NOT_CREATED: Final = "new topics are not written to the metadata log"
+NOT_FENCED: Final = "fencing is not written to the metadata log"
+NO_ISR_CHANGE: Final = "ISR changes are not written to the metadata log"
+STILL_LEADS: Final = "fenced brokers keep their leaderships"
+_SET_UP: Final = (NOT_REGISTERED, NOT_UNFENCED, NOT_CREATED)
+"""Nearly every case has these changes, so they explain only the failure of a case that has read the log."""
+_FENCE: Final = 1
+"""The value of Fenced in a BrokerRegistrationChangeRecord; -1 unfences."""
+
+Effect = tuple[str, object]
+"""The cause if a change is missing, and the broker id, topic name or topic id that the change is about."""
+
+
+class Effects:
+    """The changes that the controller has acknowledged during one case."""
+
+    def __init__(self) -> None:
+        self.has_read_log = False
+        self._acknowledged: list[Effect] = []
+
+    @property
+    def may_explain(self) -> bool:
+        """Whether a missing change could be why the case has failed."""
+        return any(self.has_read_log or cause not in _SET_UP for cause, _ in self._acknowledged)
+
+    def note(self, request: Message, response: Any) -> None:
+        """Keep the changes that a response acknowledges."""
+        add = self._acknowledged.append
+        match request:
+            case FetchRequestData():
+                self.has_read_log = True
+            case BrokerRegistrationRequestData() if not response.error_code:
+                add((NOT_REGISTERED, request.broker_id))
+            case BrokerHeartbeatRequestData() if not response.error_code:
+                was_unfenced = (NOT_UNFENCED, request.broker_id) in self._acknowledged
+                if was_unfenced and (request.want_fence or response.is_fenced):
+                    add((NOT_FENCED, request.broker_id))
+                elif not was_unfenced and not response.is_fenced:
+                    add((NOT_UNFENCED, request.broker_id))
+            case CreateTopicsRequestData() if not request.validate_only:
+                self._acknowledged += [(NOT_CREATED, each.name) for each in response.topics if not each.error_code]
+            case AlterPartitionRequestData() if not response.error_code:
+                for asked, topic in zip(request.topics, response.topics, strict=False):
+                    pairs = zip(asked.partitions, topic.partitions, strict=False)
+                    if any(not new.error_code and new.partition_epoch > old.partition_epoch for old, new in pairs):
+                        add((NO_ISR_CHANGE, asked.topic_id))
+
+    def missing(self, log: MetadataLog, *, has_read_log: bool) -> str | None:
+        """Return the cause for the first change that `log` lacks, if any. `has_read_log` says that of the case."""
+        recorded = {_effect(record.message) for record in log.records}
+        # A snapshot has only the outcome of the changes before it.
+        last_in_snapshot = -1 if log.snapshot is None else log.snapshot.end_offset - 1
+        if any(each.offset <= last_in_snapshot and _effect(each.message) in self._acknowledged for each in log.records):
+            return None
+        for effect in self._acknowledged:
+            if effect not in recorded and (has_read_log or effect[0] not in _SET_UP):
+                return effect[0]
+        fenced = {key for cause, key in self._acknowledged if cause == NOT_FENCED}
+        return STILL_LEADS if fenced & _fenced_leaders(log.image) else None
+
+
+def _effect(record: Message) -> Effect | None:
+    match record:
+        case RegisterBrokerRecord():
+            return NOT_REGISTERED, record.broker_id
+        case BrokerRegistrationChangeRecord() if record.fenced:
+            return NOT_FENCED if record.fenced == _FENCE else NOT_UNFENCED, record.broker_id
+        case FenceBrokerRecord() | UnfenceBrokerRecord():
+            return NOT_FENCED if isinstance(record, FenceBrokerRecord) else NOT_UNFENCED, record.id
+        case TopicRecord():
+            return NOT_CREATED, record.name
+        case PartitionChangeRecord():
+            return NO_ISR_CHANGE, record.topic_id
+    return None
+
+
+def _fenced_leaders(image: MetadataImage) -> set[int]:
+    leaders = {each.leader for topic in image.topics_by_id.values() for each in topic.partitions.values()}
+    return {key for key in leaders if key in image.brokers and image.brokers[key].fenced}
