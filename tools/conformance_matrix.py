@@ -30,7 +30,7 @@ from pykraft.conformance.abilities import abilities
 from pykraft.conformance.case import Option
 from pykraft.conformance.catalog import all_groups
 from pykraft.conformance.causes import causes
-from pykraft.conformance.matrix import Matrix
+from pykraft.conformance.matrix import LEGEND, Matrix
 from pykraft.conformance.report import Report, load, summary
 from pykraft.lab import jars
 from pykraft.lab.cluster import Lab, Node, new_cluster_id
@@ -147,11 +147,13 @@ The results of [`pykraft conformance`](../conformance.md) for Apache Kafka's rel
 for two of them. The row of a group shows the passed cases out of those that ran. Below it are the cases that did not
 pass everywhere; [the rules](rules/README.md) has every case. `tools/conformance` generates this page: do not edit it.
 
+{legend}.
+
 {tables}
 ## Requests and responses
 
 This command writes the whole table as HTML, with a page for each case. A case that did not pass everywhere has all its
-requests and responses there.
+requests and responses there, and each run its command.
 
 ```sh
 pykraft conformance matrix docs/conformance/controllers/*.json.gz --against all --html pages
@@ -297,16 +299,21 @@ def page() -> str:
     for directory, table in TABLES.items():
         prefix = f"{directory}/"
         if reports := {name.removeprefix(prefix): each for name, each in found.items() if name.startswith(prefix)}:
-            tables.append(f"## {table.title}\n\n{table.about}\n\n{Matrix(reports, all_groups()).markdown()}")
-    return PAGE.format(tables="\n".join(tables), runs="\n".join(_run(*each) for each in found.items()))
+            text = Matrix(reports, all_groups()).markdown().replace(f"\n{LEGEND}.\n", "")
+            tables.append(f"## {table.title}\n\n{table.about}\n\n{text}")
+    runs: dict[str, list[str]] = {}
+    for name, report in found.items():
+        runs.setdefault(_run(report), []).append(name)
+    listed = "\n".join(f"- {about}: {', '.join(names)}" for about, names in runs.items())
+    return PAGE.format(legend=LEGEND, tables="\n".join(tables), runs=listed)
 
 
-def _run(name: str, report: Report) -> str:
+def _run(report: Report) -> str:
     about = f"{report.time[:10]}, version {report.suite} of the suite"
     cases = {case.id for group in all_groups() if group.id in report.groups for case in group}
     if later := sorted(cases - {each.id for each in report.cases}):
         about += f", without {', '.join(later)}"
-    return f"- {name}: {about}\n  `{report.command}`"
+    return about
 
 
 def _latest(directory: str, table: Table, column: Column) -> Report | None:

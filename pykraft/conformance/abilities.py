@@ -1,4 +1,4 @@
-"""What an implementation can do so far, each ability judged by a few cases of its main path."""
+"""What an implementation can do so far, and where that departs from the rules."""
 
 from __future__ import annotations
 
@@ -7,53 +7,65 @@ from typing import Final
 
 from pykraft.conformance.report import Ability, Result, Verdict, reason
 
-ABILITIES: Final[Mapping[str, Sequence[str]]] = {
-    "negotiate API versions": ("C-FRM-01", "C-AV-01", "C-AV-02"),
-    "serve the metadata log": ("C-FET-01", "C-FET-12", "C-LOG-01", "C-LOG-04", "C-LOG-13"),
-    "serve snapshots": ("C-SNP-05", "C-SNP-07"),
-    "register a broker": ("C-REG-01", "C-REG-10"),
-    "unfence and fence brokers": ("C-HB-05", "C-HB-07", "C-TIM-07"),
-    "create and delete topics": ("C-TOP-01", "C-TOP-13"),
-    "handle forwarded requests": ("C-ENV-01",),
-    "change an ISR": ("C-ISR-11",),
-    "elect partition leaders": ("C-HB-09", "C-HB-11"),
-    "reassign partitions": ("C-ELE-09",),
-    "change configs": ("C-CFG-01",),
-    "allocate producer ids": ("C-PID-01",),
-    "shut a broker down": ("C-SHD-01", "C-SHD-02"),
-    "survive a failover": ("C-VOT-09", "C-TIM-05"),
-    "survive a crash": ("C-TIM-06",),
-    "migrate from ZooKeeper": ("C-MIG-01", "C-MIG-06", "C-MIG-07"),
-    "register": ("B-REG-01", "B-REG-05", "Z-REG-01"),
-    "send heartbeats": ("B-HB-03", "B-HB-05"),
-    "follow the metadata log": ("B-FET-01", "B-FET-03", "B-FET-04"),
-    "load a snapshot": ("B-SNP-02",),
-    "lead a partition": ("B-APP-01", "Z-LSR-01"),
-    "follow a partition leader": ("B-APP-02", "Z-LSR-02"),
-    "shrink and expand an ISR": ("B-ISR-01", "B-ISR-02", "Z-STP-06"),
-    "forward requests": ("B-FWD-01", "Z-UMR-01"),
-    "give out producer ids": ("B-PID-01", "B-PID-02", "Z-STP-08"),
+ABILITIES: Final[Mapping[str, tuple[str, str]]] = {
+    "negotiate API versions": ("C-FRM-01 C-AV-01 C-AV-05", "C-AV-02 C-AV-09 C-AV-14"),
+    "serve the metadata log": ("C-LOG-01", "C-FET-01 C-FET-12 C-FET-13 C-FET-14 C-LOG-04 C-LOG-13"),
+    "serve snapshots": ("C-SNP-05", "C-SNP-07 C-SNP-08"),
+    "register a broker": ("C-REG-01 C-REG-16 C-REG-20", "C-REG-02 C-REG-07 C-REG-10 C-REG-17"),
+    "unfence a broker": ("C-HB-05 C-HB-08", "C-HB-03 C-HB-04"),
+    "fence a broker": ("C-HB-07 C-TIM-07", "C-TIM-02"),
+    "create a topic": ("C-TOP-01 C-TOP-10 C-TOP-16 C-LOG-07", "C-TOP-03 C-TOP-09 C-TOP-20"),
+    "delete a topic": ("C-TOP-13 C-TOP-18", ""),
+    "handle forwarded requests": ("C-ENV-01 C-ENV-06", ""),
+    "change an ISR": ("C-ISR-11 C-ISR-17", "C-ISR-04 C-ISR-05 C-ISR-08"),
+    "elect partition leaders": ("C-HB-09", "C-HB-10 C-HB-11"),
+    "reassign partitions": ("C-ELE-09 C-ELE-10", "C-ELE-06"),
+    "change configs": ("C-CFG-01 C-CFG-06", ""),
+    "allocate producer ids": ("C-PID-01", "C-PID-03"),
+    "shut a broker down": ("C-SHD-01 C-SHD-02", "C-SHD-08 C-SHD-09"),
+    "survive a failover": ("C-TIM-05", "C-VOT-09"),
+    "survive a crash": ("C-TIM-06", ""),
+    "migrate from ZooKeeper": ("C-MIG-06", "C-MIG-01 C-MIG-07"),
+    "register": ("B-REG-01 B-REG-05 Z-REG-01", "B-REG-02 B-REG-06"),
+    "send heartbeats": ("B-HB-03 B-HB-05", "B-HB-01 B-HB-02"),
+    "follow the metadata log": ("B-FET-03", "B-FET-01 B-FET-04"),
+    "load a snapshot": ("B-SNP-02", "B-SNP-03"),
+    "lead a partition": ("B-APP-01 Z-LSR-01", ""),
+    "follow a partition leader": ("B-APP-02 Z-LSR-02", ""),
+    "shrink an ISR": ("B-ISR-02", "B-ISR-03"),
+    "expand an ISR": ("B-ISR-01", "B-ISR-04"),
+    "send AlterPartition": ("Z-STP-06", ""),
+    "forward requests": ("B-FWD-01 Z-UMR-01", "B-FWD-03"),
+    "give out producer ids": ("B-PID-02 Z-STP-08", "B-PID-01"),
     "survive a controller failover": ("B-LDR-01", "B-LDR-03"),
-    "shut down cleanly": ("B-SHD-01", "B-SHD-03", "Z-STP-07", "Z-STP-09"),
+    "shut down cleanly": ("B-SHD-03 Z-STP-09", "B-SHD-01 Z-STP-07"),
 }
-"""The cases of each ability, for controllers and then for brokers, in the order in which most are implemented."""
+"""For each ability, the cases of which any one shows that it works, and the cases of its details.
+
+Controllers come first, then brokers, each in the order in which most are implemented.
+"""
+_NOT_PASSED: Final = (Verdict.FAIL, Verdict.WARN, Verdict.KNOWN)
 
 
 def abilities(results: Sequence[Result]) -> list[Ability]:
-    """Judge each ability that has a case among the results. Only an ability whose cases all passed is confirmed."""
+    """Judge each ability that a case among the results can show."""
     by_id, found = {each.id: each for each in results}, []
     for name, ids in ABILITIES.items():
-        if cases := [by_id[id_] for id_ in ids if id_ in by_id]:
-            is_complete = all(id_ in by_id for id_ in ids if id_[0] == cases[0].id[0])
-            found.append(Ability(name, *_judged(cases, is_complete=is_complete), [each.id for each in cases]))
+        proofs, details = ([by_id[id_] for id_ in each.split() if id_ in by_id] for each in ids)
+        cases = [each.id for each in (*proofs, *details)]
+        if any(each.verdict in (Verdict.PASS, Verdict.WARN) for each in proofs):
+            departures = [id_ for id_ in cases if by_id[id_].verdict in _NOT_PASSED]
+            found.append(Ability(name, True, ", ".join(departures), cases, departures))
+        elif proofs:
+            found.append(Ability(name, *_why_not(proofs), cases))
     return found
 
 
-def _judged(cases: Sequence[Result], *, is_complete: bool) -> tuple[bool | None, str]:
-    if failed := [each.id for each in cases if each.verdict in (Verdict.FAIL, Verdict.WARN, Verdict.KNOWN)]:
-        return False, f"fails {', '.join(failed)}"
+def _why_not(cases: Sequence[Result]) -> tuple[bool | None, str]:
+    if failed := [each for each in cases if each.verdict in _NOT_PASSED]:
+        first = failed[0]
+        shared = first.cause or (first.step and f"{first.step} fails")
+        return False, shared or f"fails {', '.join(each.id for each in failed)}"
     if blocked := [each for each in cases if each.missing or each.cause]:
-        return False, reason(blocked[0])
-    if others := [each for each in cases if each.verdict is not Verdict.PASS]:
-        return None, reason(others[0]) if others[0].verdict is Verdict.SKIP else "error in the suite"
-    return (True, "") if is_complete else (None, "not all of its cases were selected")
+        return False, reason(min(blocked, key=lambda each: len(each.missing)))
+    return None, reason(cases[0]) if cases[0].verdict is Verdict.SKIP else "error in the suite"

@@ -8,6 +8,9 @@ from typing import Final
 
 from pykraft.conformance.report import Cause, CauseKind, Result, Verdict, differences
 
+WRONG: Final = "Wrong behaviour"
+MISSING: Final = "Missing APIs"
+WARNINGS: Final = "Warnings"
 _FAILED: Final = (Verdict.FAIL, Verdict.WARN)
 _WITH_CAUSE: Final = (*_FAILED, Verdict.SKIP)
 """In the order of urgency, which decides between causes with the same number of cases."""
@@ -27,12 +30,37 @@ def causes(results: Sequence[Result]) -> list[Cause]:
         for key in _keys(result):
             found.setdefault(key, []).append(result)
     titled = [
-        Cause(kind, _title(cases[0]) if kind is CauseKind.DIFFERENCE and len(cases) == 1 else title,
-              [each.id for each in cases])
-        for (kind, title), cases in found.items()
-    ]  # fmt: skip
+        Cause(kind, _shared_title(kind, key, cases), [each.id for each in cases])
+        for (kind, key), cases in found.items()
+    ]
     rank = {each.id: _WITH_CAUSE.index(each.verdict) for each in results if each.verdict in _WITH_CAUSE}
     return sorted(titled, key=lambda cause: (-len(cause.cases), min(rank[id_] for id_ in cause.cases)))
+
+
+def by_urgency(found: Sequence[Cause], results: Sequence[Result]) -> dict[str, list[Cause]]:
+    """Return the causes under their headings, so that missing APIs, which block many cases, hide no wrong behaviour."""
+    warned = {each.id for each in results if each.verdict is Verdict.WARN}
+    sections: dict[str, list[Cause]] = {WRONG: [], MISSING: [], WARNINGS: []}
+    for cause in found:
+        is_mild = warned.issuperset(cause.cases)
+        sections[MISSING if cause.kind is CauseKind.MISSING else WARNINGS if is_mild else WRONG].append(cause)
+    return {heading: each for heading, each in sections.items() if each}
+
+
+def advice(cause: Cause, command: str) -> str | None:
+    """Return what the user of `command` can do about a cause without changing the target, if anything."""
+    if cause.title == "CreateTopics is missing" and "--bootstrap-server" not in command:
+        return "if a broker offers it, give --bootstrap-server"
+    return None
+
+
+def _shared_title(kind: CauseKind, key: str, cases: Sequence[Result]) -> str:
+    if kind is not CauseKind.DIFFERENCE:
+        return key
+    if len(cases) == 1:
+        return _title(cases[0])
+    symptoms = {_symptom(each) for each in cases}
+    return (symptoms.pop() if len(symptoms) == 1 else None) or key
 
 
 def _keys(result: Result) -> Iterator[tuple[CauseKind, str]]:
@@ -44,7 +72,7 @@ def _keys(result: Result) -> Iterator[tuple[CauseKind, str]]:
     if result.cause is not None:
         yield CauseKind.FAULT, result.cause
     elif result.verdict in _FAILED and not result.missing:
-        yield CauseKind.DIFFERENCE, _symptom(result) or _title(result)
+        yield CauseKind.DIFFERENCE, f"{result.step} fails" if result.step else _symptom(result) or _title(result)
 
 
 def _symptom(result: Result) -> str | None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
@@ -45,22 +45,35 @@ class Row(NamedTuple):
 
 
 class Matrix:
-    """Reports by name. Cases and groups have their titles from `current`, by id: a report may have older titles."""
+    """Reports by name, of which `references` are only there for comparison.
 
-    def __init__(self, reports: Mapping[str, Report], current: Sequence[Group[Any]] = ()) -> None:
+    Cases and groups have their titles and levels from `current`, by id: a report may have older ones.
+    """
+
+    def __init__(
+        self, reports: Mapping[str, Report], current: Sequence[Group[Any]] = (), references: Collection[str] = ()
+    ) -> None:
         self.reports = reports
+        self._own = [number for number, name in enumerate(reports) if name not in references]
         self.cases: Mapping[str, Case[Any]] = {case.id: case for group in current for case in group}
         titles = {each.id: each.title for group in current for each in (group, *group)}
         groups = (each for report in reports.values() for each in report.groups.items())
         self.titles = {group: titles.get(group, title) for group, title in groups}
         results = (case for report in reports.values() for case in report.cases)
-        cases = {case.id: replace(case, title=titles.get(case.id, case.title)) for case in results}
+        cases = {
+            each.id: replace(each, title=(now := self.cases.get(each.id, each)).title, level=now.level)
+            for each in results
+        }
         found = [
             {case.id: case for case in report.cases if not _is_for_other_release(case)} for report in reports.values()
         ]
         rows = [Row(cases[id_], [each.get(id_) for each in found]) for id_ in sorted(cases)]
         self.groups = {group: [row for row in rows if row.case.group == group] for group in self.titles}
         """The rows of each group."""
+
+    def is_own(self, row: Row) -> bool:
+        """Return whether the case did not pass in a report that is no reference."""
+        return not Row(row.case, [row.results[number] for number in self._own]).is_same
 
     def markdown(self) -> str:
         """Return a table of all groups with the cases that did not pass everywhere, followed by their outcomes."""
@@ -73,7 +86,7 @@ class Matrix:
                 cells = (SYMBOLS[each.verdict] if each else "" for each in results)
                 lines.append(f"| {case.id} {escape_markdown(case.title)} | {' | '.join(cells)} |")
         lines += ["", f"{LEGEND}."]
-        for row in (row for differing in rows.values() for row in differing):
+        for row in sorted((row for each in rows.values() for row in each), key=lambda row: not self.is_own(row)):
             lines += [
                 "",
                 f"**{row.case.id}** ({row.case.level}) {escape_markdown(row.case.title)}",

@@ -25,7 +25,7 @@ from pykraft.journal.secrets import blank_response
 from pykraft.protocol.errors import ProtocolError
 from pykraft.transport import KafkaRequest
 
-SUITE: Final = "1"
+SUITE: Final = "2"
 """The version of the cases. It changes when a case checks something else than before."""
 FORMAT: Final = 1
 """The version of the JSON. It changes only when older readers would misread a report."""
@@ -37,7 +37,7 @@ class Verdict(StrEnum):
 
     PASS = "pass"
     WARN = "warn"
-    """A case of level SHOULD has failed."""
+    """A case of level SHOULD has failed, or a recommended part of another case."""
     FAIL = "fail"
     KNOWN = "known"
     """A case has failed that is listed as a known failure."""
@@ -112,12 +112,16 @@ class Cause(msgspec.Struct):
 
 
 class Ability(msgspec.Struct):
-    """Something that the target can do or cannot do yet, according to `cases`. `works` is None if it was not tested."""
+    """Something that the target can do or cannot do yet, according to `cases`.
+
+    `works` is None if it was not tested. `departures` are the cases that did not pass although it works.
+    """
 
     name: str
     works: bool | None
     reason: str
     cases: list[str]
+    departures: list[str] = []
 
 
 class Target(msgspec.Struct):

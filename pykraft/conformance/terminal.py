@@ -1,4 +1,4 @@
-"""A run as text: its progress, and then abilities, causes, groups, the rows of each failure, and a summary."""
+"""A run as text: its progress, and then causes, abilities, groups, the rows of each failure, and a summary."""
 
 from __future__ import annotations
 
@@ -10,7 +10,8 @@ from itertools import groupby
 from typing import Any, Final, TextIO, TypeAlias
 
 from pykraft.common.terminal import one_line, show_status
-from pykraft.conformance.case import Case, Group
+from pykraft.conformance.case import Case, Group, Level
+from pykraft.conformance.causes import MISSING, WARNINGS, WRONG, advice, by_urgency
 from pykraft.conformance.report import Cause, CauseKind, Report, Result, Target, Verdict, differences, reason
 from pykraft.conformance.rows import table
 from pykraft.conformance.runner import Watcher
@@ -33,8 +34,8 @@ _INDENT: Final = " " * 6
 _WIDTH: Final = 100
 REASONS_MAX: Final = 4
 """The number of skip reasons in the summary. The rarest reasons are left out."""
-NEXT_MAX: Final = 6
-"""The number of causes at the top of a report."""
+NEXT_MAX: Final = {WRONG: 5, MISSING: 3, WARNINGS: 1}
+"""The number of causes under each heading at the top of a report. The abilities fit on the same screen."""
 PROGRESS_INTERVAL_S: Final = 10.0
 """The time between two lines of progress where the output is no terminal."""
 
@@ -72,7 +73,7 @@ def report_lines(report: Report, again: Callable[[str], str], *, verbose: bool =
     """Yield the whole report. `again` returns the command that runs one case alone."""
     yield [(_described(report.target), "title")]
     for section in (
-        _abilities(report), _next(report.causes), _groups(report, verbose=verbose),
+        _next(report), _abilities(report), _groups(report, verbose=verbose),
         _failures(report, again, verbose=verbose), _summary(report),
     ):  # fmt: skip
         if lines := list(section):
@@ -100,11 +101,23 @@ def _level(metadata_version: int | None) -> str | None:
 
 
 def _abilities(report: Report) -> Iterator[Line]:
-    for label, works, tone in ("Can", True, "good"), ("Cannot yet", False, "bad"), ("Not tested", None, "quiet"):
-        found = [each for each in report.abilities if each.works is works]
-        names = [f"{each.name} ({each.reason})" if works is None else each.name for each in found]
-        for number, line in enumerate(_wrapped(names)):
-            yield [(f"{'' if number else label:<12}", tone), (line, "")]
+    by_reason: dict[str, list[str]] = {}
+    for each in (each for each in report.abilities if each.works is False):
+        by_reason.setdefault(each.reason, []).append(each.name)
+    working = [each for each in report.abilities if each.works]
+    sections = {
+        ("Can", "good"): _wrapped([each.name for each in working if not each.departures]),
+        ("With faults", "warn"): _wrapped([f"{each.name} ({each.reason})" for each in working if each.departures]),
+        ("Cannot yet", "bad"): (
+            line for why, names in by_reason.items() for line in _wrapped([*names[:-1], f"{names[-1]}: {why}"])
+        ),
+        ("Not tested", "quiet"): _wrapped(
+            [f"{each.name} ({each.reason})" for each in report.abilities if each.works is None]
+        ),
+    }
+    for (label, tone), lines in sections.items():
+        for number, line in enumerate(lines):
+            yield [(f"{'' if number else label:<13}", tone), (line, "")]
 
 
 def _wrapped(items: Sequence[str]) -> Iterator[str]:
@@ -119,13 +132,19 @@ def _wrapped(items: Sequence[str]) -> Iterator[str]:
         yield line
 
 
-def _next(causes: Sequence[Cause]) -> Iterator[Line]:
-    if causes:
-        yield [("Fix next", "title")]
-    for cause in causes[:NEXT_MAX]:
-        yield [(f"  {len(cause.cases):>3} {'cases' if len(cause.cases) > 1 else 'case '}  ", "bad"), (cause.title, "")]
-    if len(causes) > NEXT_MAX:
-        yield [(f"  and {len(causes) - NEXT_MAX} more, below", "quiet")]
+def _next(report: Report) -> Iterator[Line]:
+    for heading, causes in by_urgency(report.causes, report.cases).items():
+        more = len(causes) - NEXT_MAX[heading]
+        yield [(heading, "title"), (f" ({more} more below)" if more > 0 else "", "quiet")]
+        for cause in causes[: NEXT_MAX[heading]]:
+            count = f"  {len(cause.cases):>3} {'cases' if len(cause.cases) > 1 else 'case '}  "
+            hint = advice(cause, report.command)
+            title = cause.title + (f": {hint}" if hint else "")
+            yield [(count, "warn" if heading == WARNINGS else "bad"), (title, "")]
+
+
+def _most_urgent_first(report: Report) -> list[Cause]:
+    return [cause for causes in by_urgency(report.causes, report.cases).values() for cause in causes]
 
 
 def _groups(report: Report, *, verbose: bool) -> Iterator[Line]:
@@ -146,14 +165,13 @@ def _failures(report: Report, again: Callable[[str], str], *, verbose: bool) -> 
         if verbose:
             yield from ([(f"{_INDENT}{line}", "")] for line in text_lines(result.wire))
 
-    for position, cause in enumerate(report.causes):
+    for position, cause in enumerate(_most_urgent_first(report)):
         if position:
             yield []
         failed = [left[id_] for id_ in cause.cases if id_ in left]
-        if cause.kind is not CauseKind.DIFFERENCE or len(cause.cases) > 1:
-            yield [(cause.title, "title")]
-            if cause.cases != [each.id for each in failed[:1]]:
-                yield from ([(f"  {line}", "quiet")] for line in _wrapped(cause.cases))
+        yield [(cause.title, "title")]
+        if cause.cases != [each.id for each in failed[:1]]:
+            yield from ([(f"  {line}", "quiet")] for line in _wrapped(cause.cases))
         is_alike = cause.kind is CauseKind.FAULT or all(each.step for each in failed)
         for number, result in enumerate(failed):
             if number and is_alike and not verbose:
@@ -166,7 +184,7 @@ def _failures(report: Report, again: Callable[[str], str], *, verbose: bool) -> 
 
 def _summary(report: Report) -> Iterator[Line]:
     if report.causes:  # The top of a long report has scrolled away by now.
-        yield [("Fix first: ", "title"), (report.causes[0].title, "")]
+        yield [("Fix first: ", "title"), (_most_urgent_first(report)[0].title, "")]
     missing = [each.title.removesuffix(" is missing") for each in report.causes if each.kind is CauseKind.MISSING]
     for number, line in enumerate(_wrapped(missing)):
         yield [(f"{'' if number else 'Missing:':<11}", "title"), (line, "")]
@@ -196,7 +214,8 @@ def _brief(result: Result) -> Line:
 
 
 def _details(result: Result, again: str) -> Iterator[Line]:
-    yield [(f"  {result.id}  {result.level}", _SHOWN[result.verdict][1]), (f"  {result.title}", "")]
+    level = Level.SHOULD if result.verdict is Verdict.WARN else result.level
+    yield [(f"  {result.id}  {level}", _SHOWN[result.verdict][1]), (f"  {result.title}", "")]
     rows = differences(result)
     for number, (subject, expected, actual) in enumerate(table(rows) if rows else ()):
         first, *more = actual.splitlines() or [""]

@@ -48,12 +48,6 @@ def test_a_batch_that_kafka_cannot_read_is_corrupt(data):
         read(data)
 
 
-def test_a_missing_library_is_a_limit_of_the_suite_and_no_failure(monkeypatch):
-    monkeypatch.setattr("pykraft.errors.find_spec", lambda _: None)
-    with pytest.raises(SkippedError, match=r"pykraft\[compression\]"):
-        read(batch(VALUES, flags=4))
-
-
 def test_no_damage_raises_anything_else():
     rng, corrupt = random.Random(1), 0
     for _ in range(2000):

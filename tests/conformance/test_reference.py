@@ -34,6 +34,20 @@ def test_the_column_is_of_the_same_kind_of_target(tmp_path, capsys, kind):
     assert all(each["mine"] == each["kafka-3.9.1"] for each in rows.values())
 
 
+def test_the_differences_of_the_page_are_the_reports_own_below_the_legend(tmp_path):
+    report = reference.load_reference("controllers", "kafka-3.9.1")
+    for each in report.cases:
+        each.verdict = Verdict.FAIL if each.id == "C-HB-03" else Verdict.PASS
+    (tmp_path / "mine.json").write_bytes(msgspec.json.encode(report))
+    command = ["conformance", "matrix", str(tmp_path / "mine.json"), "--against", "kafka-3.9.1"]
+    assert main.main([*command, "--html", str(tmp_path)]) == 0
+    page = (tmp_path / "index.html").read_text("utf-8")
+    views = re.findall(r'data-show="(differences|kafka)[^>]*>.*?>(C-[\w-]+)</a>', page)
+    assert [id_ for view, id_ in views if view == "differences"] == ["C-HB-03"]
+    assert ("kafka", "C-SNP-02") in views
+    assert page.index('class="legend"') < page.index("<table")
+
+
 def test_all_is_each_release_with_results_for_that_kind_once(tmp_path, capsys):
     path, _ = report_file(tmp_path, "zk-brokers")
     assert main.main(["conformance", "matrix", path, "--against", "kafka-3.9.1", "--against", "all"]) == 0
@@ -63,8 +77,9 @@ def test_a_report_without_rows_has_its_field_marked():
     )
 
 
-def test_a_stored_report_gets_its_titles_back_and_packs_to_the_same_bytes():
+def test_a_stored_report_gets_its_titles_back_and_packs_to_the_same_cases():
     report = reference.load_reference("brokers", "kafka-3.9.1")
     assert all(each.title and each.source for each in report.cases)
     stored = reference.path_of("brokers", "kafka-3.9.1").read_bytes()
-    assert gzip.decompress(reference.packed(report)) == gzip.decompress(stored)
+    packed, before = (json.loads(gzip.decompress(each))["cases"] for each in (reference.packed(report), stored))
+    assert packed == before

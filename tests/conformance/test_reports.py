@@ -44,7 +44,7 @@ async def test_the_terminal_has_failures_in_full_and_passed_cases_on_demand(
     assert lines[-1].startswith(SUMMARY)
     assert "      field                              expected  actual" in lines
     assert "      BrokerHeartbeatResponse.errorCode  0 NONE    41 NOT_CONTROLLER" in lines
-    assert lines[2:4] == ["Fix next", f"    1 case   C-MUP-02: {DIFFERENCE}"]
+    assert lines[2:4] == ["Wrong behaviour", f"    1 case   C-MUP-02: {DIFFERENCE}"]
     again = "pykraft conformance controller --case C-MUP-02 -v --bootstrap-controller 127.0.0.1:9093"
     assert f"      rerun   {again}" in lines
     assert not any("C-MUP-01" in line or "\r" in line for line in lines)

@@ -266,7 +266,7 @@ def test_a_report_has_no_secrets_and_only_its_owner_reads_it(tmp_path):
         assert secret in str(c.read(lambda image: image.configs))
         c.on(
             "Fetch",
-            change=lambda _, response: setattr(response.responses[0].partitions[0], "log_start_offset", 7),
+            change=lambda _, response: setattr(response.responses[0].partitions[0], "high_watermark", 0),
             times=None,
         )
         files = "--report", str(report), "--junit-xml", str(junit)

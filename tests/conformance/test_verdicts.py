@@ -104,24 +104,29 @@ def test_one_wrong_error_is_one_cause_and_each_missing_validation_its_own():
 
 
 @pytest.mark.parametrize(
-    ("second", "works", "reason"),
+    ("proof", "detail", "works", "reason"),
     [
-        ({"verdict": Verdict.PASS}, True, ""),
-        ({"verdict": Verdict.KNOWN}, False, "fails C-REG-10"),
-        ({"verdict": Verdict.SKIP, "reason": "needs Fetch", "missing": ["Fetch"]}, False, "needs Fetch"),
-        ({"verdict": Verdict.SKIP, "reason": "--disruptive"}, None, "needs --disruptive"),
-        (None, None, "not all of its cases were selected"),
+        ({"verdict": Verdict.PASS}, Verdict.PASS, True, ""),
+        ({"verdict": Verdict.PASS}, Verdict.KNOWN, True, "C-REG-10"),
+        ({"verdict": Verdict.WARN}, Verdict.SKIP, True, "C-REG-01"),
+        ({"verdict": Verdict.FAIL}, Verdict.PASS, False, "fails C-REG-01"),
+        ({"verdict": Verdict.FAIL, "cause": "no response"}, Verdict.FAIL, False, "no response"),
+        ({"verdict": Verdict.SKIP, "reason": "needs Fetch", "missing": ["Fetch"]}, Verdict.SKIP, False, "needs Fetch"),
+        ({"verdict": Verdict.SKIP, "reason": "--disruptive"}, Verdict.PASS, None, "needs --disruptive"),
     ],
 )
-def test_an_ability_is_confirmed_only_by_all_of_its_cases(second, works, reason):
-    results = [result(CASES["C-REG-01"], Verdict.PASS), *([result(CASES["C-REG-10"], **second)] if second else [])]
-    assert [(each.name, each.works, each.reason) for each in abilities(results)] == [
-        ("register a broker", works, reason)
-    ]
+def test_an_ability_needs_a_proof_and_names_its_departures(proof, detail, works, reason):
+    [found] = abilities([result(CASES["C-REG-01"], **proof), result(CASES["C-REG-10"], detail)])
+    assert (found.name, found.works, found.reason) == ("register a broker", works, reason)
+
+
+def test_cases_that_fail_at_one_step_share_a_cause_whatever_their_rows():
+    results = [failed(f"C-HB-0{n}", require, False, field, 1, 2, step="reading") for n, field in ((1, "a"), (2, "b"))]
+    assert [(each.title, len(each.cases)) for each in causes(results)] == [("reading fails", 2)]
 
 
 def test_abilities_rest_on_required_cases():
-    assert {CASES[id_].level for ids in ABILITIES.values() for id_ in ids} == {Level.MUST}
+    assert {CASES[id_].level for ids in ABILITIES.values() for id_ in " ".join(ids).split()} == {Level.MUST}
 
 
 def test_each_case_has_a_rule_in_the_words_of_its_level_and_a_method_as_its_source():

@@ -39,7 +39,7 @@ def _print_matrix(options: argparse.Namespace) -> int:
     added = reference.comparable(options.against, reports.values())
     if taken := sorted(reports.keys() & added.keys()):
         raise UsageError(f"{taken[0]} names both a report's file and a column of --against: rename the file")
-    matrix = Matrix(reports | added, all_groups())
+    matrix = Matrix(reports | added, all_groups(), added)
     if options.html is not None:
         write_pages(matrix, options.html)
     if options.json:

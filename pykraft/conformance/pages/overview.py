@@ -8,7 +8,7 @@ from typing import Final
 
 from pykraft.conformance.abilities import abilities
 from pykraft.conformance.case import Level
-from pykraft.conformance.causes import causes
+from pykraft.conformance.causes import advice, by_urgency, causes
 from pykraft.conformance.matrix import Matrix, Row, share
 from pykraft.conformance.pages.verdicts import LOOKS, breakable, command_line, counted, link, look
 from pykraft.conformance.reference import kinds
@@ -18,7 +18,13 @@ from pykraft.ui.elements import Element, e, shortened
 
 OUTCOME_MAX: Final = 200
 """The most characters of an outcome in the overview. The case's page has all."""
-_ABILITIES: Final = (("Can", True, "✔", "pass"), ("Cannot yet", False, "✘", "fail"), ("Not tested", None, "-", "skip"))
+_ABILITIES: Final = (
+    ("Can", True, False, "✔", "pass"),
+    ("With faults", True, True, "~", "warn"),
+    ("Cannot yet", False, False, "✘", "fail"),
+    ("Not tested", None, False, "-", "skip"),
+)
+_TABS: Final = {"differences": "Differences", "blocked": "Blocked", "kafka": "Only Kafka departs", "all": "All"}
 _UPRIGHT_COLUMNS_MAX: Final = 2
 """With more reports, a phone shows their names turned."""
 
@@ -35,7 +41,7 @@ def overview(matrix: Matrix) -> Iterator[Element]:
         "main",
         e("section", *totals, class_="totals", aria_label="Totals"),
         e("aside", *findings),
-        e("section", _filters(rows), *_table(matrix), *_runs(matrix), class_="cases"),
+        e("section", _filters(matrix, rows), *_table(matrix), *_runs(matrix), class_="cases"),
         class_="overview",
     )
 
@@ -50,18 +56,21 @@ def _totals(name: str, report: Report) -> Element:
 
 def _findings(column: int, name: str, report: Report) -> Element:
     """Return the causes and abilities of a report. Only those of the first report are unfolded."""
-    found = [_cause(column, each) for each in causes(report.cases)]
-    parts = [e("h2", "Fix next"), e("ul", *found[:NEXT_MAX], class_="causes")] if found else []
-    if more := found[NEXT_MAX:]:
-        parts.append(e("details", e("summary", f"{len(more)} more"), e("ul", *more, class_="causes"), class_="more"))
+    found, parts = causes(report.cases), list[Element]()
+    for heading, listed_causes in by_urgency(found, report.cases).items():
+        items = [_cause(column, each, report) for each in listed_causes]
+        parts += e("h2", heading), e("ul", *items[: NEXT_MAX[heading]], class_="causes")
+        if more := items[NEXT_MAX[heading] :]:
+            summary = e("summary", f"{len(more)} more")
+            parts.append(e("details", summary, e("ul", *more, class_="causes"), class_="more"))
     judged = abilities(report.cases)
-    for title, works, symbol, class_ in _ABILITIES:
+    for title, works, departs, symbol, class_ in _ABILITIES:
         items = [
             e("li", e("span", symbol, class_=class_), e("div", each.name, " ", e("small", each.reason)))
             for each in judged
-            if each.works is works
+            if each.works is works and bool(each.departures) == departs
         ]
-        listed = e("ul", *items, class_=f"abilities{' works' * bool(works)}")
+        listed = e("ul", *items, class_=f"abilities{' works' * bool(works and not departs)}")
         if items and works is None:
             parts.append(e("details", e("summary", f"{len(items)} {title.lower()}"), listed, class_="more"))
         elif items:
@@ -71,26 +80,32 @@ def _findings(column: int, name: str, report: Report) -> Element:
     return e("details", e("summary", e("b", name), " ", e("small", ", ".join(about))), *parts, open=not column)
 
 
-def _cause(column: int, cause: Cause) -> Element:
+def _cause(column: int, cause: Cause, report: Report) -> Element:
     count = len(cause.cases)
-    title = e("div", *breakable(shortened(cause.title, OUTCOME_MAX)))
+    hint = advice(cause, report.command)
+    title = e("div", *breakable(shortened(cause.title, OUTCOME_MAX)), hint and f": {hint}")
     summary = e("summary", e("b", f"{count} case{'s' * (count > 1)}"), title)
     return e("li", e("details", summary, e("p", *(link(each, column) for each in cause.cases))))
 
 
-def _filters(rows: Sequence[Row]) -> Element:
+def _views(matrix: Matrix, row: Row) -> Iterator[str]:
+    """Yield the tabs that show a row."""
+    if not row.is_same:
+        yield "differences" if matrix.is_own(row) else "kafka"
+    if row.is_blocked:
+        yield "blocked"
+    yield "all"
+
+
+def _filters(matrix: Matrix, rows: Sequence[Row]) -> Element:
     """Return the form of filter.js. Without the script it stays hidden, and the table has all cases."""
-    counts = {
-        "differences": sum(not row.is_same for row in rows),
-        "blocked": sum(row.is_blocked for row in rows),
-        "all": len(rows),
-    }
-    views = [name for name, count in counts.items() if count or name == "all"]
+    counts = Counter(name for row in rows for name in _views(matrix, row))
+    views = [name for name in _TABS if counts[name] or name == "all"]
     tabs = (
         e(
             "label",
             e("input", type="radio", name="show", value=name, checked=name == views[0]),
-            e("span", f"{name.capitalize()} ", e("small", str(counts[name]))),
+            e("span", f"{_TABS[name]} ", e("small", str(counts[name]))),
         )
         for name in views
     )
@@ -103,10 +118,10 @@ def _table(matrix: Matrix) -> Iterator[Element]:
     names = [e("th", e("span", name.replace("-", " ", 1)), scope="col") for name in matrix.reports]
     groups = (e("tbody", *_group(matrix, group, rows)) for group, rows in matrix.groups.items() if rows)
     head = e("thead", e("tr", e("th", "Case", scope="col"), *names))
-    yield e("table", head, *groups, class_="matrix" + " many" * (len(names) > _UPRIGHT_COLUMNS_MAX))
-    yield e("p", "No case of this tab matches.", id="none", hidden=True)
     legend = (e("span", e("b", each.symbol, class_=each.name), f" {each.word}") for each in LOOKS)
     yield e("p", *legend, e("span", "blank: not run, or not for the release"), class_="legend")
+    yield e("table", head, *groups, class_="matrix" + " many" * (len(names) > _UPRIGHT_COLUMNS_MAX))
+    yield e("p", "No case of this tab matches.", id="none", hidden=True)
 
 
 def _group(matrix: Matrix, group: str, rows: list[Row]) -> Iterator[Element]:
@@ -117,7 +132,7 @@ def _group(matrix: Matrix, group: str, rows: list[Row]) -> Iterator[Element]:
         case, page = row.case, f"{row.case.id}.html"
         title = e("div", e("a", case.id, href=page), " ", *breakable(case.title), " ", e("small", case.level))
         cells = [e("td") if each is None else _cell(each, f"{page}#{n}") for n, each in enumerate(row.results)]
-        views = "all" + " differences" * (not row.is_same) + " blocked" * row.is_blocked
+        views = " ".join(_views(matrix, row))
         yield e(
             "tr",
             e("th", title, _why(row, list(matrix.reports)), scope="row"),
