@@ -15,6 +15,9 @@ from logging.handlers import BufferingHandler
 from pathlib import Path
 from typing import Final
 
+from pykraft.broker import settings as broker
+from pykraft.broker.registry import registry
+from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS
 from pykraft.controller.configs.controller_config import SETTINGS, ConfigError, ControllerConfig
 from pykraft.controller.configs.group_definitions import group_config_definitions
 from pykraft.controller.configs.topic_definitions import topic_configs
@@ -129,6 +132,18 @@ def listed(keys: Iterable[str]) -> str:
     return "\n".join(f"- {' '.join(f'`{key}`' for key in group)}" for _, group in groups)
 
 
+def broker_apis() -> str:
+    """Name the APIs that a broker of `pykraft cluster` has a handler for."""
+    return ", ".join(sorted(APIS[key][0] for key in registry().handlers)) + "."
+
+
+def broker_settings() -> str:
+    """List the settings that the brokers obey beyond the controller's, and those that they accept without effect."""
+    obeyed = {key for key in BROKER_CONFIGS if broker.is_obeyed(key)} - SETTINGS.keys()
+    ignored = ((why, " ".join(f"`{each}`" for each in patterns)) for why, patterns in broker.WITHOUT_EFFECT.items())
+    return f"{listed(obeyed)}\n\n{table('accepted with a warning, because | other settings like', ignored)}"
+
+
 def render(page: str) -> str:
     """Return the page with current tables. Every known setting is in exactly one of them."""
     obeyed = {*SETTINGS, *COMPOSED, *support.OBEYED, *named_in_source()} - REFUSED_FOR_SECURITY.keys()
@@ -138,6 +153,8 @@ def render(page: str) -> str:
     parts = {
         "apis": apis(),
         "features": features(),
+        "broker apis": broker_apis(),
+        "broker settings": broker_settings(),
         "obeyed": listed(obeyed),
         "defaults": listed(defaults),
         "refused": table("setting | refused", ((f"`{key}`", when) for key, when in sorted(refused.items()))),
