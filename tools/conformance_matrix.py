@@ -144,8 +144,9 @@ TABLES: Final[Mapping[str, Table]] = {
 PAGE: Final = """# Conformance results
 
 The results of [`pykraft conformance`](../conformance.md) for Apache Kafka's releases, and for pykraft as a replacement
-for two of them. The row of a group shows the passed cases out of those that ran. Below it are the cases that did not
-pass everywhere; [the rules](rules/README.md) has every case. `tools/conformance` generates this page: do not edit it.
+for two of them. A row in bold shows the passed cases out of those that ran. Only the groups and cases that did not
+pass everywhere are listed; [the rules](rules/README.md) has every case.
+`tools/conformance` generates this page: do not edit it.
 
 {legend}.
 
@@ -299,7 +300,7 @@ def page() -> str:
     for directory, table in TABLES.items():
         prefix = f"{directory}/"
         if reports := {name.removeprefix(prefix): each for name, each in found.items() if name.startswith(prefix)}:
-            text = Matrix(reports, all_groups()).markdown().replace(f"\n{LEGEND}.\n", "")
+            text = Matrix(reports, all_groups()).markdown(brief=True)
             tables.append(f"## {table.title}\n\n{table.about}\n\n{text}")
     runs: dict[str, list[str]] = {}
     for name, report in found.items():

@@ -75,17 +75,22 @@ class Matrix:
         """Return whether the case did not pass in a report that is no reference."""
         return not Row(row.case, [row.results[number] for number in self._own]).is_same
 
-    def markdown(self) -> str:
-        """Return a table of all groups with the cases that did not pass everywhere, followed by their outcomes."""
+    def markdown(self, *, brief: bool = False) -> str:
+        """Return a table of all groups with the cases that did not pass everywhere, followed by their outcomes.
+
+        With `brief`, a row of totals replaces the groups that passed everywhere, and there is no legend.
+        """
         lines = [f"| | {' | '.join(map(escape_markdown, self.reports))} |", "|---" + "|:-:" * len(self.reports) + "|"]
         rows = {group: [row for row in found if not row.is_same] for group, found in self.groups.items() if found}
+        if brief:
+            lines.append(self._shares("all cases", [row for found in self.groups.values() for row in found]))
         for group, differing in rows.items():
-            shares = [share([row.results[number] for row in self.groups[group]]) for number in range(len(self.reports))]
-            lines.append(f"| **{group} {escape_markdown(self.titles[group])}** | {' | '.join(shares)} |")
+            if differing or not brief:
+                lines.append(self._shares(f"{group} {escape_markdown(self.titles[group])}", self.groups[group]))
             for case, results in differing:
                 cells = (SYMBOLS[each.verdict] if each else "" for each in results)
                 lines.append(f"| {case.id} {escape_markdown(case.title)} | {' | '.join(cells)} |")
-        lines += ["", f"{LEGEND}."]
+        lines += [] if brief else ["", f"{LEGEND}."]
         for row in sorted((row for each in rows.values() for row in each), key=lambda row: not self.is_own(row)):
             lines += [
                 "",
@@ -93,6 +98,10 @@ class Matrix:
                 *self._outcomes(row),
             ]
         return "\n".join(lines) + "\n"
+
+    def _shares(self, title: str, rows: Sequence[Row]) -> str:
+        shares = [share([row.results[number] for row in rows]) for number in range(len(self.reports))]
+        return f"| **{title}** | {' | '.join(shares)} |"
 
     def verdicts(self) -> Iterator[dict[str, object]]:
         """Yield each case with its verdict by report, which is None where the matrix is blank."""

@@ -1,10 +1,9 @@
-"""docs/internals/kip-866.md has every row once, and names only tests that exist."""
+"""docs/internals/kip-866.md has every row once, each with a test, and the counterparts of Kafka's tests exist."""
 
 from __future__ import annotations
 
 import ast
 import re
-from collections import Counter
 from functools import cache
 from pathlib import Path
 
@@ -12,15 +11,16 @@ import pytest
 
 TESTS = Path(__file__).parent.parent
 PAGE = TESTS.parent / "docs" / "internals" / "kip-866.md"
+COUNTERPARTS = TESTS / "migration" / "kafka_tests.md"
 ROWS = [f"C-{number}" for number in range(1, 71)] + [f"L-{number}" for number in range(1, 26)]
 ROWS_OF_A_TEST_MAX = 3
 CARRIES = re.compile(r"\bdef test_[cl]\d+_")
 
 
-def table() -> list[tuple[str, str, str]]:
-    """(row, what pykraft does, what holds it) of each line of the two tables of rows."""
+def table() -> list[tuple[str, str]]:
+    """(row, what pykraft does) of each line of the two tables of rows."""
     cells = [[cell.strip() for cell in line.split("|")] for line in PAGE.read_text().splitlines()]
-    return [(line[1], line[-3], line[-2]) for line in cells if len(line) > 4 and re.fullmatch(r"[CL]-\d+", line[1])]
+    return [(line[1], line[-2]) for line in cells if len(line) > 3 and re.fullmatch(r"[CL]-\d+", line[1])]
 
 
 def named(text: str) -> set[str]:
@@ -31,9 +31,9 @@ def named(text: str) -> set[str]:
 def all_tests() -> frozenset[str]:
     """Scenario files, and the tests that are functions of a module.
 
-    Modules that neither carry a row nor are on the page are left out.
+    Modules that neither carry a row nor are among the counterparts are left out.
     """
-    on_page = named(PAGE.read_text())
+    on_page = named(COUNTERPARTS.read_text())
     texts = [path.read_text() for path in TESTS.rglob("test_*.py")]
     of_interest = [
         text for text in texts if on_page.intersection(re.findall(r"\btest_\w+", text)) or CARRIES.search(text)
@@ -54,26 +54,18 @@ def rows_of(test: str) -> list[str]:
     return [f"{part[0].upper()}-{part[1:]}" for part in carried[1].split("_") if part]
 
 
-def test_every_row_is_there_once_and_says_something() -> None:
-    assert [row for row, _, _ in table()] == ROWS
-    for row, does, held in table():
-        is_held = any(row in rows_of(test) for test in named(held))
-        assert is_held != held.startswith("not applicable: "), row
-        assert (len(does) > 20) == is_held, row
+def test_every_row_is_there_once_and_has_a_test_or_a_reason() -> None:
+    assert [row for row, _ in table()] == ROWS
+    tested = {row for test in all_tests() for row in rows_of(test)}
+    assert tested == {row for row, does in table() if not does.startswith("not applicable: ")}
 
 
 @pytest.mark.integration
 def test_every_test_that_is_named_exists() -> None:
-    assert named(PAGE.read_text()) - all_tests() == set()
+    assert named(COUNTERPARTS.read_text()) - all_tests() == set()
 
 
-def test_every_test_that_carries_a_row_is_in_it() -> None:
-    held = {row: named(text) for row, _, text in table()}
-    carried: dict[str, set[str]] = {row: set() for row in ROWS}
+def test_a_test_carries_few_rows_and_each_once() -> None:
     for test in all_tests():
         rows = rows_of(test)
-        assert len(rows) <= ROWS_OF_A_TEST_MAX, test
-        assert max(Counter(rows).values(), default=1) == 1, test
-        for row in rows:
-            carried[row].add(test)
-    assert {row: tests for row, tests in carried.items() if not tests <= held[row]} == {}
+        assert len(set(rows)) == len(rows) <= ROWS_OF_A_TEST_MAX, test
