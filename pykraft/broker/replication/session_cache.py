@@ -8,7 +8,7 @@ from typing import Final
 from pykraft.broker.replication.fetch_session import FetchSession
 from pykraft.broker.replication.partition_read import TOPIC_IDS_SINCE, Fetcher
 from pykraft.broker.replication.replica_manager import ReplicaManager
-from pykraft.controller.errors import ApiError, default_error
+from pykraft.controller.errors import ApiError
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.fetch_request import FetchRequestData
 
@@ -48,9 +48,9 @@ class FetchSessionCache:
         if session is None:
             raise ApiError(ErrorCode.FETCH_SESSION_ID_NOT_FOUND, f"There is no fetch session {request.session_id}.")
         if session.epoch != request.session_epoch:
-            raise default_error(ErrorCode.INVALID_FETCH_SESSION_EPOCH)
+            raise ApiError(ErrorCode.INVALID_FETCH_SESSION_EPOCH, f"The session expects the epoch {session.epoch}.")
         if (session.fetcher.version >= TOPIC_IDS_SINCE) != (fetcher.version >= TOPIC_IDS_SINCE):
-            raise default_error(ErrorCode.FETCH_SESSION_TOPIC_ID_ERROR)
+            raise ApiError(ErrorCode.FETCH_SESSION_TOPIC_ID_ERROR, "A session has either topic names or topic ids.")
         session.epoch = next_epoch(session.epoch)
         session.update(request)
         if not len(session):
