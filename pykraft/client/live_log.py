@@ -38,6 +38,16 @@ _ELECTION: Final = frozenset(
 )
 
 
+class LeaderlessQuorumError(NodeRequestError):
+    """Controllers respond, and none of them leads."""
+
+    def __init__(self, reasons: str) -> None:
+        super().__init__(
+            f"{reasons}: name all controllers; without a leader, read the data directory of a controller or broker"
+        )
+        self.reasons = reasons
+
+
 class LiveLog:
     """The quorum at `addresses`, each HOST:PORT, as the source of `copy`. `leader` is the last leader's address.
 
@@ -82,10 +92,7 @@ class LiveLog:
                     " --command-config if it has TLS or SASL"
                 )
             if trio.current_time() - self._progress_at > LEADER_WAIT_S_MAX:
-                raise NodeRequestError(
-                    f"no leader was found in {LEADER_WAIT_S_MAX:g} s ({reasons}): name all controllers; without a"
-                    " leader, read the data directory of a controller or broker"
-                )
+                raise LeaderlessQuorumError(f"no leader was found in {LEADER_WAIT_S_MAX:g} s ({reasons})")
             await self._search_later(reasons)
 
     @contextmanager

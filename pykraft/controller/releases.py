@@ -437,6 +437,10 @@ class Release(NamedTuple):
         replication factor (KIP-966). Source: Partition.scala."""
         return self >= (3, 7)
 
+    def effective_min_isr(self, configured: int, replicas: int) -> int:
+        """The size of ISR that a broker requires for acks=all. Source: Partition.effectiveMinIsr."""
+        return min(configured, replicas) if self.commits_only_with_min_isr else configured
+
     # -- the migration from ZooKeeper ----------------------------------------------------------------------------
 
     @property

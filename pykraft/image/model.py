@@ -153,6 +153,11 @@ class PartitionRegistration(msgspec.Struct, frozen=True, gc=False, repr_omit_def
     def is_reassigning(self) -> bool:
         return bool(self.removing_replicas or self.adding_replicas)
 
+    @property
+    def is_under_replicated(self) -> bool:
+        """As in Kafka's metric and in kafka-topics, replicas that are being added do not count."""
+        return len(self.isr) < len(self.replicas) - len(self.adding_replicas)
+
     def directory(self, broker_id: int) -> Uuid:
         """The directory of a replica; MIGRATING when none was ever assigned. Raises ValueError for a non-replica."""
         index = self.replicas.index(broker_id)

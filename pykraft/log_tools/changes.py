@@ -31,7 +31,8 @@ from pykraft.log_tools.formatting import (
     quota_text,
     resource_text,
 )
-from pykraft.log_tools.keyframes import Step
+from pykraft.log_tools.playback import Step
+from pykraft.protocol.uuids import Uuid, uuid_to_text
 
 
 class Change(msgspec.Struct, gc=False, omit_defaults=True):
@@ -63,6 +64,8 @@ def changes(step: Step) -> Iterator[Change]:
             yield Change("controller-election", f"A new controller leads, epoch {step.image.epoch}")
         else:
             yield Change("controller-election", f"Controller {leader} leads, epoch {step.image.epoch}", new=leader)
+    elif step.voters is not None:
+        yield Change("voters", f"Voters: {IDS[(*step.voters.ids,)]}", new=[*step.voters.ids])
     for subject in _changed_subjects(step.delta):
         yield from subject.find(step.delta, step.image)
 
@@ -72,22 +75,12 @@ def _changed_subjects(delta: MetadataDelta) -> Iterable[Subject]:
     return compress(SUBJECTS, _VALUES(delta)) if delta.zk_migration_state is None else SUBJECTS
 
 
-def count(step: Step) -> int:
-    """Count the changes without naming them; the configs of a resource are one."""
-    numbers = [subject.number(step.delta, step.image) for subject in _changed_subjects(step.delta)]
-    return (step.election is not None) + sum(numbers)
-
-
-def consequences(step: Step) -> Iterator[Change]:
-    """Yield the number of partitions that a step took offline, brought back, or gave an unclean leader."""
-    found = Counter[str]()
-    for key, change in step.delta.topics.items():
-        if change.removed is None:
-            partitions = step.image.topics_by_id[key].partitions
-            found.update(_outcome(before, partitions[number]) for number, before in change.partitions.items() if before)
+def consequences(found: Iterable[Change]) -> Iterator[Change]:
+    """Yield the number of partitions that some changes took offline, brought back, or gave an unclean leader."""
+    kinds = Counter(change.kind for change in found)
     for kind, (text, tone) in _OUTCOMES.items():
-        if found[kind]:
-            yield Change(kind, f"{counted(found[kind], 'partition')} {text}", tone)
+        if kinds[kind]:
+            yield Change(kind, f"{counted(kinds[kind], 'partition')} {text}", tone)
 
 
 _OUTCOMES: Final = {
@@ -129,11 +122,20 @@ def _brokers(delta: MetadataDelta, image: MetadataImage) -> Iterator[Change]:
             kind, text, tone = "unregistered", "unregistered", BAD
         elif before is None or before.epoch != after.epoch:
             kind, text, tone = "registered", f"registered{'' if after.fenced else ', unfenced'}", ""
+            if before is not None and after.directories and (lost := {*before.directories} - {*after.directories}):
+                is_all = len(lost) == len(before.directories)
+                text, tone = f"{text}, {'with new log directories' if is_all else _without(lost)}", BAD
         elif old != new:
             kind, text, tone = new.replace(" ", "-"), new if " " not in new else f"in {new}", TONES.get(new, "")
         else:
             kind, text, tone = "directories", "changed its log directories", ""
+            if lost := {*before.directories} - {*after.directories}:
+                text, tone = f"has a failure, and goes on {_without(lost)}", BAD
         yield Change(f"broker-{kind}", f"Broker {key} {text}", tone, broker=key, old=old, new=new)
+
+
+def _without(directories: Iterable[Uuid]) -> str:
+    return f"without the log directory {', '.join(sorted(map(uuid_to_text, directories)))}"
 
 
 def _controllers(delta: MetadataDelta, image: MetadataImage) -> Iterator[Change]:
@@ -183,34 +185,48 @@ def partition_change(
         if after.leader_epoch < 0:  # An excerpt of a log lacks the creation.
             kind, verb = "partition-offline" if tone else "partition-changed", "first seen"
         return Change(kind, f"{topic}-{number}: {verb}, {text}", tone, topic, number, new=new)
-    if _OTHER_FIELDS(before) == _OTHER_FIELDS(after) and (text := _leader_and_isr(before, after)):
-        if before.leader != after.leader:
-            old["leader"], new["leader"] = before.leader, after.leader
-        if before.isr != after.isr:
-            old["isr"], new["isr"] = before.isr, after.isr
-        return Change(_outcome(before, after), f"{topic}-{number}: {text}", tone, topic, number, None, None, old, new)
-    parts: list[str] = []
-    for field, word in _PARTITION_FIELDS:
+    for field in _PARTITION_FIELDS:
         was, now = getattr(before, field), getattr(after, field)
         if was != now:
             old[field], new[field] = was, now
-            if word and not (parts and field == "elr"):  # The ELR follows from the other fields.
-                parts.append(f"{word} {_ids(was)} → {_ids(now)}")
     kind = _outcome(before, after)
-    if "adding_replicas" in new or "removing_replicas" in new:
+    tone = BAD if kind == "unclean-election" else tone
+    return Change(kind, f"{topic}-{number}: {partition_text(before, after)}", tone, topic, number, None, None, old, new)
+
+
+def partition_text(before: PartitionRegistration, after: PartitionRegistration) -> str:
+    """Say how a partition has changed."""
+    text, was, isr = "", before.isr, after.isr
+    if before.leader != after.leader:
+        text = f"leader {IDS[before.leader]} → {IDS[after.leader]}"
+        if after.leader not in was and is_unclean(before, after):
+            text = f"unclean election, {text}"
+    if was != isr:
+        text = f"{text}, in sync {IDS[was]} → {IDS[isr]}" if text else f"in sync {IDS[was]} → {IDS[isr]}"
+    if text and _OTHER_FIELDS(before) == _OTHER_FIELDS(after):  # As in nearly all changes of a real log.
+        return text
+    parts = [text] if text else []
+    if before.replicas != after.replicas:
+        parts.append(f"replicas {IDS[before.replicas]} → {IDS[after.replicas]}")
+    if before.elr != after.elr and not parts:  # Otherwise the ELR follows from the other fields.
+        parts.append(f"ELR {IDS[before.elr]} → {IDS[after.elr]}")
+    if (before.adding_replicas, before.removing_replicas) != (after.adding_replicas, after.removing_replicas):
         parts.insert(0, _reassignment(before, after))
-    if kind == "unclean-election":
-        tone = BAD
-        parts.insert(0, "unclean election")
-    elif before.leader_recovery_state > after.leader_recovery_state:
+    if before.leader_recovery_state > after.leader_recovery_state:
         parts.append("the leader has recovered")
-    text = ", ".join(parts) or ("log directories changed" if before.directories != after.directories else _NEW_EPOCH)
-    return Change(kind, f"{topic}-{number}: {text}", tone, topic, number, None, None, old, new)
+    is_moved = before.all_directories() != after.all_directories()
+    return ", ".join(parts) or ("log directories changed" if is_moved else "same leader, new epoch")
 
 
-def line_of(change: Change) -> str:
-    """Return the time, offset and text of a change of a history as a line."""
-    return f"{clock(change.timestamp_ms, with_day=True, with_ms=True)} {change.offset:>8}  {one_line(change.text)}\n"
+def lines_of(entry: Change | list[PartitionStep]) -> str:
+    """Return the time, offset and text of each change in an entry of a history, one a line."""
+    if isinstance(entry, Change):
+        return f"{clock(entry.timestamp_ms, with_day=True, with_ms=True)} {entry.offset:>8}  {one_line(entry.text)}\n"
+    return "".join([
+        f"{_SECONDS[time_ms // 1000]}{_MILLISECONDS[time_ms % 1000]} {offset:>8}  {_NAMES[topic.name]}-{number}:"
+        f" {partition_text(before, after)}\n"
+        for offset, time_ms, topic, number, before, after in entry
+    ])  # fmt: skip
 
 
 def changes_of(entry: Change | list[PartitionStep]) -> list[Change]:
@@ -225,23 +241,11 @@ def changes_of(entry: Change | list[PartitionStep]) -> list[Change]:
     return found
 
 
-def _leader_and_isr(before: PartitionRegistration, after: PartitionRegistration) -> str:
-    """Describe an election from the ISR or a change of the ISR, as nearly all changes of a real log are; else ""."""
-    was, isr, leader = before.isr, after.isr, after.leader
-    if before.leader == leader:
-        return "" if was == isr else f"in sync {IDS[was]} → {IDS[isr]}"
-    if leader not in was and leader != NO_LEADER:
-        return ""
-    text = f"leader {IDS[before.leader]} → {IDS[leader]}"
-    return text if was == isr else f"{text}, in sync {IDS[was]} → {IDS[isr]}"
-
-
 _OTHER_FIELDS: Final = attrgetter("replicas", "elr", "adding_replicas", "removing_replicas", "leader_recovery_state")
-_NEW_EPOCH: Final = "same leader, new epoch"
-_PARTITION_FIELDS: Final = (
-    ("leader", "leader"), ("isr", "in sync"), ("replicas", "replicas"), ("elr", "ELR"), ("adding_replicas", ""),
-    ("removing_replicas", ""),
-)  # fmt: skip
+_PARTITION_FIELDS: Final = "leader", "isr", "replicas", "elr", "adding_replicas", "removing_replicas"
+_SECONDS: Final = Cached[int](lambda time_s: clock(1000 * time_s, with_day=True))
+_MILLISECONDS: Final = [f".{number:03}" for number in range(1000)]
+_NAMES: Final = Cached(one_line)
 
 
 def _reassignment(before: PartitionRegistration, after: PartitionRegistration) -> str:

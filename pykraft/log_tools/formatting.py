@@ -56,6 +56,11 @@ def listed(ids: Sequence[int]) -> str:
     return f"{', '.join(others)} and {last}" if others else last
 
 
+def some(names: Sequence[str], most: int) -> str:
+    """Return the first names, and the number of the others."""
+    return ", ".join(names[:most]) + (f" and {len(names) - most:,} more" if len(names) > most else "")
+
+
 def brokers_text(ids: Sequence[int]) -> str:
     """Return `broker 1` or `brokers 1 and 2`."""
     return f"broker{'s'[: len(ids) != 1]} {listed(ids)}"

@@ -14,8 +14,7 @@ from pykraft.image.model import NO_LEADER, PartitionRegistration
 from pykraft.log.errors import LogError
 from pykraft.log_tools.changes import Change, changes, changes_of, partition_change
 from pykraft.log_tools.formatting import BAD
-from pykraft.log_tools.keyframes import Step
-from pykraft.log_tools.playback import Batches, Playback
+from pykraft.log_tools.playback import Batches, Playback, Step
 from pykraft.log_tools.points import Window
 from pykraft.log_tools.recorded import Progress, RecordedLog
 from pykraft.log_tools.text.source import early_changes
@@ -76,7 +75,6 @@ def history(
     Raises SubjectError, LogError, OSError.
     """
     for entry in entries(source, selection, window, progress, batches=batches):
-        assert not isinstance(entry, str)
         yield from changes_of(entry)
 
 
@@ -87,14 +85,10 @@ def entries(
     progress: Progress | None = None,
     *,
     batches: Batches | None = None,
-    as_lines: bool = False,
-) -> Iterator[Change | list[PartitionStep] | str]:
-    """Yield what `history` does, but consecutive PartitionChangeRecords as a list that is not yet put into words.
-
-    With `as_lines` they may come as their lines of text instead, which is faster.
-    """
+) -> Iterator[Change | list[PartitionStep]]:
+    """Yield what `history` does, but consecutive PartitionChangeRecords as a list that is not yet put into words."""
     early = [change for each in early_changes(source.root) if (change := _early(each, selection, window))]
-    found = _entries(source, selection, window, progress, batches, as_lines and not early)
+    found = _entries(source, selection, window, progress, batches)
     return _merged(early, found) if early else found
 
 
@@ -122,10 +116,10 @@ def _early(early: EarlyChange, selection: Selection, window: Window) -> Change |
     return Change(kind, text, tone, topic, number, new=new, offset=offset, timestamp_ms=time_ms)
 
 
-def _merged(early: list[Change], found: Iterator[Change | list[PartitionStep] | str]) -> Iterator[Change]:
+def _merged(early: list[Change], found: Iterator[Change | list[PartitionStep]]) -> Iterator[Change]:
     def others() -> Iterator[Change]:
         with suppress(SubjectError):  # The early changes have the subject.
-            yield from (change for entry in found if not isinstance(entry, str) for change in changes_of(entry))
+            yield from (change for entry in found for change in changes_of(entry))
 
     return heapq.merge(early, others(), key=lambda change: change.offset)
 
@@ -136,8 +130,7 @@ def _entries(
     window: Window,
     progress: Progress | None,
     batches: Batches | None,
-    as_lines: bool,
-) -> Iterator[Change | list[PartitionStep] | str]:
+) -> Iterator[Change | list[PartitionStep]]:
     topic, partition, broker, _ = selection
     if partition is not None and topic is None:
         raise SubjectError(f"partition {partition} of which topic? Name the topic too")
@@ -150,10 +143,7 @@ def _entries(
     partitions = None if found is None else found.partitions
     first, _, first_ms, _ = window
     is_all = selection == Selection() and first == 0 and first_ms == Window().first_ms
-    for step in playback.steps(batches, as_lines=as_lines and is_all):
-        if isinstance(step, str):
-            yield step
-            continue
+    for step in playback.entries(batches):
         if isinstance(step, list):
             chosen = step if is_all else _selected_steps(step, selection, first, first_ms)
             if chosen:
@@ -163,7 +153,7 @@ def _entries(
             partitions = found.partitions if partitions is None or partition not in partitions else partitions
         has_broker = has_broker or broker in step.delta.brokers
         if step.time_ms >= window.first_ms and image.offset >= window.first:
-            for change in _selected(step, selection, playback):
+            for change in _selected(step, selection):
                 if change.offset >= window.first:
                     change.timestamp_ms = step.time_ms
                     yield change
@@ -189,7 +179,7 @@ def _selected_steps(steps: list[PartitionStep], selection: Selection, first: int
     ]
 
 
-def _selected(step: Step, selection: Selection, playback: Playback) -> Iterator[Change]:
+def _selected(step: Step, selection: Selection) -> Iterator[Change]:
     for change in changes(step):
         if change.partition is None and selection.has(change):
             change.offset = step.offset
@@ -206,7 +196,7 @@ def _selected(step: Step, selection: Selection, playback: Playback) -> Iterator[
         for number, before in delta.partitions.items():
             if partition in (None, number) and (broker is None or _concerns(broker, before, states[number])):
                 change = partition_change(delta.name, number, before, states[number])
-                change.offset = playback.offset_of(key, number)
+                change.offset = step.offset_of(key, number)
                 yield change
 
 

@@ -9,20 +9,20 @@ from __future__ import annotations
 
 from array import array
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from copy import copy
-from itertools import count, islice
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeAlias
 
 from pykraft.image.delta import MetadataDelta
 from pykraft.image.difference import difference
-from pykraft.image.fast_forward import FastForward, PartitionStep
+from pykraft.image.fast_forward import PartitionStep
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import TopicImage
-from pykraft.log.batch import ControlRecordType
 from pykraft.log.joined import Joined
+from pykraft.log_tools.playback import Entry, Playback, RecordPlayer, Step
+from pykraft.log_tools.points import Window
 from pykraft.log_tools.recorded import LoggedBatch, Place, Progress, RecordedLog, Replay
-from pykraft.protocol.messages.leader_change_message import LeaderChangeMessage
+from pykraft.raft.voter_set import VoterSet
 
 KEYFRAME_RECORDS: Final = 2_500
 """To play so many again takes about 50 ms."""
@@ -31,19 +31,8 @@ KEPT_PARTITIONS_MAX: Final = 2_000_000
 KEYFRAMES_MIN: Final = 4
 
 
-class Step(NamedTuple):
-    """What brokers see at once: a batch that changes something, or a transaction; also the beginning of an epoch.
-
-    `offset` is that of its last record, `time_ms` in ms since 1970. `election` says who begins to lead. The
-    image is that after the step, until the next one is taken.
-    """
-
-    number: int
-    offset: int
-    time_ms: int
-    delta: MetadataDelta
-    election: LeaderChangeMessage | None
-    image: MetadataImage
+Observer: TypeAlias = Callable[[int, Entry, MetadataImage], None]
+"""Called with the number of the coming step, each change in it as the commands see it, and the image after that."""
 
 
 class Series(NamedTuple):
@@ -64,9 +53,11 @@ class _Keyframe(NamedTuple):
 
 
 class History:
-    """The steps of a log, numbered from 0. One thread may `read` while others use what was read so far."""
+    """The steps of a log, numbered from 0: what brokers see at once, which is a batch or a transaction, with the
+    offset of its last record. One thread may `read` while others use what was read so far."""
 
     def __init__(self) -> None:
+        self.first_voters: VoterSet | None = None
         self._offsets = array("q")
         self._times = array("q")
         self._keyframes: list[_Keyframe] = []
@@ -88,6 +79,11 @@ class History:
         """The last step up to an offset, 0 for an earlier one."""
         return max(0, bisect_right(self._offsets, offset, hi=len(self)) - 1)
 
+    @property
+    def first_image(self) -> MetadataImage:
+        """The cluster before the first record, once `read` has begun; `first_voters` are those of its snapshot."""
+        return self._keyframes[0].image
+
     def keyframe_numbers(self) -> list[int]:
         """Return the steps after which a replay can begin."""
         return [each.number for each in self._keyframes]
@@ -98,7 +94,12 @@ class History:
         return self._keyframes[-1].number
 
     def read(
-        self, log: RecordedLog, progress: Progress | None = None, *, as_series: bool = False
+        self,
+        log: RecordedLog,
+        progress: Progress | None = None,
+        *,
+        as_series: bool = False,
+        observer: Observer | None = None,
     ) -> Iterator[Step | Series | None]:
         """Read a log, also while a controller writes it; each step can be gone back to once it was taken.
 
@@ -106,8 +107,9 @@ class History:
         """
         self._log = log
         begin = Place(log.segments[0], 0, log.start_offset) if log.segments else None
-        self._keyframes = [_Keyframe(-1, Replay.starting(log, _earliest_offset(log)).image, begin)]
-        player = _Player(self._keyframes[0])
+        start = Playback(log, Window(), None, is_whole=True)
+        self._keyframes, self.first_voters = [_Keyframe(-1, start.image, begin)], start.voters
+        player = _Player(self._keyframes[0], observer)
         while True:
             for step in player.play(self._log, progress, is_live=True, as_series=as_series):
                 marks = step.steps if isinstance(step, Series) else [(step.offset, step.time_ms)]
@@ -135,13 +137,13 @@ class History:
             self._kept = _kept_partitions(keyframes)
         self._keyframes = keyframes
 
-    def steps(self, first: int, last: int) -> Iterator[Step]:
+    def steps(self, first: int, last: int, observer: Observer | None = None) -> Iterator[Step]:
         """The steps from `first` to `last`, both included, as far as they were read. Raises LogError, OSError."""
         last = min(last, len(self) - 1)
         if last < first:
             return
         keyframes = self._keyframes
-        player = _Player(keyframes[bisect_left(keyframes, first, key=lambda each: each.number) - 1])
+        player = _Player(keyframes[bisect_left(keyframes, first, key=lambda each: each.number) - 1], observer)
         for step in player.play(self._log):
             assert isinstance(step, Step)
             if step.number >= first:
@@ -152,15 +154,15 @@ class History:
     def between(self, first: int, last: int) -> Step:
         """All that changed after the step `first` up to `last`, as if it was one. Raises LogError, OSError."""
         [before], [after] = self.steps(first, first), self.steps(last, last)
-        return after._replace(delta=difference(before.image, after.image), election=None)
+        return after._replace(delta=difference(before.image, after.image), election=None, voters=None)
 
 
 class _Player:
     """Plays a log from a keyframe on."""
 
-    def __init__(self, start: _Keyframe) -> None:
-        self._replay = Replay(copied_image(start.image))
-        self._fast = FastForward(self._replay.image)
+    def __init__(self, start: _Keyframe, observer: Observer | None) -> None:
+        self._records = RecordPlayer(Replay(copied_image(start.image)))
+        self._observer = observer or (lambda number, entry, image: None)
         self._number = start.number
         self.place = start.place
         """Where the log goes on."""
@@ -169,62 +171,43 @@ class _Player:
         self, log: RecordedLog, progress: Progress | None = None, *, is_live: bool = False, as_series: bool = False
     ) -> Iterator[Step | Series]:
         """The next steps, up to the end of the log."""
-        image = self._replay.image
+        image = self._records.image
         if self._number < 0 and not image.is_blank:
             # What a checkpoint has was there before the first record.
-            yield self._step(image.offset, 0, MetadataDelta(), None)
+            yield self._numbered(Step(0, image.offset, 0, MetadataDelta(), None, image))
         for logged in log.batches(progress, start=self.place, is_live=is_live, no_ops="last", joined=as_series):
             if isinstance(logged.batch.header, Joined):
-                yield from self._series(logged, logged.batch.header)
+                yield from self._series(logged)
             elif (step := self._batch(logged)) is not None:
                 yield step
 
     def _batch(self, logged: LoggedBatch) -> Step | None:
-        self.place, header = logged.end, logged.batch.header
-        if header.next_offset <= self._replay.image.offset + 1:
+        self.place, header, image = logged.end, logged.batch.header, self._records.image
+        total, last = MetadataDelta(), None
+        for last in self._records.play(logged, total=total):
+            self._observer(self._number + 1, last, image)
+        if last is None:
             return None
-        delta, election = self._replay.apply(logged), election_of(logged)
-        if delta is None and election is None:
-            return None
-        return self._step(header.next_offset - 1, header.max_timestamp_ms, delta or MetadataDelta(), election)
+        election, voters = (last.election, last.voters) if isinstance(last, Step) else (None, None)
+        return self._numbered(Step(0, header.next_offset - 1, header.max_timestamp_ms, total, election, image, voters))
 
-    def _series(self, logged: LoggedBatch, header: Joined) -> Iterator[Step | Series]:
-        """Play joined batches at once, unless they are in a transaction or a snapshot, or one does not fit."""
-        image, base = self._replay.image, header.base_offset
-        end = base
-        if not image.in_transaction and image.offset < base:
-            steps: list[PartitionStep] = []
-            left = self._fast.change(zip(count(base), header.times, header.values), steps)
-            self._fast.flush()
-            image.take_delta()
-            end = header.next_offset if left is None else left[0]
-            if end > base:
-                image.offset, image.epoch = end - 1, header.leader_epoch
-                self.place = logged.end if left is None else Place(logged.path, logged.position_of(end), end)
-            if steps:
-                self._number += len(steps)
-                yield Series(self._number - len(steps) + 1, steps, image)
-        if end < header.next_offset:
-            for position, batch in islice(header.parts(logged.position), end - base, None):
-                if (step := self._batch(LoggedBatch(logged.path, position, batch))) is not None:
-                    yield step
+    def _series(self, logged: LoggedBatch) -> Iterator[Step | Series]:
+        """Play joined batches, each of which is one record."""
+        image = self._records.image
+        for entry in self._records.play(logged, total=MetadataDelta()):
+            self._observer(self._number + 1, entry, image)
+            end = image.offset + 1
+            self.place = logged.end if end == logged.end.offset else Place(logged.path, logged.position_of(end), end)
+            if isinstance(entry, Step):
+                yield self._numbered(entry)
+            else:
+                self._number += len(entry)
+                yield Series(self._number - len(entry) + 1, entry, image)
+        self.place = logged.end
 
-    def _step(self, offset: int, time_ms: int, delta: MetadataDelta, election: LeaderChangeMessage | None) -> Step:
+    def _numbered(self, step: Step) -> Step:
         self._number += 1
-        return Step(self._number, offset, time_ms, delta, election, self._replay.image)
-
-
-def _earliest_offset(log: RecordedLog) -> int | None:
-    """Return the last offset of the oldest snapshot that the segments continue, or None."""
-    return next((end.offset - 1 for end, _ in log.checkpoints if end.offset >= log.start_offset), None)
-
-
-def election_of(logged: LoggedBatch) -> LeaderChangeMessage | None:
-    """Return the election of the leader whose epoch the batch begins, if it begins one."""
-    for kind, value in zip(logged.batch.control_types, logged.batch.values, strict=False):
-        if kind == ControlRecordType.LEADER_CHANGE:
-            return LeaderChangeMessage.decode(value, int.from_bytes(value[:2], "big"))
-    return None
+        return step._replace(number=self._number)
 
 
 def _kept_partitions(keyframes: list[_Keyframe]) -> int:

@@ -7,24 +7,30 @@ regained its leader in it, so each record is a step. Only a new topic and a tran
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import suppress
 from functools import partial
-from itertools import islice
-from typing import Any, Final, TypeAlias
+from itertools import islice, takewhile
+from pathlib import Path
+from types import MappingProxyType
+from typing import Final, NamedTuple, TypeAlias
 
 from pykraft.image.delta import MetadataDelta
-from pykraft.image.fast_forward import WITHOUT_PARTITIONS, FastForward, PartitionStep
-from pykraft.log.checkpoint import last_contained_timestamp_ms
+from pykraft.image.fast_forward import FastForward, PartitionStep
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.log.batch import Batch, ControlRecordType
+from pykraft.log.checkpoint import iter_checkpoint, last_contained_timestamp_ms
+from pykraft.log.errors import CorruptLogError
 from pykraft.log.joined import Joined
 from pykraft.log_tools.formatting import clock
-from pykraft.log_tools.keyframes import Step, election_of
-from pykraft.log_tools.partition_lines import PartitionLines
 from pykraft.log_tools.points import NEVER, Window
 from pykraft.log_tools.recorded import LoggedBatch, NotALogError, Place, Progress, RecordedLog, Replay
+from pykraft.protocol.messages.leader_change_message import LeaderChangeMessage
 from pykraft.protocol.records.config_record import ConfigRecord
 from pykraft.protocol.records.partition_record import PartitionRecord
 from pykraft.protocol.records.topic_record import TopicRecord
 from pykraft.protocol.uuids import Uuid
+from pykraft.raft.voter_set import VoterSet
 
 log = logging.getLogger(__name__)
 
@@ -38,8 +44,96 @@ Batches: TypeAlias = Callable[[Place], Iterable[LoggedBatch]]
 """Gives the batches of a log from a place on, such as those of a log that still grows."""
 
 
+class Step(NamedTuple):
+    """A change of the metadata, or of the quorum. `time_ms` is in ms since 1970. The image is that after the step,
+    until the next one is taken. `election` says who begins to lead, and `voters` is a new voter set.
+
+    `RecordPlayer` makes one of a record, a new topic or a transaction. `History` numbers its own, of a batch each.
+    """
+
+    number: int
+    offset: int
+    time_ms: int
+    delta: MetadataDelta
+    election: LeaderChangeMessage | None
+    image: MetadataImage
+    voters: VoterSet | None = None
+    offsets: Mapping[bytes, int] = MappingProxyType({})
+    """Those of a new topic's PartitionRecords, by PARTITION."""
+
+    def offset_of(self, topic_id: Uuid, partition: int) -> int:
+        """Return the offset of the record that changed a partition."""
+        return self.offsets.get(partition.to_bytes(4, "big", signed=True) + topic_id, self.offset)
+
+
+Entry: TypeAlias = Step | list[PartitionStep]
+"""Most records of a real log change one partition. Outside transactions they come as lists, with their times."""
+
+
+class RecordPlayer:
+    """Applies batches to an image, record by record. `time_ms` is the time of the last record.
+
+    Lists bypass the image's deltas and its counts of leaders and replicas, which go stale, unless a `total` is given.
+    """
+
+    def __init__(self, replay: Replay, time_ms: int = 0) -> None:
+        self.image, self.time_ms = replay.image, time_ms
+        self._replay, self._fast = replay, FastForward(replay.image)
+
+    def play(self, logged: LoggedBatch, last: int = NEVER, total: MetadataDelta | None = None) -> Iterator[Entry]:
+        """Yield the changes of a batch up to the offset `last`, and add them to `total`. Raises RecordError."""
+        header, values, control_types = logged.batch
+        image, base = self.image, header.base_offset
+        end = min(base + len(values), last + 1)
+        times = header.times if isinstance(header, Joined) else [header.max_timestamp_ms] * len(values)
+        rows, unread = zip(range(base, end), times, values, strict=False), base
+        while image.offset + 1 < end and unread < end:
+            if (applied := image.offset + 1 - unread) > 0:
+                next(islice(rows, applied, applied), None)
+            found: list[PartitionStep] = []
+            left = next(rows) if control_types or image.in_transaction else self._fast.change(rows, found)
+            offset = end if left is None else left[0]
+            if offset > max(unread, image.offset + 1):
+                image.offset, image.epoch, self.time_ms = offset - 1, header.leader_epoch, times[offset - 1 - base]
+            if found:
+                if total is not None:
+                    self._fast.flush()
+                    total.merge(image.take_delta() or MetadataDelta())
+                yield found
+            unread = offset + 1
+            if left is not None:
+                self.time_ms = left[1]
+                step = self._apply(logged, offset, last)
+                if step is None or step.delta.topics:
+                    self._fast.forget()
+                if step is not None:
+                    yield step
+                    if total is not None:
+                        total.merge(step.delta)
+
+    def _apply(self, logged: LoggedBatch, offset: int, last: int) -> Step | None:
+        """Apply a record, or a new topic with its configs and partitions, or a control batch."""
+        header, values, control_types = logged.batch
+        base, image, offsets, end = header.base_offset, self.image, {}, offset
+        if control_types:
+            self._replay.apply(logged, last)
+            election, voters = election_of(logged.batch), voters_of(logged.batch)
+            if election is None and voters is None:
+                return None
+            return Step(0, offset, self.time_ms, MetadataDelta(), election, image, voters)
+        kind = values[offset - base][KIND]
+        for later in range(offset + 1, min(base + len(values), last + 1)) if kind == _TOPIC else ():
+            value = values[later - base]
+            if value[KIND] == _PARTITION:
+                offsets[value[PARTITION]] = end = later
+            elif value[KIND] != _CONFIG or end > offset:
+                break
+        delta = self._replay.apply(logged, end)
+        return None if delta is None else Step(0, offset, self.time_ms, delta, None, image, None, offsets)
+
+
 class Playback:
-    """The steps of a log up to the end of a window. `time_ms` is the time of the last batch that was read.
+    """The changes of a log up to the end of a window. `voters` are those of the snapshot that it begins with.
 
     With `is_whole` they begin at the earliest point of the log, otherwise at the last snapshot before the window.
     """
@@ -59,33 +153,30 @@ class Playback:
             if is_better:
                 start = each
                 break
-        self.time_ms = 0 if start is None else last_contained_timestamp_ms(start.path)
         if start is None:
             self._replay = Replay.starting(source, None if window.last == NEVER else window.last)
         else:
             self._replay = Replay.starting(source, start.end.offset - 1, nearest=True)
-        self.image = self._replay.image
-        self._offsets: dict[bytes, int] = {}
-        self._first = 0
-        self._fast = FastForward(self.image)
+        self.image, self.voters = self._replay.image, None if start is None else _voters_in(start.path)
+        self._player = RecordPlayer(self._replay, 0 if start is None else last_contained_timestamp_ms(start.path))
 
-    def steps(
-        self, batches: Batches | None = None, *, as_lines: bool = False
-    ) -> Iterator[Step | list[PartitionStep] | str]:
-        """Yield the steps. Most records of a real log change one partition. Outside transactions they come as lists,
-        with their times, and bypass the image's deltas and its counts of leaders and replicas, which go stale.
-        With `as_lines` they come as lines of text, and the leaders, ISRs and epochs of the image go stale too.
+    @property
+    def time_ms(self) -> int:
+        """The time of the last record that was read."""
+        return self._player.time_ms
 
-        The steps of a batch are yielded before the next batch is taken from `batches`. Raises LogError, OSError.
+    def entries(self, batches: Batches | None = None) -> Iterator[Entry]:
+        """Yield the changes. Those of a batch are yielded before the next batch is taken from `batches`.
+
+        Raises LogError, OSError.
         """
         replay, image, last = self._replay, self.image, self._window.last
         if self.time_ms > self._window.last_ms:
             raise self._too_early(self.time_ms)
         if replay.place is not None and image.offset < last:
-            lines = PartitionLines(self._fast) if as_lines else None
             read = batches or partial(self._window.batches, self._log, self._progress, joined=True)
             for logged in read(replay.place):
-                yield from self._batch(logged, last, lines)
+                yield from self._player.play(logged, last)
         self._window.require_reached(self._log, image.offset)
         if image.offset < 0 and self._window.last_ms != NEVER and (first := next(self._log.batches(), None)):
             raise self._too_early(first.batch.header.max_timestamp_ms)
@@ -93,58 +184,29 @@ class Playback:
             start = image.transaction_start_offset
             log.warning("the transaction that begins at offset %s has not ended, so its changes are left out", start)
 
-    def _batch(
-        self, logged: LoggedBatch, last: int, lines: PartitionLines | None
-    ) -> Iterator[Step | list[PartitionStep] | str]:
-        header, values, control_types = logged.batch
-        image, base = self.image, header.base_offset
-        end = min(base + len(values), last + 1)
-        times = header.times if isinstance(header, Joined) else [header.max_timestamp_ms] * len(values)
-        rows, unread = zip(range(base, end), times, values, strict=False), base
-        while image.offset + 1 < end and unread < end:
-            if (applied := image.offset + 1 - unread) > 0:
-                next(islice(rows, applied, applied), None)
-            found: list[Any] = []
-            left = next(rows) if control_types or image.in_transaction else (lines or self._fast).change(rows, found)
-            offset = end if left is None else left[0]
-            if offset > max(unread, image.offset + 1):
-                image.offset, self.time_ms = offset - 1, times[offset - 1 - base]
-            if found:
-                yield found if lines is None else "".join(found)
-            unread = offset + 1
-            if left is not None:
-                self.time_ms = left[1]
-                if lines is not None and left[2][:2] not in WITHOUT_PARTITIONS:
-                    lines.flush()
-                step = self._apply(logged, offset, last)
-                if step is None or step.delta.topics:
-                    self._fast.forget()
-                if step is not None:
-                    yield step
-
     def _too_early(self, begin_ms: int) -> NotALogError:
         begin = clock(begin_ms, with_day=True, with_ms=True)
         return NotALogError(f"{self._log.root} has nothing that early: it begins at {begin} UTC")
 
-    def _apply(self, logged: LoggedBatch, offset: int, last: int) -> Step | None:
-        """Apply a record, or a new topic with its configs and partitions, or a control batch."""
-        header, values, control_types = logged.batch
-        base, image = header.base_offset, self.image
-        self._offsets, self._first, end = {}, offset, offset
-        if control_types:
-            self._replay.apply(logged, last)
-            election = election_of(logged)
-            return None if election is None else Step(0, offset, self.time_ms, MetadataDelta(), election, image)
-        kind = values[offset - base][KIND]
-        for later in range(offset + 1, min(base + len(values), last + 1)) if kind == _TOPIC else ():
-            value = values[later - base]
-            if value[KIND] == _PARTITION:
-                self._offsets[value[PARTITION]] = end = later
-            elif value[KIND] != _CONFIG or end > offset:
-                break
-        delta = self._replay.apply(logged, end)
-        return None if delta is None else Step(0, offset, self.time_ms, delta, None, image)
 
-    def offset_of(self, topic_id: Uuid, partition: int) -> int:
-        """Return the offset of the record that changed a partition in the current step."""
-        return self._offsets.get(partition.to_bytes(4, "big", signed=True) + topic_id, self._first)
+def election_of(batch: Batch) -> LeaderChangeMessage | None:
+    """Return the election of the leader whose epoch the batch begins, if it begins one."""
+    for kind, value in zip(batch.control_types, batch.values, strict=False):
+        if kind == ControlRecordType.LEADER_CHANGE:
+            return LeaderChangeMessage.decode(value, int.from_bytes(value[:2], "big"))
+    return None
+
+
+def voters_of(batch: Batch) -> VoterSet | None:
+    """Return the last voter set of a batch, if it has one."""
+    pairs = zip(batch.control_types, batch.values, strict=False)
+    values = [value for kind, value in pairs if kind == ControlRecordType.KRAFT_VOTERS]
+    return VoterSet.decode(values[-1]) if values else None
+
+
+def _voters_in(snapshot: Path) -> VoterSet | None:
+    with suppress(CorruptLogError):  # The replay has reported it.
+        for batch in takewhile(lambda each: each.control_types, iter_checkpoint(snapshot)):
+            if (found := voters_of(batch)) is not None:
+                return found
+    return None

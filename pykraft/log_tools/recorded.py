@@ -41,7 +41,7 @@ from pykraft.protocol.record_frame import decode_record
 if TYPE_CHECKING:
     from pykraft.log_tools.changes import Change
     from pykraft.log_tools.copies import Copy
-    from pykraft.log_tools.diagnosis import Finding
+    from pykraft.log_tools.diagnosis.problems import Finding
     from pykraft.log_tools.stats import Share
 
 OFFSET_DIGITS_MAX: Final = 19
@@ -327,15 +327,17 @@ class RecordedLog:
         start: Point | None = None,
         until: Point | None = None,
         min_insync_replicas: int = 1,
+        risks: bool = False,
     ) -> list[Finding]:
         """Return the problems of the cluster, the worst first, as `pykraft log diagnose` does.
 
-        `min_insync_replicas` is the brokers' static setting, which is not in the log.
+        `min_insync_replicas` is the brokers' static setting, which is not in the log. With `risks`, risks and past
+        faults follow the problems.
         """
-        from pykraft.log_tools.diagnosis import diagnose
+        from pykraft.log_tools.diagnosis.report import diagnose
         from pykraft.log_tools.points import Window
 
-        return diagnose(self, Window.of(self, start, until), topic, min_insync_replicas).findings()
+        return diagnose(self, Window.of(self, start, until), topic, min_insync_replicas).findings(with_risks=risks)
 
     def stats(self, *, start: Point | None = None, until: Point | None = None) -> list[Share]:
         """Count records and bytes by type, topic, broker and hour, as `pykraft log stats` does."""

@@ -14,20 +14,22 @@ from msgspec.structs import replace
 
 from pykraft.image.delta import MetadataDelta
 from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import NO_LEADER, ZkMigrationState
+from pykraft.image.model import ZkMigrationState
 from pykraft.log.errors import LogError
-from pykraft.log_tools.diagnosis import problems
+from pykraft.log_tools.diagnosis.health import HealthTracker
+from pykraft.log_tools.diagnosis.quorum import QuorumView
+from pykraft.log_tools.diagnosis.report import diagnosis_of
 from pykraft.log_tools.formatting import BAD, WARN
-from pykraft.log_tools.keyframes import History, Series, Step
+from pykraft.log_tools.keyframes import History, Series
+from pykraft.log_tools.playback import Entry, Step
 from pykraft.log_tools.points import end_of
 from pykraft.log_tools.recorded import Progress, RecordedLog
-from pykraft.log_tools.witness import Witness
 from pykraft.ui.address import ClusterAddress
-from pykraft.ui.chronicle import Chronicle
+from pykraft.ui.change_index import ChangeIndex
+from pykraft.ui.change_list import AROUND, ChangeList
 from pykraft.ui.comparison import comparison, end, start
 from pykraft.ui.elements import Element, Node, e
 from pykraft.ui.grid import Cluster, Kept, forget, grid
-from pykraft.ui.happened import AROUND, Happened
 from pykraft.ui.migration_view import migration
 from pykraft.ui.page import Reading, View, hidden, time_line
 from pykraft.ui.present import Present
@@ -35,7 +37,7 @@ from pykraft.ui.problems import diagnosis
 from pykraft.ui.replicas import replicas
 from pykraft.ui.tables import TABLES, Moment, table
 from pykraft.ui.timeline import timeline
-from pykraft.ui.tracks import Tracks, is_behind
+from pykraft.ui.tracks import Tracks
 
 PREVIEW_BYTES_MIN: Final = 4 << 20
 """A log of this size shows its newest state before its history is read."""
@@ -56,15 +58,16 @@ class ClusterPage:
     ) -> None:
         self._history = History()
         self._tracks = Tracks()
-        self._chronicle = Chronicle()
-        self._happened = Happened(self._history, self._chronicle, cause)
-        self._witnesses: list[tuple[int, Witness]] = []
+        self._index = ChangeIndex()
+        self._list = ChangeList(self._history, self._index, cause)
+        self._trackers: list[tuple[int, HealthTracker]] = []
         """What was known after some steps, by their numbers."""
-        self._preview: tuple[Step, Witness] | None = None
+        self._preview: tuple[Step, HealthTracker] | None = None
         self._timeline: tuple[int, Element] | None = None
         self._reading = reading
         self._present = present
         self._size = 0
+        self._log: RecordedLog | None = None
 
     @property
     def version(self) -> int:
@@ -93,9 +96,9 @@ class ClusterPage:
             with suppress(LogError):  # The history reports damage, and shows all that is before it.
                 image = log.image(progress=self._reading.progress("the newest state"))
                 newest = Step(0, image.offset, end_of(log).timestamp_ms, MetadataDelta(), None, image)
-                witness = Witness(image)
-                witness.earlier_cause = "the cause follows once the history is read"
-                self._preview = newest, witness
+                health = HealthTracker(image)
+                health.earlier_cause = "the cause follows once the history is read"
+                self._preview = newest, health
                 yield newest
             progress = self._reading.progress("the history")
         for step in self._steps(log, progress):
@@ -104,39 +107,45 @@ class ClusterPage:
             yield step
 
     def _steps(self, log: RecordedLog, progress: Progress | None) -> Iterator[Step | Series | None]:
-        history, witness = self._history, None
-        for step in history.read(log, progress, as_series=True):
-            if step is not None:
-                if witness is None:
-                    assert isinstance(step, Step)  # A series needs a topic.
-                    witness = _first_witness(step)
-                    self._witnesses = [(0, witness.copy())]
-                elif history.last_keyframe_number > self._witnesses[-1][0]:
-                    numbers = {0, *history.keyframe_numbers()}
-                    kept = [each for each in self._witnesses if each[0] in numbers]
-                    self._witnesses = [*kept, (step.number - 1, witness.copy())]
-                if isinstance(step, Series):
-                    witness.add_series(step)
-                    self._tracks.add_series(step)
-                    self._chronicle.add_series(step)
-                else:
-                    if step.number:
-                        witness.add(step)
-                    self._tracks.add(step)
-                    self._chronicle.add(step)
-                self._size = len(history)
+        history, self._log = self._history, log
+
+        @cache
+        def tracker() -> HealthTracker:
+            health = HealthTracker(history.first_image, history.first_voters)
+            self._trackers = [(-1, health.copy())]
+            return health
+
+        def observe(number: int, entry: Entry, image: MetadataImage) -> None:
+            health = tracker()
+            if history.last_keyframe_number > self._trackers[-1][0]:
+                numbers = {*history.keyframe_numbers()}
+                self._trackers = [*(each for each in self._trackers if each[0] in numbers), (number - 1, health.copy())]
+            health.add(entry, image)
+            self._index.note(entry)
+
+        for step in history.read(log, progress, as_series=True, observer=observe):
+            if isinstance(step, Series):
+                self._tracks.add_series(step)
+                self._index.add_series(step)
+            elif step is not None:
+                self._tracks.add(step, tracker())
+                self._index.add(step)
+            self._size = len(history)
             yield step
 
-    def _witnessed(self, first: int, last: int) -> Iterator[tuple[Step, Witness]]:
+    def _with_health(self, first: int, last: int) -> Iterator[tuple[Step, HealthTracker]]:
         """Play the steps from `first` to `last`, each with what is known after it."""
-        witnesses = self._witnesses
-        known, witness = witnesses[max(0, bisect_left(witnesses, first, key=lambda each: each[0]) - 1)]
-        witness = witness.copy()
-        for step in self._history.steps(min(first, known + 1), last):
-            if step.number > known:
-                witness.add(step)
+        trackers = self._trackers
+        known, health = trackers[bisect_left(trackers, first, key=lambda each: each[0]) - 1]
+        health = health.copy()
+
+        def observe(number: int, entry: Entry, image: MetadataImage) -> None:
+            if number > known:
+                health.add(entry, image)
+
+        for step in self._history.steps(known + 1, last, observe):
             if step.number >= first:
-                yield step, witness
+                yield step, health
 
     def opening(self, query: Mapping[str, str]) -> View:
         """While the log is read. Raises LinkError."""
@@ -174,17 +183,17 @@ class ClusterPage:
         """Yield the views of consecutive steps. The log is played once, and an element is built again only when its
         part of the cluster has changed. Raises LogError, OSError."""
         size, kept, tabs = self._size, Kept(), dict[str, tuple[object, list[Node]]]()
-        item = cache(partial(self._happened.item, address=ClusterAddress(), is_chosen=False))
-        for step, witness in self._witnessed(min(steps), max(steps)):
+        item = cache(partial(self._list.item, address=ClusterAddress(), is_chosen=False))
+        for step, health in self._with_health(min(steps), max(steps)):
             number, first = step.number, steps[step.number][0]
             forget(kept, step.delta.topics)
             items = [
-                self._happened.item(each, first, is_chosen=True) if each == number else item(each)
+                self._list.item(each, first, is_chosen=True) if each == number else item(each)
                 for each in range(max(0, number - AROUND), min(size, number + AROUND + 1))
             ]
             title = e("div", e("h2", "What happened"), class_="top")
             side = e("section", title, e("ol", *items), class_="side moments")
-            head, found, views = self._head(step, size, first), self._diagnosis(step, witness, first), []
+            head, found, views = self._head(step, size, first), self._diagnosis(step, health, first), []
             moment = Moment(step.image, self._tracks.elections_until(number))
             for address in steps[number]:
                 if address.tab in TABLES:
@@ -193,14 +202,14 @@ class ClusterPage:
                         tabs[address.tab] = facts, [*table(TABLES[address.tab], moment)]
                     content = tabs[address.tab][1]
                 else:
-                    content = [*self._content(step, witness, step.delta, address, kept)]
+                    content = [*self._content(step, health, step.delta, address, kept)]
                 main = e("section", found, _tabs(moment, address), *content, class_="main")
                 nodes: list[Node] = [head, main, side, time_line(self._lanes(size), address, number, size)]
                 views.append(View(self._reading.name, address.link(), self.version, nodes))
             yield views
 
     def _view(self, number: int, size: int, address: ClusterAddress, place: int) -> list[Node]:
-        [(step, witness)] = self._witnessed(number, number)
+        [(step, health)] = self._with_health(number, number)
         second = None if address.since is None else self._history.number_at(address.since)
         compared = None if second in (None, number) else self._history.between(*sorted((number, second or 0)))
         if second is None:
@@ -208,20 +217,20 @@ class ClusterPage:
         else:
             title = e("h2", "Choose the point to compare with ", end(address))
         if compared is None:
-            side = self._happened.section(title, number, size, address)
+            side = self._list.section(title, number, size, address)
         else:
             side = comparison(compared, self._history.time_ms(min(number, second or 0)), address)
         present = self._present() if place == size and address.tab in _LIVE else None
-        content = self._content(step, witness, (compared or step).delta, address, {}, present)
+        content = self._content(step, health, (compared or step).delta, address, {}, present)
         tabs = _tabs(Moment(step.image, self._tracks.elections_until(number)), address)
-        main = e("section", self._diagnosis(step, witness, address), tabs, *content, class_="main")
+        main = e("section", self._diagnosis(step, health, address), tabs, *content, class_="main")
         return [self._head(step, size, address), main, side, time_line(self._lanes(size), address, place, size, second)]
 
-    def _previewed(self, step: Step, witness: Witness, size: int, address: ClusterAddress) -> list[Node]:
+    def _previewed(self, step: Step, health: HealthTracker, size: int, address: ClusterAddress) -> list[Node]:
         """Show the newest state above the part of the time line that was read."""
         moment = Moment(step.image, self._tracks.elections_until(size))
         content = table(TABLES[address.tab], moment) if address.tab in TABLES else _partitions(
-            Cluster(step.image, step.delta, {}, witness), address, {}
+            Cluster(step.image, step.delta, {}, health), address, {}
         )  # fmt: skip
         text = (
             f"{size:,} changes are read, the oldest first: move the slider to look at them. Unclean elections and"
@@ -232,7 +241,7 @@ class ClusterPage:
             self._reading.head(
                 address, step.time_ms, f"Newest state, offset {step.offset:,}, epoch {step.image.epoch}"
             ),
-            e("section", self._diagnosis(step, witness, address), _tabs(moment, address), *content, class_="main"),
+            e("section", self._diagnosis(step, health, address), _tabs(moment, address), *content, class_="main"),
             e("section", e("h2", "What happened"), waiting, class_="side moments"),
             *([time_line(self._lanes(size), address, size, size)] if size else []),
         ]
@@ -247,15 +256,20 @@ class ClusterPage:
             found = self._timeline = size, timeline(self._history, self._tracks, size)
         return found[1]
 
-    def _diagnosis(self, step: Step, witness: Witness, address: ClusterAddress) -> Element:
-        part = address.topic.lower()
+    def _diagnosis(self, step: Step, health: HealthTracker, address: ClusterAddress) -> Element:
+        part, view = address.topic.lower(), QuorumView()
+        if self._log is not None and self.is_read and step.number == self._size - 1:
+            with suppress(LogError, OSError):  # The node may have removed files since.
+                view = QuorumView.beside(self._log.reopened())
         is_chosen = (lambda name: part in name.lower()) if part else None
-        return diagnosis(problems(witness, step.image, step.time_ms, is_chosen), address)
+        return diagnosis(
+            diagnosis_of(health, step.image, max(step.time_ms, view.end.timestamp_ms), view, is_chosen), address
+        )
 
     def _content(
         self,
         step: Step,
-        witness: Witness,
+        health: HealthTracker,
         delta: MetadataDelta,
         address: ClusterAddress,
         kept: Kept,
@@ -270,22 +284,16 @@ class ClusterPage:
                 yield from replicas(present.quorum)
             yield from table(TABLES[address.tab], moment)
         else:
-            yield from _partitions(Cluster(step.image, delta, self._tracks.states(step.number), witness), address, kept)
-
-
-def _first_witness(step: Step) -> Witness:
-    """Begin with the snapshot that a log begins with, or with nothing and its first step."""
-    if not step.time_ms:
-        return Witness(step.image)
-    witness = Witness(MetadataImage())
-    witness.add(step)
-    return witness
+            yield from _partitions(Cluster(step.image, delta, self._tracks.states(step.number), health), address, kept)
 
 
 def _partitions(cluster: Cluster, address: ClusterAddress, kept: Kept) -> Iterator[Node]:
     part = address.topic.lower()
-    states = [each.state for each in cluster.witness.troubles.values() if not part or part in each.topic.lower()]
-    counts = {"behind": sum(map(is_behind, states)), "leaderless": sum(each.leader == NO_LEADER for each in states)}
+    chosen = [each for each in cluster.health.partitions.unhealthy(cluster.image) if part in each.topic.lower()]
+    counts = {
+        "behind": sum(bool(each.under_replicated) for each in chosen),
+        "leaderless": sum(bool(each.offline) for each in chosen),
+    }
     links = [
         e("a", text, e("span", f" {counts[only]:,}", class_=_FILTER_TONES[only] if counts[only] else None)
           if only else None, href=address.link(only=only, skip=0),

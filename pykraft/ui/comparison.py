@@ -8,7 +8,7 @@ from typing import Final
 
 from pykraft.log_tools.changes import SUBJECTS, Subject
 from pykraft.log_tools.formatting import clock
-from pykraft.log_tools.keyframes import Step
+from pykraft.log_tools.playback import Step
 from pykraft.ui.address import ClusterAddress
 from pykraft.ui.elements import Element, Node, e, shortened
 

@@ -16,11 +16,11 @@ from pykraft.image.delta import MetadataDelta
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import NO_LEADER, BrokerRegistration, PartitionRegistration, TopicImage
 from pykraft.log_tools.changes import target_replicas
+from pykraft.log_tools.diagnosis.broker_health import Event
+from pykraft.log_tools.diagnosis.health import HealthTracker
 from pykraft.log_tools.formatting import TONES, broker_state, counted
-from pykraft.log_tools.witness import Witness
 from pykraft.ui.address import ClusterAddress as Address
 from pykraft.ui.elements import Element, Node, e
-from pykraft.ui.tracks import is_behind
 
 SQUARES_MAX: Final = 20_000
 """Replicas on one page, unless a single topic has more."""
@@ -51,7 +51,7 @@ class Cluster(NamedTuple):
     image: MetadataImage
     delta: MetadataDelta
     states: Mapping[int, str]
-    witness: Witness
+    health: HealthTracker
 
 
 Kept: TypeAlias = dict[Hashable, tuple[Hashable, list[Element]]]
@@ -66,13 +66,13 @@ def forget(kept: Kept, topic_ids: Iterable[bytes]) -> None:
 
 def grid(cluster: Cluster, address: Address, kept: Kept) -> Iterator[Node]:
     """The brokers with their states, those in trouble first, and the topics that the address asks for."""
-    image, delta, states, witness = cluster
+    image, delta, states, health = cluster
     state = {
         key: states.get(key) or broker_state(image.brokers.get(key)) for key in {*image.brokers, *+image.isr_counts}
     }
-    troubled = [each.state for each in witness.troubles.values()]
+    troubled = [each.state for each in health.partitions.unhealthy(image)]
     lagging = {key for each in troubled for key in each.replicas if key not in each.isr + each.adding_replicas}
-    calm = state.keys() - lagging - witness.flapping.keys()
+    calm = state.keys() - lagging - {key for key, event in health.brokers.events if event is Event.FLAPPING}
     brokers = tuple(sorted(state, key=lambda key: (state[key] == "unfenced", key in calm, key)))
     is_narrow = len(brokers) > WIDE_BROKERS_MAX
     width = max(CELL_WIDTH_MIN, min(CELL_WIDTH_MAX, COLUMNS_WIDTH // max(1, len(brokers)) - (3 if is_narrow else 18)))
@@ -109,11 +109,12 @@ def grid(cluster: Cluster, address: Address, kept: Kept) -> Iterator[Node]:
 
 
 def _chosen(cluster: Cluster, address: Address) -> list[TopicImage]:
-    topics, troubles, part = cluster.image.topics_by_name, cluster.witness.troubles.values(), address.topic.lower()
+    topics, part = cluster.image.topics_by_name, address.topic.lower()
     names: Iterable[str] = topics
     if address.only:
+        unhealthy = cluster.health.partitions.unhealthy(cluster.image)
         names = {
-            each.topic for each in troubles if (is_behind(each.state) if address.only == "behind" else each.offline)
+            each.topic for each in unhealthy if (each.under_replicated if address.only == "behind" else each.offline)
         }
     return [topics[name] for name in sorted(names) if not part or part in name.lower()]
 
@@ -288,7 +289,7 @@ def _listed(topic: TopicImage, changed: Collection[int], address: Address) -> El
     partitions = topic.partitions
     order = sorted(partitions)
     if len(order) > LISTED_MAX:
-        order.sort(key=lambda number: not is_behind(partitions[number]))
+        order.sort(key=lambda number: len(partitions[number].isr) >= len(partitions[number].replicas))
     rows = []
     for number in order[:LISTED_MAX]:
         state = partitions[number]

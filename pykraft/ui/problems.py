@@ -6,7 +6,8 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from pykraft.log_tools.diagnosis import KINDS, Problem
+from pykraft.log_tools.diagnosis.problems import KINDS, PAST, PROBLEM, RISK, Problem
+from pykraft.log_tools.diagnosis.report import Diagnosis
 from pykraft.log_tools.formatting import counted
 from pykraft.ui.address import ClusterAddress
 from pykraft.ui.elements import Element, Node, e, shortened
@@ -18,44 +19,47 @@ PARTITIONS_MAX: Final = 2
 """Of a topic that are named one by one."""
 NAME_MAX: Final = 60
 TEXT_MAX: Final = 500
-_SHORT: Final = {
-    "offline-partition": "offline", "unclean-election": "unclean", "fenced-broker": "fenced",
-    "flapping-broker": "flapping", "under-min-isr": "under min ISR", "under-replicated": "under-replicated",
-    "stuck-reassignment": "reassigning",
-}  # fmt: skip
+_LABELS: Final = {RISK: "Risk: ", PAST: "Over: "}
 
 
-def diagnosis(problems: Sequence[Problem], address: ClusterAddress) -> Element:
-    """Return the problems, the worst first, with links to the stories of their partitions and brokers."""
-    if not problems:
-        return e("p", f"Nothing is wrong{' with these topics' * bool(address.topic)} at this moment.", class_="healthy")
+def diagnosis(found: Diagnosis, address: ClusterAddress) -> Element:
+    """Return the problems, the worst first, with links to the histories of their partitions and brokers."""
+    problems = found.of_level(PROBLEM)
+    title = counted(len(problems), "problem") if problems else "No problem found"
+    if problems:
+        head = e("p", e("b", title), *_summary(problems))
+    else:
+        text = f"{title}{' with these topics' * bool(address.topic)} at this moment. Not checked: {found.unchecked}."
+        head = e("p", text, title=f"Checked: {found.checked}.", class_="healthy")
+    if not found.problems:
+        return head
     items = [
         e(
             "li",
-            e("bdi", shortened(problem.text, TEXT_MAX)),
-            e("small", *_members(problem, address)) if problem.members[0].topic is not None else None,
-            e("small", *_with_code(problem.repair), *_story(problem, address)),
-            class_=KINDS[problem.kind],
+            e("bdi", _LABELS.get(problem.kind.level, "") + shortened(problem.text(found.timestamp_ms), TEXT_MAX)),
+            e("small", *_members(problem, address)) if problem.subjects[0].topic is not None else None,
+            e("small", *_with_code(shortened(problem.explanation.repair, TEXT_MAX)), *_history(problem, address)),
+            class_=problem.kind.tone or problem.kind.level,
         )
-        for problem in problems[:PROBLEMS_MAX]
+        for problem in found.problems[:PROBLEMS_MAX]
     ]
-    if left := len(problems) - len(items):
+    if left := len(found.problems) - len(items):
         items.append(e("li", e("small", *_with_code(f"and {left:,} more; `pykraft log diagnose` prints all"))))
-    title = counted(len(problems), "problem")
-    head = e("p", e("b", title), *_summary(problems))
     return e("div", head, e("ul", *items, aria_label=title, tabindex=0), class_="problems")
 
 
 def _summary(problems: Sequence[Problem]) -> Iterator[Element]:
-    """Count the partitions or brokers of each kind, since the list may be longer than its place."""
-    counts = Counter[str]()
+    """Count the subjects of each kind, since the list may be longer than its place."""
+    counts, nouns = Counter[str](), {each.explanation.kind: each.subjects[0].noun for each in problems}
     for problem in problems:
-        counts[problem.kind] += len(problem.members)
+        counts[problem.explanation.kind] += len(problem.subjects)
     for kind, count in counts.items():
         # A partition has only its worst problem.
         is_rest = kind == "under-replicated" and not counts.keys().isdisjoint(("offline-partition", "under-min-isr"))
-        subject = counted(count, "broker") if kind.endswith("-broker") else f"{count:,}{' more' * is_rest}"
-        yield e("span", f"{subject} {_SHORT[kind]}", class_=KINDS[kind])
+        subject = {"partition": f"{count:,}{' more' * is_rest}", "cluster": ""}.get(
+            nouns[kind], counted(count, nouns[kind])
+        )
+        yield e("span", f"{subject} {KINDS[kind].short}".strip(), class_=KINDS[kind].tone)
 
 
 def _with_code(text: str) -> Iterator[Node]:
@@ -63,18 +67,17 @@ def _with_code(text: str) -> Iterator[Node]:
         yield e("code", part) if at % 2 else part
 
 
-def _story(problem: Problem, address: ClusterAddress) -> Iterator[Node]:
-    topic, key, _ = problem.members[0]
-    if topic is None:
-        yield from (" ", e("a", f"Story of broker {key}", href=address.of_broker(key)))
+def _history(problem: Problem, address: ClusterAddress) -> Iterator[Node]:
+    if (key := problem.subjects[0].broker) is not None:
+        yield from (" ", e("a", f"History of broker {key}", href=address.of_broker(key)))
 
 
 def _members(problem: Problem, address: ClusterAddress) -> Iterator[Node]:
     topics = problem.topics()
     for topic, numbers in topics[:TOPICS_MAX]:
         name = shortened(topic, NAME_MAX)
-        if len(numbers) > PARTITIONS_MAX:
-            yield e("a", e("bdi", f"{name} ({len(numbers):,})"), href=address.of_topic(topic))
+        if not 0 < len(numbers) <= PARTITIONS_MAX:
+            yield e("a", e("bdi", f"{name} ({len(numbers):,})" if numbers else name), href=address.of_topic(topic))
             continue
         for number in numbers:
             yield e("a", e("bdi", f"{name}-{number}"), href=address.of_topic(topic, number))

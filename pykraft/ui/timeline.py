@@ -15,8 +15,12 @@ LANES_MAX: Final = 6
 CHART_HEIGHT: Final = 20
 SHUT_DOWN: Final = "shut down"
 """Fenced after a controlled shutdown. In red, rolling restarts would hide the failures."""
+STOPPED: Final = "stopped, or lost its session"
+"""Fenced while the broker led nothing, which Kafka records alike in both cases."""
+_LEGEND: Final = {"calm": "unfenced", "pale": "starting", "warn": "stopped", "bad": "fenced without a shutdown"}
 _TONES: Final = {
     "fenced": "bad",
+    STOPPED: "warn",
     SHUT_DOWN: "warn",
     "controlled shutdown": "warn",
     STARTING: "pale",
@@ -32,7 +36,7 @@ def timeline(history: History, tracks: Tracks, size: int) -> Element:
         lanes.append(lane("Migration", tracks.migration, size))
     states = tracks.states(size - 1)
     brokers = sorted(
-        ((key, _with_shutdowns(tracks.brokers[key])) for key in states),
+        ((key, _with_shutdowns(tracks, key)) for key in states),
         key=lambda pair: (
             states[pair[0]] in ("unfenced", ""),
             -sum(span.text == "fenced" for span in pair[1]),
@@ -44,16 +48,25 @@ def timeline(history: History, tracks: Tracks, size: int) -> Element:
         lanes.append(lane(f"Broker {key}", spans, size, _TONES))
     if len(brokers) > LANES_MAX:
         lanes.append(lane(f"{len(brokers) - LANES_MAX} more", _worst(brokers[LANES_MAX:]), size, _TONES))
-    return e("div", *lanes, _chart(tracks, size), axis(history.time_ms, size))
+    return e("div", _legend() if brokers else None, *lanes, _chart(tracks, size), axis(history.time_ms, size))
 
 
-def _with_shutdowns(spans: list[Span]) -> list[Span]:
-    return [
-        Span(span.start, SHUT_DOWN)
-        if at and (spans[at - 1].text, span.text) == ("controlled shutdown", "fenced")
-        else span
-        for at, span in enumerate(spans[:])
-    ]
+def _legend() -> Element:
+    marks = (e("span", e("svg", e("rect", width=12, height=10, class_=tone)), text) for tone, text in _LEGEND.items())
+    return e(
+        "div", e("span"), e("p", *marks, e("span", "The controller's grey changes with each epoch.")), class_="lane key"
+    )
+
+
+def _with_shutdowns(tracks: Tracks, key: int) -> list[Span]:
+    spans = tracks.brokers[key][:]
+    texts = ["", *(span.text for span in spans), ""]
+    for at, (start, text) in enumerate(spans):
+        if text == "fenced" and texts[at] == "controlled shutdown":
+            spans[at] = Span(start, SHUT_DOWN)
+        elif text == "fenced" and (key, start) in tracks.unclear_stops and texts[at + 2] != "unfenced":
+            spans[at] = Span(start, STOPPED)
+    return spans
 
 
 def _worst(brokers: Sequence[tuple[int, list[Span]]]) -> list[Span]:
@@ -69,10 +82,10 @@ def _worst(brokers: Sequence[tuple[int, list[Span]]]) -> list[Span]:
 
 
 def _chart(tracks: Tracks, size: int) -> Element:
-    """How many partitions are not in sync, and how many of them have no leader."""
-    behind, leaderless = peaks(tracks.behind, size), peaks(tracks.leaderless, size)
-    highest = max(*behind, *leaderless)  # With a single replica there can be no leader while all are in sync.
-    bars = [*_bars(behind, highest, "warn"), *_bars(leaderless, highest, "bad")]
+    """How many partitions are under-replicated, and how many are offline."""
+    under_replicated, offline = peaks(tracks.under_replicated, size), peaks(tracks.offline, size)
+    highest = max(*under_replicated, *offline)  # With a single replica there can be no leader while all are in sync.
+    bars = [*_bars(under_replicated, highest, "warn"), *_bars(offline, highest, "bad")]
     label = e("span", "Under-replicated", e("small", f"max {highest:,}") if highest else None, class_="label")
     return e("div", label, e("svg", *bars), class_="lane chart")
 

@@ -10,8 +10,11 @@ from typing import Final, NamedTuple
 from pykraft.image.delta import TopicDelta
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import NO_LEADER, BrokerRegistration, PartitionRegistration, ZkMigrationState
+from pykraft.log_tools.diagnosis.broker_health import Stop
+from pykraft.log_tools.diagnosis.health import HealthTracker
 from pykraft.log_tools.formatting import broker_state
-from pykraft.log_tools.keyframes import Series, Step
+from pykraft.log_tools.keyframes import Series
+from pykraft.log_tools.playback import Step
 from pykraft.protocol.messages.leader_change_message import LeaderChangeMessage
 from pykraft.ui.lanes import COLUMNS_MAX, Span
 
@@ -37,12 +40,14 @@ class Tracks:
         self.elections: list[Election] = []
         self.migration: list[Span] = []
         self.brokers: dict[int, list[Span]] = {}
-        self.behind = array("l")
-        """How many partitions had replicas that were not in sync, by step."""
-        self.leaderless = array("l")
+        self.unclear_stops: set[tuple[int, int]] = set()
+        """The brokers and steps of fencings that may have been controlled shutdowns."""
+        self.under_replicated = array("l")
+        """How many partitions were under-replicated, by step."""
+        self.offline = array("l")
 
-    def add(self, step: Step) -> None:
-        """Note a step."""
+    def add(self, step: Step, health: HealthTracker) -> None:
+        """Note a step that `health` has followed."""
         image, delta, number = step.image, step.delta, step.number
         if step.election is not None:
             leader = step.election.leader_id
@@ -51,27 +56,33 @@ class Tracks:
         if number == 0:
             for key, broker in image.brokers.items():
                 self._add_broker(number, key, broker, broker)
-            behind = sum(
-                is_behind(state) for topic in image.topics_by_id.values() for state in topic.partitions.values()
+            under_replicated = sum(
+                _is_under_replicated(state)
+                for topic in image.topics_by_id.values()
+                for state in topic.partitions.values()
             )
         else:
             for key, before in delta.brokers.items():
                 self._add_broker(number, key, before, image.brokers.get(key))
-            behind = self.behind[-1] + sum(_more_behind(each, key, image) for key, each in delta.topics.items())
+                if health.brokers.health[key].stop is Stop.UNCLEAR:
+                    self.unclear_stops.add((key, number))
+            under_replicated = self.under_replicated[-1] + sum(
+                _more_under_replicated(each, key, image) for key, each in delta.topics.items()
+            )
         shown = self.migration[-1].text if self.migration else ZkMigrationState.NONE.name
         if image.zk_migration_state.name != shown:
             self.migration.append(Span(number, image.zk_migration_state.name))
-        self.behind.append(behind)
-        self.leaderless.append(len(image.leaderless))
+        self.under_replicated.append(under_replicated)
+        self.offline.append(len(image.leaderless))
 
     def add_series(self, series: Series) -> None:
         """Note steps that change one partition each."""
-        behind, leaderless = self.behind[-1], self.leaderless[-1]
+        under_replicated, offline = self.under_replicated[-1], self.offline[-1]
         for _, _, _, _, before, after in series.steps:
-            behind += is_behind(after) - is_behind(before)
-            leaderless += (after.leader == NO_LEADER) - (before.leader == NO_LEADER)
-            self.behind.append(behind)
-            self.leaderless.append(leaderless)
+            under_replicated += _is_under_replicated(after) - _is_under_replicated(before)
+            offline += (after.leader == NO_LEADER) - (before.leader == NO_LEADER)
+            self.under_replicated.append(under_replicated)
+            self.offline.append(offline)
 
     def _add_broker(
         self, number: int, key: int, before: BrokerRegistration | None, after: BrokerRegistration | None
@@ -98,17 +109,19 @@ class Tracks:
         return found
 
 
-def is_behind(state: PartitionRegistration | None) -> bool:
-    """Whether a partition has replicas that are not in sync."""
-    return state is not None and len(state.isr) < len(state.replicas)
+def _is_under_replicated(state: PartitionRegistration | None) -> bool:
+    return state is not None and state.is_under_replicated
 
 
-def _more_behind(change: TopicDelta, topic_id: bytes, image: MetadataImage) -> int:
-    """By how much a topic's change raises the number of partitions that are not in sync."""
+def _more_under_replicated(change: TopicDelta, topic_id: bytes, image: MetadataImage) -> int:
+    """By how much a topic's change raises the number of partitions that are under-replicated."""
     if change.removed is not None:
-        return -sum(map(is_behind, change.partitions_before().values()))
+        return -sum(map(_is_under_replicated, change.partitions_before().values()))
     now = image.topics_by_id[topic_id].partitions
-    return sum(is_behind(now.get(number)) - is_behind(before) for number, before in change.partitions.items())
+    return sum(
+        _is_under_replicated(now.get(number)) - _is_under_replicated(before)
+        for number, before in change.partitions.items()
+    )
 
 
 def peaks(counts: array[int], size: int) -> list[int]:

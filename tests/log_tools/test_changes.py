@@ -6,7 +6,9 @@ import itertools
 
 import pytest
 
-from pykraft.log_tools.changes import changes, count
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.log_tools.changes import changes
+from pykraft.log_tools.diagnosis.health import HealthTracker
 from pykraft.log_tools.formatting import BAD, WARN
 from pykraft.log_tools.keyframes import History
 from pykraft.log_tools.recorded import RecordedLog
@@ -47,21 +49,21 @@ def test_every_step_says_something(release: str) -> None:
     for step in History().read(RecordedLog.at(DATA / "replay" / release)):
         if step is None:
             break
-        assert 1 <= count(step) <= len([*changes(step)])
+        assert [*changes(step)]
 
 
 def test_the_time_line_of_a_broker() -> None:
-    tracks = Tracks()
-    for step in History().read(RecordedLog.at(CONTROLLER_DATA)):
+    tracks, health = Tracks(), HealthTracker(MetadataImage())
+    for step in History().read(RecordedLog.at(CONTROLLER_DATA), observer=lambda _, *entry: health.add(*entry)):
         if step is None:
             break
-        tracks.add(step)
-        behind = sum(
+        tracks.add(step, health)
+        under_replicated = sum(
             len(state.isr) < len(state.replicas)
             for topic in step.image.topics_by_id.values()
             for state in topic.partitions.values()
         )
-        assert tracks.behind[step.number] == behind
+        assert tracks.under_replicated[step.number] == under_replicated
     assert [span.text for span in tracks.brokers[2]] == [STARTING, "unfenced"]
     assert tracks.states(7) == {0: "unfenced", 1: "unfenced", 2: STARTING}
     assert [span.text for span in tracks.migration] == ["PRE_MIGRATION", "MIGRATION"]

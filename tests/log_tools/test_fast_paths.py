@@ -20,7 +20,6 @@ from pykraft.log_tools import dump
 from pykraft.log_tools.bisection import Images
 from pykraft.log_tools.image_json import image_to_json
 from pykraft.log_tools.json_dump import JsonDump
-from pykraft.log_tools.partition_lines import PartitionLines
 from pykraft.log_tools.recorded import RecordedLog, time_text
 from pykraft.log_tools.verify import Verifier
 from pykraft.protocol.record_frame import decode_record, encode_record
@@ -70,7 +69,6 @@ def without_fast_paths(patch):
     patch.setattr(segment, "join", lambda *_: None)
     patch.setattr(dump, "join", lambda *_: None)
     patch.setattr(FastForward, "change", lambda _, rows, steps=None: next(rows, None))
-    patch.setattr(PartitionLines, "change", lambda _, rows, lines: next(rows, None))
     patch.setattr(dump.Dump, "_plain_batch", lambda *_: None)
     patch.setattr(batch, "_SINGLE_HEADS", {})
 

@@ -13,7 +13,8 @@ from pykraft.image.delta import KEYED, MetadataDelta
 from pykraft.log.segment import segment_name
 from pykraft.log_tools import keyframes as history
 from pykraft.log_tools.image_json import image_to_json
-from pykraft.log_tools.keyframes import History, Step
+from pykraft.log_tools.keyframes import History
+from pykraft.log_tools.playback import Step
 from pykraft.log_tools.recorded import NotALogError, RecordedLog
 from tests.log_tools.samples import CONTROLLER_DATA, DATA, recorded
 

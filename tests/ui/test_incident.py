@@ -2,17 +2,20 @@
 
 import random
 import re
+from html import unescape
 
 import pytest
 from playwright.sync_api import expect
 
 from pykraft.log import segment
 from pykraft.log_tools import keyframes as history
+from pykraft.log_tools.diagnosis.report import diagnose
 from pykraft.log_tools.formatting import DAY_MS, clock
+from pykraft.log_tools.points import Window
 from pykraft.log_tools.recorded import RecordedLog
 from pykraft.protocol.record_frame import encode_record
 from pykraft.protocol.records.partition_change_record import PartitionChangeRecord
-from pykraft.ui import chronicle, cluster_page, export, grid, happened
+from pykraft.ui import change_index, change_list, cluster_page, export, grid
 from pykraft.ui.cluster_page import ClusterPage
 from pykraft.ui.elements import to_html
 from pykraft.ui.page import Reading
@@ -35,7 +38,7 @@ def html(page, **query):
 
 
 @pytest.mark.integration
-def test_the_cause_is_on_top_and_a_click_gives_the_story(serve, open_page):
+def test_the_cause_is_on_top_and_a_click_gives_the_history(serve, open_page):
     page = open_page(serve("log", "view", INCIDENT / "follower"), viewport=LAPTOP)
     cause = page.locator(".problems li").first
     expect(cause).to_contain_text(re.compile("orders-7 has been offline since .*broker 15 was the last in-sync"))
@@ -43,7 +46,7 @@ def test_the_cause_is_on_top_and_a_click_gives_the_story(serve, open_page):
     check_readable(page)
     cause.get_by_role("link", name="orders-7").click()
     listed = page.locator(".moments")
-    expect(listed).to_contain_text("Story of orders-7")
+    expect(listed).to_contain_text("History of orders-7")
     expect(listed).to_contain_text("orders-7: leader 15 → none")
     expect(listed).not_to_contain_text("orders-6")
     page.locator(".grid").get_by_role("link", name="Broker 15").click()
@@ -67,8 +70,8 @@ def test_30_brokers_fit_a_laptop_with_the_troubled_one_first(tmp_path, serve, op
 
 @pytest.mark.parametrize("block_bytes", [1, 300, 1 << 18])
 def test_a_search_pages_through_the_whole_history(block_bytes, tmp_path, monkeypatch):
-    monkeypatch.setattr(chronicle, "BLOCK_BYTES", block_bytes)
-    monkeypatch.setattr(happened, "AROUND", 3)
+    monkeypatch.setattr(change_index, "BLOCK_BYTES", block_bytes)
+    monkeypatch.setattr(change_list, "AROUND", 3)
     log = Log(tmp_path)
     log.add(*topic("one", [1]), *topic("two", [1]))
     offsets = [log.add(change("two", 0, leader=1), change("one", 0, leader=1)) for _ in range(20)]
@@ -145,10 +148,62 @@ def test_an_export_draws_only_the_topics_that_a_step_changed(tmp_path, monkeypat
 
 def test_a_planned_stop_is_not_drawn_as_a_failure(tmp_path):
     log = Log(tmp_path)
-    for record in (broker(1, in_controlled_shutdown=1), broker(1, fenced=1), broker(2, fenced=1)):
-        log.add(record)
-    drawn = re.findall(r'class="(\w+)"><title>(shut down|fenced)<', html(read(tmp_path)))
-    assert drawn == [("warn", "shut down"), ("bad", "fenced")]
+    log.add(*topic("a", [2, 1]))
+    log.add(broker(1, in_controlled_shutdown=1))
+    for key in (1, 2, 3):
+        log.add(broker(key, fenced=1))
+    drawn = re.findall(r'class="(\w+)"><title>(shut down|fenced|stopped)', html(read(tmp_path)))
+    assert drawn == [("warn", "shut down"), ("bad", "fenced"), ("warn", "stopped")]
+
+
+def texts(fragment):
+    return [
+        unescape(each).removeprefix("Risk: ").removeprefix("Over: ")
+        for each in re.findall("<bdi>(.*?)</bdi>", fragment)
+    ]
+
+
+def batches_with_several_changes(path):
+    log = Log(path)
+    log.add(*topic("a", [1, 2], [1, 2], [1, 2]))
+    log.add(change("a", 0, replicas=[1, 2, 3], adding_replicas=[3]))
+    log.add(change("a", 1, leader=-1), change("a", 1, leader=1))
+    log.add(change("a", 2, isr=[1]))
+    log.add(
+        change("a", 2, isr=[2], leader=2, leader_recovery_state=1), change("a", 2, isr=[2, 1], leader_recovery_state=0)
+    )
+    return path
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("name", ["", "incident/follower", "diagnosis/failed-directory", "replay/4.4.0"])
+def test_the_page_and_the_commands_agree_at_each_step(name, tmp_path, monkeypatch):
+    monkeypatch.setattr(history, "KEYFRAME_RECORDS", 7)
+    path = DATA / name if name else batches_with_several_changes(tmp_path)
+    page, log = read(path), RecordedLog.at(path)
+    for number in range(len(page)):
+        offset = page._history.offset(number)
+        shown = html(page, at=str(offset)).partition('class="problems"')[2].partition("</ul>")[0]
+        found = diagnose(log, Window(last=offset), None, 1)
+        assert [each for each in texts(shown) if each.endswith(".")] == [
+            each.text(found.timestamp_ms) for each in found.problems
+        ]
+    listed = [line.text for number in range(len(page)) for line in page._index.lines(number, 1000) if not line.is_sum]
+    assert sorted(each[:200] for each in listed) == sorted(each.text[:200] for each in log.history())
+
+
+def test_a_replica_that_is_being_added_is_not_under_replication(tmp_path):
+    page = read(batches_with_several_changes(tmp_path))
+    assert "Under-replicated<span> 0<" in html(page)
+    assert [*page._tracks.under_replicated] == [0, 0, 0, 0, 1, 0]
+
+
+@pytest.mark.integration
+def test_the_problems_take_the_free_space(serve, open_page):
+    page = open_page(serve("log", "view", INCIDENT / "follower"), viewport={"width": 1440, "height": 1000})
+    expect(page.locator(".problems li").nth(5)).to_be_in_viewport(ratio=1)
+    expect(page.locator(".grid tbody tr").last).to_be_in_viewport(ratio=1)
+    expect(page.locator("footer")).to_contain_text("starting")
 
 
 def test_a_list_of_several_days_has_their_dates(tmp_path):

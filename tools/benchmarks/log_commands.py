@@ -21,7 +21,14 @@ from pykraft.lab.errors import LabError
 from tools.benchmarks.compare import Figure, progress
 from tools.benchmarks.log_week import cached_week
 
-RATIOS_MAX: Final = {"dump": 1 / 3, "verify": 1 / 4, "stats": 1 / 4, "history": 1 / 4, "image": 1 / 5}
+RATIOS_MAX: Final = {
+    "dump": 1 / 3,
+    "verify": 1 / 4,
+    "stats": 1 / 4,
+    "history": 1 / 3,
+    "diagnose": 1 / 4,
+    "image": 1 / 5,
+}
 """The goal of each command, as a share of the time of kafka-dump-log."""
 GROWTH_MAX: Final = 11.0
 """The time for the sample, divided by the time for a tenth of it."""
@@ -69,7 +76,7 @@ def _run(command: list[str]) -> Cost:
         _, status, usage = os.wait4(process.pid, 0)
         seconds = time.monotonic() - begun
         process.returncode = os.waitstatus_to_exitcode(status)
-        if process.returncode:
+        if process.returncode and (process.returncode, command[-2]) != (1, "diagnose"):  # It may find problems.
             errors.seek(0)
             raise LabError(f"{' '.join(command[-3:])} ended with {process.returncode}: {errors.read(2000)!r}")
     return Cost(

@@ -8,12 +8,16 @@ from typing import Final
 import msgspec
 
 from pykraft.cli.colour import Painter
-from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, json_option, say
-from pykraft.cli.log.common import log_argument, opened, skip_unknown_option
+from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, client_security, json_option, say
+from pykraft.cli.log.common import is_live, log_argument, opened, skip_unknown_option
 from pykraft.cli.log.points import window_of, window_options
 from pykraft.cli.progress import Bar
-from pykraft.log_tools.diagnosis import KINDS, Diagnosis, Problem, diagnose
+from pykraft.log_tools.diagnosis.problems import KINDS, PAST, PROBLEM, RISK, Problem
+from pykraft.log_tools.diagnosis.quorum import no_leader
+from pykraft.log_tools.diagnosis.report import Diagnosis, diagnose
 from pykraft.log_tools.formatting import clock, counted
+from pykraft.log_tools.recorded import RecordedLog
+from pykraft.protocol.messages.describe_quorum_response import PartitionData
 
 TOPICS_SHOWN_MAX: Final = 10
 PARTITIONS_SHOWN_MAX: Final = 12
@@ -24,18 +28,22 @@ def add_diagnose(parser: argparse.ArgumentParser) -> None:
     """Arguments of `diagnose`."""
     parser.epilog = (
         "example: pykraft log diagnose /var/kafka/metadata --topic orders\n"
-        f"Finds: {', '.join(KINDS)}. Times are UTC.\n"
-        "Exit code: 0 nothing is wrong, 1 something is wrong, 2 error."
+        f"Problems: {', '.join(name for name, kind in KINDS.items() if kind.level == PROBLEM)}. Risks, leftovers and"
+        " faults that are over follow them. Times are UTC.\n"
+        "Exit code: 0 no problem was found, 1 there is a problem, 2 error."
     )
     log_argument(parser, live=True)
     parser.add_argument("--topic", metavar="NAME", help="only problems of this topic and of the brokers that hold it")
-    window_options(parser, "ignore unclean elections and flapping before")
+    window_options(parser, "ignore events, such as unclean elections and flapping, before")
     parser.add_argument(
         "--min-insync-replicas", type=int, default=1, metavar="N",
         help="min.insync.replicas in the brokers' server.properties, which is not in the log (default: 1)",
     )  # fmt: skip
     skip_unknown_option(parser)
     json_option(parser, 'print {"kind", "offset", "text", "repair", …} for each partition or broker')
+    parser.add_argument(
+        "--risks", action="store_true", help="with --json: also print risks and past faults, as the text does"
+    )
     parser.set_defaults(func=run_diagnose)
 
 
@@ -43,33 +51,70 @@ def run_diagnose(options: argparse.Namespace) -> int:
     """Print the problems of the cluster."""
     if options.min_insync_replicas < 1:
         raise UsageError("--min-insync-replicas must be at least 1")
-    log = opened(options)
-    with Bar("replay") as bar:
-        found = diagnose(log, window_of(log, options), options.topic, options.min_insync_replicas, bar)
-    if found.offset < 0:
-        raise UsageError(f"{options.log or log.root} has no records to diagnose")
+    found = _of_quorum(options) if is_live(options) else _of_log(opened(options), options)
     if options.json:
-        for finding in found.findings():
+        for finding in found.findings(with_risks=options.risks):
             print(msgspec.json.encode(finding).decode())
         if found.assumed:
             say(_assumption(found))
     else:
         _print(found)
-    return CHECK_FAILED if found.problems else DONE
+    return CHECK_FAILED if found.of_level(PROBLEM) else DONE
+
+
+def _of_log(log: RecordedLog, options: argparse.Namespace, described: PartitionData | None = None) -> Diagnosis:
+    with Bar("replay") as bar:
+        found = diagnose(log, window_of(log, options), options.topic, options.min_insync_replicas, bar, described)
+    if found.offset < 0:
+        raise UsageError(f"{options.log or log.root} has no records to diagnose")
+    return found
+
+
+def _of_quorum(options: argparse.Namespace) -> Diagnosis:
+    import trio  # A path does without the network code.
+
+    from pykraft.cli.log.live import fetched
+    from pykraft.client.live_log import LeaderlessQuorumError
+    from pykraft.client.quorum import NodeRequestError
+    from pykraft.client.voter_watch import watch_voters
+
+    try:
+        live, described = fetched(options), None
+    except LeaderlessQuorumError as error:
+        return Diagnosis(
+            -1, 0, [no_leader(error.reasons)], unchecked="the rest without a leader: name a node's directory"
+        )
+    if options.until is None:
+        try:
+            described = trio.run(watch_voters, live.leader, client_security(options))
+        except NodeRequestError as error:
+            say(f"warning: the voters are not checked: {error}")
+    return _of_log(opened(options, live.copy.directory), options, described)
 
 
 def _print(found: Diagnosis) -> None:
-    paint = Painter()
-    verdict = counted(len(found.problems), "problem") if found.problems else "Nothing is wrong"
+    paint, problems = Painter(), found.of_level(PROBLEM)
+    verdict = counted(len(problems), "problem") if problems else "No problem found"
+    where = f" at offset {found.offset}" * (found.offset >= 0)
     when = f", {clock(found.timestamp_ms, with_day=True)} UTC" if found.timestamp_ms > 0 else ""
-    paint.line((f"{verdict} at offset {found.offset}{when}.", "title" if found.problems else "good"))
-    for problem in found.problems:
-        paint.line((problem.text, KINDS[problem.kind]))
-        if len(problem.members) > 1:
-            paint.line((f"  Partitions: {_partitions(problem)}", ""))
-        paint.line((f"  Repair: {problem.repair}", ""))
+    for level, title in (
+        (PROBLEM, f"{verdict}{where}{when}."),
+        (RISK, "Risks and leftovers:"),
+        (PAST, "Earlier, and over:"),
+    ):
+        if level == PROBLEM or found.of_level(level):
+            paint.line((title, "title"))
+        for problem in found.of_level(level):
+            paint.line((problem.text(found.timestamp_ms), problem.kind.tone))
+            if len(problem.subjects) > 1 and problem.subjects[0].topic is not None:
+                paint.line((f"  {problem.subjects[0].noun.capitalize()}s: {_partitions(problem)}", ""))
+            paint.line((f"  Repair: {problem.explanation.repair}", ""))
     if found.assumed:
         paint.line((_assumption(found), "quiet"))
+    if not problems:
+        paint.line((f"Checked: {found.checked}.", "quiet"))
+    if not problems or not found.checked:
+        paint.line((f"Not checked: {found.unchecked}.", "quiet"))
 
 
 def _assumption(found: Diagnosis) -> str:
@@ -79,10 +124,14 @@ def _assumption(found: Diagnosis) -> str:
 def _partitions(problem: Problem) -> str:
     topics = problem.topics()
     names = [
-        f"{topic}-{','.join(map(str, numbers))}"
+        f"{topic}{'-' * bool(numbers)}{','.join(map(str, numbers))}"
         if len(numbers) <= PARTITIONS_SHOWN_MAX
         else f"{topic} ({len(numbers)})"
         for topic, numbers in topics[:TOPICS_SHOWN_MAX]
     ]
     left = len(topics) - len(names)
-    return " ".join(names) + (f" and {counted(left, 'more topic')} (--json lists all)" if left else "")
+    return " ".join(names) + (
+        f" and {counted(left, 'more topic')} (--json{' --risks' * (problem.kind.level != PROBLEM)} lists all)"
+        if left
+        else ""
+    )

@@ -14,7 +14,7 @@ from pykraft.cli.log.common import log_argument, opened, skip_unknown_option
 from pykraft.cli.log.points import window_of, window_options
 from pykraft.cli.progress import Bar
 from pykraft.image.fast_forward import PartitionStep
-from pykraft.log_tools.changes import Change, changes_of, line_of
+from pykraft.log_tools.changes import Change, changes_of, lines_of
 from pykraft.log_tools.formatting import clock
 from pykraft.log_tools.history import Selection, entries
 
@@ -58,8 +58,8 @@ def run_history(options: argparse.Namespace) -> int:
     is_terminal, has_changes = sys.stdout.isatty(), False
     with Bar("replay") as bar:
         # On a terminal the bar would stand between the lines.
-        progress, as_lines = None if is_terminal else bar, not is_terminal and not options.json
-        for entry in entries(log, selection, window_of(log, options), progress, as_lines=as_lines):
+        progress = None if is_terminal else bar
+        for entry in entries(log, selection, window_of(log, options), progress):
             has_changes = True
             print_entry(entry, as_json=options.json)
     if not has_changes:
@@ -67,11 +67,9 @@ def run_history(options: argparse.Namespace) -> int:
     return DONE
 
 
-def print_entry(entry: Change | list[PartitionStep] | str, *, as_json: bool) -> None:
+def print_entry(entry: Change | list[PartitionStep], *, as_json: bool) -> None:
     """Print a line for each change of an entry."""
-    if isinstance(entry, str):
-        sys.stdout.write(entry)
-    elif as_json:
+    if as_json:
         sys.stdout.write(_ENCODER.encode_lines(changes_of(entry)).decode())
     elif sys.stdout.isatty():
         paint = Painter()
@@ -79,4 +77,4 @@ def print_entry(entry: Change | list[PartitionStep] | str, *, as_json: bool) -> 
             when = clock(each.timestamp_ms, with_day=True, with_ms=True)
             paint.line((f"{when} {each.offset:>8}  ", "quiet"), (each.text, each.tone))
     else:
-        sys.stdout.write("".join(map(line_of, changes_of(entry))))
+        sys.stdout.write(lines_of(entry))

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import Final
 
-from pykraft.log_tools.formatting import brokers_text, clock, counted, listed
+from pykraft.log_tools.formatting import brokers_text, clock, counted, listed, some
 from pykraft.log_tools.recovery.new_log import Recovery
 
 NAMES_SHOWN_MAX: Final = 20
@@ -127,5 +127,4 @@ def _migration_steps(found: Recovery) -> Iterator[str]:
 
 def _some(names: Iterable[str]) -> str:
     found = [*names]
-    left = len(found) - NAMES_SHOWN_MAX
-    return ", ".join(found[:NAMES_SHOWN_MAX]) + (f" and {left:,} more (--json lists all)" if left > 0 else "")
+    return some(found, NAMES_SHOWN_MAX) + " (--json lists all)" * (len(found) > NAMES_SHOWN_MAX)

@@ -32,6 +32,7 @@ from pykraft.log.segment import segment_name
 from pykraft.log_tools.copies import OTHER_CLUSTER, Copy, compare_with_images, log_directory
 from pykraft.log_tools.errors import DamagedLogError, NotALogError, RecordError, warn_once
 from pykraft.log_tools.locate import Checkpoint, base_offset
+from pykraft.log_tools.playback import election_of, voters_of
 from pykraft.log_tools.recorded import Place, Progress, RecordedLog
 from pykraft.log_tools.recovery.data_directories import Replica, data_directories, replicas_in
 from pykraft.log_tools.recovery.repairs import (
@@ -158,13 +159,10 @@ class _Content:
             self.end = logged.end
 
     def _take_control(self, batch: Batch) -> None:
-        for kind, value in zip(batch.control_types, batch.values, strict=False):
-            if kind == ControlRecordType.KRAFT_VOTERS:
-                self.voters = VoterSet.decode(value)
-                self.voter_ids = self.voters.ids
-            elif kind == ControlRecordType.LEADER_CHANGE and self.voters is None:
-                election = LeaderChangeMessage.decode(value, int.from_bytes(value[:2], "big"))
-                self.voter_ids = [each.voter_id for each in election.voters]
+        if (voters := voters_of(batch)) is not None:
+            self.voters, self.voter_ids = voters, voters.ids
+        elif self.voters is None and (election := election_of(batch)) is not None:
+            self.voter_ids = [each.voter_id for each in election.voters]
 
 
 def recover(inputs: Inputs, target: Path, wanted: Identity, progress: Progress | None = None) -> Recovery:

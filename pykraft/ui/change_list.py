@@ -1,4 +1,4 @@
-"""The list of what happened: all steps around the chosen one, those that match a search, or one subject's story."""
+"""The list of what happened: all steps around the chosen one, those that match a search, or one subject's history."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Final
 from pykraft.log_tools.formatting import clock, counted
 from pykraft.log_tools.keyframes import History
 from pykraft.ui.address import ClusterAddress
-from pykraft.ui.chronicle import Chronicle, Line
+from pykraft.ui.change_index import ChangeIndex, Line
 from pykraft.ui.elements import Element, Node, e, shortened
 from pykraft.ui.page import hidden
 
@@ -23,23 +23,23 @@ SHORT_MAX: Final = 120
 """Characters of a change in another step than the chosen one."""
 
 
-class Happened:
+class ChangeList:
     """Builds the list. `cause` finds what led to the record at an offset."""
 
-    def __init__(self, history: History, chronicle: Chronicle, cause: Callable[[int], Node | None]) -> None:
-        self._history, self._chronicle, self._cause = history, chronicle, cause
+    def __init__(self, history: History, index: ChangeIndex, cause: Callable[[int], Node | None]) -> None:
+        self._history, self._index, self._cause = history, index, cause
 
     def section(self, title: Element, number: int, size: int, address: ClusterAddress) -> Element:
         """Return the list around step `number`, among the first `size` steps. Raises OSError."""
-        is_story = address.broker is not None or bool(address.story)
-        if is_story:
+        is_of_subject = address.broker is not None or bool(address.story)
+        if is_of_subject:
             name = f"broker {address.broker}" if address.broker is not None else address.story
             name += "" if address.partition is None or not address.story else f"-{address.partition}"
             close = address.link(story="", partition=None, broker=None)
-            title = e("h2", "Story of ", e("bdi", name), e("a", "Close", href=close, class_="compare"))
+            title = e("h2", "History of ", e("bdi", name), e("a", "Close", href=close, class_="compare"))
         field = e("input", type="search", name="find", value=address.find, placeholder="Search", aria_label="Search")
         form = e("form", field, *hidden(address, "find"), role="search", aria_label="History")
-        if is_story or address.topic or address.find:
+        if is_of_subject or address.topic or address.find:
             items = self._matching(number, size, address)
         else:
             numbers = range(max(0, number - AROUND), min(size, number + AROUND + 1))
@@ -50,8 +50,8 @@ class Happened:
 
     def item(self, number: int, address: ClusterAddress, *, is_chosen: bool) -> Element:
         """Return a step with its first changes."""
-        lines = self._chronicle.lines(number, CHANGES_MAX if is_chosen else 1)
-        left = self._chronicle.counts[number] - sum(not line.is_sum for line in lines)
+        lines = self._index.lines(number, CHANGES_MAX if is_chosen else 1)
+        left = self._index.counts[number] - sum(not line.is_sum for line in lines)
         return self._item(number, lines, left, address, is_chosen=is_chosen)
 
     def _matching(self, number: int, size: int, address: ClusterAddress) -> list[Element]:
@@ -71,7 +71,7 @@ class Happened:
             return topic in (line.topic or "").lower()
 
         before, after = (
-            [*islice(self._chronicle.search(steps, needle, matches), AROUND + 1)]
+            [*islice(self._index.search(steps, needle, matches), AROUND + 1)]
             for steps in (range(number, -1, -1), range(number + 1, size))
         )
         items, listed = [], [*reversed(before[:AROUND]), *after[:AROUND]]
@@ -80,7 +80,7 @@ class Happened:
             shown = lines[: CHANGES_MAX if own == number else MATCHES_MAX]
             left = len(lines) - len(shown)
             if address.broker is not None:
-                shown += [line for line in self._chronicle.lines(own, 1) if line.is_sum]
+                shown += [line for line in self._index.lines(own, 1) if line.is_sum]
             is_latest = bool(before) and lines is before[0]
             items.append(self._item(own, shown, left, address, is_chosen=is_latest))
         earlier = before[AROUND][0].number if len(before) > AROUND else -1

@@ -16,8 +16,9 @@ from typing import Final
 
 import msgspec
 
-from pykraft.log_tools.changes import Change, changes, consequences, partition_change
-from pykraft.log_tools.keyframes import Series, Step
+from pykraft.log_tools.changes import Change, changes, changes_of, consequences
+from pykraft.log_tools.keyframes import Series
+from pykraft.log_tools.playback import Entry, Step
 from pykraft.ui.elements import shortened
 
 TEXT_MAX: Final = 300
@@ -26,6 +27,7 @@ BLOCK_BYTES: Final = 1 << 18
 """How much is searched at a time."""
 HEAD_BYTES: Final = 1 << 12
 """How much is read for the first lines of a step, and for each further line."""
+_FIRST: Final = "migration", "broker", "feature", "topic"
 
 
 class Line(msgspec.Struct, array_like=True, gc=False):
@@ -43,7 +45,7 @@ class Line(msgspec.Struct, array_like=True, gc=False):
 _ENCODER, _DECODER = msgspec.json.Encoder(), msgspec.json.Decoder(Line)
 
 
-class Chronicle:
+class ChangeIndex:
     """One thread may `add` while others read the steps that were added."""
 
     def __init__(self) -> None:
@@ -52,23 +54,27 @@ class Chronicle:
         self._positions = array("q", [0])
         self.counts = array("i")
         """The number of changes, by step."""
+        self._noted: list[Change] = []
+
+    def note(self, entry: Entry) -> None:
+        """Take the changes of the coming step or series, in the words of `pykraft log history`."""
+        self._noted += changes_of(entry) if isinstance(entry, list) else changes(entry)
 
     def add(self, step: Step) -> None:
         """Append the next step. Its sums follow its first change. Raises OSError."""
-        lines = [_line(step.number, change) for change in changes(step)]
+        noted, self._noted = sorted(self._noted, key=_importance), []
+        lines = [_line(step.number, change) for change in noted]
         self.counts.append(len(lines))
         if len(lines) > 1:
             lines[1:1] = [
-                Line(step.number, each.text, each.tone, None, None, None, True) for each in consequences(step)
+                Line(step.number, each.text, each.tone, None, None, None, True) for each in consequences(noted)
             ]
         self._positions.append(self._positions[-1] + self._file.write(_ENCODER.encode_lines(lines)))
 
     def add_series(self, series: Series) -> None:
         """Append steps that change one partition each. Raises OSError."""
-        lines = [
-            _ENCODER.encode(_line(step, partition_change(topic.name, number, before, after))) + b"\n"
-            for step, (_, _, topic, number, before, after) in enumerate(series.steps, series.number)
-        ]
+        lines = [_ENCODER.encode(_line(number, each)) + b"\n" for number, each in enumerate(self._noted, series.number)]
+        self._noted = []
         self._file.write(b"".join(lines))
         self.counts.extend([1] * len(lines))
         self._positions.extend([*accumulate(map(len, lines), initial=self._positions[-1])][1:])
@@ -102,6 +108,11 @@ class Chronicle:
     def _read(self, begin: int, end: int) -> bytes:
         self._file.flush()
         return os.pread(self._file.fileno(), end - begin, begin)
+
+
+def _importance(change: Change) -> int:
+    """A cause comes first, although its record follows those of the partitions."""
+    return _FIRST.index(kind) if (kind := change.kind.partition("-")[0]) in _FIRST else len(_FIRST)
 
 
 def _line(number: int, change: Change) -> Line:

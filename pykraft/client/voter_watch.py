@@ -1,0 +1,39 @@
+"""Sends DescribeQuorum to the leader until each voter has shown that it follows, or has been silent for too long."""
+
+from __future__ import annotations
+
+from typing import Final
+
+import trio
+
+from pykraft.client.quorum import NodeRequestError, connected
+from pykraft.log_tools.diagnosis.quorum import VOTER_SILENCE_MS, silence_ms
+from pykraft.protocol.api import ApiKey
+from pykraft.protocol.errors import error_name
+from pykraft.protocol.messages.describe_quorum_response import DescribeQuorumResponseData, PartitionData
+from pykraft.raft.requests import describe_quorum
+from pykraft.security.client import ClientSecurity
+
+TIMEOUT_S: Final = 30.0
+PAUSE_S: Final = 0.25
+FOLLOWING_MS: Final = 1_000
+"""A voter that has caught up within this time follows the leader."""
+_TIMESTAMPS_SINCE_VERSION: Final = 1
+
+
+async def watch_voters(leader: str, security: ClientSecurity | None) -> PartitionData:
+    """Return the last response. Raises NodeRequestError."""
+    async with connected(leader, TIMEOUT_S, security) as node:
+        if not node.supports(ApiKey.DESCRIBE_QUORUM, _TIMESTAMPS_SINCE_VERSION):
+            raise NodeRequestError(f"{leader} does not say when its voters last fetched")
+        deadline_s = trio.current_time() + VOTER_SILENCE_MS / 1000
+        while True:
+            response = await node.ask(describe_quorum(), DescribeQuorumResponseData)
+            found = next((partition for topic in response.topics for partition in topic.partitions), None)
+            if (code := response.error_code or (found.error_code if found else 0)) or found is None:
+                raise NodeRequestError(f"{leader} rejects DescribeQuorum with {error_name(code)}")
+            silences = [silence_ms(found, each) for each in found.current_voters]
+            is_open = any(each is None or FOLLOWING_MS < each <= VOTER_SILENCE_MS for each in silences)
+            if not is_open or trio.current_time() > deadline_s:
+                return found
+            await trio.sleep(PAUSE_S)

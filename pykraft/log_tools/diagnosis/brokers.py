@@ -1,0 +1,187 @@
+"""The problems of brokers, and the faults of theirs that are over."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator
+from ipaddress import ip_address
+from typing import Final, NamedTuple
+
+from pykraft.common.address import HostPort
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.image.model import DIRECTORY_LOST, BrokerRegistration, ZkMigrationState
+from pykraft.log_tools.diagnosis.broker_health import REPEATS_MIN, Event, Stop
+from pykraft.log_tools.diagnosis.health import Moment
+from pykraft.log_tools.diagnosis.problems import Explanation, Problem, Repeats, Subject
+from pykraft.log_tools.formatting import brokers_text, counted, some
+from pykraft.protocol.uuids import Uuid, uuid_to_text
+
+NAMES_SHOWN_MAX: Final = 10
+_CHECK_SESSION: Final = "Look for crashes, long GC pauses and network faults, and check broker.session.timeout.ms."
+
+
+class SharedAddress(NamedTuple):
+    """An address that several unfenced brokers advertise for one listener."""
+
+    address: str
+    brokers: tuple[int, ...]
+
+
+def is_loopback(host: str) -> bool:
+    """Return whether a host is each machine's own."""
+    try:
+        return ip_address(host).is_loopback
+    except ValueError:
+        return host.lower() == "localhost"
+
+
+def shared_addresses(image: MetadataImage) -> Iterator[SharedAddress]:
+    """Yield the shared addresses. A loopback listener beside others is left out: it serves each broker's own host."""
+    found = defaultdict[tuple[str, str, int], list[int]](list)
+    for key, broker in sorted(image.brokers.items()):
+        is_local = all(is_loopback(each.host) for each in broker.listeners)
+        for each in () if broker.fenced else broker.listeners:
+            if is_local or not is_loopback(each.host):
+                found[each.name, each.host.lower(), each.port].append(key)
+    for (name, host, port), brokers in found.items():
+        if len(brokers) > 1:
+            yield SharedAddress(f"{name}://{HostPort(host, port)}", tuple(brokers))
+
+
+def broker_problems(moment: Moment) -> Iterator[Problem]:
+    """Yield the problems of the chosen brokers."""
+    health = moment.health.brokers.health
+    for address, brokers in shared_addresses(moment.image):
+        if not moment.brokers.isdisjoint(brokers):
+            since = max(health[key].registered for key in brokers)
+            cause = f"{brokers_text(brokers)} advertise {address}, so clients and followers reach only one of them"
+            repair = "Give each broker its own address in advertised.listeners, and restart it."
+            explanation = Explanation("shared-address", "{has} shared an address since {when}", cause, repair)
+            yield explanation.of(*(Subject(since, broker=key) for key in brokers))
+    offline = _offline_replicas(moment)
+    for broker in moment.registrations():
+        if broker.fenced:
+            explanation = Explanation("fenced-broker", "{has} been fenced since {when}", *_why_fenced(moment, broker))
+            yield explanation.of(Subject(health[broker.id].since, broker=broker.id))
+        yield from _failed_directories(moment, broker, offline[broker.id])
+        for event in Event:
+            repeats = moment.health.brokers.events.get((broker.id, event))
+            if repeats is not None and (past := _past(moment, broker, event, repeats)) is not None:
+                yield past.of(Subject(repeats.first, broker=broker.id))
+
+
+def _why_fenced(moment: Moment, broker: BrokerRegistration) -> tuple[str, str]:
+    image, health = moment.image, moment.health.brokers.health[broker.id]
+    unregister = f"`kafka-cluster unregister --id {broker.id}`"
+    if health.starts is not None and health.starts.times >= REPEATS_MIN:
+        cause = (
+            f"it has started {health.starts.times} times in {health.starts.span}, last at"
+            f" {health.starts.last.text(moment.now_ms)}, and something ends the process before it is ready"
+        )
+        return (
+            cause,
+            "Look for a liveness probe or a memory limit that ends its log recovery, and read the end of its log.",
+        )
+    if health.starts is not None:
+        return (
+            "it has registered, but has not finished starting",
+            "Wait for its log recovery, and check that it can fetch the metadata log.",
+        )
+    if broker.is_migrating_zk_broker and image.zk_migration_state is ZkMigrationState.POST_MIGRATION:
+        return (
+            "it was in ZooKeeper mode, and the migration is finalized",
+            f"Start it in KRaft mode, or remove it with {unregister}.",
+        )
+    cause, repair = {
+        Stop.UNPLANNED: (
+            "the controller gets no heartbeats from it",
+            "Start it, or check its link to the controllers.",
+        ),
+        Stop.UNCLEAR: ("it was stopped or lost its session", "Start it, or check its link to the controllers."),
+    }.get(health.stop, (moment.health.earlier_cause, "Start it, or check its link to the controllers."))
+    if broker.in_controlled_shutdown:
+        cause, repair = "it shut down in a controlled way", "Start it, or unregister it if it is gone for good."
+    states = (state for topic in image.topics_by_id.values() for state in topic.partitions.values())
+    heir = next(
+        (
+            each
+            for each in image.brokers.values()
+            if not each.fenced and each.listeners and each.listeners == broker.listeners
+        ),
+        None,
+    )
+    if heir is not None:
+        cause += f", and broker {heir.id} now has its address"
+        repair = f"If {heir.id} has replaced it, reassign its replicas and remove it with {unregister}."
+    elif image.topics_by_id and not any(broker.id in state.replicas for state in states):
+        repair = f"It has no replicas: if it is gone for good, remove it with {unregister}. Otherwise start it."
+    return cause, repair
+
+
+def _offline_replicas(moment: Moment) -> defaultdict[int, dict[Uuid, list[str]]]:
+    """Return, by broker and directory, the replicas that are out of service since their directory is not online."""
+    found = defaultdict[int, dict[Uuid, list[str]]](dict)
+    for topic, number, state, *_ in moment.health.partitions.unhealthy(moment.image):
+        for key, directory in zip(state.replicas, state.directories, strict=False):
+            broker = moment.image.brokers.get(key)
+            if broker is not None and not broker.has_online_directory(directory):
+                found[key].setdefault(directory, []).append(f"{topic}-{number}")
+    return found
+
+
+def _failed_directories(
+    moment: Moment, broker: BrokerRegistration, offline: dict[Uuid, list[str]]
+) -> Iterator[Problem]:
+    health = moment.health.brokers.health[broker.id]
+    failed = dict(health.failed)
+    if not broker.fenced and not health.registered.time_ms:  # The failure may be older than the log.
+        failed = dict.fromkeys(offline.keys() - {DIRECTORY_LOST}, health.registered) | failed
+    for directory, since in sorted(failed.items()):
+        names = sorted(offline.get(directory, ()))
+        held = f"its replicas of {some(names, NAMES_SHOWN_MAX)}" if names else "none of its present replicas"
+        cause = f"the directory with the id {uuid_to_text(directory)} held {held}"
+        repair = (
+            "Find that directory.id in the meta.properties of its log.dirs, repair or replace the disk, and restart."
+        )
+        yield Explanation("failed-directory", "{has} had a failed log directory since {when}", cause, repair).of(
+            Subject(since, broker=broker.id)
+        )
+
+
+def _past(moment: Moment, broker: BrokerRegistration, event: Event, repeats: Repeats) -> Explanation | None:
+    """Describe the events of one kind, unless another problem tells of them."""
+    events, health = moment.health.brokers.events, moment.health.brokers.health[broker.id]
+    last = f"last at {repeats.last.text(moment.now_ms)}"
+    often = f" ({repeats.times} times in {repeats.span}, {last})" * (repeats.times > 1)
+    is_current = repeats.times == 1 and broker.fenced and repeats.last == health.since
+    match event:
+        case Event.FLAPPING:
+            cause = f"it was fenced {repeats.times} times in {repeats.span} without a controlled shutdown, {last}"
+            return Explanation("flapping-broker", "began to flap at {when}", cause, _CHECK_SESSION)
+        case Event.FENCING if not is_current and repeats != events.get((broker.id, Event.FLAPPING)):
+            cause = f"it had not begun a controlled shutdown{often}"
+            return Explanation("past-fencing", "lost its session at {when}", cause, "Read its log from that time.")
+        case Event.UNCLEAR_STOP if repeats.times >= REPEATS_MIN:
+            cause = f"it led nothing, so the log cannot tell whether it was stopped or lost its session{often}"
+            return Explanation(
+                "repeated-stops", "was restarted repeatedly from {when} on", cause, "None, if you stopped it."
+            )
+        case Event.FAILED_STARTS:
+            cause = f"it registered {counted(repeats.times, 'time')} in {repeats.span} before it was ready"
+            repair = "Check that liveness probes and memory limits allow for its log recovery."
+            return Explanation("failed-starts", "needed several starts from {when} on", cause, repair)
+        case Event.LAG:
+            cause = f"it was not fenced, but its leaders found it lagging{often}"
+            repair = "Check its disks and its network, and replica.lag.time.max.ms."
+            return Explanation("lagging-replica", "fell out of sync at {when}", cause, repair)
+        case Event.REPLACED_DIRECTORY:
+            cause = f"it registered without a log directory that it had before{often}"
+            return Explanation(
+                "replaced-directory", "lost a disk at {when}", cause, "Check that its volumes are persistent."
+            )
+        case Event.FAILED_DIRECTORY:
+            cause = f"the broker has been restarted since{often}"
+            return Explanation(
+                "past-directory-failure", "had a failed log directory at {when}", cause, "Check that disk."
+            )
+    return None

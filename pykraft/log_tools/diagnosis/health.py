@@ -1,0 +1,134 @@
+"""Follows a replay for the diagnosis. The page and the commands feed it the same entries of `Playback`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from copy import copy
+from typing import NamedTuple, TypeVar
+
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.image.model import BrokerRegistration, ResourceType
+from pykraft.log_tools.diagnosis.broker_health import BrokerHealth, BrokerTracker
+from pykraft.log_tools.diagnosis.min_isr import MIN_ISR
+from pykraft.log_tools.diagnosis.partition_health import PartitionTracker
+from pykraft.log_tools.diagnosis.problems import Mark, Subject
+from pykraft.log_tools.diagnosis.quorum_health import QuorumTracker
+from pykraft.log_tools.playback import Entry, Step
+from pykraft.raft.voter_set import VoterSet
+
+T = TypeVar("T")
+
+
+class HealthTracker:
+    """Follows a log from the image that it begins with, and the `voters` of that image's snapshot.
+
+    `static_min_isr` stands for the brokers' own min.insync.replicas, which is not in the log.
+    """
+
+    def __init__(self, image: MetadataImage, voters: VoterSet | None = None, static_min_isr: int = 1) -> None:
+        self.earlier_cause = "the log does not go back to the cause"
+        """What is said of a state that the first image has already."""
+        self.partitions, self.brokers, self.quorum = PartitionTracker(static_min_isr), BrokerTracker(), QuorumTracker()
+        self.migration_since = start = Mark(image.offset, 0)
+        if voters is not None:
+            self.quorum.voter_set, self.quorum.voters = voters, tuple(voters.ids)
+        for key, broker in image.brokers.items():
+            shutdown = start if broker.in_controlled_shutdown else None
+            self.brokers.health[key] = BrokerHealth(start, start, broker.directories, shutdown=shutdown)
+        self.partitions.review(image.topics_by_id.values(), image, start)
+
+    def copy(self) -> HealthTracker:
+        """Return a tracker that goes on independently."""
+        other = copy(self)
+        other.partitions, other.brokers, other.quorum = (
+            _copied(self.partitions),
+            _copied(self.brokers),
+            _copied(self.quorum),
+        )
+        other.partitions.min_isr.clear()
+        return other
+
+    def forget_events(self) -> None:
+        """Forget what has happened so far, but not the states that last."""
+        for each in (self.partitions, self.brokers, self.quorum):
+            each.forget_events()
+
+    def add(self, entry: Entry, image: MetadataImage) -> None:
+        """Follow an entry, after which the cluster is `image`."""
+        if isinstance(entry, list):
+            self.partitions.add_steps(entry, image, self.brokers.drop)
+            return
+        mark = Mark(entry.offset, entry.time_ms)
+        self.quorum.add(entry)
+        if entry.delta.zk_migration_state not in (None, image.zk_migration_state):
+            self.migration_since = mark
+        for key, before in entry.delta.brokers.items():
+            self._add_broker(key, before, image, mark)
+        if entry.delta.configs or entry.delta.topics:
+            self._add_topics(entry, mark)
+
+    def _add_broker(self, key: int, before: BrokerRegistration | None, image: MetadataImage, mark: Mark) -> None:
+        after, has_led = image.brokers.get(key), False
+        if (
+            before is not None
+            and after is not None
+            and after.fenced
+            and not (before.fenced or before.in_controlled_shutdown)
+        ):
+            leaders = (state.leader for topic in image.topics_by_id.values() for state in topic.partitions.values())
+            has_led = self.partitions.led_until_ms.get(key) == mark.time_ms or key in leaders
+        old = self.brokers.health.get(key)
+        if (lost := self.brokers.add(key, before, after, mark, has_led=has_led)) and after and old:
+            self.partitions.lose_directories(after, lost, lost == old.directories, image, mark)
+
+    def _add_topics(self, step: Step, mark: Mark) -> None:
+        image, partitions = step.image, self.partitions
+        changed = [
+            resource
+            for resource, before in step.delta.configs.items()
+            if before.get(MIN_ISR) != image.configs.get(resource, {}).get(MIN_ISR)
+        ]
+        if changed:
+            partitions.min_isr.clear()
+        for topic_id, change in step.delta.topics.items():
+            if change.removed is not None:
+                partitions.remove(change.removed)
+                continue
+            topic = image.topics_by_id[topic_id]
+            for number, before in change.partitions.items():
+                own = Mark(step.offset_of(topic_id, number), step.time_ms)
+                partitions.add(topic, number, before, topic.partitions[number], image, own)
+        if any(resource.type == ResourceType.BROKER for resource in changed):
+            partitions.review(image.topics_by_id.values(), image, mark)
+        elif changed:
+            partitions.review(filter(None, (image.topics_by_name.get(each.name) for each in changed)), image, mark)
+
+
+class Moment(NamedTuple):
+    """The cluster at one point of its log. `topics` are those to examine, and `brokers` the registered ones."""
+
+    health: HealthTracker
+    image: MetadataImage
+    now_ms: int
+    topics: frozenset[str]
+    brokers: frozenset[int]
+
+    @property
+    def undated(self) -> Mark:
+        """Stands for the beginning of a state whose beginning is not tracked."""
+        return Mark(self.image.offset, 0)
+
+    def registrations(self) -> Iterator[BrokerRegistration]:
+        """Yield the brokers to examine, by id."""
+        return (self.image.brokers[key] for key in sorted(self.brokers))
+
+    def broker(self, key: int) -> Subject:
+        """Return a broker as the subject of a state whose beginning is not tracked."""
+        return Subject(self.undated, broker=key)
+
+
+def _copied(tracker: T) -> T:
+    """Copy a tracker with its dicts, whose values never change."""
+    other = copy(tracker)
+    vars(other).update({name: copy(value) for name, value in vars(tracker).items()})
+    return other

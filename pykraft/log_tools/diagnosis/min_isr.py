@@ -1,0 +1,77 @@
+"""The min.insync.replicas that the leader of a partition applies, as far as the log tells."""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+from pykraft.controller.releases import Release
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.image.metadata_version import FEATURE_NAME, MetadataVersion
+from pykraft.image.model import (
+    BrokerRegistration,
+    ConfigResource,
+    ControllerRegistration,
+    PartitionRegistration,
+    ResourceType,
+)
+
+MIN_ISR: Final = "min.insync.replicas"
+
+
+class MinIsr(NamedTuple):
+    """A value of min.insync.replicas; `is_assumed` if the log does not have the setting."""
+
+    value: int
+    is_assumed: bool
+
+
+class MinIsrSettings:
+    """Looks the setting up once. `static` stands for the brokers' server.properties. `clear` follows each change."""
+
+    def __init__(self, static: int) -> None:
+        self._static = MinIsr(static, True)
+        self.highest: dict[str, int] = {}
+        """By topic: an ISR of this size is large enough whichever broker leads. `configured` fills it."""
+        self._topics: dict[str, MinIsr | None] = {}
+        self._brokers: dict[str, MinIsr] | None = None
+
+    def clear(self) -> None:
+        """Forget what was looked up."""
+        self.highest, self._topics, self._brokers = {}, {}, None
+
+    def configured(self, topic: str, leader: int, image: MetadataImage) -> MinIsr:
+        """Return the topic's setting, else the leader's, the cluster's, or the assumed one."""
+        if self._brokers is None:
+            resources = (each for each in image.configs if each.type == ResourceType.BROKER)
+            self._brokers = {"": self._static} | {
+                each.name: own for each in resources if (own := _setting(image, each))
+            }
+        if topic not in self._topics:
+            own = self._topics[topic] = _setting(image, ConfigResource(ResourceType.TOPIC, topic))
+            self.highest[topic] = (own or max(self._brokers.values())).value
+        return self._topics[topic] or self._brokers.get(str(leader)) or self._brokers[""]
+
+    def effective(self, topic: str, state: PartitionRegistration, image: MetadataImage) -> int:
+        """Return the size of ISR below which the partition's leader rejects writes with acks=all."""
+        value = self.configured(topic, state.leader, image).value
+        if value <= len(state.replicas):
+            return value
+        return oldest_release(image, state.leader).effective_min_isr(value, len(state.replicas))
+
+
+def highest_level(node: BrokerRegistration | ControllerRegistration | None) -> MetadataVersion | None:
+    """Return the highest known metadata.version that a node supports, if its registration tells."""
+    level = next((each.max_version for each in node.features if each.name == FEATURE_NAME), 0) if node else 0
+    return MetadataVersion(min(level, max(MetadataVersion))) if level > 0 else None
+
+
+def oldest_release(image: MetadataImage, broker: int) -> Release:
+    """Return the oldest release that a broker can have. That is its release, unless it is in ZooKeeper mode."""
+    return Release.of_metadata_version(highest_level(image.brokers.get(broker)) or image.metadata_version)
+
+
+def _setting(image: MetadataImage, resource: ConfigResource) -> MinIsr | None:
+    try:
+        return MinIsr(int(image.configs[resource][MIN_ISR]), False)
+    except (KeyError, ValueError):
+        return None

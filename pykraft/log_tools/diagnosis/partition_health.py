@@ -1,0 +1,208 @@
+"""Remembers since when each partition has been unhealthy, and which have lost messages."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from typing import Final, NamedTuple
+
+from pykraft.image.fast_forward import PartitionStep
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.image.model import NO_LEADER, BrokerRegistration, PartitionRegistration, TopicImage
+from pykraft.image.partition_tallies import PartitionKey
+from pykraft.log_tools.changes import is_unclean
+from pykraft.log_tools.diagnosis.min_isr import MinIsrSettings
+from pykraft.log_tools.diagnosis.problems import Mark, Repeats, repeated
+from pykraft.protocol.uuids import Uuid
+
+_UNKNOWN: Final = 2**31
+
+
+class PartitionHealth(NamedTuple):
+    """A partition that is not healthy, and since when each condition holds. `last_leader` is that before an outage.
+    `emptied` are the electable replicas whose brokers came back without their directories."""
+
+    topic: str
+    number: int
+    state: PartitionRegistration
+    under_replicated: Mark | None
+    offline: Mark | None
+    under_min_isr: Mark | None
+    reassigning: Mark | None
+    last_leader: int
+    emptied: tuple[int, ...]
+
+
+class Loss(NamedTuple):
+    """The elections of a partition that can have lost messages. The latest made `leader` the leader."""
+
+    topic: str
+    elections: Repeats
+    leader: int
+    in_sync: tuple[int, ...]
+
+
+class Outages(NamedTuple):
+    """The times at which a partition went offline without a controlled shutdown. The latest ended at `end`."""
+
+    topic: str
+    began: Repeats
+    end: Mark
+    last_leader: int
+
+
+class _Conditions(NamedTuple):
+    offline: Mark | None = None
+    under_min_isr: Mark | None = None
+    reassigning: Mark | None = None
+    last_leader: int = NO_LEADER
+    is_planned: bool = False
+    emptied: tuple[tuple[int, Uuid], ...] = ()
+    """Brokers, each with a directory that it has lost."""
+
+
+_NONE: Final = _Conditions()
+
+
+class PartitionTracker:
+    """Follows the changes of partitions. Memory depends on the cluster, not on the log."""
+
+    def __init__(self, static_min_isr: int) -> None:
+        self.min_isr = MinIsrSettings(static_min_isr)
+        self.unclean: dict[PartitionKey, Loss] = {}
+        self.empty_leaders: dict[PartitionKey, Loss] = {}
+        self.outages: dict[PartitionKey, Outages] = {}
+        self.led_until_ms: dict[int, int] = {}
+        """When each broker last lost a leadership."""
+        self._under_replicated: dict[PartitionKey, tuple[int, int]] = {}
+        self._conditions: dict[PartitionKey, _Conditions] = {}
+
+    def unhealthy(self, image: MetadataImage) -> Iterator[PartitionHealth]:
+        """Yield the partitions that have any condition."""
+        for key in self._under_replicated | self._conditions:
+            state, since = image.partition(*key), self._under_replicated.get(key)
+            offline, under_min_isr, reassigning, last_leader, _, emptied = self._conditions.get(key, _NONE)
+            if state is not None and (since or offline or under_min_isr or reassigning):
+                yield PartitionHealth(
+                    image.topics_by_id[key[0]].name, key[1], state, None if since is None else Mark(*since), offline,
+                    under_min_isr, reassigning, last_leader, _still_empty(emptied, image),
+                )  # fmt: skip
+
+    def forget_events(self) -> None:
+        """Forget the elections and outages so far."""
+        self.unclean, self.empty_leaders, self.outages = {}, {}, {}
+
+    def add_steps(
+        self, steps: Iterable[PartitionStep], image: MetadataImage, on_drop: Callable[[int, Mark], None]
+    ) -> None:
+        """Follow changes as `add` does, but faster for those that only change an ISR or elect from it.
+
+        `on_drop` is called with a follower that a leader which stays has left out of an ISR.
+        """
+        under_replicated, conditions, highest = self._under_replicated, self._conditions, self.min_isr.highest.get
+        led_until_ms, dropped, dropped_ms = self.led_until_ms, NO_LEADER, 0
+        for offset, time_ms, topic, number, before, after in steps:
+            key, isr, leader, was = (topic.id, number), after.isr, after.leader, before.isr
+            size = len(isr)
+            if leader != before.leader:
+                led_until_ms[before.leader] = time_ms
+            elif (
+                size < len(was)
+                and (time_ms != dropped_ms or dropped in isr or dropped not in was)
+                and after.replicas == before.replicas
+            ):
+                for dropped in was:
+                    if dropped not in isr:
+                        on_drop(dropped, Mark(offset, time_ms))
+                        dropped_ms = time_ms
+                        break
+            if (
+                size < highest(topic.name, _UNKNOWN)
+                or leader not in was
+                or after.adding_replicas
+                or after.removing_replicas
+                or (conditions and key in conditions)
+            ):
+                self.add(topic, number, before, after, image, Mark(offset, time_ms))
+            elif size >= len(after.replicas):
+                under_replicated.pop(key, None)
+            elif key not in under_replicated:
+                under_replicated[key] = offset, time_ms
+
+    def add(
+        self,
+        topic: TopicImage,
+        number: int,
+        before: PartitionRegistration | None,
+        state: PartitionRegistration,
+        image: MetadataImage,
+        mark: Mark,
+    ) -> None:
+        """Follow the change of one partition from `before` to `state`."""
+        key, leader = (topic.id, number), state.leader
+        old = self._conditions.pop(key, _NONE)
+        last_leader, is_planned, emptied = old[3:]
+        if before is not None and before.leader != leader:
+            self.led_until_ms[before.leader] = mark.time_ms
+            if before.leader != NO_LEADER:
+                last_leader, broker = before.leader, image.brokers.get(before.leader)
+                is_planned = broker is not None and broker.in_controlled_shutdown
+            if leader in _still_empty(emptied, image):
+                self.empty_leaders[key] = _loss(self.empty_leaders.get(key), topic, before, leader, mark)
+            elif is_unclean(before, state):
+                self.unclean[key] = _loss(self.unclean.get(key), topic, before, leader, mark)
+            if old.offline and not is_planned and last_leader != NO_LEADER:
+                began = repeated(self.outages[key].began if key in self.outages else None, old.offline)
+                self.outages[key] = Outages(topic.name, began, mark, last_leader)
+        if emptied and leader != NO_LEADER:  # A replica that has left the ISR returns only with all messages.
+            emptied = tuple(each for each in emptied if each[0] != leader and each[0] in state.isr + state.elr)
+        if state.is_under_replicated:
+            self._under_replicated.setdefault(key, mark)
+        else:
+            self._under_replicated.pop(key, None)
+        is_under_min = len(state.isr) < self.min_isr.effective(topic.name, state, image)
+        if leader == NO_LEADER or is_under_min or state.is_reassigning or emptied:
+            self._conditions[key] = _Conditions(
+                (old.offline or mark) if leader == NO_LEADER else None,
+                (old.under_min_isr or mark) if is_under_min else None,
+                (old.reassigning or mark) if state.is_reassigning else None,
+                last_leader, is_planned, emptied,
+            )  # fmt: skip
+
+    def review(self, topics: Iterable[TopicImage], image: MetadataImage, mark: Mark) -> None:
+        """Look at the partitions of some topics again, since a setting may have changed."""
+        for topic in topics:
+            for number, state in topic.partitions.items():
+                self.add(topic, number, state, state, image, mark)
+
+    def remove(self, topic: TopicImage) -> None:
+        """Forget a deleted topic."""
+        for number in topic.partitions:
+            for each in (self._under_replicated, self._conditions, self.unclean, self.empty_leaders, self.outages):
+                each.pop((topic.id, number), None)
+
+    def lose_directories(
+        self, broker: BrokerRegistration, lost: tuple[Uuid, ...], is_all: bool, image: MetadataImage, mark: Mark
+    ) -> None:
+        """Note the replicas that may be elected although their broker has registered without their directories."""
+        for topic in image.topics_by_id.values():
+            for number, state in topic.partitions.items():
+                if broker.id in state.replicas and broker.id in state.isr + state.elr + state.last_known_elr:
+                    key, own = (topic.id, number), state.directory(broker.id)
+                    if own not in lost and not is_all:
+                        continue
+                    if state.leader == broker.id:  # It was back before it was fenced.
+                        self.empty_leaders[key] = _loss(self.empty_leaders.get(key), topic, state, broker.id, mark)
+                        continue
+                    old = self._conditions.get(key, _NONE)
+                    emptied = {**dict(old.emptied), broker.id: own if own in lost else lost[0]}
+                    self._conditions[key] = old._replace(emptied=tuple(emptied.items()))
+
+
+def _still_empty(emptied: tuple[tuple[int, Uuid], ...], image: MetadataImage) -> tuple[int, ...]:
+    """Leave out the brokers whose disks were only unmounted, and are back."""
+    return tuple(key for key, lost in emptied if key in image.brokers and lost not in image.brokers[key].directories)
+
+
+def _loss(earlier: Loss | None, topic: TopicImage, before: PartitionRegistration, leader: int, mark: Mark) -> Loss:
+    in_sync = before.isr or before.elr or before.last_known_elr
+    return Loss(topic.name, repeated(None if earlier is None else earlier.elections, mark), leader, in_sync)

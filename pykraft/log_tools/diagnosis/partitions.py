@@ -1,0 +1,248 @@
+"""The problems of partitions. Those with the same cause are one problem, whose words are made once."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Hashable, Iterable, Sequence
+from typing import Final
+
+from pykraft.image.model import NO_LEADER, ConfigResource, PartitionRegistration, ResourceType
+from pykraft.log_tools.changes import target_replicas
+from pykraft.log_tools.diagnosis.brokers import shared_addresses
+from pykraft.log_tools.diagnosis.health import Moment
+from pykraft.log_tools.diagnosis.min_isr import MIN_ISR, MinIsr, highest_level
+from pykraft.log_tools.diagnosis.partition_health import PartitionHealth
+from pykraft.log_tools.diagnosis.problems import Explanation, Mark, Problem, Subject
+from pykraft.log_tools.diagnosis.risks import THROTTLE_RATES, THROTTLED_REPLICAS, allows_unclean_elections
+from pykraft.log_tools.formatting import broker_state, brokers_text, counted, duration, listed
+
+_UNCLEAN_ELECTION: Final = "`kafka-leader-election --election-type unclean`"
+_AFTER_A_LOSS: Final = "Check consumers for offset resets, and produce the lost messages again."
+_EMPTIED: Final = (
+    "back with new log directories",
+    "Restore the old disks of {who}: if it is elected as it is, all replicas delete their messages.",
+)
+_CANNOT_LEAD: Final = "running but cannot lead", "Check the log directories of {who}."
+
+_Replicas = tuple[tuple[int, str, str], ...]
+"""Brokers, each with the reason that its replica is not in sync and the repair. Both texts follow the broker's name;
+in the repair that name is the field `who`."""
+
+
+def partition_problems(moment: Moment) -> Iterable[Problem]:
+    """Return the problems of the chosen topics' partitions."""
+    builder, tracker = _Builder(moment), moment.health.partitions
+    for health in tracker.unhealthy(moment.image):
+        if health.topic in moment.topics:
+            builder.examine(health)
+    for (_, number), (topic, elections, leader, in_sync) in tracker.unclean.items():
+        is_enabled = allows_unclean_elections(moment.image, topic)
+        builder.add(Subject(elections.last, topic, number), _unclean, leader, in_sync, elections.times, is_enabled)
+    for (_, number), (topic, elections, leader, _) in tracker.empty_leaders.items():
+        builder.add(Subject(elections.last, topic, number), _empty_leader, leader)
+    for (_, number), (topic, began, end, leader) in tracker.outages.items():
+        span = duration(end.time_ms - began.last.time_ms) if began.last.time_ms else ""
+        builder.add(Subject(began.last, topic, number), _past_outage, leader, began.times, span)
+    return builder.found.values()
+
+
+def assumption(setting: MinIsr) -> str | None:
+    """Name the setting if it is assumed."""
+    return f"{MIN_ISR}={setting.value}" if setting.is_assumed else None
+
+
+class _Builder:
+    def __init__(self, moment: Moment) -> None:
+        self._moment, self._image = moment, moment.image
+        self.found: dict[Explanation, Problem] = {}
+        self._by_facts: dict[Hashable, Problem] = {}
+        self._shared = {key: each for each in shared_addresses(moment.image) for key in each.brokers}
+
+    def add(self, subject: Subject, explain: Callable[..., Explanation], *facts: Hashable) -> None:
+        """Add a partition to the problem that `explain` describes from the facts."""
+        if subject.topic not in self._moment.topics:
+            return
+        problem = self._by_facts.get((explain, facts))
+        if problem is None:
+            explanation = explain(*facts)
+            problem = self._by_facts[explain, facts] = self.found.setdefault(explanation, explanation.of())
+        problem.subjects.append(subject)
+
+    def examine(self, health: PartitionHealth) -> None:
+        """Add the worst state of a partition, and its reassignment."""
+        topic, number, state = health[:3]
+        if health.offline:
+            self._examine_offline(health, health.offline)
+        elif since := health.under_min_isr or health.under_replicated:
+            missing = self._replicas(
+                health, [each for each in state.replicas if each not in state.isr + state.adding_replicas]
+            )
+            if health.under_min_isr:
+                settings, leader = self._moment.health.partitions.min_isr, self._image.brokers.get(state.leader)
+                is_sure = leader is not None and not leader.is_migrating_zk_broker and highest_level(leader) is not None
+                facts = (
+                    len(state.isr),
+                    settings.configured(topic, state.leader, self._image),
+                    settings.effective(topic, state, self._image),
+                )
+                self.add(Subject(since, topic, number), _under_min_isr, missing, *facts, is_sure)
+            else:
+                self.add(Subject(since, topic, number), _under_replicated, missing)
+        if health.reassigning:
+            waiting = self._replicas(health, [each for each in target_replicas(state) if each not in state.isr])
+            self.add(Subject(health.reassigning, topic, number), _reassigning, waiting, bool(health.offline))
+
+    def _examine_offline(self, health: PartitionHealth, since: Mark) -> None:
+        state, brokers = health.state, self._moment.health.brokers.health
+        last = sorted({*(state.isr or state.elr or state.last_known_elr or (health.last_leader,))} - {NO_LEADER})
+        blocked = tuple(
+            (key, *(_EMPTIED if key in health.emptied else self._obstacle(key, state) or _CANNOT_LEAD)) for key in last
+        )
+        others, running = [], []
+        for key in sorted({*state.replicas} - {*last}):
+            obstacle = self._obstacle(key, state)
+            is_back = key in brokers and brokers[key].since > since
+            others.append((key, *(obstacle or (f"{'back' if is_back else 'running'} but not in sync", ""))))
+            running += [] if obstacle else [key]
+        self.add(Subject(since, health.topic, health.number), _offline, blocked, tuple(others), tuple(running))
+
+    def _replicas(self, health: PartitionHealth, ids: Sequence[int]) -> _Replicas:
+        return tuple((key, *(self._obstacle(key, health.state) or self._slowness(key, health))) for key in sorted(ids))
+
+    def _obstacle(self, key: int, state: PartitionRegistration) -> tuple[str, str] | None:
+        """Return why a replica cannot work at all, and the repair."""
+        broker = self._image.brokers.get(key)
+        if broker is None:
+            return "not registered", "Start {who}, or reassign the replicas to other brokers."
+        if broker.fenced and self._moment.health.brokers.health[key].starts:
+            return "still starting", "Let {who} finish starting."
+        if broker.fenced:
+            return "fenced", "Start {who}."
+        if broker_state(broker) != "unfenced":
+            return "in controlled shutdown", "Start {who} after the shutdown."
+        if key in state.replicas and not broker.has_online_directory(state.directory(key)):
+            return (
+                "without the replica's log directory, which has failed or was removed",
+                "Repair or replace that disk of {who}, and restart.",
+            )
+        return None
+
+    def _slowness(self, key: int, health: PartitionHealth) -> tuple[str, str]:
+        """Return what the log shows of a running follower that is not in sync, and the repair."""
+        leader, image = health.state.leader, self._image
+        if (shared := self._shared.get(leader)) is not None:
+            cause = f"cut off from its leader, since {brokers_text(shared.brokers)} share the address {shared.address}"
+            return cause, "Give each broker its own address in advertised.listeners."
+        for side, broker in enumerate((leader, key)):
+            rates = (
+                image.configs.get(ConfigResource(ResourceType.BROKER, each), {}).get(THROTTLE_RATES[side])
+                for each in (str(broker), "")
+            )
+            if image.topic_configs(health.topic).get(THROTTLED_REPLICAS[side]) and (
+                rate := next(filter(None, rates), None)
+            ):
+                cause = f"running but not in sync, and {THROTTLE_RATES[side]} of broker {broker} is {rate}"
+                return cause, "If {who} cannot catch up, raise or remove the throttle."
+        return "running but not in sync", "If {who} cannot catch up, check replica fetchers, throttles and disks."
+
+
+def _grouped(replicas: _Replicas, field: int) -> list[tuple[str, list[int]]]:
+    found: dict[str, list[int]] = {}
+    for each in replicas:
+        found.setdefault(str(each[field]), []).append(each[0])
+    return sorted(found.items())
+
+
+def _are(ids: Sequence[object]) -> str:
+    return "is" if len(ids) == 1 else "are"
+
+
+def _states(replicas: _Replicas, noun: Callable[..., str] = brokers_text) -> str:
+    """Say why replicas are not in sync, such as `brokers 1 and 2 are fenced; 3 is back but not in sync`."""
+    groups = enumerate(_grouped(replicas, 1))
+    return "; ".join(f"{(listed if at else noun)(ids)} {_are(ids)} {state}" for at, (state, ids) in groups)
+
+
+def _repairs(replicas: _Replicas) -> str:
+    return " ".join(repair.format(who=brokers_text(ids)) for repair, ids in reversed(_grouped(replicas, 2)))
+
+
+def _offline(last: _Replicas, others: _Replicas, running: tuple[int, ...]) -> Explanation:
+    causes, repair = ["no replica is known to be in sync"], "Start all replicas."
+    if last:
+        role = "was the last in-sync replica" if len(last) == 1 else "were the last in-sync replicas"
+        states = " or ".join(state for state, _ in _grouped(last, 1))
+        causes, repair = (
+            [f"{brokers_text([each[0] for each in last])} {role} and {_are(last)} {states}"],
+            _repairs(last),
+        )
+    if others:
+        causes.append(_states(others, listed))
+    if running:
+        repair += (
+            f" If that is impossible, {_UNCLEAN_ELECTION} elects {' or '.join(map(str, running))} and can lose"
+            " messages."
+        )
+    return Explanation("offline-partition", "{has} been offline since {when}", "; ".join(causes), repair)
+
+
+def _under_min_isr(missing: _Replicas, in_sync: int, setting: MinIsr, needed: int, is_sure: bool) -> Explanation:
+    needs = f"{MIN_ISR} is {'assumed to be ' if setting.is_assumed else ''}{setting.value}"
+    cause = f"{needs} and {counted(in_sync, 'replica')} {'is' if in_sync == 1 else 'are'} in sync"
+    predicate, repair = "{has} rejected writes with acks=all since {when}", _repairs(missing)
+    if missing:
+        cause += f"; {_states(missing)}"
+    if in_sync + len(missing) < needed:
+        repair = f"Lower the topic's {MIN_ISR} or add replicas: the replication factor is {in_sync + len(missing)}."
+        predicate += "" if is_sure or missing else ", if the leader is older than Kafka 3.7"
+    return Explanation("under-min-isr", predicate, cause, repair, assumption(setting))
+
+
+def _under_replicated(missing: _Replicas) -> Explanation:
+    return Explanation(
+        "under-replicated", "{has} been under-replicated since {when}", _states(missing), _repairs(missing)
+    )
+
+
+def _reassigning(waiting: _Replicas, is_offline: bool) -> Explanation:
+    cancel = "`kafka-reassign-partitions --cancel` ends the reassignment."
+    cause, repair = _states(waiting), f"{_repairs(waiting)} {cancel}"
+    if is_offline:
+        cause, repair = "there is no leader to copy from", "Bring the partition online first."
+    elif not waiting:
+        cause, repair = "all target replicas are in sync, but it has not completed", cancel
+    elif all(state.startswith("running") for _, state, _ in waiting):
+        cause += "; the log does not show the progress of the copy"
+    return Explanation("stuck-reassignment", "{has} had an unfinished reassignment since {when}", cause, repair)
+
+
+def _unclean(leader: int, in_sync: tuple[int, ...], elections: int, is_enabled: bool) -> Explanation:
+    cause = f"broker {leader} became leader without being in sync"
+    if in_sync == (leader,):
+        cause = (
+            f"broker {leader} became leader again after an unclean shutdown, so messages that it had not flushed"
+            " are lost"
+        )
+    elif in_sync:
+        cause += f", so messages that only {listed(sorted(in_sync))} had are lost"
+    predicate = "had an unclean election at {when}"
+    if elections > 1:
+        predicate = f"had {elections} unclean elections, the last at {{when}}"
+    again = " unclean.leader.election.enable is true, so this can happen again." * is_enabled
+    return Explanation("unclean-election", predicate, cause, _AFTER_A_LOSS + again)
+
+
+def _empty_leader(leader: int) -> Explanation:
+    cause = (
+        f"broker {leader} became leader after it had come back with new log directories, so all earlier messages are"
+        " lost unless its data was copied there"
+    )
+    repair = (
+        f"{_AFTER_A_LOSS} Before a broker returns with an empty disk, elect other leaders for its offline partitions."
+    )
+    return Explanation("empty-leader", "got a leader with an empty disk at {when}", cause, repair)
+
+
+def _past_outage(leader: int, times: int, span: str) -> Explanation:
+    predicate = f"went offline{f' {times} times, last' * (times > 1)} at {{when}}{f' for {span}' * bool(span)}"
+    cause = f"broker {leader} was the leader, and no other replica in sync could take over"
+    return Explanation("past-outage", predicate, cause, "Keep at least two replicas in sync.")

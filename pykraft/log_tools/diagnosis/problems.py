@@ -1,0 +1,195 @@
+"""The kinds of problem, and the forms in which a diagnosis gives them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final, NamedTuple
+
+import msgspec
+
+from pykraft.log_tools.formatting import BAD, DAY_MS, WARN, clock, counted, duration, listed
+
+PROBLEM: Final = "problem"
+RISK: Final = "risk"
+"""A risk or a leftover: clients are served."""
+PAST: Final = "past"
+"""A fault that is over, and has lost nothing."""
+
+
+class Kind(NamedTuple):
+    """The level of a kind of finding, its tone, and its name in a count such as `3 offline`."""
+
+    level: str
+    tone: str
+    short: str
+
+
+_RISK, _PAST = Kind(RISK, "", ""), Kind(PAST, "", "")
+KINDS: Final = {
+    "no-quorum-leader": Kind(PROBLEM, BAD, "no active controller"),
+    "offline-partition": Kind(PROBLEM, BAD, "offline"),
+    "empty-leader": Kind(PROBLEM, BAD, "emptied"),
+    "unclean-election": Kind(PROBLEM, BAD, "unclean"),
+    "shared-address": Kind(PROBLEM, BAD, "at one address"),
+    "under-min-isr": Kind(PROBLEM, BAD, "under min ISR"),
+    "failed-directory": Kind(PROBLEM, BAD, "with a failed directory"),
+    "fenced-broker": Kind(PROBLEM, BAD, "fenced"),
+    "lost-voter": Kind(PROBLEM, BAD, "lost"),
+    "election-storm": Kind(PROBLEM, WARN, "election storm"),
+    "flapping-broker": Kind(PROBLEM, WARN, "flapping"),
+    "stuck-reassignment": Kind(PROBLEM, WARN, "reassigning"),
+    "under-replicated": Kind(PROBLEM, WARN, "under-replicated"),
+    **dict.fromkeys(
+        (
+            "empty-cluster", "outdated-copy", "open-transaction", "unfinished-migration", "stale-controller",
+            "unregistered-voter", "two-voters", "stuck-shutdown", "listener-mismatch", "loopback-address",
+            "mixed-releases", "unfinalized-upgrade", "cordoned-broker", "missing-rack", "single-rack",
+            "no-spare-replica", "unclean-election-enabled", "leftover-throttle", "leftover-config",
+        ),
+        _RISK,
+    ),
+    **dict.fromkeys(
+        (
+            "past-outage", "replaced-directory", "past-directory-failure", "past-fencing", "failed-starts",
+            "repeated-stops", "lagging-replica",
+        ),
+        _PAST,
+    ),
+}  # fmt: skip
+"""The worst first."""
+
+
+class Mark(NamedTuple):
+    """The record at which a state began. `time_ms` is 0 if the log does not have that record."""
+
+    offset: int
+    time_ms: int
+
+    def text(self, now_ms: int) -> str:
+        """Return the time, with its day if that is not the day of `now_ms`."""
+        if not self.time_ms:
+            return f"offset {self.offset} or earlier"
+        return clock(self.time_ms, with_day=self.time_ms // DAY_MS != now_ms // DAY_MS)
+
+
+class Repeats(NamedTuple):
+    """An event that has happened one or more times."""
+
+    first: Mark
+    last: Mark
+    times: int
+
+    @property
+    def span(self) -> str:
+        """The time from the first event to the last."""
+        return duration(self.last.time_ms - self.first.time_ms)
+
+
+def repeated(earlier: Repeats | None, mark: Mark, gap_ms: float = float("inf")) -> Repeats:
+    """Count one more event. After a pause of more than `gap_ms` the count begins again."""
+    if earlier is None or mark.time_ms - earlier.last.time_ms > gap_ms:
+        return Repeats(mark, mark, 1)
+    return Repeats(earlier.first, mark, earlier.times + 1)
+
+
+class Finding(msgspec.Struct, frozen=True, omit_defaults=True):
+    """One problem of a partition, topic, broker or controller, or of the cluster. It began at `offset` and
+    `timestamp_ms`; the time is None if the log does not show the beginning. `assumed` names a setting that the finding
+    depends on and the log does not have. `level` is `problem`, `risk` or `past`."""
+
+    kind: str
+    offset: int
+    timestamp_ms: int | None
+    text: str
+    repair: str
+    topic: str | None = None
+    partition: int | None = None
+    broker: int | None = None
+    assumed: str | None = None
+    controller: int | None = None
+    level: str = PROBLEM
+
+
+class Subject(NamedTuple):
+    """A partition, topic, broker or controller that has a problem. Without any of them it is the cluster."""
+
+    since: Mark
+    topic: str | None = None
+    partition: int | None = None
+    broker: int | None = None
+    controller: int | None = None
+
+    @property
+    def noun(self) -> str:
+        """The kind of subject."""
+        return next(
+            (each for each in ("partition", "topic", "broker", "controller") if getattr(self, each) is not None),
+            "cluster",
+        )
+
+    @property
+    def name(self) -> str:
+        """The name at the beginning of a sentence, such as `orders-7` or `Broker 3`."""
+        noun = self.noun
+        if noun == "partition":
+            return f"{self.topic}-{self.partition}"
+        return "The cluster" if noun == "cluster" else f"{noun.capitalize()} {getattr(self, noun)}"
+
+
+class Explanation(NamedTuple):
+    """The words of a problem. `predicate` may have the fields `has`, `is` and `when`, and no text from the log."""
+
+    kind: str
+    predicate: str
+    cause: str
+    repair: str
+    assumed: str | None = None
+
+    def of(self, *subjects: Subject) -> Problem:
+        """Return the problem that these subjects have."""
+        return Problem(self, [*subjects])
+
+
+class Problem(NamedTuple):
+    """A cause, and the subjects of one kind that suffer from it."""
+
+    explanation: Explanation
+    subjects: list[Subject]
+
+    @property
+    def kind(self) -> Kind:
+        """The level and tone."""
+        return KINDS[self.explanation.kind]
+
+    def text(self, now_ms: int) -> str:
+        """Return one sentence for all subjects."""
+        first = min(self.subjects, key=lambda each: each.since)
+        if len(self.subjects) == 1:
+            return self._sentence(first.name, first.since, now_ms)
+        name = counted(len(self.subjects), first.noun)
+        if first.topic is None:
+            name = f"{first.noun.capitalize()}s {listed(sorted(getattr(each, first.noun) for each in self.subjects))}"
+        return self._sentence(name, first.since, now_ms, is_plural=True)
+
+    def findings(self, now_ms: int) -> Iterator[Finding]:
+        """Yield a finding for each subject."""
+        kind, _, _, repair, assumed = self.explanation
+        for each in sorted(self.subjects, key=lambda subject: subject[1:]):
+            yield Finding(
+                kind, each.since.offset, each.since.time_ms or None, self._sentence(each.name, each.since, now_ms),
+                repair, each.topic, each.partition, each.broker, assumed, each.controller, self.kind.level,
+            )  # fmt: skip
+
+    def topics(self) -> list[tuple[str, list[int]]]:
+        """Return the partitions by topic. Topics with few come first, since their partitions can be named."""
+        found: dict[str, list[int]] = {}
+        for each in self.subjects:
+            if each.topic is not None:
+                found.setdefault(each.topic, []).extend([] if each.partition is None else [each.partition])
+        return sorted(((topic, sorted(each)) for topic, each in found.items()), key=lambda pair: (len(pair[1]), pair))
+
+    def _sentence(self, name: str, since: Mark, now_ms: int, *, is_plural: bool = False) -> str:
+        verbs = {"has": "have", "is": "are"} if is_plural else {"has": "has", "is": "is"}
+        return (
+            f"{name} {self.explanation.predicate.format(when=since.text(now_ms), **verbs)}: {self.explanation.cause}."
+        )

@@ -1,0 +1,186 @@
+"""The problems and risks of the controllers, from the log and from what a node or a running quorum says beside it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final, NamedTuple
+
+from pykraft.log.errors import LogStateError
+from pykraft.log.meta_properties import MetaProperties, read_meta_properties
+from pykraft.log.quorum_state import read_quorum_state
+from pykraft.log_tools.copies import log_directory
+from pykraft.log_tools.diagnosis.health import Moment
+from pykraft.log_tools.diagnosis.min_isr import highest_level
+from pykraft.log_tools.diagnosis.problems import Explanation, Mark, Problem, Subject
+from pykraft.log_tools.errors import warn_once
+from pykraft.log_tools.formatting import counted, duration, listed
+from pykraft.log_tools.points import End, end_of
+from pykraft.log_tools.recorded import RecordedLog
+from pykraft.protocol.messages.describe_quorum_response import PartitionData, ReplicaState
+from pykraft.protocol.messages.quorum_state_data import QuorumStateData
+from pykraft.protocol.uuids import ZERO_UUID
+
+VOTER_SILENCE_MS: Final = 5_000
+"""A voter is lost if it has not caught up for so long. A healthy one does twice a second."""
+REGISTRATION_MS: Final = 60_000
+"""The time that a voter gets to register."""
+_START_VOTERS: Final = (
+    "Start a majority of the controllers, and check the network between them. If a majority has lost its disks, use"
+    " `pykraft log recover`."
+)
+
+
+class QuorumView(NamedTuple):
+    """What is known of the quorum at the `end` of a log: a node's files, or the leader's response to DescribeQuorum."""
+
+    end: End = End(0, -1, 0)
+    state: QuorumStateData | None = None
+    meta: MetaProperties | None = None
+    described: PartitionData | None = None
+
+    @classmethod
+    def beside(cls, log: RecordedLog) -> QuorumView:
+        """Read the files of the node whose directory a log is. Raises LogError, OSError."""
+        if not log.root.is_dir():
+            return cls()
+        try:
+            # The state first: on a running node, the log may then be ahead of it, but not behind.
+            state, meta = read_quorum_state(log.root), read_meta_properties(log_directory(log).parent)
+        except (LogStateError, PermissionError) as error:
+            warn_once(f"the node's files are not checked: {error}")
+            return cls()
+        return cls(end_of(log), state, meta)
+
+
+def no_leader(reasons: str) -> Problem:
+    """Return the problem of running controllers none of which leads."""
+    repair = f"Name all controllers, in case another one leads. {_START_VOTERS}"
+    return Explanation("no-quorum-leader", "has no active controller", reasons, repair).of(Subject(Mark(-1, 0)))
+
+
+def silence_ms(described: PartitionData, voter: ReplicaState) -> int | None:
+    """Return for how long a voter has not caught up, or None if it never has with this leader."""
+    now_ms = max(each.last_caught_up_timestamp for each in described.current_voters)
+    return None if voter.last_caught_up_timestamp < 0 <= now_ms else now_ms - voter.last_caught_up_timestamp
+
+
+def quorum_problems(moment: Moment, view: QuorumView) -> Iterator[Problem]:
+    """Yield the problems and risks of the quorum."""
+    yield from _of_node(moment, view)
+    if view.described is not None:
+        yield from _lost_voters(moment, view.described)
+    if (storm := moment.health.quorum.storm) is not None:
+        elections, restarted = storm
+        cause = (
+            f"the quorum elected {elections.times} leaders in {elections.span}, last at"
+            f" {elections.last.text(moment.now_ms)}"
+        )
+        repair = (
+            "Look for GC pauses, slow disks and network faults at the controllers, and check"
+            " controller.quorum.fetch.timeout.ms."
+        )
+        if restarted:
+            cause += f", and controller{'s' * (len(restarted) > 1)} {listed(restarted)} restarted in that time"
+            repair = "Find what restarts the controllers, such as a liveness probe or a memory limit."
+        yield Explanation("election-storm", "had an election storm from {when} on", cause, repair).of(
+            Subject(elections.first)
+        )
+    voters = moment.health.quorum.voters or [
+        each.voter_id for each in (view.state or QuorumStateData()).current_voters or ()
+    ]
+    if view.described is not None:
+        voters = [each.replica_id for each in view.described.current_voters]
+    if voters:
+        yield from _of_registrations(moment, {*voters})
+
+
+def _of_node(moment: Moment, view: QuorumView) -> Iterator[Problem]:
+    end, state, meta, _ = view
+    node = "this node" if meta is None or meta.node_id is None else f"node {meta.node_id}"
+    if state is not None and state.leader_epoch > end.epoch:
+        since = Subject(Mark(end.offset, end.timestamp_ms))
+        epochs = f"its quorum-state has epoch {state.leader_epoch}, and its log ends in epoch {end.epoch}"
+        if state.leader_id < 0:
+            cause = f"{node} knew no leader when the copy was made; {epochs}"
+            yield Explanation("no-quorum-leader", "lost its active controller after {when}", cause, _START_VOTERS).of(
+                since
+            )
+        else:
+            cause = f"{node} knew that controller {state.leader_id} leads; {epochs}"
+            repair = "Diagnose the log of that controller."
+            yield Explanation("outdated-copy", "went on after {when}, where this copy ends", cause, repair).of(since)
+    voters = moment.health.quorum.voter_set
+    if voters is not None and meta is not None and meta.node_id is not None and meta.directory_id is not None:
+        voter = voters.get(meta.node_id)
+        if voter is not None and voter.key.directory_id not in (meta.directory_id, ZERO_UUID, None):
+            yield _replaced_voter().of(Subject(moment.undated, controller=meta.node_id))
+
+
+def _replaced_voter() -> Explanation:
+    cause = "it has another directory id than the voter set, as after its disk was replaced"
+    repair = "Remove the old voter with `kafka-metadata-quorum remove-controller`, and then add it again."
+    return Explanation("lost-voter", "no longer votes", cause, repair)
+
+
+def _lost_voters(moment: Moment, described: PartitionData) -> Iterator[Problem]:
+    voters = described.current_voters
+    lost = [each for each in voters if (silence := silence_ms(described, each)) is None or silence > VOTER_SILENCE_MS]
+    spare = max(0, len(voters) - len(lost) - (len(voters) // 2 + 1))
+    margin = f"the quorum survives {counted(spare, 'more failure') if spare else 'no further failure'}"
+    for voter in lost:
+        key, silence, since = voter.replica_id, silence_ms(described, voter), moment.undated
+        predicate, cause = "has not caught up in this epoch", "the leader does not know how much of the log it has"
+        if voter.log_end_offset >= 0:
+            lag = max(0, max(each.log_end_offset for each in voters) - voter.log_end_offset)
+            cause = f"it is {counted(lag, 'record')} behind"
+        if silence is not None:
+            predicate = f"has not caught up for {duration(silence)}, since {{when}}"
+            since = Mark(max(voter.log_end_offset - 1, -1), voter.last_caught_up_timestamp)
+        repair = "Start it, or check its link to the leader."
+        if max(each.last_fetch_timestamp for each in voters) - voter.last_fetch_timestamp <= VOTER_SILENCE_MS:
+            repair = "It still fetches: check its disk and its network."
+        explanation = Explanation("lost-voter", predicate, f"{cause}, and {margin}", repair)
+        if any(
+            each.replica_id == key and each.replica_directory_id != voter.replica_directory_id != ZERO_UUID
+            for each in described.observers
+        ):
+            explanation = _replaced_voter()
+        yield explanation.of(Subject(since, controller=key))
+
+
+def _of_registrations(moment: Moment, voters: set[int]) -> Iterator[Problem]:
+    image = moment.image
+    levels = [*map(highest_level, image.brokers.values()), *map(highest_level, map(image.controllers.get, voters))]
+    supported = min(filter(None, levels), default=None)
+    for key in sorted(image.controllers.keys() - voters):
+        cause, own = (
+            "it will hold metadata.version back once the other nodes are upgraded",
+            highest_level(image.controllers[key]),
+        )
+        if own is not None and supported is not None and own < supported:
+            cause = f"it holds metadata.version back at {own.text}, although the other nodes support {supported.text}"
+        repair = (
+            "If it is gone for good, start a controller of the new release with that id once, so that it"
+            " registers again."
+        )
+        if image.metadata_version.is_controller_unregistration_supported:
+            repair = "If it is gone for good, unregister it."
+        yield Explanation("stale-controller", "is registered, but is no voter", cause, repair).of(
+            Subject(moment.undated, controller=key)
+        )
+    is_due = moment.now_ms - moment.health.quorum.changed_ms > REGISTRATION_MS
+    if (
+        is_due
+        and image.metadata_version.is_controller_registration_supported
+        and (unknown := voters - image.controllers.keys())
+    ):
+        cause = "a voter that has never registered has probably never run, and it blocks every upgrade of a feature"
+        explanation = Explanation(
+            "unregistered-voter", "{is} among the voters, but not registered", cause, "Start every voter."
+        )
+        yield explanation.of(*(Subject(moment.undated, controller=key) for key in unknown))
+    if len(voters) == 2:
+        cause = f"controllers {listed(sorted(voters))} are both needed for a majority"
+        yield Explanation("two-voters", "survives no failure of a controller", cause, "Add a third voter.").of(
+            Subject(moment.undated)
+        )

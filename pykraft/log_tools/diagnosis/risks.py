@@ -1,0 +1,257 @@
+"""Risks and leftovers: states that harm no client now, but will at the next failure or upgrade."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator
+from typing import Final
+
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.image.metadata_version import FEATURE_NAME
+from pykraft.image.model import ConfigResource, ResourceType, ZkMigrationState
+from pykraft.log_tools.changes import broker_of
+from pykraft.log_tools.diagnosis.brokers import is_loopback
+from pykraft.log_tools.diagnosis.health import Moment
+from pykraft.log_tools.diagnosis.min_isr import MIN_ISR, highest_level
+from pykraft.log_tools.diagnosis.problems import Explanation, Mark, Problem, Subject
+from pykraft.log_tools.formatting import brokers_text, listed
+
+THROTTLE_RATES: Final = "leader.replication.throttled.rate", "follower.replication.throttled.rate"
+THROTTLED_REPLICAS: Final = "leader.replication.throttled.replicas", "follower.replication.throttled.replicas"
+SHUTDOWN_MS_MAX: Final = 5 * 60_000
+_UNCLEAN: Final = "unclean.leader.election.enable"
+_COORDINATOR_TOPICS: Final = frozenset({"__consumer_offsets", "__transaction_state"})
+
+
+def allows_unclean_elections(image: MetadataImage, topic: str) -> bool:
+    """Return whether the topic's config, or else the cluster's dynamic one, enables unclean elections."""
+    default = image.configs.get(ConfigResource(ResourceType.BROKER, ""), {}).get(_UNCLEAN, "")
+    return image.topic_configs(topic).get(_UNCLEAN, default).strip().lower() == "true"
+
+
+def open_transaction(offset: int, name: str | None) -> Problem:
+    """Return the risk of a transaction that the log does not end."""
+    cause = f"brokers see nothing of {name or 'it'} until it ends, and this diagnosis leaves it out"
+    repair = "None, if the copy was made while it was written. The next active controller aborts it."
+    predicate = f"has had an open metadata transaction since offset {offset}"
+    return Explanation("open-transaction", predicate, cause, repair).of(Subject(Mark(offset, 0)))
+
+
+def cluster_risks(moment: Moment) -> Iterator[Problem]:
+    """Yield the risks that concern no topic in particular."""
+    image = moment.image
+    if not image.brokers and not image.topics_by_id and image.zk_migration_state is ZkMigrationState.NONE:
+        cause = "it is new, or its controllers were formatted again"
+        repair = (
+            "If it had topics, start no broker, and compare this log with a broker's copy with `pykraft log compare`."
+        )
+        yield Explanation("empty-cluster", "has no broker and no topic", cause, repair).of(Subject(moment.undated))
+    if image.zk_migration_state in (ZkMigrationState.PRE_MIGRATION, ZkMigrationState.MIGRATION):
+        yield _migration(image).of(Subject(moment.health.migration_since))
+    else:
+        yield from _releases(moment)
+    gone = {key for key in map(broker_of, image.configs) if key is not None} - image.brokers.keys()
+    if gone and image.brokers:
+        cause, repair = "a new broker with such an id would get them", "Delete them with `kafka-configs`."
+        yield Explanation("leftover-config", "{is} not registered, but {has} configs", cause, repair).of(
+            *map(moment.broker, gone)
+        )
+
+
+def _migration(image: MetadataImage) -> Explanation:
+    old = sorted(key for key, each in image.brokers.items() if each.is_migrating_zk_broker)
+    unready = sorted(key for key, each in image.controllers.items() if not each.zk_migration_ready)
+    cause, repair = (
+        "no broker is in ZooKeeper mode, but the controller still writes to ZooKeeper",
+        "Finalize the migration.",
+    )
+    if image.zk_migration_state is ZkMigrationState.PRE_MIGRATION:
+        cause = (
+            f"the copy waits for all ZooKeeper-mode brokers, and {brokers_text(old) if old else 'none'}"
+            f" {'have' if len(old) > 1 else 'has'} registered"
+        )
+        repair = "Restart every broker with zookeeper.metadata.migration.enable=true."
+        if unready:
+            cause = f"the copy waits for controller{'s' * (len(unready) > 1)} {listed(unready)} to enable it"
+            repair = "Restart every controller with zookeeper.metadata.migration.enable=true."
+    elif old:
+        cause = f"{brokers_text(old)} {'are' if len(old) > 1 else 'is'} still in ZooKeeper mode"
+        repair = "Restart each in KRaft mode, or roll the migration back."
+    return Explanation(
+        "unfinished-migration",
+        f"has been in the migration state {image.zk_migration_state.name} since {{when}}",
+        cause,
+        repair,
+    )
+
+
+def _releases(moment: Moment) -> Iterator[Problem]:
+    image, voters = moment.image, moment.health.quorum.voters
+    subjects = {
+        moment.broker(key): highest_level(each)
+        for key, each in image.brokers.items()
+        if not each.is_migrating_zk_broker
+    }
+    subjects |= {
+        Subject(moment.undated, controller=key): highest_level(each)
+        for key, each in image.controllers.items()
+        if key in voters
+    }
+    levels = {subject: level for subject, level in subjects.items() if level is not None}
+    if not levels or FEATURE_NAME not in image.features:
+        return
+    oldest, newest = min(levels.values()), max(levels.values())
+    if oldest.release != newest.release:
+        cause = f"other nodes run {newest.release}, and metadata.version cannot go beyond {oldest.text}"
+        explanation = Explanation(
+            "mixed-releases", f"{{is}} on Kafka {oldest.release}", cause, "Finish the rolling upgrade."
+        )
+        for noun in ("broker", "controller"):
+            if old := [each for each, level in levels.items() if level.release == oldest.release and each.noun == noun]:
+                yield explanation.of(*old)
+    elif image.metadata_version < oldest and image.metadata_version.release != oldest.release:
+        cause = f"the brokers and voters support {oldest.text}"
+        repair = f"Once you will not downgrade, run `kafka-features upgrade --metadata {oldest.release}`."
+        yield Explanation(
+            "unfinalized-upgrade", f"still has metadata.version {image.metadata_version.text}", cause, repair
+        ).of(Subject(moment.undated))
+
+
+def broker_risks(moment: Moment) -> Iterator[Problem]:
+    """Yield the risks of the chosen brokers."""
+    found: dict[Explanation, Problem] = {}
+    running = [each for each in moment.image.brokers.values() if not each.fenced and each.listeners]
+    endpoints = [each for broker in running for each in broker.listeners]
+    protocols = Counter((each.name, each.security_protocol) for each in endpoints)
+    usual = {name: protocol for (name, protocol), _ in reversed(protocols.most_common())}
+    remote = {each.name for each in endpoints if not is_loopback(each.host)}
+    has_racks = any(each.rack for each in running)
+
+    def add(subject: Subject, *words: str) -> None:
+        explanation = Explanation(*words)
+        found.setdefault(explanation, explanation.of()).subjects.append(subject)
+
+    for broker in moment.registrations():
+        own, shutdown = moment.broker(broker.id), moment.health.brokers.health[broker.id].shutdown
+        if broker.fenced:
+            continue
+        if shutdown is not None and shutdown.time_ms and moment.now_ms - shutdown.time_ms > SHUTDOWN_MS_MAX:
+            add(
+                Subject(shutdown, broker=broker.id),
+                "stuck-shutdown",
+                "{has} been in controlled shutdown since {when}",
+                "a shutdown waits until all other brokers have fetched its changes",
+                "Look for a broker whose metadata lags.",
+            )
+        for name, protocol in sorted(usual.items()) if broker.listeners else ():
+            endpoint = broker.listener(name)
+            if endpoint is None or endpoint.security_protocol != protocol:
+                what = "is missing" if endpoint is None else "has another security protocol"
+                add(
+                    own,
+                    "listener-mismatch",
+                    "{has} other listeners than the rest",
+                    f"{name} {what}, so its clients cannot reach the leaders there",
+                    "Give all brokers the same listeners.",
+                )
+            elif name in remote and is_loopback(endpoint.host):
+                add(
+                    own,
+                    "loopback-address",
+                    "{is} not reachable from other machines",
+                    f"the listener {name} is advertised on {endpoint.host}",
+                    "Correct advertised.listeners.",
+                )
+        if not broker.has_uncordoned_directory:
+            add(
+                own,
+                "cordoned-broker",
+                "{is} given no new replicas",
+                "all log directories are cordoned",
+                "Clear cordoned.log.dirs, unless you are removing the broker.",
+            )
+        if has_racks and broker.listeners and not broker.rack:
+            add(
+                own,
+                "missing-rack",
+                "{has} no rack",
+                "other brokers have one, and placement treats those without one as a rack of their own",
+                "Set broker.rack on every broker.",
+            )
+    yield from found.values()
+
+
+def topic_risks(moment: Moment) -> Iterator[Problem]:
+    """Yield the risks in the placement and the configs of the chosen topics."""
+    image, settings = moment.image, moment.health.partitions.min_isr
+    racks = {key: each.rack for key, each in image.brokers.items() if each.rack}
+    has_racks = len({*racks.values()}) > 1
+    one_rack, no_spare, single, unclean, throttled = (list[Subject]() for _ in range(5))
+    is_any_moving = False
+    for name, topic in image.topics_by_name.items():
+        is_moving = any(state.adding_replicas or state.removing_replicas for state in topic.partitions.values())
+        is_any_moving |= is_moving
+        if name not in moment.topics:
+            continue
+        own, assignments = Subject(moment.undated, name), {state.replicas for state in topic.partitions.values()}
+        fewest = min(map(len, assignments), default=0)
+        if 1 < fewest <= settings.configured(name, -1, image).value:
+            no_spare.append(own)
+        if fewest == 1 and name in _COORDINATOR_TOPICS and len(image.brokers) > 2:
+            single.append(own)
+        if allows_unclean_elections(image, name):
+            unclean.append(own)
+        if not is_moving and any(image.topic_configs(name).get(each) for each in THROTTLED_REPLICAS):
+            throttled.append(own)
+        if has_racks and (
+            bad := {
+                each
+                for each in assignments
+                if len(each) > 1 and racks.keys() >= {*each} and len({racks[key] for key in each}) == 1
+            }
+        ):
+            one_rack += [
+                Subject(moment.undated, name, number)
+                for number, state in topic.partitions.items()
+                if state.replicas in bad
+            ]
+    limited = [
+        moment.broker(key)
+        for key in moment.brokers
+        if not is_any_moving
+        and image.configs.get(ConfigResource(ResourceType.BROKER, str(key)), {}).keys() & {*THROTTLE_RATES}
+    ]
+    throttle = Explanation(
+        "leftover-throttle", "{has} a replication throttle without a reassignment",
+        "it slows replicas that have to catch up after a failure",
+        "Remove it with `kafka-reassign-partitions --verify` or `kafka-configs`.",
+    )  # fmt: skip
+    problems = (
+        Explanation(
+            "single-rack",
+            "{has} all replicas in one rack",
+            "the cluster has several",
+            "Reassign a replica to another rack.",
+        ).of(*one_rack),
+        Explanation(
+            "no-spare-replica",
+            "{has} no spare replica",
+            f"the replication factor is not above {MIN_ISR}, so each restart of a broker stops writes with acks=all",
+            "Add a replica.",
+        ).of(*no_spare),
+        Explanation(
+            "no-spare-replica",
+            "{has} only one replica",
+            "each restart of a broker stops the groups or transactions that it coordinates",
+            "Add replicas.",
+        ).of(*single),
+        Explanation(
+            "unclean-election-enabled",
+            "can lose acknowledged messages",
+            f"{_UNCLEAN} is true",
+            "Delete that config if it is left from an incident.",
+        ).of(*unclean),
+        throttle.of(*throttled),
+        throttle.of(*limited),
+    )
+    yield from (each for each in problems if each.subjects)

@@ -1,0 +1,253 @@
+"""`log diagnose` beyond partitions: disks, addresses, restarts, controllers, risks. Partly on logs of Kafka's own."""
+
+import json
+
+import pytest
+
+from pykraft.cli.main import main
+from pykraft.client import live_log
+from pykraft.log.quorum_state import write_quorum_state
+from pykraft.log_tools.diagnosis.problems import KINDS, RISK
+from pykraft.protocol.messages.quorum_state_data import QuorumStateData
+from pykraft.protocol.records.begin_transaction_record import BeginTransactionRecord
+from pykraft.protocol.records.broker_registration_change_record import BrokerRegistrationChangeRecord
+from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
+from pykraft.protocol.records.no_op_record import NoOpRecord
+from pykraft.protocol.records.register_broker_record import BrokerEndpoint, BrokerFeature
+from pykraft.protocol.records.register_controller_record import ControllerFeature, RegisterControllerRecord
+from pykraft.protocol.records.unregister_broker_record import UnregisterBrokerRecord
+from pykraft.protocol.records.zk_migration_state_record import ZkMigrationStateRecord
+from pykraft.testing import quorum
+from tests.log_tools.logs import VERSIONS, Log, broker, change, config, objects, register, topic
+from tests.log_tools.samples import DATA
+from tests.waiting import until
+
+KAFKAS = DATA / "diagnosis"
+OLD, NEW, OTHER = b"o" * 16, b"n" * 16, b"x" * 16
+
+
+@pytest.fixture
+def log(tmp_path):
+    log = Log(tmp_path)
+    log.add(*topic("a", [1, 2]))
+    return log
+
+
+@pytest.fixture
+def diagnosed(capsys):
+    """Return the findings of a log by kind, the last of each."""
+
+    def run(path, code, *options):
+        found = objects(capsys, "diagnose", path, "--risks", *options, code=code)
+        assert objects(capsys, "diagnose", path, *options, code=code) == [each for each in found if "level" not in each]
+        return {each["kind"]: each for each in found}
+
+    return run
+
+
+def release(level):
+    return {"features": [BrokerFeature("metadata.version", 1, level)]}
+
+
+def listeners(*addresses):
+    return {"end_points": [BrokerEndpoint(name, host, 9092, 0) for name, host in addresses]}
+
+
+def controller(key, level=21, incarnation=OLD):
+    features = [ControllerFeature("metadata.version", 1, level)]
+    return RegisterControllerRecord(key, incarnation, features=features)
+
+
+def test_routine_work_on_kafka_gives_nothing_and_says_what_was_checked(diagnosed, capsys):
+    assert diagnosed(KAFKAS / "routine", 0) == {}
+    assert main(["log", "diagnose", str(KAFKAS / "routine")]) == 0
+    printed = capsys.readouterr().out
+    assert all(
+        each in printed for each in ("3 partitions", "quorum-state", "Not checked: whether each controller runs")
+    )
+
+
+def test_the_last_in_sync_replica_returns_with_an_empty_disk(diagnosed, capsys):
+    found = diagnosed(KAFKAS / "empty-disk", 1)
+    assert (found["empty-leader"]["topic"], found["empty-leader"]["offset"]) == ("orders", 28)
+    assert (found["replaced-directory"]["broker"], found["replaced-directory"]["offset"]) == (2, 23)
+    assert "broker 2" in found["empty-leader"]["text"]
+    assert (
+        "Restore the old disks of broker 2"
+        in diagnosed(KAFKAS / "empty-disk", 1, "--until", 26)["offline-partition"]["repair"]
+    )
+    [registered] = objects(capsys, "history", KAFKAS / "empty-disk", "--from", 23, "--until", 23)
+    assert "new log directories" in registered["text"]
+
+
+@pytest.mark.parametrize(
+    ("isr", "registrations", "is_lost"),
+    [
+        ([1], [[NEW, OTHER]], True),
+        ([1], [[OLD, NEW]], False),
+        ([1], [[OTHER], [OLD, OTHER]], False),
+        ([2], [[NEW]], False),
+    ],
+)
+def test_only_the_disk_of_an_electable_replica_is_a_loss(isr, registrations, is_lost, log, diagnosed):
+    log.add(register(1, epoch=1, log_dirs=[OLD, OTHER]), change("a", 0, directories=[OLD, b"2" * 16]))
+    log.add(change("a", 0, isr=isr, leader=-1 if isr == [1] else 2), broker(1, 1, fenced=1))
+    for epoch, directories in enumerate(registrations, 2):
+        log.add(register(1, fenced=True, epoch=epoch, log_dirs=directories))
+    log.add(broker(1, epoch, fenced=-1), change("a", 0, leader=isr[0]), change("a", 0, isr=[1, 2]))
+    log.add(change("a", 0, leader=2), change("a", 0, leader=1))
+    assert ("empty-leader" in diagnosed(log.path, int(is_lost))) == is_lost
+
+
+def test_kafka_caps_min_isr_at_the_number_of_replicas(diagnosed):
+    assert diagnosed(KAFKAS / "one-replica", 0) == {}
+
+
+@pytest.mark.parametrize(("level", "code"), [(14, 1), (19, 0), (99, 0)])
+def test_the_cap_depends_on_the_leaders_release(level, code, log, diagnosed):
+    log.add(register(1, **release(level)), *topic("b", [1]), config(2, "b", "min.insync.replicas", "2"))
+    assert ("under-min-isr" in diagnosed(log.path, code)) == bool(code)
+
+
+def test_stops_of_a_broker_that_leads_nothing_are_not_called_crashes(diagnosed):
+    found = diagnosed(KAFKAS / "clean-stops", 0)
+    assert (found["past-fencing"]["offset"], found["repeated-stops"]["offset"]) == (22, 31)
+    assert "stopped or lost its session" in diagnosed(KAFKAS / "clean-stops", 1, "--until", 43)["fenced-broker"]["text"]
+    assert "lagging-replica" not in diagnosed(KAFKAS / "clean-stops", 1, "--until", 31)
+
+
+def test_two_brokers_with_one_address(diagnosed, capsys):
+    found = objects(capsys, "diagnose", KAFKAS / "same-address", code=1)
+    assert [(each["kind"], each.get("broker")) for each in found] == [
+        ("shared-address", 1),
+        ("shared-address", 2),
+        ("under-replicated", None),
+    ]
+    assert all("brokers 1 and 2" in each["text"] and "127.0.0.1:" in each["text"] for each in found)
+    assert all("advertised.listeners" in each["repair"] for each in found)
+    assert "shared-address" in diagnosed(KAFKAS / "same-address", 1, "--until", 37)
+
+
+def test_a_local_listener_on_each_host_is_no_shared_address(log, diagnosed):
+    log.add(*(register(key, **listeners(("LOCAL", "localhost"), ("ALL", f"b{key}"))) for key in (1, 2, 3)))
+    assert diagnosed(log.path, 0) == {}
+
+
+def test_a_failed_log_directory(diagnosed, capsys):
+    found = diagnosed(KAFKAS / "failed-directory", 1)
+    assert (found["failed-directory"]["broker"], found["failed-directory"]["offset"]) == (1, 61)
+    assert "EfH1liZzrY2QbIofFsJwfw held its replicas of events-0, events-2" in found["failed-directory"]["text"]
+    assert "disk of broker 1" in found["under-replicated"]["repair"]
+    assert "EfH1liZzrY2QbIofFsJwfw" in objects(capsys, "history", KAFKAS / "failed-directory")[-1]["text"]
+
+
+def test_a_failure_from_before_the_snapshot_is_found_from_the_replicas(log, diagnosed):
+    log.add(FeatureLevelRecord("metadata.version", 21), register(2, log_dirs=[NEW]))
+    log.add(change("a", 0, isr=[1], directories=[OTHER, OLD]))
+    log.compact()
+    assert diagnosed(log.path, 1)["failed-directory"]["timestamp_ms"] is None
+
+
+def test_a_crash_loop(log, diagnosed):
+    for epoch in range(17):
+        log.add(register(58, fenced=True, epoch=epoch), after_s=30)
+    found = diagnosed(log.path, 1)["fenced-broker"]
+    assert ("17 times in 8 min" in found["text"], "Wait" in found["repair"]) == (True, False)
+    log.add(broker(58, 16, fenced=-1))
+    assert [*diagnosed(log.path, 0)] == ["failed-starts"]
+
+
+def test_faults_that_are_over_are_named_and_give_exit_code_0(log, diagnosed):
+    log.add(change("a", 0, isr=[1]))
+    log.add(change("a", 0, leader=-1), broker(1, fenced=1), after_s=5)
+    log.add(broker(1, fenced=-1), change("a", 0, leader=1), change("a", 0, isr=[1, 2]), after_s=30)
+    found = {kind: each.get("broker", each.get("topic")) for kind, each in diagnosed(log.path, 0).items()}
+    assert found == {"past-outage": "a", "past-fencing": 1, "lagging-replica": 2}
+    assert diagnosed(log.path, 0, "--from", log.add(change("a", 0, leader=2))) == {}
+
+
+@pytest.mark.parametrize(
+    ("leader", "epoch", "kinds"), [(-1, 5, ["no-quorum-leader"]), (7, 5, ["outdated-copy"]), (-1, 1, [])]
+)
+def test_the_quorum_state_of_a_copy(leader, epoch, kinds, log, diagnosed):
+    write_quorum_state(log.path, QuorumStateData(leader_id=leader, leader_epoch=epoch))
+    assert [*diagnosed(log.path, int(kinds == ["no-quorum-leader"]))] == kinds
+    assert diagnosed(log.path, 0, "--until", 3) == {}
+
+
+@pytest.mark.parametrize(("elections", "gap_s", "code"), [(20, 3, 1), (9, 3, 0), (20, 3600, 0)])
+def test_an_election_storm(elections, gap_s, code, log, diagnosed):
+    for number in range(elections):
+        log.elect(100 + number % 3, after_s=gap_s)
+    found = diagnosed(log.path, code)
+    assert [*found] == ["election-storm"] * code
+    assert not code or "20 leaders in 57 s" in found["election-storm"]["text"]
+
+
+def test_a_controller_that_was_removed_holds_the_version_back(log, diagnosed):
+    log.elect(100, voters=[100])
+    log.add(FeatureLevelRecord("metadata.version", 19), controller(100), controller(57, 19))
+    found = diagnosed(log.path, 0)["stale-controller"]
+    assert (found["controller"], found["level"], "back at 3.7-IV4" in found["text"]) == (57, "risk", True)
+
+
+@pytest.mark.integration
+def test_a_running_quorum_with_a_lost_voter_and_then_without_a_leader(capsys, monkeypatch):
+    with quorum(3) as q:
+        words = "diagnose", "--bootstrap-controller", ",".join(each.address for each in q.controllers.values())
+        leader = q.leader
+        first, second = (each for each in q.controllers.values() if each is not leader)
+        first.kill()
+        until(lambda: main(["log", *words, "--json"]) == 1, "a finding", deadline_s=120)
+        assert {
+            (each["kind"], each["controller"]) for each in map(json.loads, capsys.readouterr().out.splitlines())
+        } >= {("lost-voter", first.node_id)}
+        second.kill()
+        until(lambda: not leader.is_active, "the leader resigns", deadline_s=120)
+        monkeypatch.setattr(live_log, "LEADER_WAIT_S_MAX", 0.5)
+        assert [each["kind"] for each in objects(capsys, *words, code=1)] == ["no-quorum-leader"]
+
+
+RISKS = {
+    "open-transaction": [BeginTransactionRecord(), change("a", 0, leader=-1)],
+    "unfinished-migration": [ZkMigrationStateRecord(1)],
+    "stuck-shutdown": [broker(3, in_controlled_shutdown=1)],
+    "listener-mismatch": [register(1, **listeners(("A", "b1"), ("B", "c1"))), register(2, **listeners(("A", "b2")))],
+    "loopback-address": [register(1, **listeners(("A", "b1"))), register(2, **listeners(("A", "localhost")))],
+    "mixed-releases": [
+        FeatureLevelRecord("metadata.version", 14),
+        register(1, **release(14)),
+        register(2, **release(21)),
+    ],
+    "unfinalized-upgrade": [FeatureLevelRecord("metadata.version", 14), register(1, **release(21))],
+    "cordoned-broker": [register(3, log_dirs=[OLD]), broker(3, cordoned_log_dirs=[OLD])],
+    "missing-rack": [register(1, rack="x", **listeners(("A", "b1"))), register(2, **listeners(("A", "b2")))],
+    "single-rack": [register(1, rack="x"), register(2, rack="x"), register(3, rack="y")],
+    "no-spare-replica": [config(2, "a", "min.insync.replicas", "2")],
+    "unclean-election-enabled": [config(4, "", "unclean.leader.election.enable", "true")],
+    "leftover-throttle": [config(4, "2", "follower.replication.throttled.rate", "1000")],
+    "leftover-config": [config(4, "3", "log.cleaner.threads", "2"), UnregisterBrokerRecord(3, 0)],
+}
+
+
+@pytest.mark.parametrize("kind", RISKS)
+def test_a_risk_alone_gives_exit_code_0(kind, log, diagnosed, monkeypatch):
+    monkeypatch.setitem(VERSIONS, BrokerRegistrationChangeRecord, 3)
+    log.add(*RISKS[kind])
+    log.add(NoOpRecord(), after_s=600)
+    assert ([*diagnosed(log.path, 0)], KINDS[kind].level) == ([kind], RISK)
+
+
+def test_risks_of_the_voters_and_of_an_empty_log(tmp_path, diagnosed):
+    log = Log(tmp_path, brokers=())
+    log.elect(100, voters=[100, 101])
+    log.add(FeatureLevelRecord("metadata.version", 21), controller(100))
+    assert [*diagnosed(log.path, 0)] == ["empty-cluster", "two-voters"]
+    log.add(NoOpRecord(), after_s=600)
+    assert diagnosed(log.path, 0)["unregistered-voter"]["controller"] == 101
+
+
+def test_a_throttle_is_named_as_the_cause(log, diagnosed):
+    log.add(config(2, "a", "follower.replication.throttled.replicas", "*"), change("a", 0, isr=[1]))
+    log.add(config(4, "2", "follower.replication.throttled.rate", "1000"))
+    assert "throttled.rate of broker 2 is 1000" in diagnosed(log.path, 1)["under-replicated"]["text"]
