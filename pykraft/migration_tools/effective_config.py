@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from contextlib import suppress
-from functools import cached_property
+from functools import cached_property, lru_cache
 from typing import Final, NamedTuple
 
 from pykraft.config.errors import ConfigError
@@ -57,7 +57,8 @@ class EffectiveConfig:
         self.undecoded: list[str] = []
         """The keys of its dynamic secrets that cannot be decrypted with what its file tells."""
         for key, stored in live.of_broker(broker_id).items():
-            if (value := _decrypted(file, stored) if is_password_config(key) else stored) is None:
+            value = _decrypted(file.known.get(SECRET, ""), stored) if is_password_config(key) else stored
+            if value is None:
                 self.undecoded.append(key)
             else:
                 self.own[key] = value
@@ -107,8 +108,8 @@ def to_carry_over(brokers: Mapping[str, EffectiveConfig]) -> dict[str, KafkaConf
     }
 
 
-def _decrypted(file: KafkaConfig, stored: str) -> str | None:
-    secret = file.known.get(SECRET, "")
+@lru_cache(maxsize=4096)  # Deriving a key takes milliseconds, and every poll of a migration asks again.
+def _decrypted(secret: str, stored: str) -> str | None:
     with suppress(MissingExtraError, ValueError):
         if secret != HIDDEN and (encoder := password_encoder(secret)) is not None:
             return encoder.decode(stored)

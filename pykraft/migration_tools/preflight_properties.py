@@ -29,7 +29,7 @@ from pykraft.image.metadata_version import (
     metadata_version_from_text,
 )
 from pykraft.migration.preconditions import contents_without_record, some
-from pykraft.migration_tools.controller_settings import BrokerSettings, check_plugins
+from pykraft.migration_tools.controller_settings import BROKER_SESSION_TIMEOUT, BrokerSettings, check_plugins
 from pykraft.migration_tools.effective_config import EffectiveConfig, to_carry_over
 from pykraft.migration_tools.findings import Finding, Severity, blocker, warning
 from pykraft.migration_tools.preflight import MIN_ISR, SurveyedCluster, stalled_topics
@@ -583,7 +583,10 @@ def _together(
     if facts.has_acls:
         yield from _unused_acls(brokers, controllers)
     in_zookeeper_mode = {name: broker for name, broker in layers.items() if not roles[name]}
-    yield from BrokerSettings(to_carry_over(in_zookeeper_mode)).check(controllers)
+    for finding in BrokerSettings(to_carry_over(in_zookeeper_mode)).check(controllers):
+        # Unless ZooKeeper was asked, the controllers' value may be the one that it grants.
+        if facts.granted_ms or (finding.code, finding.subject) != ("controller-value", BROKER_SESSION_TIMEOUT):
+            yield finding
     yield from check_plugins(controllers)
     yield from check_dynamic_configs(layers, facts.live)
     yield from check_access(brokers, controllers, client)

@@ -115,6 +115,7 @@ class Blueprint:
             "broker.id": id_, "zookeeper.connect": places.zookeeper, "inter.broker.protocol.version": self.release,
             "log.dirs": ",".join(map(str, self.log_directories(id_, places))),
             "inter.broker.listener.name": "INTERNAL", "log.cleaner.dedupe.buffer.size": 4 << 20,
+            "num.network.threads": 1, "controller.socket.timeout.ms": 5_000, "replica.fetch.backoff.ms": 200,
             **self._listeners(id_, places, with_added=self.is_repaired), **self._security(places), **dict(self.static),
         }  # fmt: skip
         optional = {

@@ -108,6 +108,15 @@ def test_a_controller_of_the_operator_gets_the_value_that_every_broker_runs_with
     assert found(cluster, {"": {UNCLEAN: "false"}, "1": {UNCLEAN: "true"}})[f"per-broker-config:{UNCLEAN}"] == "blocker"
 
 
+def test_a_controllers_session_is_compared_only_with_the_one_that_zookeeper_grants():
+    files = (
+        {1: broker(1, "zookeeper.session.timeout.ms=90000\n")},
+        {3000: f"{CONTROLLER}broker.session.timeout.ms=40000"},
+    )
+    results = [list(found(cluster_of(*files), granted_ms=each)) for each in ({}, {90_000: 40_000}, {90_000: 60_000})]
+    assert results == [[], [], ["controller-value:broker.session.timeout.ms"]]
+
+
 def test_files_that_differ_in_a_setting_which_a_cluster_wide_config_replaces_block_nothing():
     cluster, id_ = (
         planned({1: broker(1, "min.insync.replicas=2\n"), 2: broker(2)}),
