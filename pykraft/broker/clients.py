@@ -67,6 +67,8 @@ class ClientService:
         if config.metadata_max_idle_interval_ms == 0:
             metadata_fetcher.extra_wait_ms = IDLE_METADATA_WAIT_MS
         listener.request_bytes_max = config.socket_request_max_bytes
+        if (idle_ms := config.properties.integer("connections.max.idle.ms", -1)) > 0:
+            listener.idle_s_max = idle_ms / 1000
         if not broker.is_zk_broker:
             listener.wait_ready = lifecycle.wait_unfenced
             listener.handlers.clear()
@@ -74,12 +76,12 @@ class ClientService:
 
     def start(self, nursery: trio.Nursery) -> None:
         """Start one incarnation of the broker, before it fetches metadata or accepts connections."""
-        broker, replicas, directory = self._broker, self.replicas, self.lifecycle.directory
+        broker, replicas = self._broker, self.replicas
         if not broker.is_zk_broker:
             replicas.stop()
         self._flushed = {key: each.log.end_offset for key, each in replicas.partitions.items()}
         services = self.services = BrokerServices(
-            broker, with_listener(self.config, broker), replicas, self.forwarder, directory, nursery
+            broker, with_listener(self.config, broker), replicas, self.forwarder, self.log_dirs, nursery
         )
         for part in registry().parts:
             services.part(part)

@@ -10,6 +10,7 @@ import trio
 
 from pykraft.broker.controller_client.forwarder import Forwarder
 from pykraft.broker.metadata.followed_log import Subscriber
+from pykraft.broker.replication.log_dirs import LogDirs
 from pykraft.broker.replication.replica_manager import ReplicaManager
 from pykraft.broker.state import BrokerState
 from pykraft.broker.wakeup import Wakeup
@@ -26,7 +27,6 @@ from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.frame import decode_request_header, decode_response, encode_request
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages.request_header import RequestHeaderData
-from pykraft.protocol.uuids import Uuid
 
 PartT = TypeVar("PartT")
 
@@ -34,7 +34,7 @@ PartT = TypeVar("PartT")
 class BrokerServices:
     """One incarnation of a broker that serves clients. Tasks in `nursery` end with it.
 
-    `config` has the broker's id and settings; `directory` is the id of its log directory. `metadata_changed` is
+    `config` has the broker's id and settings; `log_dirs` are its log directories. `metadata_changed` is
     notified after each change of the image.
     """
 
@@ -44,11 +44,11 @@ class BrokerServices:
         config: ControllerConfig,
         replicas: ReplicaManager,
         forwarder: Forwarder,
-        directory: Uuid,
+        log_dirs: LogDirs,
         nursery: trio.Nursery,
     ) -> None:
         self.broker, self.config, self.replicas, self.forwarder = broker, config, replicas, forwarder
-        self.directory, self.nursery = directory, nursery
+        self.log_dirs, self.nursery = log_dirs, nursery
         self.authorizer = Authorizer(config)
         self.metadata_changed = Wakeup()
         self._subscribers: list[Subscriber] = []

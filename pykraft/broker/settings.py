@@ -37,7 +37,7 @@ _CHOICES: Final = {
 }
 OBEYED: Final = frozenset({
     *_POSITIVE, *_CHOICES, "broker.rack", "log.message.timestamp.after.max.ms", "log.message.timestamp.before.max.ms",
-    "log.message.timestamp.difference.max.ms",
+    "log.message.timestamp.difference.max.ms", "connections.max.idle.ms",
 })  # fmt: skip
 """The settings of the broker's core. The controller obeys its own, and handlers and parts register theirs."""
 
@@ -62,7 +62,7 @@ WITHOUT_EFFECT: Final[Mapping[str, tuple[str, ...]]] = {
     "no client authenticates": (
         "connections.max.reauth.ms", "connection.failed.authentication.delay.ms", "delegation.token.*",
     ),
-    "only the controller limits its connections": ("max.connections*", "connections.max.idle.ms"),
+    "only the controller limits its connections": ("max.connections*",),
 }  # fmt: skip
 """Patterns of the settings that are accepted with a warning, by its reason."""
 

@@ -11,13 +11,13 @@ from typing import Any, Final
 from pykraft.broker.network.conditions import follower_of
 from pykraft.broker.network.connection import Exchange
 from pykraft.broker.replication.partition import SimulatedPartition
-from pykraft.broker.replication.replica_manager import INTERNAL_TOPICS
 from pykraft.broker.storage.record_batch import split_batches
 from pykraft.chaos.consumers import Bounds, Consumers, Fetched, PartitionName
 from pykraft.chaos.evidence import Evidence
 from pykraft.chaos.producers import Producers
 from pykraft.chaos.writes import Attempt, PartitionWrites
 from pykraft.controller.errors import ApiError
+from pykraft.controller.topic_names import INTERNAL_TOPICS
 from pykraft.image.model import TopicPartition
 from pykraft.log.batch import HEADER_SIZE, read_header
 from pykraft.protocol.api import ApiKey

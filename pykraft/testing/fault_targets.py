@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from pykraft.broker.groups.offsets_topic import OFFSETS_TOPIC, partition_for
-from pykraft.broker.replication.replica_manager import INTERNAL_TOPICS
 from pykraft.chaos.faults import OfBroker
+from pykraft.controller.topic_names import INTERNAL_TOPICS
 from pykraft.faults.errors import FaultError, unknown
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import NO_LEADER, PartitionRegistration, TopicPartition

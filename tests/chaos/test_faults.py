@@ -8,9 +8,9 @@ from pykraft.chaos.faults import FAULTS
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData
-from pykraft.testing import FaultError, async_cluster, cluster
+from pykraft.testing import FaultError, SimulatedBroker, async_cluster, cluster
 from pykraft.testing.fault_effects import FaultEffects
-from tests.chaos.wire import commit, connect, coordinator, fetch, metadata, produce, send, state, until
+from tests.chaos.wire import commit, connect, coordinator, directories, fetch, metadata, produce, send, state, until
 
 pytestmark = pytest.mark.integration
 PATIENT = {"broker_session_timeout_ms": 600_000, "replica_lag_time_max_ms": 600_000}
@@ -31,11 +31,6 @@ def c(options):
 
 def highest_versions(broker):
     return {each.api_key: each.max_version for each in send(broker, ApiVersionsRequestData(), 0).api_keys}
-
-
-def expire(c, broker_id):
-    """End the session of a killed broker at once."""
-    c.fence(broker_id)
 
 
 def test_every_fault_has_an_effect():
@@ -89,10 +84,14 @@ def test_set_up_does_not_wait_for_a_broker_that_a_rule_holds(c):
 
 
 def test_idle_connections_are_closed(c):
-    with c.inject("close_idle_connections", broker="all", idle_s=0.05), connect(c.broker(1)) as connection:
-        with pytest.raises(Exception, match=r"closed|ended|reset") as raised:
-            connection.receive()
-        assert not isinstance(raised.value, TimeoutError)
+    c.inject("close_idle_connections", broker="all", idle_s=0.05)
+    with connect(c.broker(1)) as connection, pytest.raises(ConnectionResetError):
+        connection.receive()
+
+
+def test_the_setting_for_idle_connections_is_obeyed():
+    broker = SimulatedBroker(1, "cluster", ("127.0.0.1", 0))
+    assert broker.serve_clients({"connections.max.idle.ms": "200"}).listener.idle_s_max == 0.2
 
 
 def test_separated_brokers_do_not_replicate_and_still_serve_clients(c):
@@ -170,7 +169,7 @@ def test_a_broker_loses_what_it_has_not_flushed(c, fault, given, left):
     for value in (b"a", b"b"):
         until(lambda: produce(c.broker(2), value, topic="one") == "NONE")  # noqa: B023 - called at once
     with c.inject(fault, broker=2, **given):
-        expire(c, 2)
+        c.fence(2)
     until(lambda: fetch(c.broker(2), topic="one") == left)
 
 
@@ -189,7 +188,9 @@ def test_a_failed_directory_takes_only_its_replicas_offline(c):
     registered = c.read(lambda image: set(image.brokers[1].directories))
     until(lambda: {state(c, topic).directory(1) for topic in "tu"} == registered)
     produce(c.broker(1), b"a")
+    assert sorted(directories(c.broker(1))) == [(0, ["t"]), (0, ["u"])]
     with c.inject("fail_log_dir", broker=1):
+        assert sorted(directories(c.broker(1))) == [(0, ["u"]), (ErrorCode.KAFKA_STORAGE_ERROR, [])]
         assert produce(c.broker(1), b"b") == "KAFKA_STORAGE_ERROR"
         until(lambda: state(c).leader == 2)
         assert (state(c, "u").leader, produce(c.broker(1), b"b", topic="u")) == (1, "NONE")

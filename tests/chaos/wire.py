@@ -5,6 +5,7 @@ from pykraft.common.address import HostPort
 from pykraft.protocol.api import response_class
 from pykraft.protocol.errors import error_name
 from pykraft.protocol.messages import fetch_request, metadata_request, offset_commit_request, produce_request
+from pykraft.protocol.messages.describe_log_dirs_request import DescribeLogDirsRequestData
 from pykraft.protocol.messages.find_coordinator_request import FindCoordinatorRequestData
 from pykraft.transport import BlockingConnection
 from tests import waiting
@@ -50,6 +51,12 @@ def fetch(address, offset=0, topic="t", partition=0, client_id="test"):
 def metadata(address, topic="t"):
     topics = [metadata_request.MetadataRequestTopic(name=topic)]
     return send(address, metadata_request.MetadataRequestData(topics, allow_auto_topic_creation=False), 9)
+
+
+def directories(address):
+    """Return the error code and the topics of each log directory."""
+    results = send(address, DescribeLogDirsRequestData(topics=None), 4).results
+    return [(each.error_code, sorted(topic.name for topic in each.topics)) for each in results]
 
 
 def coordinator(address, group="g"):

@@ -1,4 +1,4 @@
-"""DescribeLogDirs (35) and AlterReplicaLogDirs (34). The broker has one log directory, which is only a name.
+"""DescribeLogDirs (35) and AlterReplicaLogDirs (34). A log directory is only a name and an id.
 
 Its size is the limit of the records that the broker stores. They need DESCRIBE and ALTER on the cluster.
 Source: ReplicaManager.scala.
@@ -11,17 +11,22 @@ from collections.abc import Callable
 from pykraft.broker.context import ClientContext
 from pykraft.broker.registry import handles
 from pykraft.controller.authorizer import AclOperation
+from pykraft.image.model import TopicPartition
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import alter_replica_log_dirs_response as altered
 from pykraft.protocol.messages import describe_log_dirs_response as described
 from pykraft.protocol.messages.alter_replica_log_dirs_request import AlterReplicaLogDirsRequestData
 from pykraft.protocol.messages.describe_log_dirs_request import DescribeLogDirsRequestData
+from pykraft.protocol.uuids import Uuid
 from pykraft.server.services import RequestError
 
 
-def _path(context: ClientContext) -> str:
-    return context.services.setting("log.dirs") or context.services.setting("log.dir") or ""
+def _paths(context: ClientContext) -> dict[str, Uuid]:
+    """Return the id of each directory by its name. Several directories are numbered from 0."""
+    ids = context.services.log_dirs.ids
+    path = context.services.setting("log.dirs") or context.services.setting("log.dir") or ""
+    return {path: ids[0]} if len(ids) == 1 else {f"{path}-{number}": each for number, each in enumerate(ids)}
 
 
 @handles(ApiKey.DESCRIBE_LOG_DIRS, needs=AclOperation.DESCRIBE)
@@ -29,19 +34,25 @@ async def describe(
     context: ClientContext, request: DescribeLogDirsRequestData
 ) -> described.DescribeLogDirsResponseData:
     wanted = {(topic.topic, index) for topic in request.topics or () for index in topic.partitions}
-    topics: dict[str, list[described.DescribeLogDirsPartition]] = {}
-    for replica in context.services.replicas.partitions.values():
+    replicas, log_dirs = context.services.replicas, context.services.log_dirs
+    found: dict[Uuid, dict[str, list[described.DescribeLogDirsPartition]]] = {each: {} for each in log_dirs.ids}
+    for key, directory in log_dirs.placement().items():
+        replica = replicas.partitions[key]
         if request.topics is None or (replica.topic, replica.index) in wanted:
             partition = described.DescribeLogDirsPartition(replica.index, replica.log.size_bytes)
-            topics.setdefault(replica.topic, []).append(partition)
-    replicas = context.services.replicas
-    result = described.DescribeLogDirsResult(
-        log_dir=_path(context),
-        topics=[described.DescribeLogDirsTopic(*each) for each in topics.items()],
-        total_bytes=replicas.stored_bytes_max,
-        usable_bytes=max(0, replicas.stored_bytes_max - replicas.storage.used_bytes),
-    )
-    return described.DescribeLogDirsResponseData(results=[result])
+            found[directory].setdefault(replica.topic, []).append(partition)
+
+    def result(path: str, directory: Uuid) -> described.DescribeLogDirsResult:
+        if directory in log_dirs.offline:
+            return described.DescribeLogDirsResult(error_code=ErrorCode.KAFKA_STORAGE_ERROR, log_dir=path)
+        return described.DescribeLogDirsResult(
+            log_dir=path,
+            topics=[described.DescribeLogDirsTopic(*each) for each in found[directory].items()],
+            total_bytes=replicas.stored_bytes_max,
+            usable_bytes=max(0, replicas.stored_bytes_max - replicas.storage.used_bytes),
+        )
+
+    return described.DescribeLogDirsResponseData(results=[result(*each) for each in _paths(context).items()])
 
 
 def _results(
@@ -69,11 +80,21 @@ def _place_error(
 async def alter(
     context: ClientContext, request: AlterReplicaLogDirsRequestData
 ) -> altered.AlterReplicaLogDirsResponseData:
-    local = {(replica.topic, replica.index) for replica in context.services.replicas.partitions.values()}
+    paths, log_dirs = _paths(context), context.services.log_dirs
+    local = {(each.topic, each.index): key for key, each in context.services.replicas.partitions.items()}
+    placement, moved = log_dirs.placement(), dict[TopicPartition, Uuid]()
 
     def error_of(path: str, topic: str, index: int) -> ErrorCode:
-        if path != _path(context):
+        if path not in paths:
             return ErrorCode.LOG_DIR_NOT_FOUND
-        return ErrorCode.NONE if (topic, index) in local else ErrorCode.REPLICA_NOT_AVAILABLE
+        key = local.get((topic, index))
+        if paths[path] in log_dirs.offline or (key is not None and placement[key] in log_dirs.offline):
+            return ErrorCode.KAFKA_STORAGE_ERROR
+        if key is None:
+            return ErrorCode.REPLICA_NOT_AVAILABLE
+        moved[key] = paths[path]
+        return ErrorCode.NONE
 
-    return _results(request, error_of)
+    response = _results(request, error_of)
+    log_dirs.move(moved)
+    return response

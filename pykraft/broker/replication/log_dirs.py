@@ -63,6 +63,11 @@ class LogDirs:
         self._placed = placed
         return placed
 
+    def move(self, directories: dict[TopicPartition, Uuid]) -> None:
+        """Put replicas into other directories, which takes no time."""
+        self._placed = self.placement() | directories
+        self._replicas.changed.notify()
+
     def fail(self, directory: Uuid) -> None:
         """Take a directory and its replicas offline until the broker's next start."""
         for key, each in self.placement().items():
