@@ -113,7 +113,9 @@ class ZooKeeperFacts(msgspec.Struct, frozen=True, kw_only=True):
 
 class StatusFacts(msgspec.Struct, frozen=True, kw_only=True):
     """The input of a status. `voters` has each voter's lag in records; `unwritten` counts the records after the offset
-    in `/migration` that are still to be written to ZooKeeper; `expected` are broker ids that the operator expects."""
+    in `/migration` that are still to be written to ZooKeeper; `expected` are broker ids that the operator expects.
+    `formatted` has the ids of each broker's log directories that were formatted for KRaft, and `maybe_formatted` the
+    brokers of which that is not known."""
 
     image: MetadataImage
     leader_id: int
@@ -122,6 +124,8 @@ class StatusFacts(msgspec.Struct, frozen=True, kw_only=True):
     expected: frozenset[int] = frozenset()
     unwritten: int = 0
     lag_max: int = DUAL_WRITE_LAG_MAX
+    formatted: Mapping[int, Sequence[str]] = {}
+    maybe_formatted: Sequence[int] = ()
 
 
 def is_written_to_zookeeper(record: Message) -> bool:
@@ -349,7 +353,9 @@ def _kraft_brokers(facts: StatusFacts) -> _Result:
     if fenced := sorted(id_ for id_, broker in image.brokers.items() if broker.fenced):
         return _blocked(
             f"{_named(fenced)} fenced: start it; if it is running, the controller's log says why it was rejected, such"
-            " as a wrong node.id or a wrong cluster.id in meta.properties"
+            " as a wrong node.id or a wrong cluster.id in meta.properties. If it was removed for good, reassign its"
+            f" replicas and unregister it (kafka-cluster unregister --id {fenced[0]}), as `pykraft migration run` does"
+            " for a broker that is not in the plan"
         )
     if zk or not kraft:
         detail = f"{_named(zk)} in ZooKeeper mode, {_named(kraft)} in KRaft mode"
@@ -370,6 +376,14 @@ def _finalized(facts: StatusFacts) -> _Result:
 def broker_ids(image: MetadataImage, *, zk: bool) -> list[int]:
     """Return the ids of the brokers that are registered in ZooKeeper mode, or in KRaft mode."""
     return sorted(id_ for id_, broker in image.brokers.items() if broker.is_migrating_zk_broker is zk)
+
+
+def replicas_of(image: MetadataImage, broker_id: int) -> list[str]:
+    """Return the names of the partitions of which a broker has a replica."""
+    return [
+        f"{topic.name}-{number}" for topic in image.topics_by_name.values()
+        for number, partition in topic.partitions.items() if broker_id in partition.replicas
+    ]  # fmt: skip
 
 
 def _listed(ids: Mapping[int, object] | Sequence[int]) -> str:

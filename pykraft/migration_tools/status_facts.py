@@ -9,6 +9,7 @@ from pykraft.client.metadata_log import LogReader
 from pykraft.client.quorum import QuorumFacts, connected_to_leader
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ZkMigrationState
+from pykraft.migration_tools.directory_history import DirectoryHistory
 from pykraft.migration_tools.status import DUAL_WRITE_LAG_MAX, StatusFacts, is_written_to_zookeeper
 from pykraft.migration_tools.zk_survey import zookeeper_facts
 from pykraft.protocol.message import Message
@@ -27,6 +28,7 @@ class LeadersLog:
         self._controllers, self._security = controllers, security
         self._reader: LogReader | None = None
         self._for_zookeeper: list[int] = []
+        self.directories = DirectoryHistory()
 
     async def read(self) -> tuple[QuorumFacts, MetadataImage]:
         """Return the quorum's state and the committed image, which later reads update. Raises NodeRequestError."""
@@ -34,12 +36,14 @@ class LeadersLog:
         async with connected_to_leader(self._controllers, CONTROLLER_TIMEOUT_S, self._security) as (node, quorum):
             if reader is None or quorum.high_watermark < reader.next_offset:
                 self._for_zookeeper.clear()
+                self.directories = DirectoryHistory()
                 reader = LogReader(self._remember)
             image = await reader.read(node, quorum)
         self._reader = reader
         return quorum, image
 
     def _remember(self, record: Message, offset: int) -> None:
+        self.directories.add(record, offset)
         if is_written_to_zookeeper(record):
             self._for_zookeeper.append(offset)
 
@@ -80,4 +84,6 @@ async def status_facts(
         expected=expected,
         unwritten=log.unwritten(stored),
         lag_max=lag_max,
+        formatted=log.directories.formatted(image),
+        maybe_formatted=log.directories.unknown(image),
     )

@@ -238,7 +238,7 @@ def test_a_rollback_that_cannot_be_ended_is_not_begun(operator: Operator, zookee
         path.write_text(path.read_text() + "zookeeper.metadata.migration.enable=true\n")
     code, printed = operator("back", "--approve", "never")
     assert (code, operator.log) == (1, [])
-    assert "there is no backup of the broker's ZooKeeper-mode settings: save them under the same file name" in printed
+    assert "there are no ZooKeeper-mode settings of broker 0, 1 to return to" in printed
     for broker in (0, 1):
         (operator.directory / f"broker-{broker}.properties.before-migration").write_text(BROKER.format(broker, broker))
     for broker in (1, 0):
@@ -403,6 +403,7 @@ def test_json_has_the_changes_of_a_dry_run_and_the_outcome_of_a_run(operator: Op
     change = {"stage": "quorum", "node_id": 3000, "kind": "controller", "mode": "migration", "settings": settings}
     found = json.loads(printed)
     assert [warning.split()[-1] for warning in found.pop("warnings")] == ["not-compared:behaviour"]
+    assert [each["name"] for each in found["changes"][0].pop("commands")][-2:] == ["restart", "check"]
     assert (code, found) == (0, {"changes": [change], "waiting_for": []})
     (operator.directory / "PLAN.toml").write_text(PLAN.replace("touch up", "echo output of a command; touch up"))
     code, printed = operator("run", "--approve", "never", "--json")

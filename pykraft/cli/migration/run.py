@@ -71,7 +71,7 @@ def add_run(parser: argparse.ArgumentParser) -> None:
     )
     parser.epilog = (
         "example: pykraft migration run PLAN.toml --until dual-write --approve stage\n"
-        "Exit code: 0 the stage is reached, 1 timed out, not approved or behaviour differs, 2 error or interrupted."
+        "Exit code: 0 the stage is reached, 1 timed out, refused, not approved or differs, 2 error or interrupted."
     )
     _add_shared(parser, LAST_REVERSIBLE)
 
@@ -84,7 +84,7 @@ def add_rollback(parser: argparse.ArgumentParser) -> None:
     )
     parser.epilog = (
         f"example: {parser.prog} PLAN.toml --approve never\n"
-        "Exit code: 0 rolled back, 1 timed out, not approved or already finalized, 2 error or interrupted."
+        "Exit code: 0 rolled back, 1 timed out, not approved or refused, 2 error or interrupted."
     )
     _add_shared(parser, None)
     parser.set_defaults(until=ROLLBACK_GOAL)

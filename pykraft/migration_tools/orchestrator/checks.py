@@ -16,6 +16,8 @@ from pykraft.migration.passwords import password_encoder
 from pykraft.migration.preconditions import has_metadata
 from pykraft.migration.zk_contents import PlainPasswords
 from pykraft.migration_tools import zk_survey as survey
+from pykraft.migration_tools.findings import Acceptances
+from pykraft.migration_tools.orchestrator.gates import missing_id
 from pykraft.migration_tools.preflight_properties import other_version
 from pykraft.migration_tools.setting_readers import IBP, SECRET
 from pykraft.migration_tools.status_facts import BROKER_TIMEOUT_S, LeadersLog
@@ -27,12 +29,17 @@ MISSING_SETTLE_S: Final = 10.0
 
 
 async def missing_writes(
-    port: ZooKeeperPort, log: LeadersLog, controller: KafkaConfig, settle_s: float | None = None
+    port: ZooKeeperPort,
+    log: LeadersLog,
+    controller: KafkaConfig,
+    settle_s: float | None = None,
+    acceptances: Acceptances | None = None,
 ) -> tuple[list[ZkOperation], list[str]]:
-    """Return the writes that ZooKeeper lacks, and return warnings about what cannot be compared."""
+    """Return the writes that ZooKeeper lacks and that are not accepted, and warnings about what cannot be compared."""
 
     async def read(compare: survey.Compare) -> list[ZkOperation]:
-        return compare((await log.read())[1])
+        found = compare((await log.read())[1])
+        return found if acceptances is None else _unaccepted(found, acceptances)
 
     passwords = password_encoder(controller.known.get(SECRET, "")) or PlainPasswords()
     missing = await survey.missing_operations(port, read, passwords, MISSING_SETTLE_S if settle_s is None else settle_s)
@@ -40,6 +47,12 @@ async def missing_writes(
     if SECRET in controller.unknown and others != missing:
         return others, [f"{SECRET} comes from a config provider: broker configs are not compared with ZooKeeper"]
     return missing, []
+
+
+def _unaccepted(found: list[ZkOperation], acceptances: Acceptances) -> list[ZkOperation]:
+    left = [each for each in found if not acceptances.accepts(missing_id([each.subject]))]
+    ids = (missing_id(each.subject for each in group) for group in (found, left))
+    return [] if left and any(map(acceptances.accepts, ids)) else left
 
 
 def version_mismatch(image: MetadataImage | None, brokers: Iterable[KafkaConfig]) -> list[str]:

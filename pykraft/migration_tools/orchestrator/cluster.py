@@ -44,7 +44,7 @@ from pykraft.migration_tools.orchestrator.plan import Plan, PlanError
 from pykraft.migration_tools.orchestrator.state import ClusterState, NodeState, is_seen
 from pykraft.migration_tools.orchestrator.steps import FORWARD, Phase, changes_left, is_new
 from pykraft.migration_tools.preflight import check_zookeeper
-from pykraft.migration_tools.status import StatusFacts
+from pykraft.migration_tools.status import StatusFacts, ZooKeeperFacts
 from pykraft.migration_tools.status_facts import BROKER_TIMEOUT_S, LeadersLog, status_facts
 from pykraft.migration_tools.tasks import background_tasks
 from pykraft.security.client import ClientSecurity
@@ -160,6 +160,7 @@ class PlannedCluster:
             NodeState(node_id, settings.kind, settings.mode(runs=runs[node_id]), settings.is_due, runs[node_id])
             for node_id, settings in self.settings.items()
         ]
+        nodes = [await self._with_error(node) for node in nodes]
         if any(node.mode is not Mode.KRAFT or node.is_due for node in nodes):
             state = await self._poll_with_zookeeper(nodes, forward=forward, acquire_lock=acquire_lock)
         else:
@@ -171,6 +172,12 @@ class PlannedCluster:
             state = self._with_shared_hosts(state) if forward else state
             self.state, self.changed = state, None
         return state
+
+    async def _with_error(self, node: NodeState) -> NodeState:
+        """Add the last error in the log of a node that should run and does not."""
+        if node.runs or (node.kind is Kind.CONTROLLER and node.mode is Mode.ZOOKEEPER):
+            return node
+        return msgspec.structs.replace(node, error=await self.nodes[node.node_id].last_error())
 
     def _with_shared_hosts(self, state: ClusterState) -> ClusterState:
         """Add the findings about controllers that are still to be formatted, whatever mode the brokers are in."""
@@ -243,9 +250,11 @@ class PlannedCluster:
             await self._read_live_settings(port)
             check = self._preflight(port, status) if modes == {Mode.ZOOKEEPER} else self._recheck(status)
             blockers, warnings = await check
-        if forward and port is not None and modes != {Mode.ZOOKEEPER} and len(modes) == 1 and is_dual_write:
-            missing, unchecked = await checks.missing_writes(port, self.log, self.controller)
-            warnings += [*unchecked, *map(str, self.files.drift())]
+        is_compared = len(modes) == 1 if forward else self._is_rollback_due(nodes, zookeeper)
+        if port is not None and is_dual_write and is_compared and modes != {Mode.ZOOKEEPER}:
+            missing, unchecked = await checks.missing_writes(port, self.log, self.controller, None, self.acceptances)
+            warnings += [*unchecked, *map(str, self.files.drift() if forward else ())]
+        under_replicated = partitions.unaccepted(partitions.under_replicated(self.partitions), self.acceptances)
         end_s = self.lock.state.changed_s + self.plan.reversible_days * DAY_S
         left_s = max(0.0, end_s - time.time())
         return ClusterState(
@@ -254,14 +263,30 @@ class PlannedCluster:
             no_leader="" if problem is None else str(problem),
             is_rejected=isinstance(problem, RejectedError),
             zookeeper=zookeeper,
-            under_replicated=partitions.under_replicated(self.partitions),
+            under_replicated=under_replicated,
             without_spare=partitions.without_spare_replica(self.partitions, self.acceptances),
-            missing=len(missing),
+            missing=list(dict.fromkeys(each.subject for each in missing)),
             blockers=blockers,
             warnings=[*self.warnings, *warnings],
             reversible_until=time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(end_s)) if left_s else None,
             reversible_s=left_s,
+            without_backup=[] if forward else self._without_backup(),
+            isr_leaders={each.leader for each in self.partitions if len(each.isr) < len(each.replicas)},
+            accepts=self.acceptances.accepts,
         )
+
+    def _is_rollback_due(self, nodes: Sequence[NodeState], zookeeper: ZooKeeperFacts | None) -> bool:
+        """Whether a rollback is about to make its first change, or to stop the first controller."""
+        holder = None if zookeeper is None else zookeeper.controller
+        if holder is None or not holder.is_kraft or any(node.mode is Mode.ZOOKEEPER for node in nodes):
+            return False
+        modes = {node.mode for node in nodes if node.kind is Kind.BROKER}
+        return len(modes) == 1 or self.state is None or bool(self.state.missing)
+
+    def _without_backup(self) -> list[int]:
+        """Return the brokers that were not in ZooKeeper mode when the plan got their files."""
+        files = {node_id: self.settings[node_id] for node_id in self.plan.brokers.hosts}
+        return [id_ for id_, file in files.items() if mode_of(parse(file.before or file.text)) is not Mode.ZOOKEEPER]
 
     async def _read_partitions(
         self, port: ZooKeeperPort | None, status: StatusFacts | None

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Final
@@ -9,12 +10,12 @@ from typing import Final
 import msgspec
 import trio
 
-from pykraft.client.quorum import call_election
+from pykraft.client.quorum import call_election, connected_to_leader
 from pykraft.migration_tools import zk_survey as survey
 from pykraft.migration_tools.orchestrator import leaderships, partitions, placeholders
 from pykraft.migration_tools.orchestrator.cluster import PlannedCluster
 from pykraft.migration_tools.orchestrator.last_change import begun_change
-from pykraft.migration_tools.orchestrator.managed_node import CommandError
+from pykraft.migration_tools.orchestrator.managed_node import ChangeError, CommandError
 from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode, controller_addresses
 from pykraft.migration_tools.orchestrator.release import Release
 from pykraft.migration_tools.orchestrator.shell import in_shell
@@ -22,10 +23,14 @@ from pykraft.migration_tools.orchestrator.state import NodeState
 from pykraft.migration_tools.orchestrator.steps import Action, Step
 from pykraft.migration_tools.status_facts import CONTROLLER_TIMEOUT_S
 from pykraft.migration_tools.tasks import background_tasks
+from pykraft.protocol.errors import ErrorCode, error_name
+from pykraft.protocol.messages.unregister_broker_request import UnregisterBrokerRequestData
+from pykraft.protocol.messages.unregister_broker_response import UnregisterBrokerResponseData
 from pykraft.zookeeper.errors import ZooKeeperError
 from pykraft.zookeeper.port import ZooKeeperPort
 
 NOTIFY_TIMEOUT_S: Final = 60.0
+_UNREGISTERED_OR_RETRIED: Final = (ErrorCode.NONE, ErrorCode.BROKER_ID_NOT_REGISTERED, ErrorCode.NOT_CONTROLLER)
 
 
 class Executor:
@@ -66,6 +71,8 @@ class Executor:
             self._cluster.warnings += await self._release.release(
                 port, is_prepared=last is not None and last.raised_versions
             )
+        elif step.action is Action.UNREGISTER:
+            await self._unregister(step.removed)
         elif step.action is Action.RESTORE_LEADERS:
             await self._restore_leaders(port)
         else:
@@ -96,6 +103,17 @@ class Executor:
         await self._cluster.nodes[node.node_id].change(
             self._cluster.text_for(node.node_id, step.mode), step.mode, is_new=is_new
         )
+
+    async def _unregister(self, broker_ids: Sequence[int]) -> None:
+        addresses = controller_addresses(self._cluster.controller)
+        async with connected_to_leader(addresses, CONTROLLER_TIMEOUT_S, self._cluster.security) as (node, _):
+            for broker_id in broker_ids:
+                code = (await node.ask(UnregisterBrokerRequestData(broker_id), UnregisterBrokerResponseData)).error_code
+                if code not in _UNREGISTERED_OR_RETRIED:
+                    raise ChangeError(
+                        f"{node.address} rejects UnregisterBroker with {error_name(code)}: give `command_config` a user"
+                        f" who may alter the cluster, or run `kafka-cluster unregister --id {broker_id}` as such a user"
+                    )
 
     async def _restore_leaders(self, port: ZooKeeperPort) -> None:
         last, state, log = self._cluster.lock.state.last, self._cluster.state, self._cluster.log

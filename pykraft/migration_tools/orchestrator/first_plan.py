@@ -60,7 +60,8 @@ def first_plan(
 #
 # `properties` is a copy of each node's server.properties on this machine. The commands run in a shell on this machine:
 # `restart` copies the file to the node and restarts the node, `check` succeeds while the node runs, and `fetch` renews
-# the copy before each change. {{id}}, {{host}} and {{properties}} are replaced for each node.
+# the copy before each change. `log` prints the end of the log of a node that has died.
+# {{id}}, {{host}} and {{properties}} are replaced for each node.
 
 zookeeper = {_toml(zookeeper)}
 {security}settle_s = {SETTLE_S:g}  # seconds for which the cluster must be healthy before the next restart
@@ -75,6 +76,7 @@ restart = "{install_command()} && ssh {{host}} sudo systemctl restart kafka-cont
 stop = "ssh {{host}} sudo systemctl stop kafka-controller"
 check = "ssh {{host}} systemctl is-active --quiet kafka-controller"
 # fetch = "ssh {{host}} sudo cat {CONTROLLER_CONFIG} > {{properties}}"
+# log = "ssh {{host}} sudo journalctl -u kafka-controller -n 500"
 
 [controllers.hosts]
 {_hosts(controllers)}
@@ -84,6 +86,7 @@ properties = "{BROKER_FILE}"
 restart = "scp {{properties}} {{host}}:{_BROKER_CONFIG} && ssh {{host}} sudo systemctl restart kafka"
 check = "ssh {{host}} systemctl is-active --quiet kafka"
 # fetch = "scp {{host}}:{_BROKER_CONFIG} {{properties}}"
+# log = "ssh {{host}} sudo tail -n 500 /var/log/kafka/server.log"
 
 [brokers.hosts]
 {_hosts(brokers)}

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import math
+import shlex
+import tempfile
 from collections.abc import Awaitable, Callable
 from functools import partial
 from pathlib import Path
@@ -12,12 +15,14 @@ import trio
 from pykraft.config.errors import ConfigError
 from pykraft.errors import PykraftError
 from pykraft.migration_tools.orchestrator.node_files import FETCHED, NodeFile
+from pykraft.migration_tools.orchestrator.node_log import LOG_BYTES_MAX, last_error
 from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode, NodeProperties, mode_of, parse
 from pykraft.migration_tools.orchestrator.plan import Plan, PlanError
 from pykraft.migration_tools.orchestrator.shell import in_shell
 from pykraft.migration_tools.preflight_properties import node_id_of
 
 CHECK_TIMEOUT_S: Final = 30.0
+LOG_FRESH_S: Final = 30.0
 FETCH_TIMEOUT_S: Final = 60.0
 COMMAND_TIMEOUT_S: Final = 900.0
 GENERATED_ID: Final = -1
@@ -48,6 +53,7 @@ class ManagedNode:
         self.file = NodeFile(directory / self._nodes.path(node_id), kind)
         self._execute = execute or partial(in_shell, directory)
         self._check = execute or partial(in_shell, directory, quiet=True)
+        self._error, self._error_s = "", -math.inf
         self.changing: trio.CancelScope | None = None
         """Set while the commands of a change run. Only cancelling this scope ends them early."""
 
@@ -91,6 +97,17 @@ class ManagedNode:
             return await self._check(self._nodes.command(self._nodes.check, self.node_id)) == 0
         return False
 
+    async def last_error(self) -> str:
+        """Return the last error in the output of the plan's `log` command, which runs once in LOG_FRESH_S at most.
+        Empty without such a command or error."""
+        if self._nodes.log is not None and trio.current_time() >= self._error_s + LOG_FRESH_S:
+            with tempfile.NamedTemporaryFile(prefix="pykraft-log-") as file:
+                command = self._nodes.command(self._nodes.log, self.node_id)
+                with trio.move_on_after(CHECK_TIMEOUT_S):
+                    await self._check(f"({command}\n) 2>&1 | tail -c {LOG_BYTES_MAX} > {shlex.quote(file.name)}")
+                self._error, self._error_s = last_error(file.read().decode(errors="replace")), trio.current_time()
+        return self._error
+
     async def change(self, text: str, mode: Mode, *, is_new: bool) -> None:
         """Write `text` as the server.properties and restart the node, or stop a controller for ZooKeeper mode. A
         controller that `is_new` is formatted first. Raises CommandError.
@@ -103,7 +120,7 @@ class ManagedNode:
                 await self._change(text, mode, is_new=is_new)
                 return
         finally:
-            self.changing = None
+            self.changing, self._error_s = None, -math.inf
         raise ChangeError(f"the change of {self} was ended early")
 
     async def _change(self, text: str, mode: Mode, *, is_new: bool) -> None:

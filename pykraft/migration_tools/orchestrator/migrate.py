@@ -46,11 +46,15 @@ from pykraft.migration_tools.orchestrator.steps import (
     next_step,
     warnings,
 )
+from pykraft.migration_tools.orchestrator.waits import Wait
 from pykraft.migration_tools.tasks import background_tasks
 from pykraft.zookeeper.errors import ZooKeeperError
 
 LOOK_INTERVAL_S: Final = 15.0
 """How often the command that waits for the agents reads the cluster itself, to say what they wait for."""
+REFUSED_BY_AGENTS: Final = (
+    "the agents have refused the goal: check their output, and restart them if you have edited the plan"
+)
 
 
 def load_cluster(path: Path) -> PlannedCluster:
@@ -103,9 +107,10 @@ async def _delegate(cluster: AgentsCluster, goal: str, progress: Progress, timeo
     while trio.current_time() - since_s < timeout_s:
         state = await read_state(port)
         if state.reached == goal:
-            step = next_step(await cluster.poll(forward=goal != ROLLBACK_GOAL, acquire_lock=False), phases)
-            if step.action is Action.REFUSE:  # The agents record a refused rollback as reached.
-                progress.report("; ".join(step.reasons))
+            found = await cluster.poll(forward=goal != ROLLBACK_GOAL, acquire_lock=False)
+            step = next_step(found, phases)
+            if step.action is Action.REFUSE or changes_left(found, phases):  # The agents record a refusal as reached.
+                progress.report("\n".join(step.reasons) or REFUSED_BY_AGENTS)
                 return Outcome.REFUSED
             return Outcome.REACHED
         is_news = state.changed_s != changed_s
@@ -119,8 +124,8 @@ async def _delegate(cluster: AgentsCluster, goal: str, progress: Progress, timeo
                 return Outcome.TIMED_OUT
             is_late = looked_s - since_s >= NORMAL_RESTART_S
             is_held = is_late and state.node_id is None and phases is not ROLLBACK
-            if is_held and step.action in (Action.CHANGE, Action.DONE) and (found := await _differences(cluster)):
-                progress.report(describe_differences(found))
+            if is_held and step.action in (Action.CHANGE, Action.DONE) and (changed := await _differences(cluster)):
+                progress.report(describe_differences(changed))
                 return Outcome.DIFFERS
             if state.node_id is not None:
                 changing = f"the agent of node {state.node_id} is changing it to {state.mode.label} mode"
@@ -139,7 +144,7 @@ async def _look(cluster: AgentsCluster, phases: Sequence[Phase], progress: Progr
     try:
         state = await cluster.poll(forward=phases is not ROLLBACK, acquire_lock=False)
     except (NodeRequestError, SettingsError, ZooKeeperError) as error:
-        return Step(Action.WAIT, progress.phase, reasons=(str(error),))
+        return Step(Action.WAIT, progress.phase, reasons=(Wait.ERROR(error=error),))
     step, left = next_step(state, phases), len(changes_left(state, phases))
     progress.warn(warnings(state, phases))
     progress.total = max(progress.total, left)
@@ -158,4 +163,4 @@ async def _differences(cluster: AgentsCluster) -> list[Finding]:
 def _reasons(step: Step, *, is_late: bool) -> Sequence[str]:
     if step.no_effect is not None and step.node is not None:
         return [step.no_effect if is_late else awaited(step.node)]
-    return (*step.reasons, *(step.advice if is_late else ())) or ["the agents are about to take the next step"]
+    return (step.all_reasons if is_late else step.reasons) or ["the agents are about to take the next step"]

@@ -69,3 +69,5 @@ def _templates(plan: Plan, node: NodeState, mode: Mode, *, is_new: bool) -> Iter
             yield "format", plan.controllers.format
         yield "restart", nodes.restart
     yield "check", nodes.check
+    if nodes.log is not None:
+        yield "log", nodes.log

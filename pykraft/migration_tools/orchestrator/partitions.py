@@ -11,12 +11,13 @@ from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import NO_LEADER, ConfigResource, ResourceType
 from pykraft.migration.zk_contents import PlainPasswords
 from pykraft.migration_tools.findings import Acceptances, finding_id
+from pykraft.migration_tools.orchestrator.waits import Wait
 from pykraft.zookeeper import paths, znodes
 from pykraft.zookeeper.ops import get_data_many
 from pykraft.zookeeper.port import DataResult, ZooKeeperPort
 
 MIN_ISR: Final = "min.insync.replicas"
-NO_SPARE_REPLICA: Final = "no-spare-replica"
+NO_SPARE_REPLICA: Final = Wait.NO_SPARE_REPLICA.value.code
 UNKNOWN_MIN_ISR: Final = 2
 """Assumed where a broker's value comes from a config provider."""
 
@@ -45,6 +46,17 @@ def under_replicated(partitions: Iterable[Partition]) -> dict[str, set[int]]:
         if missing:
             found[str(partition)] = missing
     return found
+
+
+def unaccepted(found: Mapping[str, set[int]], acceptances: Acceptances) -> Mapping[str, set[int]]:
+    """Return the result of `under_replicated` without the partitions that are accepted, one by one or together."""
+    left = {name: missing for name, missing in found.items() if not acceptances.accepts(under_replicated_id([name]))}
+    return {} if left and any(acceptances.accepts(under_replicated_id(each)) for each in (found, left)) else left
+
+
+def under_replicated_id(names: Iterable[str]) -> str:
+    """Return the id that accepts these under-replicated partitions together."""
+    return finding_id(Wait.UNDER_REPLICATED.value.code, *names)
 
 
 def without_spare_replica(partitions: Iterable[Partition], acceptances: Acceptances) -> list[Partition]:

@@ -29,7 +29,7 @@ class Nodes(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tru
 
     `properties` is the path of a node's server.properties on this machine, and `restart` the command that restarts the
     node with that file. `check` succeeds while the node runs. The optional command `fetch` copies the node's current
-    file to {properties}. {id}, {host} and {properties} are replaced for each node.
+    file to {properties}, and `log` prints the end of its log. {id}, {host} and {properties} are replaced for each node.
     """
 
     hosts: dict[int, str]
@@ -37,6 +37,7 @@ class Nodes(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tru
     restart: str
     check: str
     fetch: str | None = None
+    log: str | None = None
 
     def path(self, node_id: int) -> str:
         """Return the path of a node's server.properties."""
@@ -135,12 +136,14 @@ def _checked(fields: dict[str, Any], source: str) -> Plan:
 
 
 def _check_commands(plan: Plan, nodes: Nodes) -> None:
-    commands = [nodes.restart, nodes.check, nodes.fetch]
+    commands = [nodes.restart, nodes.check, nodes.fetch, nodes.log]
     if isinstance(nodes, Controllers):
         commands += [nodes.stop, nodes.format]
     for node_id in nodes.hosts:
         for command in filter(None, commands):
             nodes.command(command, node_id)
+    if nodes.log is not None and plan.agents:
+        raise PlanError("agents do not publish their nodes' logs, which may hold secrets: remove `log`")
     if nodes.fetch is not None and plan.agents:
         raise PlanError("an agent reads its node's own file: remove `fetch`, and set `properties` to that file")
     if nodes.fetch is not None and "properties" not in placeholders.names_in(nodes.fetch):

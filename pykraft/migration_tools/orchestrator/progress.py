@@ -87,4 +87,4 @@ def duration(seconds: float) -> str:
 
 def _kinds(reasons: Sequence[str]) -> list[str]:
     """Leave out the counts and the lists of partitions, which change at every poll while a broker catches up."""
-    return [re.sub(r"(?<=partitions: ).*|\d+(?= (partitions|records|changes))", "", reason) for reason in reasons]
+    return [re.sub(r"(?<=partitions: )(?s:.*)|\d+(?= (partitions|records|changes))", "", reason) for reason in reasons]

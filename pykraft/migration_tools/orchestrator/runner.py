@@ -36,6 +36,7 @@ from pykraft.migration_tools.orchestrator.steps import (
     next_step,
     warnings,
 )
+from pykraft.migration_tools.orchestrator.waits import Wait
 from pykraft.migration_tools.tasks import background_tasks
 from pykraft.zookeeper.errors import ZooKeeperError
 
@@ -83,7 +84,7 @@ async def approve_all(_request: ApprovalRequest) -> bool:
 
 
 class Outcome(StrEnum):
-    """How a run ended. REFUSED means that a finalized migration cannot be rolled back, and DIFFERS that the cluster
+    """How a run ended. REFUSED means that the goal cannot be reached as the cluster is, and DIFFERS that the cluster
     does not behave as before the migration."""
 
     REACHED = "reached"
@@ -131,7 +132,9 @@ async def dry_run(cluster: PlannedCluster, phases: Sequence[Phase]) -> DryRun:
     step, found = next_step(state, phases), warnings(state, phases)
     if step.no_effect is not None:
         found.append(step.no_effect)
-    reasons = [*step.reasons, *step.advice]
+    reasons = step.all_reasons
+    if step.action is Action.UNREGISTER:
+        found.append(f"the run will {_unregistering(step)}")
     is_first = phases is not ROLLBACK and all(node.mode is Mode.ZOOKEEPER for node in state.nodes)
     if is_first or (phases is not ROLLBACK and _occasion(step, phases) is not None):
         try:
@@ -142,7 +145,11 @@ async def dry_run(cluster: PlannedCluster, phases: Sequence[Phase]) -> DryRun:
             reasons.append(str(error))
     if is_first:  # The preflight has run.
         found += map(str, cluster.acceptances.unmatched())
-    return DryRun(cluster.changes(state, phases), reasons, found)
+    return DryRun([] if state.without_backup else cluster.changes(state, phases), reasons, found)
+
+
+def _unregistering(step: Step) -> str:
+    return f"unregister broker {', '.join(map(str, step.removed))}, which is not in the plan and has no replicas"
 
 
 def _occasion(step: Step, phases: Sequence[Phase]) -> Occasion | None:
@@ -213,7 +220,7 @@ class Runner:
             counted_s = now_s
             pause_s = max(self._poll_interval_s, now_s - begun_s)  # Polls take at most half of the time.
             if step.action is Action.REFUSE:
-                self._progress.report("; ".join(step.reasons))
+                self._progress.report("\n".join(step.reasons))
                 return Outcome.REFUSED
             if step.action is Action.WAIT:
                 ready_s, is_fetched, self._is_reviewed = None, False, False
@@ -224,7 +231,7 @@ class Runner:
             ready_s = now_s if ready_s is None else ready_s
             if not step.is_urgent and now_s - ready_s < (settle_s := self._cluster.plan.settle_s):
                 # Registrations and ISRs may still be those from before the last restart.
-                self._progress.wait([f"the cluster is ready and has to stay so for {settle_s:g} s"])
+                self._progress.wait([Wait.SETTLING(seconds=settle_s)])
                 await trio.sleep(pause_s)
             elif not self._is_reviewed and (occasion := _occasion(step, self._phases)) is not None:
                 if (outcome := await self._review(occasion, now_s - progress_s)) is not None:
@@ -264,7 +271,7 @@ class Runner:
         except Exception as error:
             if not is_expected(error) or isinstance(error, FormatVersionError):
                 raise
-            return Step(Action.WAIT, progress.phase, reasons=(str(error),))
+            return Step(Action.WAIT, progress.phase, reasons=(Wait.ERROR(error=error),))
 
     async def _review(self, occasion: Occasion, waited_s: float) -> Outcome | None:
         """Compare the cluster's behaviour with the baseline, and return an outcome if the run ends there."""
@@ -273,7 +280,7 @@ class Runner:
             with self._progress.meanwhile("the cluster's behaviour is being read"):
                 findings = await self._cluster.review(occasion)
         except (NodeRequestError, ZooKeeperError) as error:
-            if not await self._wait(Step(Action.WAIT, phase, reasons=(str(error),)), waited_s):
+            if not await self._wait(Step(Action.WAIT, phase, reasons=(Wait.ERROR(error=error),)), waited_s):
                 return Outcome.TIMED_OUT
             await trio.sleep(max(self._poll_interval_s, trio.current_time() - begun_s))
             return None
@@ -294,7 +301,7 @@ class Runner:
         if tries and trio.current_time() - self._executed_s < NORMAL_RESTART_S:
             return Step(Action.WAIT, step.phase, reasons=(awaited(step.node),), advice=(step.no_effect,))
         if tries >= (TRIES_MAX if step.node.runs else 1):
-            return Step(Action.WAIT, step.phase, reasons=(f"{step.no_effect}. The next run repeats the change",))
+            return Step(Action.WAIT, step.phase, reasons=(Wait.TRIED_ENOUGH(reason=step.no_effect),))
         if step.action is Action.WAIT:
             return msgspec.structs.replace(step, reasons=(step.no_effect, *step.reasons))
         return step
@@ -302,7 +309,7 @@ class Runner:
     async def _wait(self, step: Step, waited_s: float) -> bool:
         """Report a wait, and return whether it may go on."""
         is_over = waited_s >= self._timeout_s
-        reasons = (*step.reasons, *step.advice) if is_over or waited_s >= NORMAL_RESTART_S else step.reasons
+        reasons = step.all_reasons if is_over or waited_s >= NORMAL_RESTART_S else list(step.reasons)
         if step.wait_s > self._timeout_s:
             self._progress.report(f"{step.reasons[0]}: run the command again after that")
             return False
@@ -364,12 +371,14 @@ class Runner:
 
     def _describe(self, step: Step) -> str:
         if step.node is None:
-            return _TEXTS[step.action]
+            return _unregistering(step) if step.action is Action.UNREGISTER else _TEXTS[step.action]
         settings = self._cluster.differences(step.node.node_id, step.mode)
         return NodeChange(step.phase, step.node, step.mode, settings).description
 
     def _approval_key(self, step: Step) -> tuple[str, int | None]:
         """Return what one approval covers: a whole phase, or one node in a phase."""
+        if step.action is Action.UNREGISTER and self._scope is ApprovalScope.EACH:
+            return step.phase, step.removed[0]
         if self._scope is not ApprovalScope.EACH or step.phase == FINALIZED or step.node is None:
             return step.phase, None
         return step.phase, step.node.node_id

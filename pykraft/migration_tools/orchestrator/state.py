@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from math import inf
 
 import msgspec
@@ -10,6 +10,7 @@ import msgspec
 from pykraft.image.model import ZkMigrationState
 from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode
 from pykraft.migration_tools.orchestrator.partitions import Partition
+from pykraft.migration_tools.orchestrator.waits import Reason, Wait
 from pykraft.migration_tools.status import QUORUM_LAG_MAX, StatusFacts, ZooKeeperFacts
 
 
@@ -18,7 +19,8 @@ class NodeState(msgspec.Struct, frozen=True):
     pending, and `runs` is the result of the plan's `check` command.
 
     `is_starting` says that the node's restart command has ended and the node has not been seen in its mode since.
-    `has_old_znode` says that such a broker's znode in /brokers/ids is still the one from before the restart."""
+    `has_old_znode` says that such a broker's znode in /brokers/ids is still the one from before the restart.
+    `error` is the last error in the log of a node that does not run, if the plan can read that log."""
 
     node_id: int
     kind: Kind
@@ -27,9 +29,15 @@ class NodeState(msgspec.Struct, frozen=True):
     runs: bool = True
     is_starting: bool = False
     has_old_znode: bool = False
+    error: str = ""
 
     def __str__(self) -> str:
         return f"{self.kind} {self.node_id}"
+
+    @property
+    def logged(self) -> str:
+        """The end of a sentence about a node that does not run."""
+        return f". The last error in its log: {self.error}" if self.error else ""
 
 
 class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
@@ -39,9 +47,11 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     is None once the migration is finalized. `under_replicated` maps partitions to their replicas outside the ISR, plus
     NO_LEADER for an offline partition. `without_spare` are the partitions that cannot lose a replica and that the plan
     has not accepted. `displaced` are the partitions that the last restarted broker has not got back yet. `behind` are
-    the brokers that do not follow the ZooKeeper-mode controller of a rollback yet. `missing` counts the writes that
+    the brokers that do not follow the ZooKeeper-mode controller of a rollback yet. `missing` names what
     ZooKeeper lacks in dual-write mode. `blockers` prevent every change, and `warnings` do not. `reversible_until` is
-    the time before which the migration is not finalized, as text, `reversible_s` the time left.
+    the time before which the migration is not finalized, as text, `reversible_s` the time left. `without_backup` are
+    the brokers whose ZooKeeper-mode settings are not known, and `isr_leaders` the leaders of the under-replicated
+    partitions. `accepts` tells whether the plan accepts an id; partitions and writes that it accepts are left out.
     """
 
     nodes: Sequence[NodeState]
@@ -54,11 +64,23 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     without_spare: Sequence[Partition] = ()
     displaced: Sequence[Partition] = ()
     behind: Sequence[int] = ()
-    missing: int = 0
+    missing: Sequence[str] = ()
     blockers: Sequence[str] = ()
     warnings: Sequence[str] = ()
     reversible_until: str | None = None
     reversible_s: float = 0.0
+    without_backup: Sequence[int] = ()
+    isr_leaders: Collection[int] = ()
+    accepts: Callable[[str], bool] = lambda _: False
+
+    @property
+    def no_leader_reason(self) -> Reason:
+        return Wait.NO_LEADER(error=self.no_leader)
+
+    @property
+    def is_quorum_stopping(self) -> bool:
+        """Whether a rollback has stopped a controller."""
+        return any(node.mode is Mode.ZOOKEEPER for node in self.controllers)
 
     @property
     def is_final(self) -> bool:
@@ -135,15 +157,20 @@ def is_seen(state: ClusterState, node: NodeState) -> bool:
     return node.runs and not_registered(state, node) is None
 
 
-def without_effect(state: ClusterState, node: NodeState) -> str | None:
+def without_effect(state: ClusterState, node: NodeState) -> Reason | None:
     """Return the evidence that the restart of a node has had no effect, if any. A slow restart shows the same."""
     if node.kind is Kind.CONTROLLER and node.mode is Mode.ZOOKEEPER:
-        return f"{node} still runs: its `stop` command has not stopped it" if node.runs else None
+        return Wait.NOT_STOPPED(node=node) if node.runs else None
     if is_down(state, node):
-        return f"{node} is not running after its restart in {node.mode.label} mode: its log says why"
+        return died(node)
     if (mode := _old_mode(state, node)) is None:
         return None
-    return f"{node} still runs in {mode.label} mode: its `restart` command has not given it the new file"
+    return Wait.OLD_MODE(node=node, mode=mode.label)
+
+
+def died(node: NodeState) -> Reason:
+    """Return the reason for a node that does not run after its restart."""
+    return Wait.DIED(node=node, mode=node.mode.label, error=node.logged)
 
 
 def _old_mode(state: ClusterState, node: NodeState) -> Mode | None:
@@ -164,35 +191,34 @@ def _old_mode(state: ClusterState, node: NodeState) -> Mode | None:
     return Mode.MIGRATION if node.mode is Mode.KRAFT or not_registered(state, node) else None
 
 
-def not_registered(state: ClusterState, node: NodeState) -> str | None:
+def not_registered(state: ClusterState, node: NodeState) -> Reason | None:
     """Return the evidence that a node does not yet run in the mode of its server.properties, if any."""
     if node.kind is Kind.CONTROLLER:
         return _old_registration(state, node)
     zookeeper, id_ = state.zookeeper, node.node_id
     if node.mode is not Mode.KRAFT and (zookeeper is None or id_ not in zookeeper.brokers):
-        return f"{node} is not registered in ZooKeeper: check its log"
+        return Wait.NOT_IN_ZOOKEEPER(node=node)
     if node.mode is Mode.ZOOKEEPER and node.has_old_znode:
-        return f"{node} has not restarted: its registration in ZooKeeper is the one from before"
+        return Wait.NOT_RESTARTED(node=node)
     if node.mode is Mode.ZOOKEEPER:
         return _still_migrating(state, node)
     if state.status is None:
-        return state.no_leader if node.mode is Mode.KRAFT else None
+        return state.no_leader_reason if node.mode is Mode.KRAFT else None
     found = state.status.image.brokers.get(id_)
     if found is None or found.fenced or found.is_migrating_zk_broker is (node.mode is Mode.KRAFT):
-        mode = "KRaft" if node.mode is Mode.KRAFT else "migration"
-        return f"{node} is not registered with the controllers in {mode} mode: check its log"
+        return Wait.NOT_WITH_CONTROLLERS(node=node, mode=node.mode.label)
     return None
 
 
-def _old_registration(state: ClusterState, node: NodeState) -> str | None:
+def _old_registration(state: ClusterState, node: NodeState) -> Reason | None:
     """Controllers register at each start, from metadata.version 3.7 on."""
     found = None if state.status is None else state.status.image.controllers.get(node.node_id)
     if found is None or found.zk_migration_ready is (node.mode is Mode.MIGRATION):
         return None
-    return f"{node} has not registered since its restart: check its log"
+    return Wait.CONTROLLER_NOT_REGISTERED(node=node)
 
 
-def _still_migrating(state: ClusterState, node: NodeState) -> str | None:
+def _still_migrating(state: ClusterState, node: NodeState) -> Reason | None:
     zookeeper, status = state.zookeeper, state.status
     if zookeeper is None:
         return None
@@ -200,7 +226,7 @@ def _still_migrating(state: ClusterState, node: NodeState) -> str | None:
         found = status.image.brokers.get(node.node_id)
         if found is None or found.fenced:
             return None
-        return f"{node} has left ZooKeeper mode, but the local copy of its server.properties has not: update the copy"
+        return Wait.OUTDATED_COPY(node=node)
     if node.node_id in zookeeper.not_ready or node.node_id in zookeeper.silent:
         return None
-    return f"{node} still runs in migration mode: restart it"
+    return Wait.STILL_MIGRATING(node=node)

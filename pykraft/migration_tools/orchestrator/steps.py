@@ -12,14 +12,18 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from pykraft.migration.preconditions import some
+from pykraft.migration_tools.orchestrator import membership
 from pykraft.migration_tools.orchestrator.gates import (
     SMALL_QUORUM_MAX,
     health_problems,
+    missing_problems,
     spare_replica_problems,
     stop_problems,
 )
 from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode
-from pykraft.migration_tools.orchestrator.state import ClusterState, NodeState, is_down, without_effect
+from pykraft.migration_tools.orchestrator.state import ClusterState, NodeState, died, is_down, without_effect
+from pykraft.migration_tools.orchestrator.waits import Reason, Wait
 from pykraft.migration_tools.status import StageName, StageState, may_miss_a_voter, stages
 
 
@@ -57,12 +61,6 @@ GOALS: Final = {ROLLBACK_GOAL: ROLLBACK} | {name: FORWARD[: at + 1] for at, name
 STALLED_S: Final = 75.0
 """Kafka's active controller checks at least once a minute whether the copy can begin (KRaftMigrationDriver.java)."""
 
-STUCK_ISR_ADVICE: Final = (
-    "search the broker logs for 'alter-partition-channel-manager]: Error due to' and restart the"
-    " brokers that logged it: they can no longer expand an ISR"
-)
-"""Seen with Kafka 3.9.1. By its source, two threads share sensors and can change their controller at the same time."""
-
 
 class Action(StrEnum):
     """The kind of a step."""
@@ -75,6 +73,8 @@ class Action(StrEnum):
     """Trigger a leader election in the controller quorum."""
     RESTORE_LEADERS = "restore-leaders"
     """Elect the last restarted broker as the leader of the partitions that it led as their preferred replica."""
+    UNREGISTER = "unregister"
+    """Unregister the brokers that were `removed` from the cluster and from the plan."""
     WAIT = "wait"
     REFUSE = "refuse"
     DONE = "done"
@@ -93,13 +93,20 @@ class Step(msgspec.Struct, frozen=True):
     phase: str
     node: NodeState | None = None
     mode: Mode = Mode.ZOOKEEPER
-    reasons: tuple[str, ...] = ()
+    reasons: tuple[Reason, ...] = ()
     is_urgent: bool = False
     is_new: bool = False
     remedy: Action | None = None
-    advice: tuple[str, ...] = ()
-    no_effect: str | None = None
+    advice: tuple[Reason, ...] = ()
+    no_effect: Reason | None = None
     wait_s: float = 0.0
+    removed: tuple[int, ...] = ()
+
+    @property
+    def all_reasons(self) -> list[str]:
+        """The reasons of a wait that has lasted, each with its way out."""
+        found = dict.fromkeys((*self.reasons, *self.advice))
+        return [f"{each}\n    {each.advice}" if each.advice else each for each in found]
 
 
 def changes_ahead(
@@ -136,24 +143,53 @@ def warnings(state: ClusterState, phases: Sequence[Phase]) -> list[str]:
             f"a quorum of {count} has no majority while a controller restarts: no partition leader is elected and no"
             " topic is created during that time. A quorum of 3 avoids this"
         )
-    return found
+    return [*found, *membership.rollback_warnings(state)] if phases is ROLLBACK else found
 
 
 def next_step(state: ClusterState, phases: Sequence[Phase]) -> Step:
     """Return the next step. `phases` is a prefix of FORWARD, or ROLLBACK."""
     if state.lock_owner is not None:
-        return Step(Action.WAIT, phases[0].name, reasons=(f"another orchestrator is running: {state.lock_owner}",))
+        return Step(Action.WAIT, phases[0].name, reasons=(Wait.LOCKED(owner=state.lock_owner),))
     if phases is ROLLBACK and state.is_final:
-        return Step(Action.REFUSE, phases[0].name, reasons=("the migration is finalized and cannot be rolled back",))
+        return Step(Action.REFUSE, phases[0].name, reasons=(Wait.FINALIZED(),))
     if (unfinished := _unfinished_change(state, phases)) is not None:
         return _resume(state, phases, *unfinished)
-    step = _next_in_order(state, phases)
+    step = _for_other_nodes(state, phases) or _next_in_order(state, phases)
     if step.action is Action.WAIT:
-        return _during_restart(state, step)
+        return _during_restart(state, _with_isr_advice(state, step))
     is_between_restarts = step.action in (Action.CHANGE, Action.DONE) and not step.is_urgent
     if is_between_restarts and state.displaced and not health_problems(state):
         return Step(Action.RESTORE_LEADERS, step.phase, is_urgent=True)
     return step
+
+
+def _for_other_nodes(state: ClusterState, phases: Sequence[Phase]) -> Step | None:
+    """Return the step that nodes which were added, replaced or removed call for, if any."""
+    is_rollback = phases is ROLLBACK
+    if is_rollback:
+        # A node that does not start with its new settings gets the former ones first.
+        is_failed = any(node.is_starting and not node.runs for node in state.nodes)
+        refusals = () if is_failed else tuple(membership.rollback_refusals(state))
+    else:
+        refusals = tuple(membership.forward_refusals(state, finalizes=phases[-1] is FORWARD[-1]))
+    if refusals:
+        return Step(Action.REFUSE, phases[0].name, reasons=refusals)
+    if len(phases) == 1:
+        return None
+    if (broker := membership.joining_broker(state)) is not None:
+        return Step(Action.CHANGE, phases[1].name, broker, Mode.MIGRATION)
+    if not is_rollback and (removed := membership.removed_brokers(state)):
+        return Step(Action.UNREGISTER, phases[1].name, removed=tuple(removed))
+    return None
+
+
+def _with_isr_advice(state: ClusterState, step: Step) -> Step:
+    """Add what to do if replicas stay outside the ISR although their brokers run."""
+    lagging = {node_id for missing in state.under_replicated.values() for node_id in missing}
+    if not lagging or not lagging <= state.registered:
+        return step
+    advice = Wait.STUCK_ISR(leaders=some(list(map(str, sorted(state.isr_leaders)))))
+    return msgspec.structs.replace(step, advice=(*step.advice, advice))
 
 
 def _next_in_order(state: ClusterState, phases: Sequence[Phase]) -> Step:
@@ -163,7 +199,7 @@ def _next_in_order(state: ClusterState, phases: Sequence[Phase]) -> Step:
             if state.status is None and not state.is_rejected:
                 return Step(Action.RELEASE, phase.name, is_urgent=True)
             sign = "a controller responds" if state.is_rejected else "the quorum has a leader"
-            return Step(Action.WAIT, phase.name, reasons=(f"{sign}, but `check` finds no controller",))
+            return Step(Action.WAIT, phase.name, reasons=(Wait.UNSEEN_CONTROLLER(sign=sign),))
         if ahead is not None and ahead[0] is phase:
             return _change(state, phases, *ahead)
         if reasons := _unfinished_stages(state, phase):
@@ -185,10 +221,10 @@ def _change(state: ClusterState, phases: Sequence[Phase], phase: Phase, node: No
     if phases is not ROLLBACK and not state.under_replicated:  # Nothing begins that these partitions would hold up.
         brokers = [each.node_id for _, each in changes_ahead(state.nodes, phases) if each.kind is Kind.BROKER]
         reasons = reasons or spare_replica_problems(state, brokers)
-    if not reasons and not state.blockers:
-        return change
-    advice = (STUCK_ISR_ADVICE,) if phase is ROLLBACK[-1] and state.under_replicated else ()
-    return Step(Action.WAIT, phase.name, reasons=(*reasons, *state.blockers), advice=advice)
+    if phases is ROLLBACK and not (node.is_due or node.is_starting):
+        reasons += missing_problems(state)
+    reasons += tuple(Wait.FINDING(finding=each) for each in state.blockers)
+    return Step(Action.WAIT, phase.name, reasons=reasons) if reasons else change
 
 
 def _unfinished_change(state: ClusterState, phases: Sequence[Phase]) -> tuple[Phase, NodeState] | None:
@@ -217,7 +253,7 @@ def _resume(state: ClusterState, phases: Sequence[Phase], phase: Phase, node: No
     return msgspec.structs.replace(step, node=node, mode=phase.mode, no_effect=no_effect)
 
 
-def _earlier_stages(state: ClusterState, phase: Phase, node: NodeState) -> tuple[str, ...]:
+def _earlier_stages(state: ClusterState, phase: Phase, node: NodeState) -> tuple[Reason, ...]:
     """Return what the phases before `phase` wait for, apart from the lag of the node itself."""
     if phase not in FORWARD:
         return ()
@@ -236,7 +272,7 @@ def _during_restart(state: ClusterState, step: Step) -> Step:
     if starting is not None:
         reason = awaited(starting)
     elif len(lagging) == 1 and lagging <= state.registered:
-        reason = f"broker {min(lagging)} is catching up: {len(state.under_replicated)} partitions are under-replicated"
+        reason = Wait.CATCHING_UP(broker=min(lagging), count=len(state.under_replicated))
     else:
         return step
     return msgspec.structs.replace(step, reasons=(reason,), advice=(*step.reasons, *step.advice))
@@ -247,11 +283,11 @@ def _others_run(state: ClusterState, starting: NodeState | None) -> Iterator[boo
         yield node is starting or node.runs or (node.kind is Kind.CONTROLLER and node.mode is Mode.ZOOKEEPER)
 
 
-def awaited(node: NodeState) -> str:
-    """Return what a normal change of a node waits for."""
+def awaited(node: NodeState) -> Reason:
+    """Return what the change of a node waits for, after its command has ended."""
     if node.kind is Kind.CONTROLLER and node.mode is Mode.ZOOKEEPER:
-        return f"{node} is stopping"
-    return f"{node} is starting in {node.mode.label} mode"
+        return Wait.STOPPING(node=node)
+    return Wait.STARTING(node=node, mode=node.mode.label) if node.runs else died(node)
 
 
 def _remedy(state: ClusterState, phase: Phase) -> Action | None:
@@ -287,12 +323,12 @@ def _rollback_mode(state: ClusterState, node: NodeState) -> Mode:
     return min(node.mode, Mode.MIGRATION)
 
 
-def _rollback_window(state: ClusterState, phase: Phase) -> str | None:
+def _rollback_window(state: ClusterState, phase: Phase) -> Reason | None:
     """Return the reason why it is too early to finalize, if any."""
     is_begun = any(node.mode is Mode.KRAFT for node in state.controllers)
     if phase is not FORWARD[-1] or is_begun or state.reversible_until is None:
         return None
-    return f"the rollback window is open until {state.reversible_until} (`reversible_days` in the plan)"
+    return Wait.WINDOW(until=state.reversible_until)
 
 
 def is_new(state: ClusterState, node: NodeState) -> bool:
@@ -305,17 +341,15 @@ def is_new(state: ClusterState, node: NodeState) -> bool:
     return not is_copied and not (zookeeper.controller is not None and zookeeper.controller.is_kraft)
 
 
-def _unfinished_stages(state: ClusterState, phase: Phase) -> tuple[str, ...]:
+def _unfinished_stages(state: ClusterState, phase: Phase) -> tuple[Reason, ...]:
     """Return the reasons why the next phase cannot begin."""
     if not phase.done:
         return ()
     if state.status is None:
-        return (state.no_leader,)
+        return (state.no_leader_reason,)
     reasons = [
-        f"{stage.stage} {stage.state}: {stage.detail}"
+        (Wait.STAGE if stage.state is StageState.WAITING else Wait.BLOCKED_STAGE)(**msgspec.structs.asdict(stage))
         for stage in stages(state.status)
         if stage.stage in phase.done and stage.state is not StageState.DONE
     ]
-    if StageName.DUAL_WRITE in phase.done and state.missing:
-        reasons.append(f"ZooKeeper lacks {state.missing} changes from the metadata log: `pykraft zk diff` lists them")
-    return tuple(reasons)
+    return (*reasons, *(missing_problems(state) if StageName.DUAL_WRITE in phase.done else ()))

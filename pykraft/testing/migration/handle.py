@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import Final, Literal, TypeAlias
 
 from pykraft.faults.errors import FaultError, unknown
@@ -142,26 +142,26 @@ class KafkaMigration:
                 return broker
         raise FaultError(f"there is no broker {broker_id!r}: the ids are {[each.broker_id for each in self.brokers]}")
 
-    def advance(self, stage: Stage, *, timeout_s: float = STEP_TIMEOUT_S) -> None:
+    def advance(self, stage: Stage, *, accept: Sequence[str] = (), timeout_s: float = STEP_TIMEOUT_S) -> None:
         """Migrate until the end of a stage, with the rolling restarts and health checks of `pykraft migration run`.
 
-        Raises FaultError for an unknown stage, WaitTimeoutError with the reason if a step takes more than `timeout_s`,
-        and the error of a node that does not start.
+        `accept` has the ids of reasons to wait that do not count, as in a plan. Raises FaultError for an unknown stage,
+        WaitTimeoutError with the reason if a step takes more than `timeout_s`, and the error of a node that fails.
         """
         if stage not in STAGES:
             raise unknown("stage of a migration", stage, STAGES)
-        self._reach(stage, f"the stage {stage}", timeout_s)
+        self._reach(stage, f"the stage {stage}", accept, timeout_s)
         if isinstance(self._controllers, ThreadControllers) and stage not in (STAGES[0], FINALIZED):
             handle = self._controllers.handle
             if handle.read(lambda image: image.zk_migration_state.name) == "MIGRATION":
                 handle.migration.wait("DUAL_WRITE", timeout_s)
 
-    def rollback(self, *, timeout_s: float = STEP_TIMEOUT_S) -> None:
+    def rollback(self, *, accept: Sequence[str] = (), timeout_s: float = STEP_TIMEOUT_S) -> None:
         """Return to ZooKeeper mode, as `pykraft migration rollback` does. `advance` then begins a new migration.
 
-        Raises as `advance` does, and ControllerError if the migration is finalized.
+        Raises as `advance` does, and ControllerError if the rollback is refused.
         """
-        self._reach(ROLLBACK_GOAL, "the rollback", timeout_s)
+        self._reach(ROLLBACK_GOAL, "the rollback", accept, timeout_s)
 
     def zk_diff(self, *, timeout_s: float = MISSING_SETTLE_S) -> list[str]:
         """Return the changes in the metadata log that ZooKeeper lacks, as `pykraft zk diff` names them.
@@ -175,14 +175,14 @@ class KafkaMigration:
         """Stop all nodes before the end of the block or session. Raises UnmetRuleError if a rule never applied."""
         self._stop()
 
-    def _reach(self, goal: str, name: str, timeout_s: float) -> None:
+    def _reach(self, goal: str, name: str, accept: Sequence[str], timeout_s: float) -> None:
         lines: list[str] = []
 
         def report(text: str) -> None:
             log.info("%s", text)
             lines.append(text)
 
-        outcome = self._stages.run(goal, report, timeout_s).outcome
+        outcome = self._stages.run(goal, report, timeout_s, [accept] if isinstance(accept, str) else accept).outcome
         if outcome is Outcome.TIMED_OUT:
             shown = "\n".join(lines[-LINES_SHOWN_MAX:-1])
             raise WaitTimeoutError(f"a step of {name} has not ended within {timeout_s:g} s:\n{shown}")

@@ -44,6 +44,9 @@ class _LocalCluster(PlannedCluster):
     async def _preflight(self, port: ZooKeeperPort, status: StatusFacts | None) -> tuple[list[str], list[str]]:
         return [], []
 
+    async def _recheck(self, status: StatusFacts | None) -> tuple[list[str], list[str]]:
+        return [], []
+
     async def review(self, occasion: Occasion) -> list[Finding]:
         return await super().review(occasion) if self.is_compared else []
 
@@ -68,9 +71,9 @@ class Stages:
         self._accept, self._poll_interval_s = tuple(accept), poll_interval_s
         self._is_compared, self._observe = is_compared, observe
 
-    def run(self, goal: str, reporter: Reporter, timeout_s: float) -> RunResult:
-        """Bring the cluster to a key of GOALS, each step within `timeout_s`. Raises the error of a node that fails
-        after its restart."""
+    def run(self, goal: str, reporter: Reporter, timeout_s: float, accept: Sequence[str] = ()) -> RunResult:
+        """Bring the cluster to a key of GOALS, each step within `timeout_s`, with further ids to `accept`. Raises the
+        error of a node that fails after its restart."""
 
         async def run(cluster: PlannedCluster) -> RunResult:
             runner = Runner(
@@ -81,7 +84,7 @@ class Stages:
                 nursery.start_soon(self._watch_restarted)
                 return await runner.run()
 
-        return self._with_cluster(run)
+        return self._with_cluster(run, accept)
 
     def restart(self, node_id: int, mode: Mode, *, is_new: bool = False) -> None:
         """Give one node its file for `mode` and restart it, without checks and without waiting for it. A controller
@@ -133,9 +136,9 @@ class Stages:
             for node_id in self.nodes.restarts.copy() - before:
                 self.nodes.group(node_id).check(node_id)
 
-    def _with_cluster(self, use: Callable[[PlannedCluster], Awaitable[T]]) -> T:
+    def _with_cluster(self, use: Callable[[PlannedCluster], Awaitable[T]], accept: Sequence[str] = ()) -> T:
         nodes = self.nodes
-        plan = msgspec.structs.replace(nodes.plan, accept=self._accept)
+        plan = msgspec.structs.replace(nodes.plan, accept=(*self._accept, *accept))
         cluster = _LocalCluster(plan, nodes.directory, partial(connected, nodes.zookeeper), execute=nodes.execute)
         cluster.is_compared = self._is_compared
         if self._observe is not None:

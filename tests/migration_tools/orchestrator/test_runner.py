@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 import trio
+from msgspec.structs import replace
 
 from pykraft.errors import PykraftError
 from pykraft.migration_tools.orchestrator.runner import ApprovalRequest, ApprovalScope, Outcome, Runner
@@ -170,3 +171,22 @@ async def test_finalizing_ends_at_once_unless_the_rollback_window_closes_in_time
     assert await run(cluster, FORWARD, timeout_s, approves=True) is outcome
     assert "the rollback window is open until Friday" in cluster.reports[0]
     assert (trio.current_time() == cluster.times[0]) is (outcome is Outcome.TIMED_OUT)
+
+
+class DyingCluster(TimedCluster):
+    """A broker's process ends three seconds after its restart."""
+
+    async def poll(self, *, forward: bool) -> ClusterState:
+        if len(self.times) == 1:
+            return self.cluster.facts()
+        self.cluster.down, runs = 0, trio.current_time() < self.times[-1] + 3
+        nodes = self.cluster.facts().nodes
+        return self.cluster.facts(nodes=[replace(nodes[0], runs=runs, is_starting=True), *nodes[1:]])
+
+
+async def test_a_node_that_has_died_is_reported_within_seconds(autojump_clock: trio.abc.Clock) -> None:
+    cluster = DyingCluster(settle_s=0, sync_s=0)
+    cluster.cluster.go(FORWARD, 6)
+    assert await run(cluster, FORWARD[:3], timeout_s=5) is Outcome.TIMED_OUT
+    assert "(0:00): broker 0 is starting" in cluster.reports[1]
+    assert "(0:03): broker 0 is not running after its restart" in cluster.reports[2]

@@ -12,6 +12,7 @@ from pykraft.image.model import ZkMigrationState
 from pykraft.migration_tools.orchestrator.node_properties import Mode
 from pykraft.migration_tools.orchestrator.state import ClusterState
 from pykraft.migration_tools.orchestrator.steps import FORWARD, ROLLBACK, Action, Phase, next_step
+from pykraft.migration_tools.orchestrator.waits import Wait
 from pykraft.zookeeper.znodes import Controller
 from tests.migration_tools.orchestrator.model_cluster import CONTROLLERS, TO_KRAFT, Cluster, ready_for_the_copy
 
@@ -88,7 +89,7 @@ def test_there_is_no_rollback_from_the_end() -> None:
     cluster = Cluster()
     cluster.go(FORWARD)
     step = next_step(cluster.facts(), ROLLBACK)
-    assert (step.action, step.reasons) == (Action.REFUSE, ("the migration is finalized and cannot be rolled back",))
+    assert (step.action, step.reasons) == (Action.REFUSE, (Wait.FINALIZED(),))
 
 
 @pytest.mark.parametrize("phases", [FORWARD, ROLLBACK])
@@ -177,12 +178,12 @@ def as_after(steps: int) -> Callable[[ClusterState], ClusterState]:
     (3, with_status(voters={3000: 0, 3001: 0, 3002: 500}), "3002 is 500 records behind"),
     (4, with_zookeeper(brokers={1: "", 2: ""}), "broker 0 is not registered in ZooKeeper"),
     (4, as_after(3), "broker 0 is not registered with the controllers in migration mode"),
-    (6, with_facts(missing=3), "ZooKeeper lacks 3 changes from the metadata log: `pykraft zk diff` lists them"),
+    (6, with_facts(missing=["orders"]), "zookeeper-lacks:orders"),
     (6, with_status(unwritten=2000), "ZooKeeper is 2000 records behind"),
     (7, with_facts(under_replicated={"orders-0": [2]}), "under-replicated or offline partitions: orders-0"),
     (8, as_after(7), "broker 1 is not registered with the controllers in KRaft mode"),
     (9, as_after(8), "kraft-brokers waiting: broker 2 is in ZooKeeper mode"),
-    (9, with_facts(missing=3), "ZooKeeper lacks 3 changes"),
+    (9, with_facts(missing=["orders"]), "zookeeper-lacks:orders"),
     (9, with_facts(reversible_until="Friday"), "the rollback window is open until Friday"),
     (10, as_after(9), "controller 3001 has not registered since its restart: check its log"),
     (10, stopped, "broker 2 is not running"),
@@ -203,9 +204,7 @@ def test_zookeeper_is_not_taken_from_a_controller_that_leads() -> None:
     cluster.go(FORWARD, 6)
     status = cluster.facts().status
     cluster.modes |= dict.fromkeys(CONTROLLERS, Mode.ZOOKEEPER)
-    assert next_step(cluster.facts(status=status), ROLLBACK).reasons == (
-        "the quorum has a leader, but `check` finds no controller",
-    )
+    assert next_step(cluster.facts(status=status), ROLLBACK).reasons[0].kind is Wait.UNSEEN_CONTROLLER
     assert next_step(cluster.facts(), ROLLBACK).action is Action.RELEASE
 
 
@@ -227,9 +226,7 @@ def test_nothing_delays_the_rollback_while_no_controller_leads() -> None:
     assert cluster.done[-1] == "release"
     step = next_step(cluster.facts(under_replicated={"orders-0": [2]}), ROLLBACK)
     assert step.action is Action.WAIT
-    assert "restart the brokers that logged it" in step.advice[-1], (
-        "a broker may have lost the thread that reports who is in sync"
-    )
+    assert step.advice[-1].kind is Wait.STUCK_ISR, "a broker may have lost the thread that reports who is in sync"
 
 
 def test_a_migration_that_is_being_finalized_is_not_held_up() -> None:

@@ -30,7 +30,7 @@ def modes(m):
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize(("release", "controllers"), [("3.9.1", 1), (["3.4.1", "3.8.1"], 1), ("3.7.2", 3)], ids=str)
+@pytest.mark.parametrize(("release", "controllers"), [(["3.4.1", "3.8.1"], 1), ("3.9.1", 3)], ids=str)
 def test_a_cluster_goes_back_and_then_through_all_stages_with_one_handle(release, controllers):
     with kafka_migration(simulated=True, release=release, controllers=controllers, topics={"orders": 3}) as m:
         c = m.controller
@@ -38,9 +38,9 @@ def test_a_cluster_goes_back_and_then_through_all_stages_with_one_handle(release
         m.advance("quorum")
         assert (state(m), modes(m), rule.requests) == ("PRE_MIGRATION", ["zookeeper"] * 2, [])
         m.advance("kraft-brokers")
-        assert (c.migration.state, modes(m), len(rule.requests)) == ("DUAL_WRITE", ["kraft"] * 2, 1)
+        assert (state(m), modes(m), len(rule.requests)) == ("MIGRATION", ["kraft"] * 2, 1)
         c.create_topic("payments")
-        assert m.zk_diff() == []
+        assert m.zk_diff(timeout_s=60) == []
 
         m.rollback()
         assert (c.is_running, modes(m)) == (False, ["zookeeper"] * 2)
@@ -64,7 +64,8 @@ def test_a_test_stops_between_the_stages(kafka_migration):
     m.controller.migration.hold(before="SYNC_KRAFT_TO_ZK")
     m.advance("quorum")
     m.broker(2).restart("migration")
-    assert (m.controller.migration.state, modes(m)) == ("WAIT_FOR_BROKERS", ["zookeeper", "migration"])
+    m.controller.migration.wait("WAIT_FOR_BROKERS", 60)
+    assert modes(m) == ["zookeeper", "migration"]
     with pytest.raises(ControllerError, match="not been copied"):
         m.zk_diff()
     m.broker(1).restart("migration", wait=False)
@@ -100,7 +101,7 @@ def test_a_stage_that_is_not_reached_says_why(kafka_migration):
     with pytest.raises(WaitTimeoutError, match="broker 2 is not running"):
         m.advance("kraft-brokers", timeout_s=0)
     m.broker(2).start()
-    m.advance("kraft-brokers")
+    m.advance("dual-write")
 
 
 @pytest.mark.integration

@@ -1,0 +1,54 @@
+"""Tells from the brokers' registrations which log directories `kafka-storage format` has prepared. Pure.
+
+A ZooKeeper-mode broker formats a new directory itself, and a KRaft broker does not start with an unformatted one. So a
+directory whose id first appears in a KRaft registration was formatted by the tool. Ids are there from 3.7-IV2 on.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.protocol.message import Message
+from pykraft.protocol.records.register_broker_record import RegisterBrokerRecord
+from pykraft.protocol.uuids import Uuid, uuid_to_text
+
+
+class DirectoryHistory:
+    """The first appearance of each log directory in a metadata log."""
+
+    def __init__(self) -> None:
+        self._is_formatted: dict[Uuid, bool | None] = {}
+        """None where the log does not tell."""
+        self._without_ids: set[int] = set()
+        self._has_run_in_kraft_mode: set[int] = set()
+        self._offset = -1
+
+    def add(self, record: Message, offset: int) -> None:
+        """Take the next record. The records of a snapshot, which has no history, all have the same offset."""
+        is_snapshot, self._offset = offset == self._offset, offset
+        if not isinstance(record, RegisterBrokerRecord):
+            return
+        is_kraft = not record.is_migrating_zk_broker
+        is_unknown = is_kraft and (is_snapshot or record.broker_id in self._without_ids)
+        for directory in record.log_dirs:
+            self._is_formatted.setdefault(directory, None if is_unknown else is_kraft)
+        (self._without_ids.discard if record.log_dirs else self._without_ids.add)(record.broker_id)
+        if is_kraft:
+            self._has_run_in_kraft_mode.add(record.broker_id)
+
+    def formatted(self, image: MetadataImage) -> dict[int, list[str]]:
+        """Return the ids of the formatted directories of each registered broker that has any."""
+        return {broker_id: found for broker_id in image.brokers if (found := [*self._with(image, broker_id, True)])}
+
+    def unknown(self, image: MetadataImage) -> list[int]:
+        """Return the registered brokers of which the log does not tell."""
+        return [
+            broker_id for broker_id in self._has_run_in_kraft_mode.intersection(image.brokers)
+            if broker_id in self._without_ids or any(self._with(image, broker_id, None))
+        ]  # fmt: skip
+
+    def _with(self, image: MetadataImage, broker_id: int, is_formatted: bool | None) -> Iterator[str]:
+        for directory in image.brokers[broker_id].directories:
+            if self._is_formatted.get(directory) is is_formatted:
+                yield uuid_to_text(directory)

@@ -1,0 +1,103 @@
+"""What a migration does about nodes that are added, replaced or removed while it lasts. Pure.
+
+A broker whose first start is in migration mode gets a meta.properties of version 0, which every mode accepts. One that
+`kafka-storage format` has prepared gets version 1, which ZooKeeper mode rejects (KAFKA-20762).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from pykraft.image.model import ZkMigrationState
+from pykraft.migration.preconditions import some
+from pykraft.migration_tools.findings import finding_id
+from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode
+from pykraft.migration_tools.orchestrator.state import ClusterState, NodeState
+from pykraft.migration_tools.orchestrator.waits import Reason, Wait
+from pykraft.migration_tools.status import QUORUM_LAG_MAX, replicas_of
+
+
+def joining_broker(state: ClusterState) -> NodeState | None:
+    """Return a stopped broker with a ZooKeeper-mode file that can join the cluster in migration mode."""
+    if not _is_dual_write(state) or any(node.mode is not Mode.MIGRATION for node in state.controllers):
+        return None
+    return next(_new_brokers(state), None)
+
+
+def removed_brokers(state: ClusterState) -> list[int]:
+    """Return the brokers that only their registration with the controllers is left of."""
+    status = state.status
+    return [] if status is None else [each for each in _gone(state) if not replicas_of(status.image, each)]
+
+
+def forward_refusals(state: ClusterState, *, finalizes: bool) -> Iterator[Reason]:
+    """Yield the changes of the cluster's nodes with which a migration cannot go on."""
+    if state.is_final or any(node.mode is Mode.KRAFT for node in state.controllers):
+        yield from (Wait.ADDED_TOO_LATE(node=node) for node in _new_brokers(state))
+    if (status := state.status) is None or state.is_final:
+        return
+    for broker in _gone(state):
+        held = replicas_of(status.image, broker)
+        if not status.image.reassigning and (unaccepted := [each for each in held if each in state.under_replicated]):
+            yield Wait.REMOVED_WITH_REPLICAS(broker=broker, partitions=some(unaccepted))
+    for node in state.controllers:
+        if state.is_claimed and node.mode is Mode.ZOOKEEPER and node.node_id not in status.voters:
+            yield Wait.NOT_A_VOTER(node=node, voters=", ".join(map(str, sorted(status.voters))))
+    for voter, lag in _unplanned_voters(state).items():
+        if finalizes or lag > QUORUM_LAG_MAX:
+            yield Wait.VOTER_NOT_IN_PLAN(controller=voter)
+
+
+def rollback_refusals(state: ClusterState) -> Iterator[Reason]:
+    """Yield what a rollback would fail at after it has stopped the controllers, unless it has begun to stop them."""
+    if state.has_no_controller or (state.is_claimed and state.is_quorum_stopping):
+        return
+    if state.without_backup:
+        yield Wait.NO_BACKUP(brokers=some(list(map(str, state.without_backup))))
+    if (status := state.status) is None:
+        return
+    for node in state.nodes:
+        directories = status.formatted.get(node.node_id)
+        if node.mode is not Mode.ZOOKEEPER and directories:
+            id_ = finding_id(finding_id(Wait.FORMATTED_FOR_KRAFT.value.code, str(node.node_id)), *directories)
+            if not state.accepts(id_):
+                yield Wait.FORMATTED_FOR_KRAFT(broker=node.node_id, id_=id_)
+    for voter, lag in _unplanned_voters(state).items():
+        id_ = finding_id(Wait.VOTER_NOT_STOPPED.value.code, str(voter))
+        if lag <= QUORUM_LAG_MAX and not state.accepts(id_):
+            yield Wait.VOTER_NOT_STOPPED(controller=voter, id_=id_)
+
+
+def rollback_warnings(state: ClusterState) -> Iterator[str]:
+    """Yield what a rollback needs and could not check."""
+    planned = {node.node_id for node in state.nodes}
+    if state.status is not None and (unknown := sorted(planned.intersection(state.status.maybe_formatted))):
+        yield (
+            f"the metadata log does not tell whether broker {some(list(map(str, unknown)))} got a new disk in KRaft"
+            " mode. If so, its meta.properties needs version=0 and broker.id= before the controllers stop"
+        )
+
+
+def _is_dual_write(state: ClusterState) -> bool:
+    status = state.status
+    return state.is_claimed and status is not None and status.image.zk_migration_state is ZkMigrationState.MIGRATION
+
+
+def _new_brokers(state: ClusterState) -> Iterator[NodeState]:
+    for node in state.nodes:
+        is_idle = not (node.runs or node.is_due or node.is_starting or node.node_id in state.registered)
+        if node.kind is Kind.BROKER and node.mode is Mode.ZOOKEEPER and is_idle:
+            yield node
+
+
+def _gone(state: ClusterState) -> list[int]:
+    """Return the fenced brokers that neither the plan nor ZooKeeper has."""
+    if state.status is None or not _is_dual_write(state):
+        return []
+    return sorted(state.status.image.brokers.keys() - state.registered - {node.node_id for node in state.nodes})
+
+
+def _unplanned_voters(state: ClusterState) -> dict[int, int]:
+    planned = {node.node_id for node in state.controllers}
+    voters = {} if state.status is None else state.status.voters
+    return {voter: lag for voter, lag in sorted(voters.items()) if voter not in planned}

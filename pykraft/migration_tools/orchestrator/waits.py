@@ -1,0 +1,202 @@
+"""Every reason for which a migration waits or is refused, with its way out. Pure."""
+
+from __future__ import annotations
+
+from enum import Enum
+from typing import NamedTuple, Self
+
+
+class _Row(NamedTuple):
+    """A reason's `text` and its `remedy`, both with placeholders. A wait that `passes` by itself shows its remedy only
+    once it has lasted. `code` begins the ids with which an operator can judge the reason harmless."""
+
+    text: str
+    remedy: str = ""
+    passes: bool = False
+    code: str = ""
+
+
+class Reason(str):
+    """The text of one reason, with its `kind` and the `advice` that matters once the wait has lasted."""
+
+    __slots__ = ("advice", "kind")
+
+    kind: Wait
+    advice: str
+
+    def __new__(cls, text: str, kind: Wait, advice: str) -> Self:
+        reason = super().__new__(cls, text)
+        reason.kind, reason.advice = kind, advice
+        return reason
+
+
+class Wait(Enum):
+    """The kinds of reasons. Calling one with the values of its placeholders gives a `Reason`."""
+
+    # -- the normal course of a run --------------------------------------------------------------------------------
+
+    LOCKED = _Row(
+        "another orchestrator is running: {owner}",
+        "the lock is free 15 s after that process has ended: end it if it is left over",
+        passes=True,
+    )
+    WINDOW = _Row("the rollback window is open until {until} (`reversible_days` in the plan)", passes=True)
+    SETTLING = _Row("the cluster is ready and has to stay so for {seconds:g} s", passes=True)
+    STARTING = _Row("{node} is starting in {mode} mode", passes=True)
+    STOPPING = _Row("{node} is stopping", passes=True)
+    CATCHING_UP = _Row("broker {broker} is catching up: {count} partitions are under-replicated", passes=True)
+    STAGE = _Row(
+        "{stage} waiting: {detail}",
+        "if the stage {stage} does not go on, the active controller's log says why; its restart repeats the stage",
+        passes=True,
+    )
+    NO_ZOOKEEPER_CONTROLLER = _Row(
+        "/controller does not exist: no broker has been elected controller yet",
+        "if no broker becomes the controller, check the brokers' logs for errors of ZooKeeper, and restart one broker",
+        passes=True,
+    )
+
+    # -- nodes -----------------------------------------------------------------------------------------------------
+
+    NOT_RUNNING = _Row(
+        "{node} is not running: its `check` command fails{error}",
+        "start it. If it runs, correct `check`; if it is gone for good, replace it or remove it from the plan",
+    )
+    DIED = _Row(
+        "{node} is not running after its restart in {mode} mode{error}",
+        "its log says why, unless `check` fails while a node starts. Remove the cause and run again, or roll back",
+    )
+    OLD_MODE = _Row(
+        "{node} still runs in {mode} mode: its `restart` command has not given it the new file",
+        "correct that command, and run again",
+    )
+    NOT_STOPPED = _Row(
+        "{node} still runs: its `stop` command has not stopped it", "correct that command, and run again"
+    )
+    TRIED_ENOUGH = _Row("{reason}", "The next run repeats the change")
+    NOT_RESTARTED = _Row(
+        "{node} has not restarted: its registration in ZooKeeper is the one from before",
+        "correct its `restart` command, and run again",
+    )
+    NOT_IN_ZOOKEEPER = _Row("{node} is not registered in ZooKeeper: check its log", "restart it if it has given up")
+    NOT_WITH_CONTROLLERS = _Row(
+        "{node} is not registered with the controllers in {mode} mode: check its log",
+        "the active controller's log says why it rejects a registration",
+    )
+    CONTROLLER_NOT_REGISTERED = _Row(
+        "{node} has not registered since its restart: check its log", "restart it if it has not got its new file"
+    )
+    OUTDATED_COPY = _Row(
+        "{node} has left ZooKeeper mode, but the local copy of its server.properties has not", "update the copy"
+    )
+    STILL_MIGRATING = _Row("{node} still runs in migration mode", "restart it with its ZooKeeper-mode file")
+    NOT_IN_PLAN = _Row(
+        "broker {brokers} is registered but not in the plan: add or stop it", "to add it, list it in [brokers.hosts]"
+    )
+
+    # -- partitions ------------------------------------------------------------------------------------------------
+
+    UNDER_REPLICATED = _Row(
+        "under-replicated or offline partitions: {partitions}",
+        "start the brokers of their replicas, or reassign the partitions",
+        code="under-replicated",
+    )
+    STUCK_ISR = _Row(
+        "the brokers of these replicas run, but the leaders do not add them to the ISR",
+        "if kafka-log-dirs shows no lag, restart the leader, broker {leaders}, by hand. A leader expands no ISR once it"
+        " has logged 'alter-partition-channel-manager]: Error due to', nor after a rejected AlterPartition until the"
+        " partition changes",
+    )
+    """The first was seen with Kafka 3.9.1 when the controller changed. The second is in Partition.scala."""
+    NO_SPARE_REPLICA = _Row(
+        "a broker's restart would take {partitions} below min.insync.replicas, which stops producers with acks=all, and"
+        " with one replica all clients",
+        "add a replica",
+        code="no-spare-replica",
+    )
+    NO_METADATA = _Row(
+        "broker {brokers} has not received metadata from the ZooKeeper-mode controller yet",
+        "if that lasts, delete the znode /controller, so that a new controller sends its metadata to all brokers",
+        passes=True,
+        code="no-metadata",
+    )
+
+    # -- the quorum and ZooKeeper ----------------------------------------------------------------------------------
+
+    NO_LEADER = _Row(
+        "{error}", "start a majority of the controllers; if they run, check their addresses and `command_config`"
+    )
+    NO_MAJORITY = _Row(
+        "the quorum would have no majority without {node}: controller {lacking} is down or has not caught up",
+        "start it, or check its log for fetch errors",
+    )
+    NEEDS_CONTROLLERS = _Row(
+        "{node} is in KRaft mode and needs the controllers", "roll back again, which restarts it in migration mode"
+    )
+    UNSEEN_CONTROLLER = _Row(
+        "{sign}, but `check` finds no controller", "stop every controller by hand, or correct `stop` and `check`"
+    )
+    BLOCKED_STAGE = _Row("{stage} {state}: {detail}", "`pykraft migration status` shows the next steps")
+    ZOOKEEPER_LACKS = _Row(
+        "ZooKeeper lacks {count} changes from the metadata log, which a rollback would lose: {subjects}",
+        "`pykraft zk diff` lists them. Restart the active controller, whose successor writes them",
+        code="zookeeper-lacks",
+    )
+    FINDING = _Row("{finding}")
+    """A blocker of the preflight, whose text has its own remedy and id."""
+    ERROR = _Row(
+        "{error}",
+        "the run tries again until its timeout: check that this host reaches the nodes, with the plan's logins",
+        passes=True,
+    )
+
+    # -- refusals --------------------------------------------------------------------------------------------------
+
+    FINALIZED = _Row(
+        "the migration is finalized and cannot be rolled back",
+        "complete it with `pykraft migration run --until finalized`",
+    )
+    NO_BACKUP = _Row(
+        "there are no ZooKeeper-mode settings of broker {brokers} to return to",
+        "save them under the name of its file plus .before-migration",
+    )
+    FORMATTED_FOR_KRAFT = _Row(
+        "broker {broker} has a log directory that was formatted for KRaft, with which it would not start in ZooKeeper"
+        " mode",
+        "in each of its meta.properties, change version=1 to version=0 and node.id= to broker.id=; the broker can keep"
+        " running, and keeps its data",
+        code="formatted-for-kraft",
+    )
+    REMOVED_WITH_REPLICAS = _Row(
+        "broker {broker} is not in the plan and not running, but has replicas of {partitions}",
+        "reassign them to other brokers, or put the broker back into the plan",
+    )
+    ADDED_TOO_LATE = _Row(
+        "{node} has a ZooKeeper-mode file, and finalizing has begun",
+        "give it a file like the other brokers', format its directories with kafka-storage, and start it",
+    )
+    NOT_A_VOTER = _Row(
+        "{node} is no voter of the quorum, which has {voters}",
+        "a static quorum cannot grow, so remove it from the plan. For a dynamic one, format it with"
+        " --no-initial-controllers, start it, and add it with `kafka-metadata-quorum add-controller`",
+    )
+    VOTER_NOT_IN_PLAN = _Row(
+        "controller {controller} is a voter of the quorum, but not in the plan",
+        "put it back into the plan. Only a dynamic quorum can shrink, with `kafka-metadata-quorum remove-controller`",
+    )
+    VOTER_NOT_STOPPED = _Row(
+        "controller {controller} is not in the plan, so the rollback would leave it running",
+        "put it back into the plan, or stop it for good",
+        code="voter-not-in-plan",
+    )
+
+    def __call__(self, *, id_: str = "", **values: object) -> Reason:
+        """Return the reason with these values. A kind with a `code` needs the `id_` that accepts this reason."""
+        row = self.value
+        assert id_.partition(":")[0] == row.code
+        text, way_out = row.text.format(**values), [row.remedy.format(**values)] * bool(row.remedy)
+        if id_:
+            way_out.append(f'to go on regardless, write accept = ["{id_}"] at the top of the plan')
+        if row.passes:
+            return Reason(text, self, "; ".join(way_out))
+        return Reason("\n    ".join([text, *way_out]), self, "")

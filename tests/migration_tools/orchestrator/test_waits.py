@@ -1,0 +1,124 @@
+"""Every reason to wait has a way out, and a node that has died is reported as that."""
+
+import re
+from pathlib import Path
+
+import pytest
+import trio
+import trio.testing
+from msgspec.structs import replace
+
+from pykraft.migration_tools.findings import Acceptances
+from pykraft.migration_tools.orchestrator import partitions, waits
+from pykraft.migration_tools.orchestrator.managed_node import ManagedNode
+from pykraft.migration_tools.orchestrator.node_log import last_error
+from pykraft.migration_tools.orchestrator.node_properties import Kind
+from pykraft.migration_tools.orchestrator.plan import Controllers, Nodes, Plan
+from pykraft.migration_tools.orchestrator.steps import FORWARD, ROLLBACK, Action, next_step
+from pykraft.migration_tools.orchestrator.waits import Reason, Wait
+from tests.migration_tools.orchestrator.model_cluster import Cluster
+from tests.migration_tools.orchestrator.random_world import World
+
+STATES = 1_500
+LOG = """\
+[2026-01-05 10:00:00,000] ERROR an earlier problem (kafka.log.LogManager)
+java.io.IOException: long ago
+[2026-01-05 10:02:11,120] INFO starting (kafka.server.KafkaServer)
+[2026-01-05 10:02:12,407] ERROR Exiting Kafka due to fatal exception during startup. (kafka.Kafka$)
+java.lang.RuntimeException: cannot load
+\tat kafka.server.KafkaServer.startup(KafkaServer.scala:258)
+Caused by: java.lang.RuntimeException: Found unexpected version in \x1b/data/meta.properties
+[2026-01-05 10:02:12,409] WARN shutting down (kafka.server.KafkaServer)
+java.lang.NullPointerException: only a warning
+"""
+ERROR = (
+    "ERROR Exiting Kafka due to fatal exception during startup. (kafka.Kafka$): java.lang.RuntimeException: Found"
+    " unexpected version in \\x1b/data/meta.properties"
+)
+
+
+@pytest.mark.parametrize("kind", [kind for kind in Wait if kind is not Wait.FINDING], ids=lambda kind: kind.name)
+def test_a_reason_passes_by_itself_or_shows_its_remedy_and_its_id(kind):
+    """A finding of the preflight cannot be made without a remedy and an id."""
+    row = kind.value
+    values = dict.fromkeys(re.findall(r"\{(\w+)", row.text + row.remedy), 1)
+    reason = kind(id_=row.code and f"{row.code}:x", **values)
+    shown = reason.advice if row.passes else reason
+    assert row.passes or row.remedy
+    assert row.remedy.format(**values) in shown
+    assert (f'accept = ["{row.code}:x"]' in shown) is bool(row.code)
+
+
+def test_the_table_has_no_reason_that_is_never_given():
+    source = "".join(path.read_text() for path in Path(waits.__file__).parent.glob("*.py"))
+    assert set(re.findall(r"\bWait\.([A-Z_]+)", source)) == Wait.__members__.keys()
+
+
+@pytest.mark.integration
+def test_every_wait_in_random_states_has_reasons_from_the_table():
+    kinds = set()
+    for seed in range(STATES):
+        world = World(seed)
+        step = next_step(world.state(), world.phases)
+        if step.action in (Action.WAIT, Action.REFUSE):
+            reasons = [*step.reasons, *step.advice]
+            assert step.reasons, seed
+            assert all(isinstance(each, Reason) for each in reasons), (seed, reasons)
+            kinds.update(each.kind for each in reasons)
+    assert kinds >= {Wait.NOT_RUNNING, Wait.NO_LEADER, Wait.NO_MAJORITY, Wait.UNDER_REPLICATED, Wait.BLOCKED_STAGE}
+
+
+def in_dual_write(**facts):
+    cluster = Cluster()
+    cluster.go(FORWARD, 6)
+    return cluster.facts(**facts)
+
+
+@pytest.mark.parametrize("count", [1, 2, 50])
+@pytest.mark.parametrize("phases", [FORWARD, ROLLBACK])
+def test_the_id_that_a_wait_for_partitions_shows_ends_that_wait(count, phases):
+    found = {f"junk-{number}": {9} for number in range(count)}
+    [reason] = next_step(in_dual_write(under_replicated=found), phases).reasons
+    acceptances = Acceptances([reason.split('"')[1]])
+    state = in_dual_write(under_replicated=partitions.unaccepted(found, acceptances))
+    assert next_step(state, phases).action is Action.CHANGE
+    assert "orders-0" in partitions.unaccepted({**found, "orders-0": {2}}, acceptances)
+
+
+@pytest.mark.parametrize("phases", [FORWARD, FORWARD[:2], ROLLBACK])
+def test_a_running_broker_that_stays_outside_the_isr_gets_advice_in_every_stage(phases):
+    step = next_step(in_dual_write(under_replicated={"orders-0": [2]}, isr_leaders=[1]), phases)
+    assert [reason.kind for reason in step.reasons] == [Wait.CATCHING_UP]
+    assert "restart the leader, broker 1," in step.all_reasons[-1]
+
+
+@pytest.mark.parametrize("is_still_registered", [True, False])
+def test_a_node_whose_check_fails_after_its_restart_is_not_starting(is_still_registered):
+    cluster = Cluster()
+    cluster.go(FORWARD, 7)
+    cluster.down = None if is_still_registered else 0
+    nodes = [
+        replace(node, runs=False, is_starting=True, error=ERROR) if node.node_id == 0 else node
+        for node in cluster.facts().nodes
+    ]
+    step = next_step(cluster.facts(nodes=nodes), FORWARD)
+    reason = step.no_effect or step.reasons[0]
+    assert (reason.kind, ERROR in reason) == (Wait.DIED, True)
+
+
+def test_the_last_error_of_a_log_has_its_innermost_exception():
+    assert (last_error(LOG), last_error("INFO started\n")) == (ERROR, "")
+
+
+def test_the_plans_log_command_is_not_run_at_every_poll(tmp_path):
+    (tmp_path / "1.log").write_text(LOG)
+    commands = {"hosts": {1: "h"}, "properties": "{id}", "restart": "true", "check": "false"}
+    brokers = Nodes(**commands, log="echo >> calls; cat {id}.log >&2  # docker logs does so")
+    plan = Plan(zookeeper="zk", brokers=brokers, controllers=Controllers(**commands, stop="true"))
+
+    async def errors():
+        node = ManagedNode(plan, tmp_path, Kind.BROKER, 1, None)
+        return [await node.last_error(), await node.last_error()]
+
+    frozen = trio.testing.MockClock()
+    assert (trio.run(errors, clock=frozen), (tmp_path / "calls").read_text()) == ([ERROR, ERROR], "\n")
