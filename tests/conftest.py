@@ -1,11 +1,11 @@
-"""Shared by all tests: the tiers, their order and their time, and the fixtures on real Kafka."""
+"""Shared by all tests: the tiers, their order, time and timeouts, and the fixtures on real Kafka."""
 
 from __future__ import annotations
 
 import gc
 import math
 import os
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -14,6 +14,7 @@ import pytest
 
 from pykraft.lab import jars
 from pykraft.lab.cluster import Lab
+from tests.timeouts import timeouts_of
 
 if TYPE_CHECKING:
     import trio
@@ -67,6 +68,12 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     if left_out := [item for item in items if tier_of(item) not in wanted]:
         config.hook.pytest_deselected(items=left_out)
     items[:] = sorted((item for item in items if tier_of(item) in wanted), key=lambda item: TIERS.index(tier_of(item)))
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object]:
+    with timeouts_of(item):
+        return (yield)
 
 
 def pytest_collection_finish() -> None:

@@ -36,7 +36,7 @@ class Serving:
 def serving(count=1, *, release="3.9", properties=None, **options):
     """Run brokers 1 to `count` behind the controller's rules. `options` go to `serve_clients`."""
     settings = {key.replace(".", "_"): value for key, value in (properties or {}).items()}
-    with controller(node_id=3000, release=release, broker_session_timeout_ms=60_000, **settings) as c:
+    with controller(node_id=3000, release=release, **settings) as c:
         address = HostPort.parse(c.address)
         brokers = {each: SimulatedBroker(each, c.cluster_id, address, release=release) for each in range(1, count + 1)}
         for broker in brokers.values():

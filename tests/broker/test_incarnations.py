@@ -35,7 +35,7 @@ def test_a_condition_that_would_always_be_true_is_rejected():
 
 
 def test_a_second_broker_with_the_same_id_is_rejected():
-    with controller(broker_session_timeout_ms=60_000) as c:
+    with controller() as c:
         first, second = broker_of(c), broker_of(c)
         with running([first]):
             first.wait_unfenced(DEADLINE_S)
@@ -101,6 +101,7 @@ def test_a_new_fetch_connection_sends_no_invalid_request():
     assert [each for each in fetches if "INVALID_REQUEST" in each.errors] == []
 
 
+@pytest.mark.expiry
 def test_a_topic_with_configs_and_assignments_is_created_at_the_new_leader():
     with quorum() as q, simulated_brokers(q, [7, 8]) as [broker, _]:
         q.leader.kill()

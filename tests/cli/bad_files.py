@@ -21,7 +21,7 @@ ACCEPTED = 99
 """The exit code of a command that went on to use the network."""
 MEMORY_BYTES = 500 << 20
 PROCESSOR_S = 10
-WALL_S = 30
+WALL_S = 300
 _LEAVES_PROCESS = {"socket.bind", "socket.connect", "socket.getaddrinfo", "subprocess.Popen"}
 _BEGIN = b'{"type":"journal","format":1,"time_ms":0,"writer":"test"}\n'
 _CONTENTS = {

@@ -19,9 +19,10 @@ from pykraft.raft import voter_changes
 from pykraft.testing import Controller, controller, serve_controller, simulated_brokers
 from tests.security.sasl_listeners import ADMIN, sasl
 from tests.server.client import connected, register
+from tests.timeouts import ELECTION
 
 CLUSTER_ID = "MkU3OEVBNTcwNTJENDM2Qg"
-QUICK: dict[str, Any] = {"cluster_id": CLUSTER_ID, "controller_quorum_election_timeout_ms": 150}
+QUICK: dict[str, Any] = {"cluster_id": CLUSTER_ID, **ELECTION}
 
 
 def join(node_id: int, known: Controller) -> Any:

@@ -50,6 +50,7 @@ def caught_up(live):
     return live.copy.directory
 
 
+@pytest.mark.expiry
 def test_follow_and_view_miss_and_repeat_nothing_in_a_failover(tmp_path):
     with quorum(**SNAPSHOTS) as q:
         addresses = [each.address for each in q.controllers.values()]

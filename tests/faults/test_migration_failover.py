@@ -44,6 +44,7 @@ def migrating_quorum(zookeeper: FakeZooKeeper, held_before: str) -> Iterator[Quo
 
 @pytest.mark.integration
 @pytest.mark.parametrize("state", [state.name for state in MigrationDriverState])
+@pytest.mark.expiry
 def test_the_active_controller_fails_in_each_state(state: str) -> None:
     """The first one before it does the work of the state, the second one in the middle of it."""
     zookeeper = fake_zookeeper()

@@ -151,6 +151,7 @@ def lose_the_majority(run, tmp_path):
 
 @pytest.mark.integration
 @pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.expiry
 def test_no_acknowledged_message_is_lost_in_silence(seed, tmp_path, capsys):
     with cluster(
         3, controllers=3, seed=seed + 1, broker_session_timeout_ms=SESSION_MS, replica_lag_time_max_ms=1000

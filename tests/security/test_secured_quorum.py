@@ -30,6 +30,7 @@ KEYS: dict[str, Any] = {"ssl_keystore_type": "PEM", "ssl_truststore_type": "PEM"
     ],
     ids=["certificates", "passwords"],
 )
+@pytest.mark.expiry
 def test_another_leader_is_elected(tmp_path: Path, settings: dict[str, Any]) -> None:
     files: dict[str, Any] = {
         "ssl_keystore_location": key_file(tmp_path),

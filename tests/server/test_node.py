@@ -45,6 +45,7 @@ from pykraft.server.quorum.driver import QuorumDriver
 from pykraft.server.storage import StorageError
 from pykraft.testing import serve_controller
 from tests.server.client import connected, create, fetch, header, heartbeat, register, registration
+from tests.timeouts import LONG_MS
 
 KAFKAS_DIRECTORY = Path(__file__).parent.parent / "data" / "log" / "controller-3.9.1"
 HELLO = ApiVersionsRequestData(client_software_name="a", client_software_version="1")
@@ -399,6 +400,7 @@ async def test_a_node_describes_the_properties_of_a_kafka_controller(node: Node)
         [result] = (await client.ask(request)).results
     static = {each.name: each.value for each in result.configs if each.config_source == 4}
     assert static == {
+        "broker.session.timeout.ms": str(LONG_MS),
         "process.roles": "controller",
         "node.id": "1",
         "broker.id": "1",

@@ -12,14 +12,11 @@ from pykraft.log.meta_properties import MetaProperties, write_meta_properties
 from pykraft.server.node import Node
 from pykraft.server.quorum.driver import QuorumDriver
 from pykraft.testing import serve_controller
+from tests.timeouts import FAILOVER
 
 CLUSTER: Final = "MkU3OEVBNTcwNTJENDM2Qg"
 DEADLINE_S: Final = 20
-QUICK: Final[dict[str, Any]] = {
-    "cluster_id": CLUSTER,
-    "controller_quorum_election_timeout_ms": 150,
-    "controller_quorum_fetch_timeout_ms": 1000,
-}
+QUICK: Final[dict[str, Any]] = {"cluster_id": CLUSTER, **FAILOVER}
 DIRECTORIES: Final = {node_id: bytes([node_id]) * 16 for node_id in range(1, 8)}
 
 

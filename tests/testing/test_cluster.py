@@ -182,6 +182,7 @@ def test_a_rule_that_no_client_meets_fails_the_test():
 
 
 @slow
+@pytest.mark.expiry
 def test_the_cluster_outlives_its_active_controller():
     with cluster(controllers=3, broker_session_timeout_ms=5000) as c:
         c.wait_leader(other_than=c.kill_leader())

@@ -15,8 +15,6 @@ from pykraft.server.events import EVENTS, EventName
 from pykraft.testing import FaultError, RejectedError, UnmetRuleError, WaitTimeoutError
 
 DEADLINE_S = 60
-STEADY = {"controller_quorum_fetch_timeout_ms": 120_000, "broker_session_timeout_ms": 120_000}
-"""No election and no fencing happens by itself, even on a loaded machine."""
 
 
 def members(handle):
@@ -88,15 +86,16 @@ def test_the_handles_agree(kind, is_async):
 
     async def main():
         if not is_async:
-            with getattr(testing, kind)(**STEADY) as h:
+            with getattr(testing, kind)() as h:
                 return await story(h, as_it_is)
-        async with getattr(testing, f"async_{kind}")(**STEADY) as h:
+        async with getattr(testing, f"async_{kind}")() as h:
             return await story(h, lambda result: result)
 
     assert asyncio.run(main()) == EXPECTED
 
 
 @pytest.mark.integration
+@pytest.mark.expiry
 def test_rules_and_waits_span_an_election(kraft_quorum, simulated_brokers):
     q = kraft_quorum
     simulated_brokers(1)
@@ -121,7 +120,6 @@ def test_rules_and_waits_span_an_election(kraft_quorum, simulated_brokers):
 
 
 @pytest.mark.integration
-@pytest.mark.kraft_quorum(**STEADY)
 def test_traffic_that_a_single_controller_would_not_see_uses_up_no_rule(kraft_quorum, simulated_brokers):
     q = kraft_quorum
     leader = q.leader
@@ -151,6 +149,7 @@ def test_traffic_that_a_single_controller_would_not_see_uses_up_no_rule(kraft_qu
 
 
 @pytest.mark.integration
+@pytest.mark.expiry
 def test_a_partition_isolates_the_leader_despite_other_rules(kraft_quorum):
     q = kraft_quorum
     alone = q.leader
@@ -161,7 +160,7 @@ def test_a_partition_isolates_the_leader_despite_other_rules(kraft_quorum):
 
 
 @pytest.mark.integration
-@pytest.mark.kraft_quorum(**STEADY)
+@pytest.mark.expiry
 def test_a_crash_hits_the_leader(kraft_quorum):
     q = kraft_quorum
     leader = q.leader

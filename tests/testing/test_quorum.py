@@ -19,6 +19,7 @@ from tests.waiting import until
 
 
 @pytest.mark.integration
+@pytest.mark.expiry
 def test_another_controller_goes_on_when_one_is_killed(kraft_quorum: Quorum) -> None:
     q = kraft_quorum
     with pykraft.testing.simulated_brokers(q.leader, [9]) as (broker,):
@@ -34,7 +35,6 @@ def test_another_controller_goes_on_when_one_is_killed(kraft_quorum: Quorum) -> 
 
 
 @pytest.mark.integration
-@pytest.mark.kraft_quorum(controller_quorum_fetch_timeout_ms=120_000)
 def test_an_election_can_be_called_while_all_run(kraft_quorum: Quorum) -> None:
     q = kraft_quorum
     addresses, epoch = [each.address for each in q.controllers.values()], q.leader.read(lambda image: image.epoch)
@@ -45,6 +45,7 @@ def test_an_election_can_be_called_while_all_run(kraft_quorum: Quorum) -> None:
 
 
 @pytest.mark.integration
+@pytest.mark.expiry
 def test_a_controller_that_is_cut_off_serves_nobody(kraft_quorum: Quorum) -> None:
     q = kraft_quorum
     alone = q.leader
@@ -60,6 +61,7 @@ def test_a_controller_that_is_cut_off_serves_nobody(kraft_quorum: Quorum) -> Non
 
 @pytest.mark.integration
 @pytest.mark.kraft_quorum(controllers=2)
+@pytest.mark.expiry
 def test_without_a_majority_nothing_is_acknowledged(kraft_quorum: Quorum) -> None:
     leader = kraft_quorum.leader
     (other,) = (each for each in kraft_quorum.controllers.values() if each is not leader)
@@ -86,6 +88,7 @@ def test_the_log_of_a_leader_without_a_high_watermark_is_not_taken_for_empty(rea
 
 
 @pytest.mark.integration
+@pytest.mark.expiry
 def test_a_change_at_an_isolated_leader_reaches_no_follower(kraft_quorum: Quorum) -> None:
     q = kraft_quorum
     with pykraft.testing.simulated_brokers(q, 1):
@@ -98,6 +101,7 @@ def test_a_change_at_an_isolated_leader_reaches_no_follower(kraft_quorum: Quorum
 
 
 @pytest.mark.integration
+@pytest.mark.expiry
 def test_set_up_succeeds_when_the_leader_crashes_after_the_commit(kraft_quorum: Quorum) -> None:
     q = kraft_quorum
     with pykraft.testing.simulated_brokers(q, 1):
@@ -110,6 +114,7 @@ def test_set_up_succeeds_when_the_leader_crashes_after_the_commit(kraft_quorum: 
 
 
 @pytest.mark.integration
+@pytest.mark.expiry
 def test_a_quorum_of_separately_started_controllers_keeps_its_released_members() -> None:
     ports = dict(enumerate(free_ports(HOST, 3), 1))
     voters = ",".join(f"{node_id}@{HOST}:{port}" for node_id, port in ports.items())

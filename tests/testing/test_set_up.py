@@ -16,7 +16,7 @@ def partitions(c, topic):
 @pytest.mark.integration
 @pytest.mark.parametrize("release", ["3.4", "4.4"])
 def test_every_operation(release, simulated_brokers):
-    with controller(release=release, num_partitions=2, broker_session_timeout_ms=120_000) as c:
+    with controller(release=release, num_partitions=2) as c:
         first, _, _ = simulated_brokers(3)
         unused = c.on("CreateTopics", error="NOT_CONTROLLER", optional=True)
         c.create_topic("default")

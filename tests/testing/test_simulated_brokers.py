@@ -31,7 +31,7 @@ def test_they_follow_the_metadata(release: str) -> None:
 
 @pytest.mark.integration
 def test_a_controlled_shutdown_moves_the_leaders_first() -> None:
-    with controller(broker_session_timeout_ms=60_000) as c, simulated_brokers(c, 3) as brokers:
+    with controller() as c, simulated_brokers(c, 3) as brokers:
         brokers[0].create_topic("orders", 6, 2)
         leaving, *others = brokers
         epoch = leaving.epoch
@@ -50,7 +50,7 @@ def test_a_controlled_shutdown_moves_the_leaders_first() -> None:
 
 @pytest.mark.integration
 def test_a_killed_broker_is_fenced_when_its_session_ends() -> None:
-    with controller(broker_session_timeout_ms=60_000) as c, simulated_brokers(c, 2) as brokers:
+    with controller() as c, simulated_brokers(c, 2) as brokers:
         brokers[0].create_topic("orders", 2, 2)
         brokers[0].kill()
         assert not c.read(lambda image: image.brokers[2].fenced)
@@ -76,7 +76,7 @@ def test_a_new_one_begins_with_the_snapshot(monkeypatch: pytest.MonkeyPatch) -> 
 
 @pytest.mark.integration
 def test_a_broker_killed_in_its_session_has_to_wait_for_its_end() -> None:
-    with controller(broker_session_timeout_ms=60_000) as c, simulated_brokers(c) as [broker]:
+    with controller() as c, simulated_brokers(c) as [broker]:
         broker.kill()
         broker.start()
         broker.wait(lambda each: each.refusals["DUPLICATE_BROKER_REGISTRATION"] > 0)
@@ -86,7 +86,7 @@ def test_a_broker_killed_in_its_session_has_to_wait_for_its_end() -> None:
 
 @pytest.mark.integration
 def test_groups_side_by_side_have_other_ids_and_those_one_after_the_other_the_same() -> None:
-    with controller(broker_session_timeout_ms=60_000) as c:
+    with controller() as c:
         for _ in range(2):
             with simulated_brokers(c, 2) as first, simulated_brokers(c, 1) as second:
                 assert [each.broker_id for each in (*first, *second)] == [2, 3, 4]

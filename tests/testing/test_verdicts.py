@@ -34,7 +34,6 @@ def test_simulated_brokers_join_the_quorum(kraft_quorum, simulated_brokers):
     assert {each.cluster_id for each in brokers} == {kraft_quorum.cluster_id}
 
 
-@pytest.mark.kraft_quorum(controller_quorum_fetch_timeout_ms=120_000)  # Broker 6 knows only the first leader.
 def test_the_fixture_takes_the_arguments_of_the_function(kraft_quorum, simulated_brokers):
     assert [each.broker_id for each in simulated_brokers(kraft_quorum, 2)] == [4, 5]
     assert [each.broker_id for each in simulated_brokers(kraft_quorum.leader, brokers=1)] == [6]
@@ -90,6 +89,7 @@ def test_a_simulated_broker_leaves_a_real_broker_its_id(c, simulated_brokers):
     assert simulated_brokers(1)[0].broker_id == 3
 
 
+@pytest.mark.expiry
 def test_a_simulated_broker_creates_a_topic_at_the_next_leader(kraft_quorum, simulated_brokers):
     [broker] = simulated_brokers(1)
     kraft_quorum.kill_leader()
@@ -97,7 +97,6 @@ def test_a_simulated_broker_creates_a_topic_at_the_next_leader(kraft_quorum, sim
     assert kraft_quorum.read(lambda image: image.topic_configs("t")) == {"retention.ms": "5"}
 
 
-@pytest.mark.kraft_controller(broker_session_timeout_ms=120_000)
 def test_two_brokers_with_one_id_are_two_incarnations(c, simulated_brokers):
     simulated_brokers([2])
     m = c.mark()

@@ -68,6 +68,7 @@ def test_a_request_can_be_sent_again(open_page: Open) -> None:
 
 
 @pytest.mark.integration
+@pytest.mark.expiry
 def test_a_quorum_shows_who_was_elected_by_whom(kraft_quorum: Quorum, open_page: Open) -> None:
     killed = kraft_quorum.kill_leader()
     leader = kraft_quorum.wait_leader(other_than=killed)
