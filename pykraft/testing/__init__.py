@@ -39,6 +39,7 @@ __all__ = [
     "NoKafkaError",
     "Quorum",
     "RejectedError",
+    "Replay",
     "Request",
     "RequestRule",
     "Rule",
@@ -59,6 +60,7 @@ __all__ = [
     "kafka_cluster",
     "kafka_migration",
     "quorum",
+    "replay",
     "serve_controller",
     "simulated_brokers",
     "small_zookeeper",
@@ -104,6 +106,7 @@ if TYPE_CHECKING:
     from pykraft.testing.migration_control import MigrationControl
     from pykraft.testing.quorum_handle import Quorum, quorum
     from pykraft.testing.real_kafka import KafkaCluster, NoKafkaError, kafka_cluster
+    from pykraft.testing.replay_handle import Replay, replay
     from pykraft.testing.simulated_group import StartBrokers, simulated_brokers
     from pykraft.testing.start import controller, serve_controller
     from pykraft.zookeeper.fake.server import FakeZooKeeper
@@ -143,6 +146,7 @@ else:
         "NoKafkaError": "pykraft.testing.real_kafka",
         "Quorum": "pykraft.testing.quorum_handle",
         "RejectedError": "pykraft.testing.errors",
+        "Replay": "pykraft.testing.replay_handle",
         "Request": "pykraft.journal.request",
         "RequestRule": "pykraft.faults.requests",
         "Rule": "pykraft.faults.rule",
@@ -163,6 +167,7 @@ else:
         "kafka_cluster": "pykraft.testing.real_kafka",
         "kafka_migration": "pykraft.testing.migration.start",
         "quorum": "pykraft.testing.quorum_handle",
+        "replay": "pykraft.testing.replay_handle",
         "serve_controller": "pykraft.testing.start",
         "simulated_brokers": "pykraft.testing.simulated_group",
         "small_zookeeper": "pykraft.zookeeper.fake.small_cluster",

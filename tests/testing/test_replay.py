@@ -13,8 +13,15 @@ from pykraft.log.batch import ControlRecordType
 from pykraft.log.errors import LogError
 from pykraft.log_tools.image_json import image_to_json
 from pykraft.protocol.messages.voters_record import VotersRecord
-from pykraft.testing import FaultError, RejectedError, UnmetRuleError, WaitTimeoutError, controller, simulated_brokers
-from pykraft.testing.replay_handle import replay
+from pykraft.testing import (
+    FaultError,
+    RejectedError,
+    UnmetRuleError,
+    WaitTimeoutError,
+    controller,
+    replay,
+    simulated_brokers,
+)
 from tests.log_tools.following import WAIT_S, follow
 from tests.log_tools.samples import CONTROLLER_DATA, DATA, dump_text, recorded
 
