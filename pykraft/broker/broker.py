@@ -232,6 +232,8 @@ class SimulatedBroker(BrokerState):
         if self._clients is None:
             raise SimulatedBrokerError(f"broker {self.broker_id} has no records to replicate: use cluster() instead")
         self._in_thread().call(setattr, self._clients.replica_fetcher, "is_enabled", is_enabled)
+        if is_enabled:
+            self._in_thread().call(self._clients.replicas.release_held)
 
     def shut_down(self, timeout_s: float = WAIT_TIMEOUT_S) -> None:
         """Stop the broker as SIGTERM would, with a controlled shutdown that moves its leaders to other brokers first.

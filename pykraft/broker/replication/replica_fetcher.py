@@ -46,8 +46,6 @@ class ReplicaFetcher:
     @is_enabled.setter
     def is_enabled(self, value: bool) -> None:
         self._broker.is_replication_paused = not value
-        if value:
-            self._replicas.release_held()
         self._end_links()
 
     @property

@@ -209,9 +209,21 @@ class ReplicaManager:
         self._failed.add(key)
         self._stop(key, self.partitions[key])
 
-    def release_held(self) -> None:
-        """Let the `held` replicas fetch."""
-        held, self.held = self.held, set()
+    def hold(self, keys: Collection[TopicPartition]) -> None:
+        """Add followers to the `held` replicas; the broker need not have them yet."""
+        for key in keys:
+            replica = self.partitions.get(key)
+            if replica is None or not replica.is_leader:
+                self.held.add(key)
+            if replica is not None and (session := self.sessions.get(replica.state.leader)) and key in session.replicas:
+                session.remove(key)
+                session.on_news()
+        self.changed.notify()
+
+    def release_held(self, keys: Collection[TopicPartition] | None = None) -> None:
+        """Let some `held` replicas fetch, or all."""
+        held = set(self.held) if keys is None else self.held.intersection(keys)
+        self.held -= held
         for key in held:
             if (replica := self.partitions.get(key)) is not None:
                 self._fetch(key, replica)
