@@ -43,6 +43,7 @@ NewRelease: TypeAlias = Annotated[str | None, _about("come back as this Kafka re
 ApiVersions: TypeAlias = Annotated[
     dict[str, Number] | None, _about("come back with these highest API versions, such as {Metadata = 6}")
 ]
+Partitions: TypeAlias = Annotated[dict[str, list[Number]], _about("partitions by topic, such as {orders = [0, 1]}")]
 Configs: TypeAlias = Annotated[dict[str, str | int | float | bool] | None, _about("topic configs")]
 
 
@@ -321,6 +322,34 @@ class MoveCoordinator(Fault, frozen=True, kw_only=True):
     load_s: Annotated[Seconds, _about("respond with COORDINATOR_LOAD_IN_PROGRESS for this time")] = 0.0
 
 
+class ElectLeaders(Fault, frozen=True, kw_only=True):
+    """The preferred replicas become the leaders, as with `kafka-leader-election`."""
+
+    sentence = "{subject} gets a leader by election"
+    partitions: Partitions
+    unclean: Annotated[bool, _about("for offline partitions, elect any running replica instead")] = False
+
+
+class OfReplicas(Fault, frozen=True, kw_only=True):
+    """A fault of some replicas of one broker."""
+
+    broker: Annotated[Number, _about("the broker id")]
+    partitions: Partitions
+
+
+class HoldReplicas(OfReplicas, frozen=True):
+    """Followers stop fetching, and leave their ISRs at once. They stay behind, also after a restart, until
+    `release_replicas` or the broker's `resume_replication`."""
+
+    sentence = "broker {broker} falls behind in {subject}"
+
+
+class ReleaseReplicas(OfReplicas, frozen=True):
+    """Followers that are held, or were out of sync in a recorded log, catch up."""
+
+    sentence = "broker {broker} catches up in {subject}"
+
+
 class Reassign(OfPartitions, frozen=True, kw_only=True):
     """A reassignment begins."""
 
@@ -369,6 +398,15 @@ class DeleteTopic(Fault, frozen=True, kw_only=True):
     topic: Annotated[str, _about("the topic")]
 
 
+class AlterConfigs(Fault, frozen=True, kw_only=True):
+    """A topic's configs change."""
+
+    sentence = "the configs of topic {topic} change"
+    topic: Annotated[str, _about("the topic")]
+    configs: Configs = None
+    delete: Annotated[list[str] | None, _about("the configs that go back to their defaults")] = None
+
+
 class On(Lasting, frozen=True, kw_only=True):
     """A rule for requests, with the options of `on`, as a step of a schedule."""
 
@@ -395,7 +433,7 @@ FAULTS: Final[Mapping[str, type[Fault]]] = MappingProxyType({
         Kill, ShutDown, PowerOff, Restart, Start, RollingRestart, AddBroker, RemoveBroker, KillController, FailLogDir,
         Freeze, Slow, StaleMetadata, EmptyMetadata, CloseIdleConnections, HoldFetches, PauseReplication, CutOff,
         SeparateBrokers, Isolate, MoveLeader, MoveCoordinator, Reassign, DeleteRecords, RecreateTopic, CreateTopic,
-        CreatePartitions, DeleteTopic,
+        CreatePartitions, DeleteTopic, AlterConfigs, ElectLeaders, HoldReplicas, ReleaseReplicas,
     )
 })  # fmt: skip
 

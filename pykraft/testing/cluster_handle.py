@@ -361,7 +361,7 @@ class Cluster(Quorum):
         for each in shape.fenced:
             self.brokers[each].shut_down(START_TIMEOUT_S)
         self._call(lambda node: node.writer.write(lambda ctx: load_shape(ctx, shape), name="load"))
-        self._after_change(METADATA_TIMEOUT_S + self.broker_session_timeout_ms / 1000)
+        self._after_change(METADATA_TIMEOUT_S + shape.load_timeout_s)
 
     def _wait_for_brokers(self, timeout_s: float) -> None:
         wanted = self.brokers.keys()

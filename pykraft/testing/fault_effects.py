@@ -28,6 +28,7 @@ from pykraft.testing.cluster_brokers import ClusterBrokers
 from pykraft.testing.errors import ControllerError, RejectedError, WaitTimeoutError
 from pykraft.testing.fault_targets import Found, Targets, all_partitions
 from pykraft.testing.quorum_handle import Quorum
+from pykraft.testing.replica_effects import drop_from_isrs, elect, listed, named
 
 WAIT_S: Final = 60.0
 """For a broker to serve, for its replicas to catch up, and for a reassignment; a session timeout comes on top."""
@@ -392,20 +393,30 @@ class FaultEffects:
             replicas = each.state.replicas
             order = [to, *(b for b in replicas if b != to)][: len(replicas)]
             self._handle.reassign(each.topic, each.key.partition, order)
-        keys, failed = {each.key for each, _ in moves}, []
+        keys = {each.key for each, _ in moves}
         self._wait(
             lambda: not any(each.state.is_reassigning for each in self.targets.everything() if each.key in keys),
             "the new leaders have their replicas",
         )
-        for each, _ in moves:
-            try:
-                self._handle.elect_leader(each.topic, each.key.partition)
-            except RejectedError as error:
-                if error.code is not ErrorCode.ELECTION_NOT_NEEDED:
-                    failed.append(error)
-        if failed and len(failed) == len(moves):
-            raise failed[0]
-        return f"{len(failed)} of {len(moves)} leaders stayed: {failed[0]}" if failed else None
+        return elect(self._handle, [each for each, _ in moves], unclean=False)
+
+    @plan.register
+    def _elect_leaders(self, fault: f.ElectLeaders) -> Effect:
+        found = listed(self.targets, fault.partitions)
+        return Effect(named(found), (), partial(elect, self._handle, found, unclean=fault.unclean))
+
+    @plan.register
+    def _of_replicas(self, fault: f.OfReplicas) -> Effect:
+        found, replicas = listed(self.targets, fault.partitions), self._brokers[fault.broker].serve_clients().replicas
+        keys = [each.key for each in found]
+
+        def hold() -> None:
+            self._brokers.call(replicas.hold, keys)
+            drop = partial(self._brokers.call, drop_from_isrs, self._brokers, fault.broker, keys)
+            self._wait(lambda: drop() or not self._handle.is_active, "the replicas have left their ISRs")
+
+        release = partial(self._brokers.call, replicas.release_held, keys)
+        return Effect(named(found), (fault.broker,), hold if isinstance(fault, f.HoldReplicas) else release)
 
     # -- topics ------------------------------------------------------------------------------------------------------
 
@@ -460,6 +471,11 @@ class FaultEffects:
     @plan.register
     def _delete_topic(self, fault: f.DeleteTopic) -> Effect:
         return Effect("", (), partial(self._delete, fault.topic))
+
+    @plan.register
+    def _alter_configs(self, fault: f.AlterConfigs) -> Effect:
+        configs = {**dict.fromkeys(fault.delete or ()), **(fault.configs or {})}
+        return Effect("", (), partial(self._handle.alter_configs, configs, topic=fault.topic))
 
     @plan.register
     def _create_topic(self, fault: f.CreateTopic) -> Effect:

@@ -10,7 +10,16 @@ from pykraft.chaos.schedule import Schedule, Step
 from pykraft.faults.errors import FaultError
 from pykraft.testing.fault_injector import FaultInjector, InjectedFault
 
-_IN_ORDER = (f.CreateTopic, f.CreatePartitions, f.DeleteTopic, f.Reassign, f.AddBroker, f.On)
+_IN_ORDER = (
+    f.CreateTopic,
+    f.CreatePartitions,
+    f.DeleteTopic,
+    f.Reassign,
+    f.AlterConfigs,
+    f.HoldReplicas,
+    f.AddBroker,
+    f.On,
+)
 """Later steps build on these, and they take no time to speak of."""
 
 

@@ -63,7 +63,7 @@ CLUSTER = "cluster --port 0"
 SERVE = f"log serve {RELEASED}/data --isolate"
 CLIENT = f"{STATUS} --command-config"
 LIVE = ("history", "diagnose", "stats", "dump", "image", "verify", "view", "follow", "fetch --to copy")
-LIVE += ("export --parquet tables", "compare data")
+LIVE += ("schedule --from 0", "export --parquet tables", "compare data")
 READERS = [
     *each("properties", "BAD", "controller"),
     *each("preflight", "--properties BAD", "migration preflight", DIFF),
@@ -109,7 +109,7 @@ READERS = [
             "image LOG", "dump LOG", "verify LOG", "explain LOG 0", "bisect LOG true", "edit LOG copy",
             "view LOG --export page.html", "serve LOG", "export LOG --parquet tables",
             "history LOG", "diagnose LOG", "stats LOG", "compare LOG LOG", "follow LOG",
-            "recover LOG --to copy",
+            "recover LOG --to copy", "schedule LOG --from 0",
         )
     ),
     Reader("lab", "lab down --data BAD", "BAD/lab.json"),

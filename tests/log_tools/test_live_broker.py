@@ -28,6 +28,7 @@ TIMEOUT_S = 90.0
 TOPICS = {"during-dual-write": 3, "orders": 8, "payments.v1": 3, "under_score": 3}
 
 
+@pytest.mark.nightly
 def test_a_broker_answers_from_a_recorded_log(lab: Lab) -> None:
     folder = lab.folder / "serve"
     folder.mkdir(parents=True)

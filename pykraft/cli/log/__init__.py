@@ -18,6 +18,7 @@ TASKS: Final = {
     },
     "replay, copy and recover": {
         "serve": ("log.serve", "serve a recorded log to live brokers, as a read-only controller"),
+        "schedule": ("log.schedule", "turn an incident into a schedule of faults for `pykraft chaos`"),
         "fetch": ("log.fetch", "save a copy of the log of a running quorum"),
         "recover": ("log.recover", "write a controller's directory from what is left of a quorum without a majority"),
         "edit": ("log.edit", "copy a log and drop records, change node ids or hosts, or anonymise it"),

@@ -31,6 +31,8 @@ from pykraft.testing.cluster_layout import SESSION_TIMEOUT_MS, BrokerPlace, brok
 
 REPLICAS_PER_MS: Final = 3
 """The brokers share one thread, which loads at least this many replicas in a millisecond, also on a busy machine."""
+LOAD_PATIENCE: Final = 20
+"""A start fails only if the loading takes this many times as long."""
 NAMES_SHOWN_MAX: Final = 8
 _OF_THE_MACHINE: Final = (
     "listeners", "advertised.listeners", "listener.*", "ssl.*", "sasl.*", "max.connections.per.ip.overrides",
@@ -67,6 +69,7 @@ class Shape:
             self._let_brokers_in()
         elif image.acls:
             self._settings |= {"authorizer.class.name": STANDARD_AUTHORIZER, "super.users": ANONYMOUS}
+        self.session_timeout_ms = SESSION_TIMEOUT_MS
         self._allow_for_size()
         self.left_out += self._other_differences()
 
@@ -149,8 +152,10 @@ class Shape:
     def _allow_for_size(self) -> None:
         topics = self.image.topics_by_id.values()
         load_ms = sum(len(state.replicas) for each in topics for state in each.partitions.values()) // REPLICAS_PER_MS
+        self.load_timeout_s = LOAD_PATIENCE * load_ms / 1000
         if load_ms > SESSION_TIMEOUT_MS // 2:
-            timeout_ms = str(SESSION_TIMEOUT_MS + load_ms)
+            self.session_timeout_ms += load_ms
+            timeout_ms = str(self.session_timeout_ms)
             self._settings |= {"broker.session.timeout.ms": timeout_ms, "replica.lag.time.max.ms": timeout_ms}
 
     def _other_differences(self) -> Iterator[str]:

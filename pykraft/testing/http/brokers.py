@@ -133,7 +133,9 @@ class OneFault(Arguments):
     fault: Annotated[Int32, about("the fault's number")]
 
 
-_EXAMPLES: Final[dict[str, object]] = {"broker": 2, "topic": "orders", "replicas": [3, 1, 2], "count": 4}
+_EXAMPLES: Final[dict[str, object]] = {
+    "broker": 2, "topic": "orders", "replicas": [3, 1, 2], "count": 4, "partitions": {"orders": [0]},
+}  # fmt: skip
 """For the required options of faults."""
 
 

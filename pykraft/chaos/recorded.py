@@ -1,0 +1,320 @@
+"""Turns the incident in a recorded log into a schedule for the cluster from that log.
+
+The log has effects, not causes. A broker that is fenced and returns without a new registration was frozen, and any
+other was killed, unless it began a controlled shutdown. A replica is held if the log shows it out of sync while it
+could have caught up: on pykraft's brokers, with their empty partitions, it would do so at once.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+from pykraft.chaos.faults import SECONDS_MAX, fault_named
+from pykraft.chaos.schedule import STEPS_MAX, Schedule, Step
+from pykraft.controller.secrets import is_secret_config
+from pykraft.faults.errors import FaultError
+from pykraft.image.delta import MetadataDelta
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.image.model import NO_LEADER, BrokerRegistration, PartitionRegistration, ResourceType
+from pykraft.log_tools.changes import is_unclean
+from pykraft.log_tools.playback import Playback
+from pykraft.log_tools.points import Window
+from pykraft.log_tools.recorded import Progress, RecordedLog
+
+GAP_S: Final = 10.0
+"""By default, quiet periods are cut to this."""
+CATCH_UP_MS: Final = 5_000
+"""A replica that has joined its ISR within this time needs no steps of its own."""
+TOGETHER_MS: Final = 1_000
+"""A controller writes the partition changes that follow from a fencing within this time before it."""
+_SETTLE_S: Final = {"start": 2.5, "shut_down": 2.0, "add_broker": 2.0, "fail_log_dir": 2.0}
+"""The time that a step needs to take effect, where it is not a second or a broker session."""
+_STOPS: Final = ("kill", "freeze")
+_IN_BULK: Final = ("reassign", "create_topic", "create_partitions", "delete_topic", "alter_configs", "hold_replicas")
+"""Several of these in a row need no time between them."""
+
+
+@dataclass(eq=False)
+class _Event:
+    """A fault at a position in the log. One that is the `end` of another has no step of its own."""
+
+    position: float
+    time_ms: int
+    name: str
+    options: dict[str, Any]
+    end: _Event | None = None
+    is_end: bool = False
+    at_s: float = 0.0
+
+
+@dataclass
+class _Lag:
+    """A replica's time outside the ISR. From `enabled_ms` on, its broker and a leader were there for it to catch up.
+
+    `is_held` says that the cluster from the log holds it already.
+    """
+
+    position: float
+    time_ms: int
+    enabled_ms: int | None = None
+    has_dropped_out: bool = False
+    is_slow: bool = False
+    is_held: bool = False
+
+
+@dataclass
+class _Broker:
+    """`outage` is the fault that keeps a fenced broker down, unless it was down from the beginning."""
+
+    is_up: bool = False
+    is_known: bool = False
+    has_registered: bool = False
+    has_new_disk: bool = False
+    outage: _Event | None = None
+    lags: dict[tuple[str, int], _Lag] = field(default_factory=dict)
+    leaderless: set[tuple[str, int]] = field(default_factory=set)
+
+
+def recorded_schedule(
+    log: RecordedLog, first: int, last: int, session_s: float, gap_s: float = GAP_S, progress: Progress | None = None
+) -> Schedule:
+    """Return what happened after offset `first` and through `last`, for a cluster with the state at `first`.
+
+    Steps keep their recorded distance up to `gap_s`, and get the time that each needs on a cluster whose broker
+    session is `session_s`. Raises FaultError for too many steps, LogError, OSError.
+    """
+    playback = Playback(log, Window(first + 1, last), progress, is_whole=False)
+    incident = _Incident(log.image(first))
+    for step in playback.entries():
+        if isinstance(step, list):
+            for offset, time_ms, topic, number, before, after in step:
+                if offset > first:
+                    incident.at(offset, time_ms).on_partition((topic.name, number), before, after)
+        elif playback.image.offset > first:
+            incident.at(step.offset, step.time_ms).on_delta(step.delta, step.image)
+    events = _merged(incident.finish())
+    duration_s = _place(events, session_s, gap_s)
+    steps = tuple(_step(each) for each in events if not each.is_end) if duration_s <= SECONDS_MAX else ()
+    if len(steps) > STEPS_MAX or duration_s > SECONDS_MAX:
+        raise FaultError(
+            f"this part of the log needs {len(events)} steps in {duration_s:.0f} s, and a schedule has at most"
+            f" {STEPS_MAX} in {SECONDS_MAX:.0f} s: choose a shorter part"
+        )
+    description = f"Offsets {first + 1} to {last} of a recorded log, for the cluster from that log at offset {first}."
+    return Schedule(log.root.name, description, duration_s, steps)
+
+
+class _Incident:
+    """Collects the events in the changes of a log."""
+
+    def __init__(self, image: MetadataImage) -> None:
+        self._events: list[_Event] = []
+        self._position, self._time_ms = float(image.offset), 0
+        self._brokers = defaultdict[int, _Broker](_Broker)
+        for key, each in image.brokers.items():
+            self._brokers[key] = _Broker(is_up=not each.fenced, is_known=True)
+        for topic in image.topics_by_id.values():
+            for number, state in topic.partitions.items():
+                self._follow_lags((topic.name, number), state, state)
+        for broker in self._brokers.values():
+            for lag in broker.lags.values():
+                lag.is_held = lag.is_slow = broker.is_up
+
+    def at(self, offset: int, time_ms: int) -> _Incident:
+        """Go to the record whose changes come next."""
+        self._position, self._time_ms = offset, time_ms
+        return self
+
+    def _add(self, name: str, **options: Any) -> _Event:
+        self._events.append(_Event(self._position, self._time_ms, name, options))
+        return self._events[-1]
+
+    def finish(self) -> list[_Event]:
+        """Return all events in order."""
+        for key, broker in self._brokers.items():
+            for name, lag in broker.lags.items():
+                lag.is_slow |= lag.enabled_ms is not None
+                self._hold(key, name, lag)
+        return sorted(self._events, key=lambda each: each.position)
+
+    def on_delta(self, delta: MetadataDelta, image: MetadataImage) -> None:
+        """Take a change of anything but the leader and ISR of one partition."""
+        for key, before in delta.brokers.items():
+            self._on_broker(key, before, image.brokers.get(key))
+        created = set()
+        for topic_id, change in delta.topics.items():
+            if change.removed is not None:
+                self._add("delete_topic", topic=change.name)
+                for number, state in change.removed.partitions.items():
+                    self._follow_lags((change.name, number), state, None)
+            if (topic := image.topics_by_id.get(topic_id)) is None:
+                continue
+            new = sorted(number for number, before in change.partitions.items() if before is None)
+            assignments = [[*topic.partitions[number].replicas] for number in new]
+            if not change.existed and new:
+                configs = _without_secrets(dict(image.topic_configs(topic.name)))
+                self._add("create_topic", topic=topic.name, assignments=assignments, configs=configs or None)
+                created.add(topic.name)
+            elif new:
+                self._add("create_partitions", topic=topic.name, count=len(topic.partitions), assignments=assignments)
+            for number, earlier in change.partitions.items():
+                self.on_partition((topic.name, number), earlier or topic.partitions[number], topic.partitions[number])
+        for (kind, name), old in delta.configs.items():
+            if kind == ResourceType.TOPIC and name in image.topics_by_name and name not in created:
+                now = image.topic_configs(name)
+                configs = _without_secrets({key: value for key, value in now.items() if (old or {}).get(key) != value})
+                if (deleted := sorted((old or {}).keys() - now.keys())) or configs:
+                    self._add("alter_configs", topic=name, configs=configs or None, delete=deleted or None)
+
+    # -- brokers -----------------------------------------------------------------------------------------------------
+
+    def _on_broker(self, key: int, before: BrokerRegistration | None, after: BrokerRegistration | None) -> None:
+        broker = self._brokers[key]
+        is_new = after is not None and (before is None or before.incarnation_id != after.incarnation_id)
+        is_up = after is not None and not after.fenced and not after.in_controlled_shutdown
+        if broker.is_up and (is_new or not is_up):
+            self._stop(key, "shut_down" if after and not is_new and after.in_controlled_shutdown else "kill")
+        if after is None:
+            return
+        old = set(before.directories if before else ())
+        if is_new:
+            broker.has_registered = True
+            broker.has_new_disk |= bool(old and after.directories) and old.isdisjoint(after.directories)
+        elif before is not None:
+            for each in old.difference(after.directories):
+                self._add("fail_log_dir", broker=key, directory=before.directories.index(each))
+                self._explain_lags(key)
+        if is_up and not broker.is_up:
+            self._come_back(key, after)
+
+    def _stop(self, key: int, name: str) -> None:
+        broker = self._brokers[key]
+        broker.is_up = broker.has_registered = broker.has_new_disk = False
+        broker.outage = self._add(name, broker=key)
+        self._explain_lags(key)
+        for each in self._brokers.values():  # The order of a stop and a return to the ISR decides what goes offline.
+            for lag in each.lags.values():
+                lag.is_slow |= lag.enabled_ms is not None
+        for lag in broker.lags.values():
+            lag.enabled_ms = None
+
+    def _explain_lags(self, key: int) -> None:
+        """Put the replicas that have just left their ISRs down to the broker's fault."""
+        for lag in self._brokers[key].lags.values():
+            if lag.has_dropped_out and self._time_ms - lag.time_ms <= TOGETHER_MS:
+                lag.position, lag.enabled_ms, lag.has_dropped_out, lag.is_slow = (
+                    self._position + 0.5,
+                    None,
+                    False,
+                    False,
+                )
+
+    def _come_back(self, key: int, registration: BrokerRegistration) -> None:
+        broker = self._brokers[key]
+        options = {"empty_disk": True} if broker.has_new_disk else {}
+        if not broker.is_known:
+            self._add("add_broker", broker=key, rack=registration.rack)
+        elif broker.outage is None:
+            self._add("start", broker=key, **options)
+        else:
+            if broker.outage.name == "kill" and not broker.has_registered:
+                broker.outage.name = "freeze"
+            broker.outage.options |= options
+            broker.outage.end = self._add("start")
+            broker.outage.end.is_end = True
+        broker.is_up = broker.is_known = True
+        for name, lag in broker.lags.items():
+            lag.enabled_ms = None if name in broker.leaderless else self._time_ms
+
+    # -- partitions --------------------------------------------------------------------------------------------------
+
+    def on_partition(self, name: tuple[str, int], before: PartitionRegistration, after: PartitionRegistration) -> None:
+        """Take a change of a partition."""
+        if (target := _target(after)) != _target(before):
+            self._add("reassign", topic=name[0], partition=name[1], replicas=target)
+        elif is_unclean(before, after):
+            self._add("elect_leaders", partitions={name[0]: [name[1]]}, unclean=True)
+        elif before.leader != after.leader == after.preferred_replica and before.leader in after.isr:
+            self._add("elect_leaders", partitions={name[0]: [name[1]]})
+        self._follow_lags(name, before, after)
+
+    def _follow_lags(
+        self, name: tuple[str, int], before: PartitionRegistration, after: PartitionRegistration | None
+    ) -> None:
+        """Begin and end the lags of a partition; `after` is None if it is deleted."""
+        behind = () if after is None else [each for each in after.replicas if each not in after.isr]
+        for key in {*before.replicas, *behind}:
+            broker = self._brokers[key]
+            if after is not None and key in behind:
+                lag = broker.lags.get(name)
+                if lag is None:
+                    has_dropped_out = key in before.isr and broker.is_up
+                    # A new replica must be held before its reassignment begins.
+                    lag = broker.lags[name] = _Lag(self._position - 0.25, self._time_ms, None, has_dropped_out)
+                if after.leader == NO_LEADER:
+                    broker.leaderless.add(name)
+                    lag.enabled_ms = None
+                else:
+                    broker.leaderless.discard(name)
+                    lag.enabled_ms = (lag.enabled_ms or self._time_ms) if broker.is_up else None
+            elif (lag := broker.lags.pop(name, None)) is not None:
+                broker.leaderless.discard(name)
+                lag.is_slow |= lag.enabled_ms is not None and self._time_ms - lag.enabled_ms > CATCH_UP_MS
+                if self._hold(key, name, lag) and after is not None and key in after.isr:
+                    self._add("release_replicas", broker=key, partitions={name[0]: [name[1]]})
+
+    def _hold(self, key: int, name: tuple[str, int], lag: _Lag) -> bool:
+        """Add the step that holds a replica if it needs one, and return whether the replica is held."""
+        is_needed = (lag.is_slow or lag.has_dropped_out) and self._brokers[key].is_known
+        if is_needed and not lag.is_held:
+            options = {"broker": key, "partitions": {name[0]: [name[1]]}}
+            self._events.append(_Event(lag.position, lag.time_ms, "hold_replicas", options))
+        return is_needed
+
+
+def _target(state: PartitionRegistration) -> list[int]:
+    return [each for each in state.replicas if each not in state.removing_replicas]
+
+
+def _without_secrets(configs: dict[str, str]) -> dict[str, str]:
+    return {key: value for key, value in configs.items() if not is_secret_config(ResourceType.TOPIC, key)}
+
+
+def _merged(events: list[_Event]) -> list[_Event]:
+    """Join the events that differ only in their partitions, and follow each other within a moment."""
+    found: list[_Event] = []
+    recent: dict[tuple[object, ...], _Event] = {}
+    for each in events:
+        if "partitions" not in each.options or (found and found[-1].name != each.name):
+            recent.clear()
+        first = recent.get(kind := (each.options.get("broker"), each.options.get("unclean")))
+        if first is not None and each.time_ms - first.time_ms <= TOGETHER_MS:
+            for topic, numbers in each.options["partitions"].items():
+                first.options["partitions"].setdefault(topic, []).extend(numbers)
+        else:
+            found.append(each)
+            if "partitions" in each.options:
+                recent[kind] = each
+    return found
+
+
+def _place(events: list[_Event], session_s: float, gap_s: float) -> float:
+    """Give each event its time in the schedule, and return the schedule's duration."""
+    at_s, before = 1.0, None
+    for each in events:
+        if before is not None:
+            recorded_s = min(gap_s, (each.time_ms - before.time_ms) / 1000) if before.time_ms else 0.0
+            at_s += max(recorded_s, 0.0 if before.name == each.name in _IN_BULK else _settle_s(before, session_s))
+        each.at_s, before = round(at_s, 1), each
+    return round(at_s + (0.0 if before is None else _settle_s(before, session_s)) + 1.0, 1)
+
+
+def _settle_s(event: _Event, session_s: float) -> float:
+    return session_s + 1.0 if event.name in _STOPS else _SETTLE_S.get(event.name, 1.0)
+
+
+def _step(event: _Event) -> Step:
+    lasts = {} if event.end is None else {"for_s": round(event.end.at_s - event.at_s, 1)}
+    return Step(event.at_s, fault_named(event.name, event.options | lasts))

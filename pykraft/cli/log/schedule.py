@@ -1,0 +1,61 @@
+"""`pykraft log schedule`."""
+
+from __future__ import annotations
+
+import argparse
+import json
+import sys
+import tomllib
+
+from pykraft.chaos.recorded import GAP_S, recorded_schedule
+from pykraft.cli.common import DONE, UsageError, json_option, say
+from pykraft.cli.log.common import log_argument, opened, skip_unknown_option
+from pykraft.cli.log.points import window_options
+from pykraft.cli.progress import Bar
+from pykraft.log_tools import lookup
+from pykraft.log_tools.formatting import counted
+
+
+def add_schedule(parser: argparse.ArgumentParser) -> None:
+    """Arguments of `schedule`."""
+    parser.epilog = (
+        "example: pykraft log schedule /var/kafka/metadata --from 03:10:00 --until 03:40:00 > night.toml\n"
+        "Run it with `pykraft chaos --from-log LOG --until 03:10:00 --schedule night.toml -- COMMAND`. It has the"
+        " brokers' stops and starts, failed log directories, lagging followers, elections, reassignments, and the"
+        " changes of topics and their configs."
+    )
+    log_argument(parser, live=True)
+    window_options(parser, "required: the cluster starts with the state at")
+    parser.add_argument(
+        "--max-gap", type=float, default=GAP_S, metavar="SECONDS",
+        help="cut the quiet time between two steps to this (default: %(default)g)",
+    )  # fmt: skip
+    skip_unknown_option(parser)
+    json_option(parser, "print the schedule as one JSON object instead of TOML")
+    parser.set_defaults(func=run_schedule)
+
+
+def run_schedule(options: argparse.Namespace) -> int:
+    """Print the schedule."""
+    from pykraft.testing.from_log.shape import Shape
+    from pykraft.testing.from_log.source import recorded_image
+
+    if not options.max_gap >= 0:
+        raise UsageError(f"--max-gap {options.max_gap}: give 0 or more seconds")
+    log = opened(options)
+    if options.start is None:
+        raise UsageError("give --from, a point before the incident; `pykraft log diagnose` says when it began")
+    image = recorded_image(log, options.start)
+    last = log.image(lookup.offset_at(log, options.until)).offset
+    if last < image.offset:
+        raise UsageError(f"the range is empty: {options.start} is after {options.until}")
+    with Bar("replay") as bar:
+        session_s = Shape(image).session_timeout_ms / 1000
+        schedule = recorded_schedule(log, image.offset, last, session_s, options.max_gap, bar)
+    text = schedule.to_toml()
+    sys.stdout.write(json.dumps(tomllib.loads(text)) + "\n" if options.json else text)
+    say(
+        f"{counted(len(schedule.steps), 'step')} in {schedule.duration_s:g} s, for a cluster with"
+        f" --from-log and --until {image.offset}"
+    )
+    return DONE

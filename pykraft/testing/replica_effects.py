@@ -1,0 +1,65 @@
+"""Carries out the faults that name single replicas and partitions, as those of a recorded incident do."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+from pykraft.broker.replication.partition import Follower
+from pykraft.faults.errors import FaultError
+from pykraft.image.model import TopicPartition
+from pykraft.protocol.errors import ErrorCode
+from pykraft.testing.cluster_brokers import ClusterBrokers
+from pykraft.testing.errors import RejectedError
+from pykraft.testing.fault_targets import Found, Targets
+from pykraft.testing.quorum_handle import Quorum
+
+NAMES_SHOWN_MAX: Final = 3
+
+
+def listed(targets: Targets, partitions: Mapping[str, Sequence[int]]) -> list[Found]:
+    """Return the partitions with these numbers by topic. Raises FaultError if one does not exist."""
+    known = {(each.topic, each.key.partition): each for each in targets.everything()}
+    names = [(topic, number) for topic, numbers in partitions.items() for number in numbers]
+    if not names:
+        raise FaultError("partitions is empty: give numbers by topic, such as {orders = [0, 1]}")
+    for topic, number in (each for each in names if each not in known):
+        raise FaultError(f"the cluster has no partition {topic}-{number}")
+    return [known[each] for each in names]
+
+
+def named(found: Sequence[Found]) -> str:
+    """Name a few partitions, or count them."""
+    return ", ".join(map(str, found)) if len(found) <= NAMES_SHOWN_MAX else f"{len(found)} partitions"
+
+
+def drop_from_isrs(brokers: ClusterBrokers, broker_id: int, keys: Sequence[TopicPartition]) -> bool:
+    """Make leaders forget the position of a follower that no longer fetches, so that they drop it from their ISRs
+    without waiting for a record that it lacks. Returns whether all have that can. Call this in the brokers' thread."""
+    is_done = True
+    for broker in (each for each in brokers if each.running and not each.is_cut_off):
+        replicas = broker.serve_clients().replicas
+        for leader in (replicas.partitions[key] for key in keys if key in replicas.partitions):
+            if (follower := leader.followers.get(broker_id)) is None:
+                continue
+            if follower.presence is not None and follower.presence.is_waiting:
+                is_done = False
+            elif broker_id in leader.state.isr:
+                leader.followers[broker_id], is_done = Follower(-math.inf), False
+                replicas.check_isr_by(leader, -math.inf)
+    return is_done
+
+
+def elect(handle: Quorum, found: Sequence[Found], *, unclean: bool) -> str | None:
+    """Hold an election for each partition, and return a note if some failed. Raises RejectedError if all did."""
+    failed = []
+    for each in found:
+        try:
+            handle.elect_leader(each.topic, each.key.partition, unclean=unclean)
+        except RejectedError as error:
+            if error.code is not ErrorCode.ELECTION_NOT_NEEDED:
+                failed.append(error)
+    if failed and len(failed) == len(found):
+        raise failed[0]
+    return f"{len(failed)} of {len(found)} leaders stayed: {failed[0]}" if failed else None
