@@ -41,10 +41,10 @@ from pykraft.migration_tools.orchestrator.node_properties import (
     parse,
 )
 from pykraft.migration_tools.orchestrator.plan import Plan, PlanError
-from pykraft.migration_tools.orchestrator.state import ClusterState, NodeState, is_seen
+from pykraft.migration_tools.orchestrator.state import ClusterState, NodeState, has_stopped_voter, is_seen
 from pykraft.migration_tools.orchestrator.steps import FORWARD, Phase, changes_left, is_new
 from pykraft.migration_tools.preflight import check_zookeeper
-from pykraft.migration_tools.status import StatusFacts, ZooKeeperFacts
+from pykraft.migration_tools.status import StatusFacts
 from pykraft.migration_tools.status_facts import BROKER_TIMEOUT_S, LeadersLog, status_facts
 from pykraft.migration_tools.tasks import background_tasks
 from pykraft.security.client import ClientSecurity
@@ -250,7 +250,7 @@ class PlannedCluster:
             await self._read_live_settings(port)
             check = self._preflight(port, status) if modes == {Mode.ZOOKEEPER} else self._recheck(status)
             blockers, warnings = await check
-        is_compared = len(modes) == 1 if forward else self._is_rollback_due(nodes, zookeeper)
+        is_compared = len(modes) == 1 if forward else self._is_rollback_due(nodes, status)
         if port is not None and is_dual_write and is_compared and modes != {Mode.ZOOKEEPER}:
             missing, unchecked = await checks.missing_writes(port, self.log, self.controller, None, self.acceptances)
             warnings += [*unchecked, *map(str, self.files.drift() if forward else ())]
@@ -275,10 +275,10 @@ class PlannedCluster:
             accepts=self.acceptances.accepts,
         )
 
-    def _is_rollback_due(self, nodes: Sequence[NodeState], zookeeper: ZooKeeperFacts | None) -> bool:
+    def _is_rollback_due(self, nodes: Sequence[NodeState], status: StatusFacts | None) -> bool:
         """Whether a rollback is about to make its first change, or to stop the first controller."""
-        holder = None if zookeeper is None else zookeeper.controller
-        if holder is None or not holder.is_kraft or any(node.mode is Mode.ZOOKEEPER for node in nodes):
+        holder = None if status is None or status.zookeeper is None else status.zookeeper.controller
+        if holder is None or not holder.is_kraft or has_stopped_voter(nodes, status):
             return False
         modes = {node.mode for node in nodes if node.kind is Kind.BROKER}
         return len(modes) == 1 or self.state is None or bool(self.state.missing)

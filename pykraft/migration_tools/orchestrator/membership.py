@@ -12,7 +12,7 @@ from pykraft.image.model import ZkMigrationState
 from pykraft.migration.preconditions import some
 from pykraft.migration_tools.findings import finding_id
 from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode
-from pykraft.migration_tools.orchestrator.state import ClusterState, NodeState
+from pykraft.migration_tools.orchestrator.state import ClusterState, NodeState, has_stopped_voter
 from pykraft.migration_tools.orchestrator.waits import Reason, Wait
 from pykraft.migration_tools.status import QUORUM_LAG_MAX, replicas_of
 
@@ -50,7 +50,7 @@ def forward_refusals(state: ClusterState, *, finalizes: bool) -> Iterator[Reason
 
 def rollback_refusals(state: ClusterState) -> Iterator[Reason]:
     """Yield what a rollback would fail at after it has stopped the controllers, unless it has begun to stop them."""
-    if state.has_no_controller or (state.is_claimed and state.is_quorum_stopping):
+    if state.has_no_controller or (state.is_claimed and has_stopped_voter(state.nodes, state.status)):
         return
     if state.without_backup:
         yield Wait.NO_BACKUP(brokers=some(list(map(str, state.without_backup))))

@@ -78,11 +78,6 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
         return Wait.NO_LEADER(error=self.no_leader)
 
     @property
-    def is_quorum_stopping(self) -> bool:
-        """Whether a rollback has stopped a controller."""
-        return any(node.mode is Mode.ZOOKEEPER for node in self.controllers)
-
-    @property
     def is_final(self) -> bool:
         return self.status is not None and self.status.image.zk_migration_state is ZkMigrationState.POST_MIGRATION
 
@@ -131,6 +126,12 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
         in_log = {} if self.status is None else self.status.image.brokers
         in_zookeeper = {} if self.zookeeper is None else self.zookeeper.brokers
         return {*in_zookeeper, *(node_id for node_id, broker in in_log.items() if not broker.fenced)}
+
+
+def has_stopped_voter(nodes: Sequence[NodeState], status: StatusFacts | None) -> bool:
+    """Return whether a rollback has stopped a controller. One that was only added to the plan is no voter."""
+    stopped = {node.node_id for node in nodes if node.kind is Kind.CONTROLLER and node.mode is Mode.ZOOKEEPER}
+    return bool(stopped if status is None else stopped.intersection(status.voters))
 
 
 def is_down(state: ClusterState, node: NodeState) -> bool:

@@ -13,13 +13,14 @@ from pykraft.migration_tools.orchestrator.node_properties import BEFORE_MIGRATIO
 from pykraft.migration_tools.orchestrator.state import NodeState
 from pykraft.migration_tools.orchestrator.steps import FORWARD, ROLLBACK, Action, next_step
 from pykraft.migration_tools.orchestrator.waits import Wait
+from pykraft.migration_tools.status import StageName, stages
 from pykraft.protocol.records.no_op_record import NoOpRecord
 from pykraft.protocol.records.register_broker_record import RegisterBrokerRecord
 from pykraft.testing import ControllerError, WaitTimeoutError, kafka_migration
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.acls import WORLD_ALL
 from pykraft.zookeeper.port import Create
-from tests.migration_tools.images import image_of
+from tests.migration_tools.images import broker, image_of
 from tests.migration_tools.orchestrator.model_cluster import Cluster
 
 STAGES = pytest.mark.parametrize("stage", ["dual-write", pytest.param("kraft-brokers", marks=pytest.mark.nightly)])
@@ -69,7 +70,7 @@ def test_a_broker_is_replaced_with_its_file_from_before_the_migration(m, goes_on
         m.advance("kraft-brokers")
         assert m.broker(2).mode == "kraft"
     m.rollback()
-    assert [broker.mode for broker in m.brokers] == ["zookeeper"] * 2
+    assert [each.mode for each in m.brokers] == ["zookeeper"] * 2
 
 
 @pytest.mark.integration
@@ -119,7 +120,7 @@ def test_a_quota_that_only_zookeeper_still_has_is_named_and_can_be_accepted(m, m
     go = m.rollback if goal == "rollback" else lambda **options: m.advance("finalized", **options)
     with pytest.raises(WaitTimeoutError, match="clients/loader"):
         go(timeout_s=0)
-    assert [broker.mode for broker in m.brokers] == ["kraft"] * 2
+    assert [each.mode for each in m.brokers] == ["kraft"] * 2
     go(accept=["zookeeper-lacks:clients/loader"])
 
 
@@ -153,6 +154,7 @@ NEW_BROKER = [NodeState(7, Kind.BROKER, Mode.ZOOKEEPER, runs=False)]
     (after(6, remove=3002), FORWARD[:3], None),
     (after(6, remove=3002, lag=5000), FORWARD[:3], Wait.VOTER_NOT_IN_PLAN),
     (after(9, remove=3002), ROLLBACK, Wait.VOTER_NOT_STOPPED),
+    (after(9, remove=3002, add=NEW_CONTROLLER), ROLLBACK, Wait.VOTER_NOT_STOPPED),
     (after(9, remove=3002, lag=5000), ROLLBACK, None),
     (after(9, remove=3002, accept=["voter-not-in-plan:3002"]), ROLLBACK, None),
     (after(10, add=NEW_BROKER), FORWARD, Wait.ADDED_TOO_LATE),
@@ -161,6 +163,12 @@ def test_a_change_of_the_nodes_that_cannot_work_is_refused_at_once(state, phases
     step = next_step(state, phases)
     expected = (Action.CHANGE, []) if refusal is None else (Action.REFUSE, [refusal])
     assert (step.action, [reason.kind for reason in step.reasons]) == expected
+
+
+def test_the_status_says_how_to_unregister_a_broker_that_stays_fenced():
+    image = image_of(ZkMigrationState.MIGRATION, broker(11, zk=False), broker(12, zk=False, fenced=True))
+    details = {each.stage: each.detail for each in stages(replace(after(9).status, image=image))}
+    assert "kafka-cluster unregister --id 12" in details[StageName.KRAFT_BROKERS]
 
 
 def registration(directory, *, zk):
