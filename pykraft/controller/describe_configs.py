@@ -11,7 +11,6 @@ from typing import Final
 from pykraft.config.values import ConfigType, ConfigValueError, parse_integer, parse_value, value_text
 from pykraft.controller.authorizer import CLUSTER_NAME, AclOperation, AclResourceType, Authorize, allow_all
 from pykraft.controller.configs.broker_definitions import (
-    BROKER_CONFIGS,
     REPLICATION_QUOTAS,
     UpdateMode,
     broker_config_synonyms,
@@ -27,6 +26,7 @@ from pykraft.controller.configs.effective import (
     topic_defaults,
 )
 from pykraft.controller.configs.group_definitions import group_config_definitions
+from pykraft.controller.configs.release_definitions import broker_definitions
 from pykraft.controller.configs.topic_definitions import TopicConfigDefinition, listed_topic_configs
 from pykraft.controller.errors import ApiError, default_error
 from pykraft.controller.releases import Release
@@ -136,11 +136,15 @@ def _topic_entries(image: MetadataImage, config: ControllerConfig, topic: str) -
     layers = broker_configs(image, config)
     defaults, own = topic_defaults(layers, config.release), image.topic_configs(topic)
     definitions = listed_topic_configs(config.release, own)
-    return [_topic_entry(definition, own, defaults, layers) for definition in definitions]
+    return [_topic_entry(config.release, definition, own, defaults, layers) for definition in definitions]
 
 
 def _topic_entry(
-    definition: TopicConfigDefinition, own: Mapping[str, str], defaults: Mapping[str, str], layers: BrokerConfigs
+    release: Release,
+    definition: TopicConfigDefinition,
+    own: Mapping[str, str],
+    defaults: Mapping[str, str],
+    layers: BrokerConfigs,
 ) -> DescribeConfigsResourceResult:
     name = definition.name
     text = _normalized(name, own.get(name, defaults[name]), definition.type)
@@ -148,7 +152,7 @@ def _topic_entry(
     if definition.synonyms:
         # The release decides the default of a broker config that stands in by itself, as it does that of the topic's.
         default = definition.default if len(definition.synonyms) == 1 else None
-        synonyms = _synonyms(definition.synonyms[0].name, ConfigType.STRING, layers, default)
+        synonyms = _synonyms(release, definition.synonyms[0].name, ConfigType.STRING, layers, default)
     if name in own:
         synonyms.insert(0, DescribeConfigsSynonym(name=name, value=text, source=ConfigSource.DYNAMIC_TOPIC_CONFIG))
     return _entry(name, text, definition.type, synonyms, read_only=False)
@@ -160,11 +164,11 @@ def _broker_entries(image: MetadataImage, config: ControllerConfig, name: str) -
         defaults = sorted(layers.cluster.items())
         return [_broker_entry(config.release, key, value, layers, per_broker=False) for key, value in defaults]
     _check_own_id(config, name, may_be_empty=True)
-    merged = layers.merged()
-    shown = {definition.name for definition in BROKER_CONFIGS.values() if not definition.internal} | merged.keys()
+    merged, definitions = layers.merged(), broker_definitions(config.release)
+    shown = {definition.name for definition in definitions.values() if not definition.internal} | merged.keys()
     entries = []
     for key in sorted(shown):
-        definition = BROKER_CONFIGS.get(key)
+        definition = definitions.get(key)
         text = merged.get(key, definition.default if definition is not None else None)
         if definition is not None and text is not None and not definition.internal:
             text = _normalized(key, text, definition.type)
@@ -175,13 +179,14 @@ def _broker_entries(image: MetadataImage, config: ControllerConfig, name: str) -
 def _broker_entry(
     release: Release, name: str, text: str | None, layers: BrokerConfigs, *, per_broker: bool
 ) -> DescribeConfigsResourceResult:
-    value_type = broker_config_type(name)
+    definitions = broker_definitions(release)
+    value_type = broker_config_type(name, definitions)
     synonyms = [
         synonym
-        for synonym in _synonyms(name, value_type, layers)
+        for synonym in _synonyms(release, name, value_type, layers)
         if per_broker or synonym.source == ConfigSource.DYNAMIC_DEFAULT_BROKER_CONFIG
     ]
-    definition = BROKER_CONFIGS.get(name)
+    definition = definitions.get(name)
     if name in REPLICATION_QUOTAS:
         read_only = not release.shows_replication_quotas_as_dynamic
     else:
@@ -205,7 +210,7 @@ def _group_entries(image: MetadataImage, config: ControllerConfig, group: str) -
         synonyms = [DescribeConfigsSynonym(name=name, value=text, source=source)]
         if config.release.shows_synonyms_of_group_configs:
             if definition.synonym is not None:
-                others = _synonyms(definition.synonym, ConfigType.STRING, layers, definition.default)
+                others = _synonyms(config.release, definition.synonym, ConfigType.STRING, layers, definition.default)
             else:
                 default = definition.default
                 others = [DescribeConfigsSynonym(name=name, value=default, source=ConfigSource.DEFAULT_CONFIG)]
@@ -250,17 +255,17 @@ def _check_own_id(config: ControllerConfig, name: str, *, may_be_empty: bool) ->
 
 
 def _synonyms(
-    name: str, value_type: ConfigType, layers: BrokerConfigs, default: str | None = None
+    release: Release, name: str, value_type: ConfigType, layers: BrokerConfigs, default: str | None = None
 ) -> list[DescribeConfigsSynonym]:
     """Every value that a broker config has, by precedence, beginning with the first under its own name.
 
-    `default` replaces that of 3.9, which the broker definitions have.
+    `default` replaces that of the broker config.
     """
-    names = broker_config_synonyms(name)
+    names, definitions = broker_config_synonyms(name), broker_definitions(release)
     defaults = {
         synonym: value
         for synonym in names
-        if synonym in BROKER_CONFIGS and (value := BROKER_CONFIGS[synonym].default) is not None
+        if synonym in definitions and (value := definitions[synonym].default) is not None
     }
     if default is not None:
         defaults[name] = default

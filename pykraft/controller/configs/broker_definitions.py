@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from enum import Enum
-from typing import Final
+from typing import Final, TypeAlias
 
 import msgspec
 
@@ -403,7 +403,8 @@ _DEFINITIONS: Final = (
     _config("zookeeper.ssl.truststore.type", STRING, None),
 )
 
-BROKER_CONFIGS: Final[Mapping[str, BrokerConfigDefinition]] = {config.name: config for config in _DEFINITIONS}
+Definitions: TypeAlias = Mapping[str, BrokerConfigDefinition]
+BROKER_CONFIGS: Final[Definitions] = {config.name: config for config in _DEFINITIONS}
 """Every broker config by name."""
 
 REPLICATION_QUOTAS: Final = frozenset(
@@ -465,11 +466,11 @@ def broker_config_synonyms(name: str) -> tuple[str, ...]:
     return name, next((mechanism for mechanism in _MECHANISM_CONFIGS if base.endswith(mechanism)), base)
 
 
-def broker_config_type(name: str) -> ConfigType:
+def broker_config_type(name: str, definitions: Definitions = BROKER_CONFIGS) -> ConfigType:
     """The type of a broker config, also under a listener's prefix; UNKNOWN for one that is not known."""
     for synonym in (name, *broker_config_synonyms(name)):
-        if synonym in BROKER_CONFIGS:
-            return BROKER_CONFIGS[synonym].type
+        if synonym in definitions:
+            return definitions[synonym].type
         if synonym in REPLICATION_QUOTAS:
             return LONG
     return ConfigType.UNKNOWN
@@ -483,9 +484,11 @@ def applicable_dynamic_configs(configs: Mapping[str, str], *, per_broker: bool) 
     return {name: value for name, value in configs.items() if _obstacle(name, value, per_broker=per_broker) is None}
 
 
-def dynamic_config_problem(configs: Mapping[str, str], *, per_broker: bool) -> str | None:
+def dynamic_config_problem(
+    configs: Mapping[str, str], definitions: Definitions = BROKER_CONFIGS, *, per_broker: bool
+) -> str | None:
     """Return the message with which a broker rejects dynamic configs that it would not apply, or None."""
-    obstacles = {name: _obstacle(name, value, per_broker=per_broker) for name, value in configs.items()}
+    obstacles = {name: _obstacle(name, value, definitions, per_broker=per_broker) for name, value in configs.items()}
     first = next(filter(None, obstacles.values()), None)
     if first not in (_READ_ONLY, _NEEDS_PREFIX, _NEEDS_BROKER_ID):
         return first
@@ -497,9 +500,9 @@ _NEEDS_PREFIX: Final = "These security configs can be dynamically updated only p
 _NEEDS_BROKER_ID: Final = "Cannot update these configs at default cluster level, broker id must be specified"
 
 
-def _obstacle(name: str, value: str, *, per_broker: bool) -> str | None:
+def _obstacle(name: str, value: str, definitions: Definitions = BROKER_CONFIGS, *, per_broker: bool) -> str | None:
     prefixed = _LISTENER_PREFIX.fullmatch(name)
-    definition = BROKER_CONFIGS.get(name if prefixed is None else prefixed[1])
+    definition = definitions.get(name if prefixed is None else prefixed[1])
     if prefixed is None and definition is not None and definition.update_mode is UpdateMode.READ_ONLY:
         return _READ_ONLY
     if name in _SECURITY_STORES:
