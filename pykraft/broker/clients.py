@@ -25,8 +25,15 @@ from pykraft.broker.state import BrokerState, known_release
 from pykraft.image.metadata_version import KRAFT_VERSION
 from pykraft.image.model import TopicPartition
 from pykraft.protocol.api import ApiKey
+from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.message import Message
-from pykraft.protocol.messages.api_versions_response import FinalizedFeatureKey, SupportedFeatureKey
+from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData
+from pykraft.protocol.messages.api_versions_response import (
+    ApiVersionsResponseData,
+    FinalizedFeatureKey,
+    SupportedFeatureKey,
+)
+from pykraft.server.handlers.api_versions import is_valid
 
 IDLE_METADATA_WAIT_MS: Final = 5_000
 """The longer wait of a metadata Fetch in a cluster without NoOp records, which would otherwise never rest."""
@@ -114,8 +121,10 @@ class ClientService:
             if (offset := max(self._flushed.get(key, 0), kept, log.start_offset)) < log.end_offset:
                 log.truncate(offset)
 
-    async def _api_versions(self, request: Message, version: int) -> Message:
+    async def _api_versions(self, request: ApiVersionsRequestData, version: int) -> Message:
         """Handle ApiVersions, with the features that admin clients describe."""
+        if not is_valid(request, version):
+            return ApiVersionsResponseData(ErrorCode.INVALID_REQUEST)
         response, log = await self.listener.api_versions(request, version), self._broker.metadata_log
         response.supported_features = [
             SupportedFeatureKey(each.name, each.min_version, each.max_version)

@@ -432,6 +432,11 @@ class Release(NamedTuple):
         return self >= (3, 7)
 
     @property
+    def has_new_group_coordinator(self) -> bool:
+        """Whether classic groups run in the coordinator of KIP-848. Source: GroupCoordinatorService.java."""
+        return self >= (4, 0)
+
+    @property
     def commits_only_with_min_isr(self) -> bool:
         """Whether a broker's high watermark stands still below min.insync.replicas, which then counts as at most the
         replication factor (KIP-966). Source: Partition.scala."""

@@ -121,7 +121,7 @@ class Request(msgspec.Struct, Generic[RequestT, ResponseT], eq=False, dict=True)
     @property
     def errors(self) -> list[str]:
         """The distinct error names anywhere in the response, such as `NOT_CONTROLLER`. Raises ProtocolError."""
-        return list(dict.fromkeys(_errors(self.response)))
+        return list(dict.fromkeys(error_names(self.response)))
 
 
 current_request: Final[ContextVar[Request | None]] = ContextVar("current_request", default=None)
@@ -164,9 +164,10 @@ def decode_response_to_with_version(header: RequestHeaderData, frame: bytes) -> 
         return decode_response(frame, key, 0).body, 0
 
 
-def _errors(value: object) -> list[str]:
+def error_names(value: object) -> list[str]:
+    """Return the name of each error anywhere in a message or a list of structs."""
     if isinstance(value, list):
-        return [error for each in value for error in _errors(each)]
+        return [error for each in value for error in error_names(each)]
     if not isinstance(value, Struct):
         return []
     found = []
@@ -176,5 +177,5 @@ def _errors(value: object) -> list[str]:
             if inner:
                 found.append(error_name(inner))
         elif isinstance(inner, list | Struct):
-            found += _errors(inner)
+            found += error_names(inner)
     return found

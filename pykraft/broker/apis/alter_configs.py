@@ -14,12 +14,14 @@ from pykraft.broker.context import ClientContext
 from pykraft.broker.metadata_barrier import MetadataBarrier
 from pykraft.broker.registry import handles
 from pykraft.config.kafka_config import KafkaConfig
-from pykraft.config.values import parse_integer
+from pykraft.config.values import ConfigType, ConfigValueError, parse_integer
 from pykraft.controller.alter_configs import OpType, altered_loggers
 from pykraft.controller.authorizer import AclOperation
 from pykraft.controller.configs.broker_definitions import dynamic_config_problem
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.controller.configs.kafka_checks import invalid_values
+from pykraft.controller.configs.release_definitions import broker_definitions
+from pykraft.controller.configs.topic_definitions import topic_configs
 from pykraft.controller.errors import ApiError
 from pykraft.image.model import ResourceType
 from pykraft.protocol.api import ApiKey
@@ -93,9 +95,16 @@ def _check_values(config: ControllerConfig, resource: Any) -> None:
     if name:
         _check_own_id(config.node_id, name)
     values = {entry.name: entry.value for entry in resource.configs if _operation(entry) == OpType.SET}
-    problem = dynamic_config_problem(values, per_broker=bool(name))
+    problem = dynamic_config_problem(values, broker_definitions(config.release), per_broker=bool(name))
     if problem := problem or next(invalid_values(KafkaConfig.of(values), values, config.release), None):
         raise ApiError(ErrorCode.INVALID_REQUEST, problem)
+    for definition in topic_configs(config.release).values():
+        synonym = definition.synonyms[0].name if definition.synonyms else ""
+        if definition.type in (ConfigType.STRING, ConfigType.LIST) and synonym in values:  # Numbers have other ranges.
+            try:
+                definition.parse(values[synonym])
+            except ConfigValueError as error:
+                raise ApiError(ErrorCode.INVALID_REQUEST, str(error)) from error
 
 
 def _check_own_id(own_id: int, name: str) -> None:

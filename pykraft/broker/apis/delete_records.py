@@ -36,6 +36,9 @@ def _place_error(
 
 @handles(ApiKey.DELETE_RECORDS, place_error=_place_error, injects=True)
 async def handle(context: ClientContext, request: DeleteRecordsRequestData) -> m.DeleteRecordsResponseData:
+    last = {(topic.name, each.partition_index): each for topic in request.topics for each in topic.partitions}
+    for topic in request.topics:  # As in Kafka, a repeated partition has its last offset.
+        topic.partitions = [each for each in topic.partitions if each is last[topic.name, each.partition_index]]
     response = _place_error(context, request, RequestError(ErrorCode.REQUEST_TIMED_OUT, None))
     deleted: list[tuple[SimulatedPartition, int, m.DeleteRecordsPartitionResult]] = []
     for topic, results in zip(request.topics, response.topics, strict=True):

@@ -7,7 +7,9 @@ from pykraft.broker.registry import handles
 from pykraft.broker.storage.producer_state import last_sequence
 from pykraft.controller.authorizer import AclOperation
 from pykraft.controller.errors import ApiError
+from pykraft.controller.topic_names import topic_name_problem
 from pykraft.protocol.api import ApiKey
+from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import describe_producers_response as m
 from pykraft.protocol.messages.describe_producers_request import DescribeProducersRequestData
 from pykraft.server.services import RequestError
@@ -29,6 +31,8 @@ async def handle(context: ClientContext, request: DescribeProducersRequestData) 
     def result(topic: str, index: int) -> m.PartitionResponse:
         try:
             context.check_injected(topic, index)
+            if (problem := topic_name_problem(topic)) is not None:
+                raise ApiError(ErrorCode.INVALID_TOPIC_EXCEPTION, problem)
             context.check_topic_operation(AclOperation.READ, topic)
             batches = context.services.replicas.find(topic, index).log.producers.latest
         except ApiError as error:

@@ -6,7 +6,7 @@ from typing import Final
 from uuid import uuid4
 
 from pykraft.broker.context import ClientContext
-from pykraft.broker.groups.coordinator import authorized_shard
+from pykraft.broker.groups.coordinator import GroupCoordinator, authorize_group
 from pykraft.broker.groups.group import Group, Join, join_error
 from pykraft.broker.groups.injected import raise_injected
 from pykraft.broker.registry import handles
@@ -30,18 +30,32 @@ def _for_version(response: JoinGroupResponseData, version: int) -> JoinGroupResp
 
 
 def _place_error(context: ClientContext, request: JoinGroupRequestData, error: RequestError) -> JoinGroupResponseData:
-    return _for_version(join_error(error.code, request.member_id), context.api_version)
+    member_id = "" if error.code is ErrorCode.GROUP_AUTHORIZATION_FAILED else request.member_id
+    return _for_version(join_error(error.code, member_id), context.api_version)
+
+
+def _check_session_timeout(context: ClientContext, request: JoinGroupRequestData) -> None:
+    config = context.services.config
+    lowest_ms, highest_ms = (number(config, key) for key in SESSION_TIMEOUTS)
+    if not lowest_ms <= request.session_timeout_ms <= highest_ms:
+        raise ApiError(ErrorCode.INVALID_SESSION_TIMEOUT, f"The session timeout is not {lowest_ms} to {highest_ms} ms.")
 
 
 @handles(ApiKey.JOIN_GROUP, place_error=_place_error, settings=SESSION_TIMEOUTS, injects=True)
 async def handle(context: ClientContext, request: JoinGroupRequestData) -> JoinGroupResponseData:
     raise_injected(context, request)
-    shard = authorized_shard(context, AclOperation.READ, request.group_id)
-    lowest_ms, highest_ms = (number(context.services.config, key) for key in SESSION_TIMEOUTS)
-    if not lowest_ms <= request.session_timeout_ms <= highest_ms:
-        raise ApiError(ErrorCode.INVALID_SESSION_TIMEOUT, f"The session timeout is not {lowest_ms} to {highest_ms} ms.")
+    authorize_group(context, AclOperation.READ, request.group_id)
+    is_new = context.services.config.release.has_new_group_coordinator
+    if is_new:
+        _check_session_timeout(context, request)
+    try:
+        shard = context.part(GroupCoordinator).shard(request.group_id)
+    except ApiError as error:
+        return _for_version(join_error(error.code, "" if is_new else request.member_id), context.api_version)
+    _check_session_timeout(context, request)
     if request.member_id and not shard.has_group(request.group_id):
         raise ApiError(ErrorCode.UNKNOWN_MEMBER_ID, "The group does not exist.")
+    shard.create(request.group_id)
     client, version = context.requester, context.api_version
 
     def join(group: Group, waiter: object, now_s: float) -> None:

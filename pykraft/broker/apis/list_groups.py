@@ -17,7 +17,9 @@ GROUP_TYPE: Final = "classic"
 
 @handles(ApiKey.LIST_GROUPS)
 async def handle(context: ClientContext, request: ListGroupsRequestData) -> ListGroupsResponseData:
-    states, types = ({each.lower() for each in names} for names in (request.states_filter, request.types_filter))
+    states, types = (
+        {each.strip().lower() for each in names} for names in (request.states_filter, request.types_filter)
+    )
     sees_all = context.may_on_cluster(AclOperation.DESCRIBE)
     groups = [
         ListedGroup(group.id, group.protocol_type or "", group.state.value, GROUP_TYPE)

@@ -5,7 +5,8 @@ Version 0 stored them in ZooKeeper. Needs READ on the group and on the topic.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Iterator
+from itertools import repeat
 from typing import Final
 
 from pykraft.broker.context import ClientContext
@@ -19,7 +20,7 @@ from pykraft.controller.authorizer import AclOperation, AclResourceType
 from pykraft.controller.errors import ApiError, default_error
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
-from pykraft.protocol.messages.offset_commit_request import OffsetCommitRequestData, OffsetCommitRequestTopic
+from pykraft.protocol.messages.offset_commit_request import OffsetCommitRequestData
 from pykraft.protocol.messages.offset_commit_response import (
     OffsetCommitResponseData,
     OffsetCommitResponsePartition,
@@ -28,22 +29,21 @@ from pykraft.protocol.messages.offset_commit_response import (
 from pykraft.protocol.messages.offset_commit_value import OffsetCommitValue
 from pykraft.server.services import RequestError
 
+GROUP_NOT_FOUND_SINCE: Final = 9
 METADATA_BYTES: Final = "offset.metadata.max.bytes"
 
 
-def _response(
-    request: OffsetCommitRequestData, error_of: Callable[[OffsetCommitRequestTopic, int], ErrorCode]
-) -> OffsetCommitResponseData:
+def _response(request: OffsetCommitRequestData, errors: Iterator[ErrorCode]) -> OffsetCommitResponseData:
+    """Return the response with an error for each partition, in the order of the request."""
     response = OffsetCommitResponseData()
     for topic in request.topics:
-        indexes = (each.partition_index for each in topic.partitions)
-        results = [OffsetCommitResponsePartition(index, error_of(topic, index)) for index in indexes]
+        results = [OffsetCommitResponsePartition(each.partition_index, next(errors)) for each in topic.partitions]
         response.topics.append(OffsetCommitResponseTopic(name=topic.name, topic_id=topic.topic_id, partitions=results))
     return response
 
 
 def _place_error(context: object, request: OffsetCommitRequestData, error: RequestError) -> OffsetCommitResponseData:
-    return _response(request, lambda *_: error.code)
+    return _response(request, repeat(error.code))
 
 
 @handles(ApiKey.OFFSET_COMMIT, place_error=_place_error, min_version=1, settings=(METADATA_BYTES,), injects=True)
@@ -51,40 +51,45 @@ async def handle(context: ClientContext, request: OffsetCommitRequestData) -> Of
     raise_injected(context, request)
     if not context.authorize(AclOperation.READ, AclResourceType.GROUP, request.group_id):
         raise default_error(ErrorCode.GROUP_AUTHORIZATION_FAILED)
-    names = {(each.name, each.topic_id): topic_name(context, each.name, each.topic_id) for each in request.topics}
-    errors: dict[tuple[str | None, int], ErrorCode] = {}
-    offsets: dict[PartitionName, OffsetCommitValue] = {}
+    entries: list[tuple[PartitionName, OffsetCommitValue]] = []
+    errors: list[ErrorCode] = []
     for topic in request.topics:
-        name = names[topic.name, topic.topic_id]
+        name = topic_name(context, topic.name, topic.topic_id)
         for each in topic.partitions:
-            errors[name, each.partition_index] = error = partition_error(context, name, each.partition_index)
-            if name is not None and not error:
-                offsets[name, each.partition_index] = OffsetCommitValue(
+            errors.append(partition_error(context, name, each.partition_index))
+            if name is not None and not errors[-1]:
+                value = OffsetCommitValue(
                     each.committed_offset, each.committed_leader_epoch, each.committed_metadata or ""
                 )
-    if offsets:
-        errors.update((await _commit(context, request, offsets)).items())
-    return _response(request, lambda topic, index: errors[names[topic.name, topic.topic_id], index])
+                entries.append(((name, each.partition_index), value))
+    if not context.services.config.release.has_new_group_coordinator:  # A repeated partition has its last offset.
+        last = dict(entries)
+        entries = [(name, last[name]) for name, _ in entries]
+    results = iter(await _commit(context, request, entries) if entries else ())
+    return _response(request, (each or next(results) for each in errors))
 
 
 async def _commit(
-    context: ClientContext, request: OffsetCommitRequestData, offsets: dict[PartitionName, OffsetCommitValue]
-) -> dict[PartitionName, ErrorCode]:
-    """Return the errors of the offsets that were not committed."""
-    group_id, generation, too_large = request.group_id, request.generation_id_or_member_epoch, {}
+    context: ClientContext, request: OffsetCommitRequestData, entries: list[tuple[PartitionName, OffsetCommitValue]]
+) -> list[ErrorCode]:
+    """Return the result of each entry."""
+    group_id, generation, config = request.group_id, request.generation_id_or_member_epoch, context.services.config
+    errors = [ErrorCode.NONE] * len(entries)
     try:
         shard = context.part(GroupCoordinator).shard(group_id)
         if generation >= 0 and not shard.has_group(group_id):
-            return dict.fromkeys(offsets, ErrorCode.ILLEGAL_GENERATION)
+            says_so = config.release.has_new_group_coordinator and context.api_version >= GROUP_NOT_FOUND_SINCE
+            return [ErrorCode.GROUP_ID_NOT_FOUND if says_so else ErrorCode.ILLEGAL_GENERATION] * len(entries)
+        shard.create(group_id)
         with shard.changing(group_id) as (group, now_s):
             if error := group.check_commit(request.member_id, request.group_instance_id, generation, now_s):
-                return dict.fromkeys(offsets, error)
-        limit = number(context.services.config, METADATA_BYTES)
-        too_large = {
-            name: ErrorCode.OFFSET_METADATA_TOO_LARGE for name in offsets if len(offsets[name].metadata) > limit
-        }
-        if valid := {name: value for name, value in offsets.items() if name not in too_large}:
+                return [error] * len(entries)
+        limit = number(config, METADATA_BYTES)
+        errors = [
+            ErrorCode.OFFSET_METADATA_TOO_LARGE if len(each.metadata) > limit else ErrorCode.NONE for _, each in entries
+        ]
+        if valid := {name: value for (name, value), error in zip(entries, errors, strict=True) if not error}:
             await shard.commit(group_id, valid)
     except ApiError as failure:
-        return dict.fromkeys(offsets, failure.code) | too_large
-    return too_large
+        return [each or failure.code for each in errors]
+    return errors

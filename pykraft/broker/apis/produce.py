@@ -39,6 +39,16 @@ _WITHOUT_START_OFFSET: Final = (
 log = logging.getLogger(__name__)
 
 
+class _Checked(NamedTuple):
+    """A partition of a request. If it is there several times, Kafka appends its last well-formed batch, and yet reports
+    the error of a malformed one."""
+
+    topic: str
+    partition: int
+    batch: bytes | None
+    error: ApiError | None
+
+
 class _Write(NamedTuple):
     """The result for a partition and, if its batch was appended, the replica and the offset after the batch."""
 
@@ -68,13 +78,14 @@ def _place_error(context: ClientContext, request: ProduceRequestData, error: Req
 async def handle(context: ClientContext, request: ProduceRequestData) -> m.ProduceResponseData:
     if any(is_transactional(each.records or b"") for topic in request.topic_data for each in topic.partition_data):
         raise ApiError(ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED, NO_TRANSACTIONS)
-    topics: dict[tuple[str, Uuid], dict[int, PartitionProduceData]] = {}
+    topics: dict[tuple[str, Uuid], dict[int, list[PartitionProduceData]]] = {}
     for topic in request.topic_data:
-        for data in topic.partition_data:  # As in Kafka, the last entry of a repeated partition counts.
-            topics.setdefault((topic.name, topic.topic_id), {})[data.index] = data
+        for data in topic.partition_data:
+            topics.setdefault((topic.name, topic.topic_id), {}).setdefault(data.index, []).append(data)
+    checked = {key: [_check(context, *key, each) for each in partitions.values()] for key, partitions in topics.items()}
     response, writes = m.ProduceResponseData(), list[_Write]()
-    for key, partitions in topics.items():
-        own = [_write(context, *key, data, request.acks) for data in partitions.values()]
+    for key, entries in checked.items():
+        own = [_write(context, each, request.acks) for each in entries]
         response.responses.append(m.TopicProduceResponse(*key, [each.result for each in own]))
         writes += own
     if request.acks == _ACKS_ALL:
@@ -95,38 +106,60 @@ async def handle(context: ClientContext, request: ProduceRequestData) -> m.Produ
     return response
 
 
-def _write(context: ClientContext, topic: str, topic_id: Uuid, data: PartitionProduceData, acks: int) -> _Write:
-    replicas, replica = context.services.replicas, None
+def _check(context: ClientContext, topic: str, topic_id: Uuid, entries: list[PartitionProduceData]) -> _Checked:
+    """Make the checks of a partition that need no replica. Raises ApiError where Kafka fails the whole request."""
+    index, batch, failure = entries[0].index, None, None
     try:
         if context.api_version >= _TOPIC_IDS_SINCE:
-            topic = replicas.topic_name(topic_id)
-        if context.injected_error(topic, data.index) not in _AFTER_APPEND:
-            context.check_injected(topic, data.index)
-        batch = _checked_batch(context, topic, data, acks)
-        replica = replicas.find(topic, data.index)
+            topic = context.services.replicas.topic_name(topic_id)
+        _check_partition(context, topic, index)
+    except ApiError as error:
+        return _Checked(topic, index, None, error)
+    for each in entries:
+        try:
+            batch = only_batch(each.records or b"", context.api_version)
+        except ApiError as error:
+            if error.code is ErrorCode.UNKNOWN_SERVER_ERROR:
+                raise
+            failure = error
+    return _Checked(topic, index, batch, failure)
+
+
+def _write(context: ClientContext, checked: _Checked, acks: int) -> _Write:
+    topic, index, batch, error = checked
+    written = None if batch is None else _append(context, topic, index, batch, acks)
+    if error is not None:
+        return _Write(topic, _rejected(index, error.code, error.message), None)
+    assert written is not None
+    return written
+
+
+def _check_partition(context: ClientContext, topic: str, index: int) -> None:
+    services = context.services
+    if context.injected_error(topic, index) not in _AFTER_APPEND:
+        context.check_injected(topic, index)
+    context.check_topic_operation(AclOperation.WRITE, topic)
+    if not services.broker.is_zk_broker and services.replicas.state_of(topic, index) is None:
+        raise default_error(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+
+
+def _append(context: ClientContext, topic: str, index: int, batch: bytes, acks: int) -> _Write:
+    replica = None
+    try:
+        if acks not in (_ACKS_ALL, 0, 1):
+            raise ApiError(ErrorCode.INVALID_REQUIRED_ACKS, f"acks is {acks}: give 0, 1 or -1 (all).")
+        if topic in INTERNAL_TOPICS:
+            raise ApiError(ErrorCode.INVALID_TOPIC_EXCEPTION, f"Cannot append to internal topic {topic}")
+        replica = context.services.replicas.find(topic, index)
         base_offset, end_offset, time_ms = replica.append(batch, needs_min_isr=acks == _ACKS_ALL)
     except ApiError as error:
-        result = _rejected(data.index, error.code, error.message)
+        result = _rejected(index, error.code, error.message)
         if replica is not None and error.code not in _WITHOUT_START_OFFSET:
             result.log_start_offset = replica.log.start_offset
-        if replica is not None and error.code is ErrorCode.UNKNOWN_SERVER_ERROR:  # Most clients hide the message.
+        if error.code is ErrorCode.UNKNOWN_SERVER_ERROR:  # Most clients hide the message.
             log.warning("Produce to %s fails: %s", replica, error.message)
         if isinstance(error, InvalidRecordsError):
             result.record_errors = [m.BatchIndexAndErrorMessage(*each) for each in error.records]
         return _Write(topic, result, None)
-    result = m.PartitionProduceResponse(data.index, 0, base_offset, time_ms, replica.log.start_offset)
+    result = m.PartitionProduceResponse(index, 0, base_offset, time_ms, replica.log.start_offset)
     return _Write(topic, result, (replica, end_offset))
-
-
-def _checked_batch(context: ClientContext, topic: str, data: PartitionProduceData, acks: int) -> bytes:
-    """Return a partition's batch after the checks that need no replica. Raises ApiError."""
-    services = context.services
-    context.check_topic_operation(AclOperation.WRITE, topic)
-    if not services.broker.is_zk_broker and services.replicas.state_of(topic, data.index) is None:
-        raise default_error(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
-    batch = only_batch(data.records or b"", context.api_version)
-    if acks not in (_ACKS_ALL, 0, 1):
-        raise ApiError(ErrorCode.INVALID_REQUIRED_ACKS, f"acks is {acks}: give 0, 1 or -1 (all).")
-    if topic in INTERNAL_TOPICS:
-        raise ApiError(ErrorCode.INVALID_TOPIC_EXCEPTION, f"Cannot append to internal topic {topic}")
-    return batch

@@ -61,8 +61,13 @@ def authorized_shard(context: ClientContext, operation: AclOperation, group_id: 
 
     Raises ApiError GROUP_AUTHORIZATION_FAILED, INVALID_GROUP_ID, NOT_COORDINATOR.
     """
+    authorize_group(context, operation, group_id, needs_id=needs_id)
+    return context.part(GroupCoordinator).shard(group_id)
+
+
+def authorize_group(context: ClientContext, operation: AclOperation, group_id: str, *, needs_id: bool = True) -> None:
+    """Raise ApiError GROUP_AUTHORIZATION_FAILED or INVALID_GROUP_ID, as `authorized_shard` does."""
     if not context.authorize(operation, AclResourceType.GROUP, group_id):
         raise default_error(ErrorCode.GROUP_AUTHORIZATION_FAILED)
     if needs_id and not group_id:
         raise ApiError(ErrorCode.INVALID_GROUP_ID, "The group id is empty.")
-    return context.part(GroupCoordinator).shard(group_id)

@@ -62,9 +62,10 @@ class Shard:
         self._replicas, self._nursery = services.replicas, services.nursery
         self._replica = services.replicas.leader(OFFSETS_TOPIC, index)
         self._settings, self._commit_timeout_s = settings, commit_timeout_s
+        self._keeps_empty_groups = services.config.release.has_new_group_coordinator
         self._is_loaded = True
         self._groups: dict[str, Group] = {}
-        """The groups that have, or have had, members."""
+        """The groups, except those that were loaded with only offsets."""
         self._offsets: dict[str, dict[PartitionName, OffsetCommitValue]] = {}
         self._unreplicated: deque[tuple[int, OffsetRecord]] = deque()
         """The offsets that are not visible yet, each with the end offset of its batch."""
@@ -97,6 +98,10 @@ class Shard:
     def has_group(self, group_id: str) -> bool:
         return group_id in self._groups or bool(self.offsets(group_id))
 
+    def create(self, group_id: str) -> None:
+        """Create an empty group unless it exists. As in Kafka, it stays even if the request that creates it fails."""
+        self._groups.setdefault(group_id, self.group(group_id))
+
     def group(self, group_id: str) -> Group:
         """Return a group for reading; an unknown one is empty."""
         return self._groups.get(group_id) or Group(group_id, self._settings)
@@ -127,9 +132,7 @@ class Shard:
                     waiter.done.set()
                 else:
                     self._store(group, effect)
-        if group.is_unused:
-            self._groups.pop(group.id, None)
-        else:
+        if not group.is_unused:
             self._groups[group.id] = group
         self._set_timer(group, group.deadline_s if self._is_loaded else math.inf)
 
@@ -193,27 +196,29 @@ class Shard:
     async def delete(self, group_id: str, names: Collection[PartitionName] | None = None) -> None:
         """Delete some offsets of a group, or all, and wait until the ISR has the deletion. Raises ApiError.
 
-        An empty group that has no offsets left is deleted too.
+        An empty group that has no offsets left is deleted too; by the coordinator of Kafka 4 only with all of them.
         """
-        await self._wait_replicated(self._delete(group_id, lambda name: names is None or name in names))
+        await self._wait_replicated(self._delete(group_id, names))
 
     def delete_topics(self, is_deleted: Callable[[str], bool]) -> None:
         """Delete the offsets of deleted topics. They go even if the partition takes no write now, as in Kafka."""
         for group_id in {*self._offsets, *(record.key.group for _, record in self._unreplicated)}:
             if names := {name for name in self._names(group_id) if is_deleted(name[0])}:
                 with suppress(ApiError):
-                    self._delete(group_id, names.__contains__)
+                    self._delete(group_id, names)
                 self._forget(group_id, names)
 
     def _names(self, group_id: str) -> set[PartitionName]:
         keys = (record.key for _, record in self._unreplicated if record.key.group == group_id)
         return {*self._offsets.get(group_id, ()), *((key.topic, key.partition) for key in keys)}
 
-    def _delete(self, group_id: str, is_deleted: Callable[[PartitionName], bool]) -> int:
+    def _delete(self, group_id: str, wanted: Collection[PartitionName] | None) -> int:
         group, known = self.group(group_id), self._names(group_id)
-        names = set(filter(is_deleted, known))
+        names = known if wanted is None else known.intersection(wanted)
         records: list[Record] = [OffsetRecord(OffsetCommitKey(group_id, *name), None) for name in sorted(names)]
-        ends_group = group.state is EMPTY and names == known
+        ends_group = group.state is EMPTY and names == known and (wanted is None or not self._keeps_empty_groups)
+        if not ends_group:
+            self.create(group_id)
         if ends_group:
             records.append(GroupRecord(GroupMetadataKey(group_id), None))
         end_offset = self._append(records) if records else 0

@@ -155,7 +155,7 @@ class SimulatedPartition:
 
     def check_epoch(self, leader_epoch: int) -> None:
         """Raise ApiError unless a request's current leader epoch is this replica's, or -1."""
-        if 0 <= leader_epoch < self.state.leader_epoch:
+        if leader_epoch != -1 and leader_epoch < self.state.leader_epoch:
             raise ApiError(ErrorCode.FENCED_LEADER_EPOCH, f"{self} has a later leader epoch than {leader_epoch}.")
         if leader_epoch > self.state.leader_epoch:
             raise ApiError(ErrorCode.UNKNOWN_LEADER_EPOCH, f"{self} has not reached leader epoch {leader_epoch}.")

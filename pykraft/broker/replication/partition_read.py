@@ -125,7 +125,7 @@ class PartitionRead:
 
     def _divergence(self, replica: SimulatedPartition, fetcher: Fetcher) -> m.EpochEndOffset | None:
         """Return the divergence of the fetcher's log, if any. Raises ApiError."""
-        epoch, follower_id = self.wanted.current_leader_epoch, fetcher.follower_id
+        epoch, follower_id = max(-1, self.wanted.current_leader_epoch), fetcher.follower_id
         if follower_id >= 0 or fetcher.version < FOLLOWER_READS_SINCE or replica.state.leader_epoch < 0:
             replica.check_leader(epoch)
         else:
@@ -176,6 +176,8 @@ class PartitionRead:
                 result.aborted_transactions = []
             end_offset = log.high_watermark if follower_id < 0 else log.end_offset
             if wanted.fetch_offset < end_offset and not replica.throttles(follower_id):
+                if wanted.partition_max_bytes < 0:
+                    return self._rejected(ErrorCode.UNKNOWN_SERVER_ERROR, fetcher)
                 bytes_max = min(bytes_max, wanted.partition_max_bytes)
                 result.records = log.read(wanted.fetch_offset, end_offset, bytes_max, has_one_batch=is_first)
         return result

@@ -112,7 +112,7 @@ def only_batch(records: bytes, version: int) -> bytes:
         )
     if size < HEADER_SIZE:
         raise ApiError(ErrorCode.CORRUPT_MESSAGE, f"The record batch has only {size} bytes, less than its header.")
-    if version < _ZSTD_SINCE and read_header(records).attributes & COMPRESSION_MASK == Compression.ZSTD:
+    if version < _ZSTD_SINCE and _codec(read_header(records)) is Compression.ZSTD:
         raise ApiError(
             ErrorCode.UNSUPPORTED_COMPRESSION_TYPE, f"{requests} are not allowed to use ZStandard compression"
         )
@@ -141,18 +141,23 @@ def validate(batch: bytes, config: LogConfig, partition: str, now_ms: int) -> by
         raise ApiError(
             ErrorCode.CORRUPT_MESSAGE, f"Record is corrupt (stored crc = {header.crc}) in topic partition {partition}."
         )
-    if (codec := header.attributes & COMPRESSION_MASK) > Compression.ZSTD:
-        raise ApiError(ErrorCode.UNKNOWN_SERVER_ERROR, f"Unknown compression type id: {codec}")
+    codec = _codec(header)
     if (problem := _header_problem(header)) is not None:
         raise ApiError(ErrorCode.INVALID_RECORD, f"{problem} in topic partition {partition}")
     records = records_of(header, batch)
     latest_ms, are_consecutive = _check_records(header, records, config, partition, now_ms)
-    target = Compression(codec) if config.compression is None else config.compression
+    target = codec if config.compression is None else config.compression
     attributes = header.attributes & ~(COMPRESSION_MASK | LOG_APPEND_TIME_ATTRIBUTE) | target
     stored = header._replace(attributes=attributes, max_timestamp_ms=latest_ms)
     if config.has_log_append_time:
         stored = header._replace(attributes=attributes | LOG_APPEND_TIME_ATTRIBUTE, max_timestamp_ms=now_ms)
-    if target != codec or (codec and not are_consecutive):  # Kafka leaves the offsets in an uncompressed batch alone.
+    if codec and target == codec and not are_consecutive:  # Kafka leaves the offsets in an uncompressed batch alone.
+        raise ApiError(
+            ErrorCode.UNKNOWN_SERVER_ERROR, "The offsets of the compressed records are not 0, 1, 2 and so on."
+        )
+    if target != codec:
+        if header.producer_id != -1 and header.producer_epoch == -1:
+            raise ApiError(ErrorCode.UNKNOWN_SERVER_ERROR, "Invalid negative producer epoch")
         batch = with_crc(stored, compress(target, records if are_consecutive else renumbered(records)))
         _check_size(batch, config, partition)
     elif stored != header:
@@ -164,6 +169,12 @@ def validate(batch: bytes, config: LogConfig, partition: str, now_ms: int) -> by
             f" configured segment size of {config.segment_bytes}.",
         )
     return batch
+
+
+def _codec(header: BatchHeader) -> Compression:
+    if (number := header.attributes & COMPRESSION_MASK) > Compression.ZSTD:
+        raise ApiError(ErrorCode.UNKNOWN_SERVER_ERROR, f"Unknown compression type id: {number}")
+    return Compression(number)
 
 
 def _check_size(batch: bytes, config: LogConfig, partition: str) -> None:

@@ -29,6 +29,14 @@ from pykraft.server.services import FinalizedFeatures, RequestContext, Services
 _SOFTWARE = re.compile(r"[a-zA-Z0-9](?:[a-zA-Z0-9\-.]*[a-zA-Z0-9])?")
 
 
+def is_valid(request: ApiVersionsRequestData, version: int) -> bool:
+    """Return whether Kafka accepts the client's software and the node that the request names."""
+    has_software = _SOFTWARE.fullmatch(request.client_software_name) and _SOFTWARE.fullmatch(
+        request.client_software_version
+    )
+    return (version < 3 or bool(has_software)) and (request.cluster_id is None) == (request.node_id == -1)
+
+
 @handles(ApiKey.API_VERSIONS)
 async def handle(context: RequestContext, request: ApiVersionsRequestData | None) -> ApiVersionsResponseData:
     services, config, version = context.services, context.services.config, context.api_version
@@ -36,11 +44,7 @@ async def handle(context: RequestContext, request: ApiVersionsRequestData | None
     if request is None:
         only = [ApiVersion(api_key=ApiKey.API_VERSIONS, min_version=lowest, max_version=highest)]
         return ApiVersionsResponseData(error_code=ErrorCode.UNSUPPORTED_VERSION, api_keys=only)
-    if version >= 3 and not (
-        _SOFTWARE.fullmatch(request.client_software_name) and _SOFTWARE.fullmatch(request.client_software_version)
-    ):
-        return ApiVersionsResponseData(error_code=ErrorCode.INVALID_REQUEST)
-    if (request.cluster_id is None) != (request.node_id == -1):
+    if not is_valid(request, version):
         return ApiVersionsResponseData(error_code=ErrorCode.INVALID_REQUEST)
     release = config.release
     finalized = services.features if release.advertises_finalized_features else FinalizedFeatures()
