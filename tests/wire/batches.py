@@ -81,10 +81,12 @@ FLAWS = (
 
 
 def generate(rng, now_ms, producer):
-    """Return the records of a partition, their number, and what is special about them. Half of them have a flaw."""
+    """Return the records of a partition, and what is special about them. Half of them have a flaw."""
     flaw = rng.choice(FLAWS) if rng.random() < 0.5 else None
     codecs = WRONG_CODECS if flaw == "wrong codec" else CODECS
     codec = "none" if codecs is CODECS and rng.random() < 0.4 else rng.choice(list(codecs))
+    if flaw == "record size":
+        codec = "none"  # Kafka skips the sizes of compressed records.
     attributes, compress = codecs[codec]
     count = 0 if flaw == "no records" else rng.choice([1, 1, 2, 3, 5, 70])
     deltas_ms = [0, *(rng.choice([0, 1, 7, 300, -20]) for _ in range(count))][:count]
@@ -132,4 +134,4 @@ def generate(rng, now_ms, producer):
         "bytes behind the batch": data + rng.choice([b"x", bytes(20), data[:30]]),
         "empty": b"",
     }.get(flaw, data)
-    return data, count, f"{codec}, {flaw}"
+    return data, f"{codec}, {flaw}"

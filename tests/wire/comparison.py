@@ -1,0 +1,235 @@
+"""Sends a recorded episode to pykraft, and compares each response with Kafka's."""
+
+import re
+from collections import defaultdict
+from typing import Any, NamedTuple
+
+from pykraft.broker.storage.record_batch import decode_records, split_batches
+from pykraft.log.batch import read_header
+from pykraft.protocol.api import ApiKey, api_name
+from pykraft.protocol.errors import error_name
+from pykraft.protocol.layout import layout
+from pykraft.protocol.message import AnyStruct, Message
+from tests.wire.episodes import AGE_MS, CHANGE_METADATA, end
+from tests.wire.requests import KEYS
+from tests.wire.sides import MARKER
+
+K = ApiKey
+CHOSEN = ("topic_id", "member_id", "leader")
+"""The fields whose values a cluster chooses at random, and that later requests repeat."""
+OF_THE_RUN = {
+    "port", "error_message", "batch_index_error_message", "log_dir", "finalized_features_epoch",
+    "last_fetch_timestamp", "last_caught_up_timestamp", "replica_directory_id", "log_end_offset",
+}  # fmt: skip
+"""The fields that are not compared: addresses, paths, the position in the metadata log, and the words of errors."""
+SETTINGS_OF_THE_LAB = {
+    "advertised.listeners", "listeners", "listener.security.protocol.map", "inter.broker.listener.name", "log.dirs",
+    "controller.listener.names", "controller.quorum.voters", "controller.quorum.append.linger.ms", "broker.rack",
+    "log.cleaner.dedupe.buffer.size", "transaction.state.log.min.isr", "transaction.state.log.replication.factor",
+}  # fmt: skip
+"""The lab gives these to Kafka's broker; pykraft's has other addresses, and no need of the rest."""
+CHANGE_STATE = CHANGE_METADATA | {
+    K.PRODUCE, K.DELETE_RECORDS, K.JOIN_GROUP, K.SYNC_GROUP, K.LEAVE_GROUP, K.OFFSET_COMMIT, K.OFFSET_DELETE,
+    K.DELETE_GROUPS,
+}  # fmt: skip
+_MEMBER_ID = re.compile(r"\w+-[0-9a-f-]{36}")
+ABSENT = "(absent)"
+
+
+class Difference(NamedTuple):
+    """A field of a response, such as `topics.partitions.offset`, with both values. `where` has the keys on its path."""
+
+    api: str
+    version: int
+    field: str
+    kafka: Any
+    pykraft: Any
+    where: str = ""
+    step: Any = None
+
+    @property
+    def is_false_pass(self):
+        """Whether pykraft accepts what Kafka rejects."""
+        if self.field.endswith("error_code"):
+            return self.pykraft == "NONE"
+        return not self.field and isinstance(self.kafka, str) and not isinstance(self.pykraft, str)
+
+    def __str__(self):
+        step = self.step and f"\n    {str(self.step.request)[:600]} {self.step.note}"
+        found = f"Kafka {str(self.kafka)[:300]}, pykraft {str(self.pykraft)[:300]}"
+        return f"{self.api} v{self.version} {self.field} at {self.where}: {found}{step or ''}"
+
+
+def replay(side, episode):
+    """Yield the differences of an episode. It ends early once the two clusters may be in different states."""
+    ids = {}
+    """Kafka's values of the CHOSEN fields, and pykraft's for them."""
+    try:
+        for step in episode.steps:
+            if waiting := _new_members(step.request, ids):  # Only DescribeGroups has told of a member that waits.
+                ids |= zip(waiting, _new_members(side.describe(step.request.group_id), ids.values()), strict=False)
+            request, key = _translated(step.request, ids), step.request.API_KEY
+            if step.how == "end_join":
+                response = side.end_join(request.group_id)
+            else:
+                response = getattr(side, step.how)(request, step.version)
+            _learn(step.response, response, ids)
+            kafkas = _Normal(episode, step, {}).of(step.response)
+            own = _Normal(episode, step, {value: name for name, value in ids.items()}).of(response)
+            found = [Difference(api_name(key), step.version, *each, step) for each in _compare(kafkas, own, "", "")]
+            yield step, found
+            if key in CHANGE_STATE and any("NONE" in (each.kafka, each.pykraft) or not each.field for each in found):
+                return
+    finally:
+        end(side, episode.clean_up)
+
+
+def _translated(struct, ids):
+    values = {}
+    for field in layout(type(struct)):
+        value = getattr(struct, field.attr)
+        if field.struct is not None and value is not None:
+            value = [_translated(each, ids) for each in value] if field.is_array else _translated(value, ids)
+        values[field.attr] = ids.get(value, value) if field.attr in CHOSEN else value
+    return type(struct)(**values)
+
+
+def _new_members(value, known):
+    """Return the member ids in a message that are not known yet, in their order."""
+    if isinstance(value, list):
+        return [*dict.fromkeys(each for entry in value for each in _new_members(entry, known))]
+    if isinstance(value, AnyStruct):
+        return _new_members(
+            [
+                getattr(value, each)
+                for each in ("member_id", "members", "groups", "assignments")
+                if hasattr(value, each)
+            ],
+            known,
+        )
+    return [value] if isinstance(value, str) and _MEMBER_ID.fullmatch(value) and value not in known else []
+
+
+def _learn(kafkas, own, ids):
+    if not (isinstance(kafkas, Message) and isinstance(own, Message)):
+        return
+    if kafkas.API_KEY == K.DESCRIBE_GROUPS:
+        for group in kafkas.groups:
+            same = [each for each in own.groups if each.group_id == group.group_id]
+            ids |= zip(_new_members(group, ids), _new_members(same, ids.values()), strict=False)
+    elif kafkas.API_KEY == K.JOIN_GROUP:
+        ids |= zip(_new_members(kafkas, ids), _new_members(own, ids.values()), strict=False)
+    elif kafkas.API_KEY in (K.CREATE_TOPICS, K.METADATA):
+        by_name = {each.name: each.topic_id for each in own.topics if any(each.topic_id)}
+        ids |= {
+            each.topic_id: by_name[each.name]
+            for each in kafkas.topics
+            if each.name and any(each.topic_id) and each.name in by_name
+        }
+
+
+class _Normal:
+    """Turns a response into dictionaries, with Kafka's ids and without what differs from run to run."""
+
+    def __init__(self, episode, step, ids):
+        self._episode, self._step, self._ids, self._key = episode, step, ids, step.request.API_KEY
+
+    def of(self, struct):
+        if not isinstance(struct, AnyStruct):
+            return struct
+        fields = (each for each in layout(type(struct)) if self._step.version in each.versions)
+        return {
+            each.attr: self._value(each, getattr(struct, each.attr)) for each in fields if each.attr not in OF_THE_RUN
+        }
+
+    def _value(self, field, value):
+        name = field.attr
+        if value is None:
+            return None
+        if field.struct is not None:
+            if not field.is_array:
+                return self.of(value)
+            return _merged([self.of(each) for each in value if self._is_compared(each)])
+        if name.endswith("error_code"):
+            return error_name(value)
+        if field.kind == "records":
+            return self._batches(value)
+        if name in CHOSEN:
+            return self._ids.get(value, value)
+        if name in ("log_append_time_ms", "timestamp", "last_timestamp"):
+            return self._time(value)
+        if name in ("total_bytes", "usable_bytes", "partition_size") or (self._key, name) in _ONLY_SIGNS:
+            return value >= 0
+        if name == "session_id":
+            return value != 0
+        if name == "documentation":
+            return bool(value)
+        return bytes(value) if field.kind == "bytes" else value
+
+    def _is_compared(self, entry):
+        """Leave out what other episodes and the harness have left behind."""
+        if self._key == K.LIST_GROUPS:
+            return entry.group_id.startswith(self._episode.prefix)
+        if self._key == K.LIST_CLIENT_METRICS_RESOURCES and "named" in entry.name:
+            return entry.name.startswith(self._episode.prefix)
+        if self._key == K.DESCRIBE_CONFIGS and hasattr(entry, "read_only"):
+            return entry.name not in SETTINGS_OF_THE_LAB
+        return not any(each.entity_name == MARKER for each in getattr(entry, "entity", ()))
+
+    def _time(self, time_ms):
+        return "(the log append time)" if AGE_MS / 2 < time_ms - self._episode.now_ms < 10**8 else time_ms
+
+    def _batches(self, data):
+        """A batch that a broker has built anew has other bytes, so its header and its records are compared."""
+        batches = list(split_batches(data))
+        found = [
+            (
+                header._replace(
+                    batch_length=0, crc=0, base_timestamp_ms=0, max_timestamp_ms=self._time(header.max_timestamp_ms)
+                )[:],
+                [record._replace(timestamp_ms=self._time(record.timestamp_ms))[:] for record in decode_records(batch)],
+            )
+            for batch, header in zip(batches, map(read_header, batches), strict=True)
+        ]
+        return len(found), len(data) - sum(map(len, batches)), found
+
+
+def _merged(entries):
+    """Return the entries of a list with each topic once, and none twice or without partitions."""
+    merged = {}
+    for entry in entries:
+        inner = next((each for each in ("partitions", "partition_responses") if each in entry), None)
+        if inner is None or "error_code" in entry:
+            merged[repr(entry)] = entry
+        elif entry[inner]:
+            known = merged.setdefault(repr(entry | {inner: None}), entry | {inner: []})
+            known[inner] = _merged(known[inner] + entry[inner])
+    return list(merged.values())
+
+
+_ONLY_SIGNS = {
+    (K.INIT_PRODUCER_ID, "producer_id"), (K.METADATA, "controller_id"), (K.DESCRIBE_CLUSTER, "controller_id"),
+    (K.DESCRIBE_QUORUM, "high_watermark"), (K.DESCRIBE_QUORUM, "leader_epoch"),
+}  # fmt: skip
+
+
+def _compare(kafka, pykraft, field, where):
+    """Yield (field, Kafka's value, pykraft's value, where). Beside another error code, no other field counts."""
+    if kafka == pykraft:
+        return
+    if isinstance(kafka, dict) and isinstance(pykraft, dict):
+        for name in ["error_code"] if kafka.get("error_code") != pykraft.get("error_code") else kafka:
+            yield from _compare(kafka[name], pykraft[name], f"{field}.{name}".lstrip("."), where)
+    elif isinstance(kafka, list) and isinstance(pykraft, list) and isinstance((kafka or pykraft)[0], dict):
+        pairs = defaultdict(lambda: ([], []))
+        for position, entries in enumerate((kafka, pykraft)):
+            for entry in sorted(entries, key=repr):
+                pairs[" ".join(str(entry[name]) for name in KEYS if name in entry)][position].append(entry)
+        for key, (kafkas, own) in pairs.items():
+            if len(kafkas) != len(own):
+                yield field, kafkas or ABSENT, own or ABSENT, f"{where}/{key}"
+            else:
+                for pair in zip(kafkas, own, strict=True):
+                    yield from _compare(*pair, field, f"{where}/{key}")
+    else:
+        yield field, kafka, pykraft, where

@@ -1,0 +1,20 @@
+"""Looks up a difference in tools/broker_differences.toml."""
+
+from fnmatch import fnmatchcase
+
+from tools.broker_differences import differences
+
+
+def listed(difference, release):
+    """Return the entry of the list that covers a difference from a release of Kafka's, or None."""
+    found = {
+        "api": difference.api, "field": difference.field, "where": difference.where, "release": release,
+        "kafka": str(difference.kafka), "pykraft": str(difference.pykraft), "note": difference.step.note,
+    }  # fmt: skip
+    for entry in differences():
+        for case in entry["cases"]:
+            if all(
+                any(fnmatchcase(found[key], each) for each in patterns.split("|")) for key, patterns in case.items()
+            ):
+                return entry
+    return None

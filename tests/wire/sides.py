@@ -1,0 +1,229 @@
+"""The two clusters that get the same requests: a controller and brokers 1 and 2, of which the first gets them all."""
+
+import select
+import socket
+from contextlib import ExitStack, contextmanager
+from itertools import count
+
+from pykraft.broker.broker import SimulatedBroker, running
+from pykraft.common.address import HostPort
+from pykraft.faults.fields import Fields
+from pykraft.lab.cluster import Lab
+from pykraft.lab.configs import KRAFT_AUTHORIZER
+from pykraft.lab.ports import HOST, free_port
+from pykraft.log.meta_properties import MetaProperties, write_meta_properties
+from pykraft.protocol.api import ApiKey, request_class
+from pykraft.protocol.frame import decode_response, encode_request
+from pykraft.protocol.messages.request_header import RequestHeaderData
+from pykraft.testing import cluster
+from pykraft.testing.real_kafka import STARTED
+from tests.waiting import until
+
+CLUSTER_ID = "d2lyZS1jbHVzdGVyLWlkcw"
+CONTROLLER_ID = 3000
+DEADLINE_S = 120
+MARKER = "marker"
+"""The client id whose quota shows how far a broker has come in the metadata log."""
+SETTINGS = {
+    "authorizer.class.name": KRAFT_AUTHORIZER,
+    "allow.everyone.if.no.acl.found": "true",
+    "auto.create.topics.enable": "false",
+    "auto.leader.rebalance.enable": "false",
+    "broker.heartbeat.interval.ms": "2000",
+    "broker.session.timeout.ms": "600000",
+    "group.initial.rebalance.delay.ms": "0",
+    "group.max.size": "2",
+    "log.retention.ms": "-1",
+    "log.roll.ms": str(2**62),
+    "metadata.max.idle.interval.ms": "0",
+    "offsets.topic.num.partitions": "4",
+    "offsets.topic.replication.factor": "1",
+    "replica.lag.time.max.ms": "30000",
+}
+CLOSED, SILENT = "the connection is closed", "there is no response"
+
+
+def message(key, /, **fields):
+    """Return a request; dictionaries stand for its structs."""
+    return Fields(request_class(key), fields).new()
+
+
+class Connection:
+    """A connection that is opened again after the broker has closed it."""
+
+    def __init__(self, address):
+        self._address, self._socket, self._ids = address, None, count(1)
+
+    def close(self):
+        if self._socket is not None:
+            self._socket.close()
+        self._socket = None
+
+    def send(self, request, version):
+        if self._socket is None:
+            self._socket = socket.create_connection(HostPort.parse(self._address), DEADLINE_S)
+            self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self._sent = request.API_KEY, version
+        frame = encode_request(RequestHeaderData(*self._sent, next(self._ids), "wire"), request)
+        self._socket.sendall(len(frame).to_bytes(4) + frame)
+
+    @property
+    def is_readable(self):
+        return bool(select.select([self._socket], [], [], 0)[0])
+
+    def _read(self, size):
+        data = b""
+        while len(data) < size:
+            if not (more := self._socket.recv(size - len(data))):
+                raise ConnectionResetError
+            data += more
+        return data
+
+    def receive(self):
+        try:
+            return decode_response(self._read(int.from_bytes(self._read(4))), *self._sent).body
+        except ConnectionError:
+            self.close()
+            return CLOSED
+
+    def exchange(self, request, version):
+        """Return the response, CLOSED, or SILENT for a Produce without acknowledgement that the broker has handled."""
+        self.send(request, version)
+        if getattr(request, "acks", None) != 0:
+            return self.receive()
+        try:
+            return CLOSED if self.exchange(message(ApiKey.API_VERSIONS), 0) is CLOSED else SILENT
+        except ConnectionError:
+            self.close()
+            return CLOSED
+
+
+class Side:
+    """Broker 1 of a cluster. A JoinGroup that has to wait for another member gets a connection of its own."""
+
+    def __init__(self, address, *, is_kafka):
+        self.address, self.is_kafka = address, is_kafka
+        self._connection, self._waiting, self._markers = Connection(address), {}, count(1)
+        self.exchange = self._connection.exchange
+        self.versions = {
+            ApiKey(each.api_key): range(each.min_version, each.max_version + 1)
+            for each in self.exchange(message(ApiKey.API_VERSIONS), 0).api_keys
+        }
+
+    def close(self):
+        for each in (self._connection, *self._waiting.values()):
+            each.close()
+
+    def describe(self, group_id):
+        return self.exchange(message(ApiKey.DESCRIBE_GROUPS, groups=[group_id]), 5).groups[0]
+
+    def begin_join(self, request, version):
+        """Send a JoinGroup, and return its response, or None once the group shows that it waits for other members."""
+
+        def state():
+            group = self.describe(request.group_id)
+            return group.group_state, {each.member_id for each in group.members}
+
+        def is_waiting():
+            now = state()
+            return now != before and now[0] == "PreparingRebalance"
+
+        before, connection = state(), Connection(self.address)
+        connection.send(request, version)
+        until(lambda: connection.is_readable or is_waiting(), "the join", deadline_s=DEADLINE_S, poll_s=0.002)
+        if not connection.is_readable:
+            self._waiting[request.group_id] = connection
+            return None
+        try:
+            return connection.receive()
+        finally:
+            connection.close()
+
+    def end_join(self, group_id):
+        """Return the response to the JoinGroup that has waited."""
+        connection = self._waiting.pop(group_id)
+        try:
+            return connection.receive()
+        finally:
+            connection.close()
+
+    def abandon_joins(self):
+        while self._waiting:
+            self._waiting.popitem()[1].close()
+
+    def settle(self):
+        """Wait until the broker has applied all changes. Kafka shows a change before it has applied all of it."""
+        if not self.is_kafka:
+            return
+        entity, wanted = {"entity_type": "client-id", "entity_name": MARKER}, None
+        query = message(ApiKey.DESCRIBE_CLIENT_QUOTAS, components=[{"entity_type": "client-id", "match": MARKER}])
+
+        def has_seen_two_markers():
+            nonlocal wanted
+            change = {"entity": [entity], "ops": [{"key": "producer_byte_rate", "value": next(self._markers)}]}
+            self.exchange(message(ApiKey.ALTER_CLIENT_QUOTAS, entries=[change]), 1)
+            seen = [value.value for each in self.exchange(query, 1).entries for value in each.values]
+            if seen and seen[0] >= (wanted or first):
+                if wanted is not None:
+                    return True
+                wanted = seen[0] + 1
+            return False
+
+        first = next(self._markers)
+        until(has_seen_two_markers, "the broker's metadata", deadline_s=DEADLINE_S, poll_s=0.001)
+
+    def prepare(self):
+        """Create the topic of the groups, of which broker 2 coordinates a quarter."""
+        assignments = [{"partition_index": index, "broker_ids": [each]} for index, each in enumerate([1, 1, 1, 2])]
+        topic = {
+            "name": "__consumer_offsets",
+            "num_partitions": -1,
+            "replication_factor": -1,
+            "assignments": assignments,
+        }
+        topic["configs"] = [{"name": "cleanup.policy", "value": "compact"}]
+        [result] = self.exchange(message(ApiKey.CREATE_TOPICS, topics=[topic], timeout_ms=60_000), 7).topics
+        assert not result.error_code, result
+        self.settle()
+        first_id = message(ApiKey.INIT_PRODUCER_ID, transactional_id=None)
+        until(lambda: not self.exchange(first_id, 0).error_code, "a block of producer ids", deadline_s=DEADLINE_S)
+        for group_id in "def":  # Of partitions 0, 1 and 2.
+            until(lambda name=group_id: not self.describe(name).error_code, "a coordinator", deadline_s=DEADLINE_S)
+
+
+@contextmanager
+def _side(address, *, is_kafka):
+    side = Side(address, is_kafka=is_kafka)
+    try:
+        side.prepare()
+        yield side
+    finally:
+        side.close()
+
+
+@contextmanager
+def pykraft_side(release):
+    overrides = {key.replace(".", "_"): value for key, value in SETTINGS.items()}
+    with (
+        cluster(2, release=release, cluster_id=CLUSTER_ID, **overrides) as c,
+        _side(c.broker(1).address, is_kafka=False) as side,
+    ):
+        yield side
+
+
+@contextmanager
+def kafka_side(directory, release):
+    """Broker 2 gets no request, so a simulated broker spares a JVM."""
+    port = free_port()
+    extra = SETTINGS | {"super.users": None, "controller.quorum.append.linger.ms": 0}
+    with Lab(directory, release) as lab, ExitStack() as stack:
+        voters = f"{CONTROLLER_ID}@{HOST}:{port}"
+        lab.kraft_controller(CONTROLLER_ID, CLUSTER_ID, voters=voters, port=port, extra=extra, wait=False)
+        (directory / "broker-1/data").mkdir(parents=True)
+        write_meta_properties(directory / "broker-1/data", MetaProperties(CLUSTER_ID, 1))
+        node = lab.kraft_broker(1, CLUSTER_ID, voters, extra=extra, wait=False)
+        node.process.wait_log(STARTED, 2 * DEADLINE_S)
+        second = SimulatedBroker(2, CLUSTER_ID, (HOST, port), release=release, heartbeat_interval_s=2)
+        stack.enter_context(running([second]))
+        second.wait_unfenced(DEADLINE_S)
+        yield stack.enter_context(_side(node.address, is_kafka=True))
