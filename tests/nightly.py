@@ -39,6 +39,7 @@ def jobs(results: Path) -> Iterator[tuple[str, tuple[str, ...]]]:
     for version in class_paths.JUNIT:
         suite = ("-m", "tests.suite", "--all", "--version", version, "--results", str(results / version))
         yield f"suite {version}", suite
+    yield "suite with brokers", ("-m", "tests.suite", "--cluster", "--all", "--results", str(results / "brokers"))
 
 
 def main() -> int:

@@ -1,4 +1,4 @@
-"""`tools/test suite`: Kafka's own integration tests with pykraft as their controller, in a table."""
+"""`tools/test suite`: Kafka's own integration tests with pykraft as their controller or their cluster."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ import trio
 from pykraft.lab import jars
 from pykraft.lab.errors import LabError
 from tests.suite import class_paths, table
-from tests.suite.runner import Outcome, run_classes
+from tests.suite.runner import Outcome, Setup, run_classes
 from tests.suite.table import Row
 
 
@@ -28,20 +28,21 @@ def main() -> int:
     signal.signal(signal.SIGINT, signal.default_int_handler)
     signal.signal(signal.SIGTERM, lambda *_: signal.raise_signal(signal.SIGINT))
     options = _options()
-    rows = table.read(options.version)
+    rows = table.read(options.table_name)
     rows = {name: rows.get(name, Row(name)) for name in options.classes or rows if _is_wanted(name, rows, options)}
     _print(f"{'tests of Kafka ' + options.version:<88} {'tests':>5} {'Kafka':>5} {'pykraft':>7}  left out      s")
     if options.table:
         _print("\n".join(map(str, [*rows.values(), table.total(rows.values())])))
         return 0
     try:
-        class_path = (class_paths.kafka if options.kafka else class_paths.pykraft)(options.version)
+        of_pykraft = class_paths.pykrafts_brokers if options.cluster else class_paths.pykraft
+        setup = Setup((class_paths.kafka if options.kafka else of_pykraft)(options.version), options.cluster)
     except LabError as error:
         sys.stderr.write(f"tests.suite: {error}\n")
         return 2
     begun = time.monotonic()
     folder = Path(tempfile.mkdtemp(prefix="pykraft-suite-"))
-    outcomes = trio.run(_run, rows, class_path, folder, options)
+    outcomes = trio.run(_run, rows, setup, folder, options)
     failed = sum(len(each.failed) for each in outcomes.values())
     passed = sum(each.passed for each in outcomes.values())
     summary = f"{passed} of {passed + failed} tests passed in {time.monotonic() - begun:.0f} s"
@@ -66,6 +67,9 @@ def _options() -> argparse.Namespace:
     option("classes", nargs="*", metavar="CLASS", help="or CLASS#METHOD(PARAMETER TYPES) (default: those for CI)")
     option("--all", action="store_true", help="every class that judges the controller: takes hours")
     option("--brokers", action="store_true", help="those that judge brokers and clients, which takes hours")
+    option(
+        "--cluster", action="store_true", help="with pykraft's brokers too: the classes in classes/VERSION-brokers.txt"
+    )
     option("--version", choices=class_paths.JUNIT, default=jars.DEFAULT_VERSION, help="of Kafka (default: %(default)s)")
     option("--kafka", action="store_true", help="with Kafka's own controller, to compare")
     option("--jobs", type=int, default=2, metavar="N", help="JVMs that run at a time (default: %(default)s)")
@@ -80,7 +84,11 @@ def _options() -> argparse.Namespace:
     option("--keep", action="store_true", help="write the numbers into tests/suite/classes/VERSION.txt")
     option("--table", action="store_true", help="run nothing: print the numbers that were kept")
     option("--tiers", type=Path, help=argparse.SUPPRESS)
-    return parser.parse_args()
+    options = parser.parse_args()
+    if options.cluster and options.version not in class_paths.WITH_BROKERS:
+        parser.error(f"--cluster needs --version {' or '.join(class_paths.WITH_BROKERS)}")
+    options.table_name = options.version + "-brokers" * options.cluster
+    return options
 
 
 def _is_wanted(name: str, rows: Mapping[str, Row], options: argparse.Namespace) -> bool:
@@ -91,9 +99,7 @@ def _is_wanted(name: str, rows: Mapping[str, Row], options: argparse.Namespace) 
     return options.all or (rows[name].mark == table.IN_CI and not options.brokers)
 
 
-async def _run(
-    rows: Mapping[str, Row], class_path: str, folder: Path, options: argparse.Namespace
-) -> dict[str, Outcome]:
+async def _run(rows: Mapping[str, Row], setup: Setup, folder: Path, options: argparse.Namespace) -> dict[str, Outcome]:
     """Run these classes in `--jobs` JVMs at a time, and print the row of each when its JVM has ended."""
     kept = {name: _passed_before(options.results, name) for name in rows}
     outcomes = {name: outcome for name, outcome in kept.items() if outcome is not None}
@@ -104,7 +110,7 @@ async def _run(
 
     async def work() -> None:
         for names in todo:
-            for name, outcome in (await run_classes(class_path, names, folder / names[0])).items():
+            for name, outcome in (await run_classes(setup, names, folder / names[0])).items():
                 outcomes[name] = outcome
                 _report(rows[name], outcome, options)
 
@@ -123,7 +129,7 @@ def _report(row: Row, outcome: Outcome, options: argparse.Namespace) -> None:
         options.results.mkdir(parents=True, exist_ok=True)
         (options.results / f"{row.name}.json").write_text(json.dumps(asdict(outcome), indent=1))
     if options.keep:
-        table.keep(options.version, row)
+        table.keep(options.table_name, row)
 
 
 def _problems(name: str, outcome: Outcome) -> Iterator[str]:

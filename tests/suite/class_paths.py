@@ -32,6 +32,9 @@ JUNIT: Final = {"3.9.1": "1.10.2", "4.1.2": "1.13.1", "4.4.0": "1.14.4"}
 SECURED: Final = ("3.9.1",)
 """Those whose tests also run with a controller that has TLS and SASL, by subclasses in `secured/`."""
 
+WITH_BROKERS: Final = ("3.9.1",)
+"""Those whose tests also run with pykraft's brokers, by the classes in `broker/`."""
+
 LIBRARIES: Final = (
     ("org.mockito", "mockito-core", "5.10.0"),
     ("org.hamcrest", "hamcrest", "2.2"),
@@ -84,6 +87,12 @@ def pykraft(version: str) -> str:
                 text = text.replace(before, after)
             source.write_text(text)
         return f"{jars.compile_sources(version, sources, libs)}:{libs}"
+
+
+def pykrafts_brokers(version: str) -> str:
+    """That of the same tests with pykraft's BrokerServer too. Raises LabError."""
+    libs = pykraft(version)
+    return f"{jars.compile_sources(version, HERE / 'broker', libs)}:{libs}"
 
 
 def _test_jars(version: str) -> str:

@@ -34,6 +34,14 @@ REPEATED_MAX: Final = 10
 _METHOD: Final = re.compile(r"^unique-id: .*\[(?:method|test-template):([^]]+)]", re.MULTILINE)
 
 
+@dataclass(frozen=True)
+class Setup:
+    """The class path of a run, and whether pykraft also stands in for the brokers."""
+
+    class_path: str
+    has_pykrafts_brokers: bool = False
+
+
 @dataclass
 class Outcome:
     """What became of the tests of a class: how many passed, why others failed, and why others were left out.
@@ -55,25 +63,25 @@ class Outcome:
         return replace(self, passed=self.passed + len(self.failed), failed={}, flaky=self.failed, methods=[])
 
 
-async def run_classes(class_path: str, names: Sequence[str], folder: Path) -> dict[str, Outcome]:
+async def run_classes(setup: Setup, names: Sequence[str], folder: Path) -> dict[str, Outcome]:
     """Run these classes, or single tests: `CLASS#METHOD(PARAMETER TYPES)`, in one JVM.
 
     Tests that fail run once more in another one: they were written for a build that does so, and some of them race with
     the brokers. `folder` gets the reports and all logs. Nothing that it started runs afterwards.
     """
-    outcomes = await _run_once(class_path, names, folder)
+    outcomes = await _run_once(setup, names, folder)
     methods = sorted({method for outcome in outcomes.values() for method in outcome.methods})
     if not 0 < len(methods) <= REPEATED_MAX:
         return outcomes
-    again = await _run_once(class_path, methods, folder / "again")
+    again = await _run_once(setup, methods, folder / "again")
     return {name: each.repeated(again[each.methods[0]]) if each.methods else each for name, each in outcomes.items()}
 
 
-async def _run_once(class_path: str, names: Sequence[str], folder: Path) -> dict[str, Outcome]:
+async def _run_once(setup: Setup, names: Sequence[str], folder: Path) -> dict[str, Outcome]:
     await trio.Path(folder).mkdir(parents=True)
     with (folder / "console.txt").open("wb") as console, trio.move_on_after(JVM_TIMEOUT_S):
         process = await trio.lowlevel.open_process(
-            _command(class_path, names, folder),
+            _command(setup, names, folder),
             cwd=folder, stdin=subprocess.DEVNULL, stdout=console, stderr=subprocess.STDOUT, start_new_session=True,
         )  # fmt: skip
         try:
@@ -85,7 +93,7 @@ async def _run_once(class_path: str, names: Sequence[str], folder: Path) -> dict
     return {name: outcomes.get(name.partition("#")[0], nothing) for name in names}
 
 
-def _command(class_path: str, names: Sequence[str], folder: Path) -> list[str]:
+def _command(setup: Setup, names: Sequence[str], folder: Path) -> list[str]:
     settings = {
         "pykraft.command": Path(sys.executable).parent / "pykraft",
         "pykraft.logs": folder,
@@ -93,14 +101,22 @@ def _command(class_path: str, names: Sequence[str], folder: Path) -> list[str]:
         "pykraft.left.out": HERE / "left_out.txt",
         "java.io.tmpdir": folder,
     }
+    if setup.has_pykrafts_brokers:
+        settings |= {
+            "pykraft.python": sys.executable,
+            "pykraft.nodes": HERE / "nodes.py",
+            "pykraft.next.release": "4.0",  # So the cluster has 3.9's metadata.version, which its brokers support.
+            "pykraft.left.out": HERE / "left_out_brokers.txt",
+        }
     junit = {
         "junit.jupiter.extensions.autodetection.enabled": "true",
         "junit.jupiter.execution.timeout.testable.method.default": f"{TEST_TIMEOUT_S} s",
     }
     return [
-        jars.java(), *FOR_SHORT_RUNS, *FOR_KERBEROS, "-Xmx1500m", "-cp", class_path,
+        jars.java(), *FOR_SHORT_RUNS, *FOR_KERBEROS, "-Xmx1500m", "-cp", setup.class_path,
         *(f"-D{key}={value}" for key, value in settings.items()),
-        JUNIT, "execute", "--disable-banner", "--disable-ansi-colors", "--reports-dir", str(folder),
+        JUNIT, "execute", "--disable-banner", "--disable-ansi-colors", "--details=testfeed",
+        "--reports-dir", str(folder),
         *(f"--config={key}={value}" for key, value in junit.items()),
         *(f"--select-{'method' if '#' in name else 'class'}={name}" for name in names),
     ]  # fmt: skip

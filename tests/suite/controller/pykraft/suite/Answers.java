@@ -82,7 +82,7 @@ public final class Answers {
     }
 
     /** A part of this type. `methods` has, by name, those that are answered: from their arguments to the result. */
-    private static <T> T part(Class<T> type, Map<String, Function<Object[], Object>> methods) {
+    static <T> T part(Class<T> type, Map<String, Function<Object[], Object>> methods) {
         String maker = Modifier.isFinal(type.getModifiers()) ? MockMakers.INLINE : MockMakers.SUBCLASS;
         return Mockito.mock(type, Mockito.withSettings().stubOnly().mockMaker(maker).defaultAnswer(call -> {
             String name = call.getMethod().getName();

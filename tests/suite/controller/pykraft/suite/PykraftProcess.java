@@ -14,12 +14,14 @@ import java.net.URL;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Properties;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.locks.LockSupport;
 import java.util.stream.Stream;
 import org.apache.kafka.common.config.types.Password;
 
@@ -29,6 +31,7 @@ import org.apache.kafka.common.config.types.Password;
  * The system property `pykraft.command` has the program, and `pykraft.logs` the folder for its log.
  */
 public final class PykraftProcess {
+    private static final int START_SECONDS = 60;
     private static final int STOP_SECONDS = 20;
     private static final String STANDARD_AUTHORIZER = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 
@@ -41,6 +44,9 @@ public final class PykraftProcess {
     private static final int PORT_FIRST = 10_000;
     private static final int PORT_END = 20_000;
     private static final int PORT_TRIES_MAX = 200;
+
+    /** The controllers that run in nodes.py, by cluster id. */
+    private static final Map<String, PykraftProcess> SHARED = new ConcurrentHashMap<>();
 
     private final int nodeId;
     private final Map<String, Object> properties;
@@ -59,6 +65,18 @@ public final class PykraftProcess {
         this.directory = Path.of(directory);
         this.clusterId = clusterId;
         this.release = release;
+    }
+
+    /** The controller of a cluster whose brokers are pykraft's too. It is waited for: a test may start all nodes at once. */
+    static PykraftProcess of(String clusterId) {
+        for (long end = System.nanoTime() + TimeUnit.SECONDS.toNanos(START_SECONDS); System.nanoTime() < end; ) {
+            PykraftProcess controller = SHARED.get(clusterId);
+            if (controller != null) {
+                return controller;
+            }
+            LockSupport.parkNanos(TimeUnit.MILLISECONDS.toNanos(10));
+        }
+        throw new IllegalStateException("the cluster has no running controller");
     }
 
     int nodeId() {
@@ -115,7 +133,7 @@ public final class PykraftProcess {
     }
 
     synchronized boolean isRunning() {
-        return process != null && process.isAlive();
+        return SHARED.get(clusterId) == this || process != null && process.isAlive();
     }
 
     /**
@@ -126,6 +144,13 @@ public final class PykraftProcess {
      */
     public synchronized int start(int wanted) {
         if (isRunning()) {
+            return port;
+        }
+        if (Nodes.areUsed()) {
+            port = Nodes.call(
+                "start_controller", clusterId + "/controller", nodeId, clusterId, release, directory.toString(), port,
+                texts(properties)).asInt();
+            SHARED.put(clusterId, this);
             return port;
         }
         try {
@@ -240,7 +265,9 @@ public final class PykraftProcess {
 
     /** Ends the controller as SIGTERM does, if it runs. */
     public synchronized void stop() {
-        if (isRunning()) {
+        if (SHARED.remove(clusterId, this)) {
+            Nodes.call("stop_controller", clusterId + "/controller");
+        } else if (isRunning()) {
             metrics.close();
             process.destroy();
             awaitEnd();
@@ -256,6 +283,12 @@ public final class PykraftProcess {
         } catch (InterruptedException error) {
             Thread.currentThread().interrupt();
         }
+    }
+
+    static Map<String, String> texts(Map<String, Object> properties) {
+        Map<String, String> texts = new HashMap<>();
+        properties.forEach((key, value) -> texts.put(key, text(value)));
+        return texts;
     }
 
     private static String text(Object value) {

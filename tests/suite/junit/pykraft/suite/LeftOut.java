@@ -32,8 +32,10 @@ public final class LeftOut implements ExecutionCondition {
     /** In releases with ZooKeeper, a test of this harness runs with it unless a parameter says otherwise. */
     private static boolean runsWithZooKeeper(ExtensionContext context) {
         boolean isPlain = context.getTestMethod().map(method -> method.isAnnotationPresent(Test.class)).orElse(false);
+        boolean isVariant = context.getUniqueId().contains("[test-template-invocation:");
+        boolean lacksKRaft = isVariant && System.getProperty("pykraft.nodes") != null && !context.getDisplayName().contains("quorum=kraft");
         try {
-            return isPlain && Class.forName("kafka.server.QuorumTestHarness").isAssignableFrom(context.getRequiredTestClass())
+            return (isPlain || lacksKRaft) && Class.forName("kafka.server.QuorumTestHarness").isAssignableFrom(context.getRequiredTestClass())
                 && Class.forName("kafka.server.ZooKeeperQuorumImplementation") != null;
         } catch (ClassNotFoundException withoutZooKeeper) {
             return false;

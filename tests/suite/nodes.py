@@ -1,0 +1,129 @@
+"""Runs the controllers and brokers of one JVM's tests in one process, which spares each test the start of Python.
+
+Prints its port. Each connection sends a line of JSON, [function, node, arguments...], and gets the result or the error.
+"""
+
+import json
+import logging
+import socketserver
+import sys
+import threading
+from contextlib import ExitStack, suppress
+from functools import cache
+from pathlib import Path
+
+from pykraft.broker.broker import SimulatedBroker, SimulatedBrokerError, running
+from pykraft.broker.settings import check_settings
+from pykraft.common.address import HostPort
+from pykraft.config.errors import ConfigError
+from pykraft.controller.configs.controller_config import SETTINGS, STANDARD_AUTHORIZER
+from pykraft.controller.errors import ApiError
+from pykraft.testing import controller
+
+DEADLINE_S = 60
+SHUTDOWN_S = 5
+OF_THE_PROCESS = ("node.id", "broker.id", "controller.", "listener", "inter.broker.listener.name", "zookeeper.")
+"""The beginnings of settings that say where a node runs, which is decided here."""
+
+log = logging.getLogger(__name__)
+stacks, brokers = {}, {}
+
+
+@cache
+def _is_accepted(key, value):
+    """Kafka's tests tune much that pykraft refuses; a test that needs such a setting fails, and its log says why."""
+    if key == "authorizer.class.name":  # A test's own class cannot run here; then everything is allowed.
+        return value == STANDARD_AUTHORIZER
+    try:
+        check_settings({key: value}, warn=False)
+    except ConfigError as error:
+        log.info("%s", error)
+        return False
+    return not key.startswith(OF_THE_PROCESS)
+
+
+def start_controller(node, node_id, cluster_id, release, directory, port, properties):
+    own = {
+        key.replace(".", "_"): each for key, each in properties.items() if key in SETTINGS and _is_accepted(key, each)
+    }
+    Path(directory, "bootstrap.checkpoint").unlink(missing_ok=True)  # It has a metadata.version of the next release.
+    stacks[node] = ExitStack()
+    start = controller(
+        release=release, node_id=node_id, cluster_id=cluster_id, data_directory=directory, port=port, **own
+    )
+    return HostPort.parse(stacks[node].enter_context(start).address).port
+
+
+def start_broker(node, broker_id, cluster_id, release, controller_port, listener, properties):
+    """Start a broker, or start it again, and return its port once it is unfenced."""
+    if node in brokers:
+        brokers[node][0].start()
+    else:
+        address = HostPort("127.0.0.1", controller_port)
+        broker = SimulatedBroker(
+            broker_id, cluster_id, address, release=release, listener_name=listener, advertised_host="localhost"
+        )
+        own = {key: value for key, value in properties.items() if _is_accepted(key, value)}
+        brokers[node] = broker, broker.serve_clients({"broker.heartbeat.interval.ms": "250", **own})
+        stacks[node] = ExitStack()
+        stacks[node].enter_context(running([broker]))
+    brokers[node][0].wait_unfenced(DEADLINE_S)
+    return brokers[node][0].port
+
+
+def stop_broker(node):
+    broker, _ = brokers[node]
+    try:
+        broker.shut_down(SHUTDOWN_S)
+    except SimulatedBrokerError:
+        broker.kill()
+
+
+def stop_controller(node):
+    """Also discard the stopped brokers of its cluster, whose nodes begin with the same cluster id."""
+    cluster_id = node.partition("/")[0]
+    for each in [key for key in list(brokers) if key.startswith(cluster_id) and not brokers[key][0].running]:
+        del brokers[each]
+        stacks.pop(each).close()
+    stacks.pop(node).close()
+
+
+def metadata_offset(node):
+    return brokers[node][0].fetched_offset - 1
+
+
+def replica(node, topic, index):
+    """Return what tests read of a broker's replica, or None if the broker has none."""
+    with suppress(ApiError):
+        found = brokers[node][1].replicas.find(topic, index)
+        return {
+            "start": found.log.start_offset, "end": found.log.end_offset, "highWatermark": found.log.high_watermark,
+            "leader": found.state.leader, "leaderEpoch": found.state.leader_epoch,
+        }  # fmt: skip
+    return None
+
+
+FUNCTIONS = {
+    each.__name__: each
+    for each in (start_controller, stop_controller, start_broker, stop_broker, metadata_offset, replica)
+}
+
+
+class Call(socketserver.StreamRequestHandler):
+    def handle(self):
+        name, *arguments = json.loads(self.rfile.readline())
+        try:
+            result = {"result": FUNCTIONS[name](*arguments)}
+        except Exception as error:
+            log.exception("%s has failed", name)
+            result = {"error": repr(error)}
+        self.wfile.write(json.dumps(result).encode() + b"\n")
+
+
+if __name__ == "__main__":
+    logging.basicConfig(level=logging.WARNING, format="%(asctime)s %(name)s %(message)s")
+    log.setLevel(logging.INFO)
+    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Call) as server:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        print(server.server_address[1], flush=True)  # noqa: T201 - the JVM reads it
+        sys.stdin.read()  # Until the JVM ends.
