@@ -1,23 +1,35 @@
-"""`pykraft cluster` beside three brokers and a controller of Kafka's: first message, memory, throughput and idling.
+"""`pykraft cluster` with three brokers: beside Kafka, beside kfake, and at several sizes.
 
-Start: from the start of the processes until confluent-kafka has created a topic with three replicas and has a message
-acknowledged with acks=all. Kafka's directories are formatted before, and its JVMs have the options of its start script.
-Throughput: after that message, 100 000 messages of 100 bytes to three partitions with acks=all, and back through a
-consumer. Memory: VmRSS of all processes after that. Idle: their processor time without clients. A further cluster:
-`pykraft.testing.cluster` in a process that has run one before.
+The client is confluent-kafka, with acks=all and three replicas. The parts:
+
+kafka: The start is from the start of the processes until a topic is created and a message is acknowledged. Kafka's
+directories are formatted before, and its JVMs have the options of its start script. Then 100 000 messages of 100 bytes
+go to three partitions and back through a consumer. Memory is the VmRSS of all processes after that, and idle their
+processor time without clients. A further cluster is `pykraft.testing.cluster` in a process that has run one before.
+
+kfake: The same messages, and 500 writes of which each waits for its acknowledgement. franz-go's kfake does not
+replicate; it is built with Go. pykraft also does these writes beside idle partitions.
+
+size: The processor time for 10 000 partitions against that for 1 000, and the growth of VmRSS for 200 MB of messages.
+
+from-log: From the start of `pykraft cluster --from-log` with 30 brokers and 20 000 partitions to the first message.
 """
 
 from __future__ import annotations
 
+import argparse
 import compileall
 import json
 import os
+import shutil
 import statistics
 import subprocess
 import sys
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager
+from functools import partial
+from itertools import product
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -33,7 +45,11 @@ from pykraft.log.meta_properties import MetaProperties, write_meta_properties
 from pykraft.testing import cluster
 from pykraft.testing.real_kafka import STARTED
 from tools.benchmarks.admin_cluster import HEAP_MB, JVM_OPTIONS
+from tools.benchmarks.cluster_sizes import costs, wait_for_rest
 from tools.benchmarks.compare import AS_INSTALLED, Figure, alternating_runs, parser, progress, report, work_folder
+from tools.benchmarks.log_sample import write_log
+from tools.benchmarks.log_week import CLUSTER as LARGE
+from tools.benchmarks.log_week import CLUSTER_ID
 from tools.benchmarks.start import resident_mb
 
 BROKER_IDS: Final = (1, 2, 3)
@@ -44,6 +60,8 @@ VALUE: Final = bytes(100)
 TIMEOUT_S: Final = 120.0
 SETTLE_S: Final = 2.0
 FURTHER_CLUSTERS: Final = 5
+WRITES: Final = 500
+STORED_MB: Final = 200
 CLIENT: Final = {"retry.backoff.ms": 5, "reconnect.backoff.ms": 5, "log_level": 2}
 """Short backoffs, so that the time is the cluster's."""
 
@@ -57,9 +75,9 @@ class Started(NamedTuple):
 
 
 @contextmanager
-def start_pykraft() -> Iterator[Started]:
+def start_pykraft(*options: str) -> Iterator[Started]:
     """Run `pykraft cluster`."""
-    command = [sys.executable, "-m", "pykraft", "cluster", "--json", "--brokers", "3", "--port", "0"]
+    command = [sys.executable, "-m", "pykraft", "cluster", "--json", "--port", "0", *options]
     begun_s = time.monotonic()
     with subprocess.Popen(command, stdout=subprocess.PIPE) as process:
         assert process.stdout is not None
@@ -96,22 +114,58 @@ def start_kafka(version: str) -> Iterator[Started]:
         yield Started(servers, [node.process.pid for node in lab.nodes.values()], controller.process.begun)
 
 
-def produce(servers: str, count: int) -> float:
+def build_kfake(folder: Path) -> Path:
+    """Build the program that runs kfake."""
+    if shutil.which("go") is None:
+        raise LabError("kfake is built with Go: install it, or give --only pykraft")
+    subprocess.run(["go", "build", "-o", folder / "kfake", "."], cwd=Path(__file__).with_name("kfake"), check=True)
+    return folder / "kfake"
+
+
+@contextmanager
+def start_kfake(program: Path) -> Iterator[Started]:
+    """Run kfake, which ends with its standard input."""
+    begun_s = time.monotonic()
+    with subprocess.Popen([program], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
+        assert process.stdout is not None
+        yield Started(process.stdout.readline().strip(), [process.pid], begun_s)
+
+
+def produce(servers: str, count: int, *, topic: str = TOPIC, value: bytes = VALUE) -> float:
     """Produce messages with acks=all, and return the time.monotonic() of the last acknowledgement."""
     errors: list[object] = []
     settings = {"acks": "all", "delivery.report.only.error": True, "on_delivery": lambda error, _: errors.append(error)}
     producer = Producer({"bootstrap.servers": servers, "queue.buffering.max.messages": 0, **settings, **CLIENT})
     for number in range(count):
-        producer.produce(TOPIC, VALUE, partition=number % PARTITIONS)
+        producer.produce(topic, value, partition=number % PARTITIONS)
     if producer.flush(TIMEOUT_S) or errors:
         raise LabError(f"not all of {count} messages were acknowledged: {errors[:1]}")
     return time.monotonic()
 
 
+def single_writes_s(servers: str) -> float:
+    """Return the time for WRITES messages to one partition, each after the acknowledgement of the one before."""
+    errors: list[object] = []
+    producer = Producer({"bootstrap.servers": servers, "acks": "all", "linger.ms": 0, **CLIENT})
+    begun_s = 0.0
+    for _ in range(1 + WRITES):
+        producer.produce(TOPIC, VALUE, partition=0, on_delivery=lambda error, _: errors.append(error))
+        if producer.flush(TIMEOUT_S) or errors.pop():
+            raise LabError("a message was not acknowledged")
+        begun_s = begun_s or time.monotonic()  # The first write also connects.
+    return time.monotonic() - begun_s
+
+
+def create_topics(servers: str, names: list[str], partitions: int) -> None:
+    """Create topics with a replica on each broker."""
+    admin = AdminClient({"bootstrap.servers": servers, **CLIENT})
+    for name in names:
+        admin.create_topics([NewTopic(name, partitions, len(BROKER_IDS))])[name].result(TIMEOUT_S)
+
+
 def first_message(servers: str) -> float:
     """Create the topic and produce a message. Returns the time.monotonic() of its acknowledgement."""
-    admin = AdminClient({"bootstrap.servers": servers, **CLIENT})
-    admin.create_topics([NewTopic(TOPIC, PARTITIONS, len(BROKER_IDS))])[TOPIC].result(TIMEOUT_S)
+    create_topics(servers, [TOPIC], PARTITIONS)
     return produce(servers, 1)
 
 
@@ -157,15 +211,10 @@ def further_cluster_ms() -> float:
     return statistics.median(times_ms[1:])
 
 
-def main() -> int:
-    """Measure and report."""
-    options = parser(__doc__.splitlines()[0])
-    options.add_argument("--messages", type=int, default=100_000, metavar="N", help="messages there and back (100000)")
-    options.add_argument("--idle", type=float, default=10.0, metavar="S", help="seconds of idling to measure (10)")
-    args = options.parse_args()
+def beside_kafka(args: argparse.Namespace) -> list[Figure]:
+    """Measure the part `kafka`."""
     if args.only != "pykraft":
         jars.ensure(args.kafka, progress)
-    compileall.compile_dir(Path(pykraft.__file__).parent, quiet=1)
     start = Figure("start to first acknowledged message", "s", ratio_max=1 / 20)
     trip = Figure(f"{args.messages} messages there and back", "s", ratio_max=2)
     memory = Figure("resident memory", "MB", ratio_max=1 / 10)
@@ -181,7 +230,89 @@ def main() -> int:
             further.values[impl].append(further_cluster_ms())
         shown = (f"{each.values[impl][-1]:8.3f} {each.unit}" for each in (start, trip, memory, idle))
         progress(f"run {run + 1} {impl:<8} {'  '.join(shown)}")
-    return report("three brokers and a controller", [start, memory, trip, further, idle], as_json=args.json)
+    return [start, memory, trip, further, idle]
+
+
+def beside_kfake(args: argparse.Namespace) -> list[Figure]:
+    """Measure the part `kfake`."""
+    trip = Figure(f"{args.messages} messages there and back, against kfake", "s", ratio_max=1.5, baseline="kfake")
+    single = Figure(f"{WRITES} writes, against kfake", "s", ratio_max=10, baseline="kfake")
+    beside = {
+        count: Figure(f"beside {count} idle partitions, against none", "s", ratio_max=1.5, baseline="none")
+        for count in (1_000, 10_000)
+    }
+    with work_folder() as folder:
+        starts: dict[str, Callable[[], AbstractContextManager[Started]]] = {"pykraft": start_pykraft}
+        if args.only is None:
+            starts["kfake"] = partial(start_kfake, build_kfake(folder))
+        for run, (impl, start) in product(range(args.runs), starts.items()):
+            with start() as (servers, pids, _):
+                first_message(servers)
+                trip.values[impl].append(round_trip_s(servers, args.messages))
+                single.values[impl].append(single_writes_s(servers))
+                created = 0
+                for count, figure in beside.items() if impl == "pykraft" else ():
+                    create_topics(servers, [f"idle-{n}" for n in range(created, count, 1_000)], 1_000)
+                    created = count
+                    wait_for_rest(partial(processor_s, pids))
+                    figure.values[impl].append(single_writes_s(servers))
+                    figure.values["none"].append(single.values[impl][-1])
+            progress(f"run {run + 1} {impl:<8} {trip.values[impl][-1]:8.3f} s  {single.values[impl][-1]:8.3f} s")
+    return [trip, single, *beside.values()]
+
+
+def by_size(args: argparse.Namespace) -> list[Figure]:
+    """Measure the part `size`."""
+    loads = ("creation", "a broker's return", "a Produce to all")
+    times = [
+        Figure(f"{each}: CPU for 10000 partitions, against 1000", "s", ratio_max=12, baseline="1000") for each in loads
+    ]
+    fenced = Figure("brokers fenced meanwhile", "times", value_max=0)
+    memory = Figure("growth of memory, against the stored bytes", "MB", ratio_max=1.5, baseline="stored")
+    costs(100)  # The first cluster also imports.
+    for run in range(args.runs):
+        for key, partitions in (("1000", 1_000), ("pykraft", 10_000)):
+            *used_s, count = costs(partitions)
+            for figure, value in zip(times, used_s, strict=True):
+                figure.values[key].append(value)
+            fenced.values["pykraft"] = [sum(fenced.values["pykraft"]) + count]
+        with start_pykraft() as (servers, [pid], _):
+            first_message(servers)
+            before_mb = resident_mb(pid)
+            produce(servers, STORED_MB * 1024, value=bytes(1024))
+            memory.values["pykraft"].append(resident_mb(pid) - before_mb)
+            memory.values["stored"].append(STORED_MB)
+        progress(f"run {run + 1} by size")
+    return [*times, fenced, memory]
+
+
+def from_log(args: argparse.Namespace) -> list[Figure]:
+    """Measure the part `from-log`, once."""
+    title = f"{LARGE.brokers} brokers, {LARGE.partitions} partitions"
+    elapsed, used = Figure(f"{title}: first message", "s", value_max=15), Figure(f"{title}: CPU until then", "s")
+    with work_folder() as folder:
+        write_log(folder, LARGE, CLUSTER_ID)
+        with start_pykraft("--from-log", str(folder)) as (servers, pids, begun_s):
+            elapsed.values["pykraft"].append(produce(servers, 1, topic="topic-0") - begun_s)
+            used.values["pykraft"].append(processor_s(pids))
+    return [elapsed, used]
+
+
+PARTS: Final = {"kafka": beside_kafka, "kfake": beside_kfake, "size": by_size, "from-log": from_log}
+
+
+def main() -> int:
+    """Measure and report."""
+    options = parser(__doc__.splitlines()[0])
+    options.add_argument("--part", action="append", choices=PARTS, help="measure only this part; can be repeated")
+    options.add_argument("--messages", type=int, default=100_000, metavar="N", help="messages there and back (100000)")
+    options.add_argument("--idle", type=float, default=10.0, metavar="S", help="seconds of idling to measure (10)")
+    args = options.parse_args()
+    if args.only == "kafka" and set(args.part or ()) - {"kafka"}:
+        options.error("--only kafka: only the part kafka measures Kafka")
+    compileall.compile_dir(Path(pykraft.__file__).parent, quiet=1)
+    parts = args.part or (["kafka"] if args.only == "kafka" else PARTS)
+    return report("pykraft cluster", [each for name in parts for each in PARTS[name](args)], as_json=args.json)
 
 
 if __name__ == "__main__":

@@ -25,14 +25,18 @@ AS_INSTALLED: Final = ("-XX:SharedArchiveFile=",)
 
 @dataclass(slots=True)
 class Figure:
-    """One measured quantity; `ratio_max` is the largest pykraft / Kafka that is good enough, `value_max` the largest
-    value of pykraft's."""
+    """One measured quantity; `ratio_max` is the largest pykraft / `baseline` that is good enough, `value_max` the
+    largest value of pykraft's."""
 
     name: str
     unit: str
     ratio_max: float | None = None
     value_max: float | None = None
     values: dict[str, list[float]] = field(default_factory=lambda: {impl: [] for impl in IMPLEMENTATIONS})
+    baseline: str = "kafka"
+
+    def __post_init__(self) -> None:
+        self.values.setdefault(self.baseline, [])
 
     def median(self, impl: str) -> float:
         """The median of one implementation's runs; NaN when there was none."""
@@ -41,13 +45,13 @@ class Figure:
     @property
     def both(self) -> bool:
         """Whether both implementations were measured."""
-        return bool(self.values["pykraft"] and self.values["kafka"])
+        return bool(self.values["pykraft"] and self.values[self.baseline])
 
     @property
     def ratio(self) -> float:
-        """pykraft / Kafka, of the medians; NaN unless both were measured."""
-        kafka = self.median("kafka")
-        return self.median("pykraft") / kafka if kafka else float("nan")
+        """pykraft / `baseline`, of the medians; NaN unless both were measured."""
+        baseline = self.median(self.baseline)
+        return self.median("pykraft") / baseline if baseline else float("nan")
 
     @property
     def good(self) -> bool:
@@ -114,10 +118,12 @@ def report(title: str, figures: list[Figure], *, as_json: bool, notes: dict[str,
         print(json.dumps(content, indent=1))
         return 0 if good else 1
     print(f"{title} ({machine})")
-    print(f"  {'':<44}{'pykraft':>12}{'Kafka':>12}  pykraft / Kafka")
+    other = "Kafka" if all(figure.baseline == "kafka" for figure in figures) else "baseline"
+    width = max([44, *(len(figure.name) + len(figure.unit) + 3 for figure in figures)])
+    print(f"  {'':<{width}}{'pykraft':>12}{other:>12}  pykraft / {other}")
     for figure in figures:
-        line = f"  {figure.name + ', ' + figure.unit:<44}{_number(figure.median('pykraft'))}"
-        line += _number(figure.median("kafka"))
+        line = f"  {figure.name + ', ' + figure.unit:<{width}}{_number(figure.median('pykraft'))}"
+        line += _number(figure.median(figure.baseline))
         if figure.both:
             line += f"  {figure.ratio:.3f}"
         if figure.both and figure.ratio_max is not None:

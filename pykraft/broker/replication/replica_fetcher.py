@@ -35,7 +35,6 @@ class ReplicaFetcher:
 
     def __init__(self, broker: BrokerState, replicas: ReplicaManager) -> None:
         self._broker, self._replicas = broker, replicas
-        self._unreachable: frozenset[int] = frozenset()
         self._links: dict[int, _Link] = {}
 
     @property
@@ -46,16 +45,6 @@ class ReplicaFetcher:
     @is_enabled.setter
     def is_enabled(self, value: bool) -> None:
         self._broker.is_replication_paused = not value
-        self._end_links()
-
-    @property
-    def unreachable(self) -> frozenset[int]:
-        """The leaders that this broker cannot reach."""
-        return self._unreachable
-
-    @unreachable.setter
-    def unreachable(self, leaders: frozenset[int]) -> None:
-        self._unreachable = leaders
         self._end_links()
 
     async def run(self) -> None:
@@ -76,12 +65,10 @@ class ReplicaFetcher:
                 await replicas.changed.wait()
 
     def _address(self, leader: int) -> tuple[str, int] | None:
-        """Return the address of a leader to fetch from; None if there is nothing to fetch or no way to it."""
+        """Return the address of a leader to fetch from; None if there is nothing to fetch."""
         broker, session = self._broker, self._replicas.sessions.get(leader)
         known = broker.metadata_log.image.brokers.get(leader)
         if not (self.is_enabled and session and session.replicas and known and known.listeners):
-            return None
-        if leader in self._unreachable:
             return None
         endpoint = known.listener(broker.listener_name) or known.listeners[0]
         neighbour = _NEIGHBOURS.get().get((broker.cluster_id, leader))
