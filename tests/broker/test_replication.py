@@ -2,11 +2,18 @@
 
 import tracemalloc
 from collections import Counter
+from unittest.mock import Mock
 
 import pytest
 
+from pykraft.broker.replication.isr import alter_partition_request
+from pykraft.broker.replication.partition import Presence, SimulatedPartition
 from pykraft.broker.replication.partition_read import PartitionRead
+from pykraft.broker.storage.replica_log import Storage
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.image.model import PartitionRegistration, TopicPartition
 from pykraft.protocol.frame import decode_request
+from pykraft.protocol.messages.fetch_request import FetchPartition
 from tests.clients.raw_records import batch, fetch, produce, values
 from tests.clients.targets import SETTINGS, pykraft_target
 from tests.waiting import until
@@ -61,8 +68,8 @@ def test_writes_and_new_topics_do_not_touch_idle_partitions(target, monkeypatch)
     c, touched = target.handle, Counter()
     c.create_topic("idle", assignments=[[1, 2, 3]] * 300)
     busy = target.create_topic(assignment=[[1, 2, 3]])
-    for _ in range(3):
-        produce(target, busy, batch(b"settles the sessions"))
+    for _ in range(3):  # The followers have the idle partitions in their sessions before they have the later topic.
+        produce(target, busy, batch(b"a"))
     result = PartitionRead.result
     monkeypatch.setattr(
         PartitionRead, "result", lambda read, *a, **k: touched.update([read.name]) or result(read, *a, **k)
@@ -91,3 +98,19 @@ def test_replicas_share_their_batches_and_a_deleted_topic_frees_them(target):
         until(lambda: used_mb() < 5, "the memory is free", deadline_s=DEADLINE_S)
     finally:
         tracemalloc.stop()
+
+
+def test_a_proposal_keeps_the_broker_epoch_in_which_the_leader_saw_the_follower():
+    """A retry must not vouch for a later incarnation, which may have an empty disk (KIP-903)."""
+    host = Mock(broker_id=1, lag_time_max_s=30, storage=Storage())
+    host.now_s.return_value, host.is_stale.return_value = 0, False
+    state = PartitionRegistration((1, 2), (1,), 1, 0, 0)
+    leader = SimulatedPartition(host, "t", 0, state)
+    leader.update(state)
+    leader.on_follower_fetch(2, 20, FetchPartition(), Presence(0))
+    leader.on_follower_fetch(2, 21, FetchPartition(), Presence(0))
+    request = alter_partition_request(
+        1, 10, {TopicPartition(bytes(16), 0): (state, leader.proposed)}, 3, MetadataImage()
+    )
+    members = request.topics[0].partitions[0].new_isr_with_epochs
+    assert [(each.broker_id, each.broker_epoch) for each in members] == [(1, 10), (2, 20)]

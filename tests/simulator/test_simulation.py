@@ -47,3 +47,10 @@ def test_a_seed_is_always_the_same(scenario: str) -> None:
     second.run()
     assert list(lines(first.notes)) == list(lines(second.notes))
     assert first.now_ms == second.now_ms
+
+
+@pytest.mark.integration
+def test_a_wrong_epoch_in_a_fetch_shows_as_lost_records(monkeypatch: pytest.MonkeyPatch) -> None:
+    mutant = MUTANTS["a_follower_sends_the_epoch_of_its_last_batch"]
+    mutant.change(monkeypatch)
+    assert any("record is lost" in (play("replication", seed).failure or "") for seed in range(mutant.seed, 201))

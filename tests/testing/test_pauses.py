@@ -35,6 +35,7 @@ PAUSES = [hold_the_gil, stop_the_process] * 10 if NIGHTLY else [hold_the_gil]
 
 
 @pytest.mark.integration
+@pytest.mark.expiry
 @pytest.mark.parametrize(("pause", "controllers"), [*((each, 3) for each in PAUSES), (block_the_brokers, 1)])
 def test_a_pause_moves_no_leader(pause, controllers):
     with cluster(3, controllers=controllers, broker_session_timeout_ms=3000) as c:

@@ -10,6 +10,7 @@ from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from typing import Final, NamedTuple, Protocol
 
+import msgspec
 from msgspec.structs import replace
 
 from pykraft.broker.replication.throttle import ReplicationThrottle
@@ -71,8 +72,7 @@ class Presence:
     is_waiting: bool = False
 
 
-@dataclass(slots=True)
-class Follower:
+class Follower(msgspec.Struct, gc=False):
     """A follower as its leader sees it. `presence` is of the session in which it fetches in this leader epoch."""
 
     caught_up_s: float

@@ -24,6 +24,8 @@ from pykraft.transport import Connection, open_stream
 
 INTERRUPTED_WAIT_S: Final = 1.0
 """How long a follower with a new partition still waits for its Fetch, which a fault rule may hold."""
+METADATA_WAIT_S: Final = 0.5
+"""While more of the metadata log is on its way, new partitions wait up to this long, to be fetched together."""
 _EARLIEST_TIMESTAMP: Final = -2
 
 _NEIGHBOURS: Final[trio.lowlevel.RunVar[dict[tuple[str, int], ReplicaFetcher]]] = trio.lowlevel.RunVar("neighbours")
@@ -56,8 +58,14 @@ class ReplicaFetcher:
         async with trio.open_nursery() as nursery:
             while True:
                 self._end_links()
+                if broker.metadata_log.end_offset < broker.metadata_log.high_watermark:
+                    with trio.move_on_after(METADATA_WAIT_S):
+                        await replicas.changed.wait()
+                        continue
                 for leader, session in replicas.sessions.items():
-                    if leader not in self._links and (address := self._address(leader)) is not None:
+                    if leader in self._links:
+                        self._links[leader].pass_on_news()
+                    elif (address := self._address(leader)) is not None:
                         if neighbour := neighbours.get((broker.cluster_id, leader)):
                             session.leaders_replicas = neighbour._replicas.partitions
                         link = self._links[leader] = _Link(broker, session, address)
@@ -93,9 +101,9 @@ class _Link:
         self._timeout = trio.CancelScope()
         self._waiting: trio.SocketStream | None = None
         """The stream on which a Fetch waits for its response."""
-        self._has_news = trio.Event()
+        self._has_news, self._woken = False, trio.Event()
         session.reset()
-        session.on_news = self._interrupt
+        session.on_news = partial(setattr, self, "_has_news", True)
 
     async def run(self) -> None:
         """Fetch, and reconnect after errors."""
@@ -112,12 +120,15 @@ class _Link:
                 self._versions, self._backoff_s = None, session.settings.next_backoff_s(self._backoff_s)
                 await trio.sleep(self._backoff_s)
 
-    def _interrupt(self) -> None:
-        """Get the response to a waiting Fetch now: a leader responds when a connection's requests have ended.
+    def pass_on_news(self) -> None:
+        """End the wait of the current Fetch if the session has new partitions.
 
-        Closing the whole connection could lose a response, and with it the session.
+        A leader responds when a connection is half-closed. Closing all of it could lose a response, and the session.
         """
-        self._has_news.set()
+        if not self._has_news:
+            return
+        self._has_news = False
+        self._woken.set()
         if (stream := self._waiting) is not None:
             self._waiting = None
             self._timeout.deadline = trio.current_time() + INTERRUPTED_WAIT_S
@@ -132,10 +143,11 @@ class _Link:
             self._versions = NodeApiVersions.of(await request_api_versions(partial(self._send, connection), 0))
         version = self._version(ApiKey.FETCH)
         while not self.scope.cancel_called:
+            self._has_news = False
             if (request := session.next_request()) is None:
-                self._timeout.deadline, self._has_news = float("inf"), trio.Event()
+                self._timeout.deadline, self._woken = float("inf"), trio.Event()
                 with trio.move_on_at(session.retry_s):
-                    await self._has_news.wait()
+                    await self._woken.wait()
                 continue
             set_replica(request, version, broker.broker_id, broker.epoch)
             self._timeout.deadline = trio.current_time() + request.max_wait_ms / 1000 + REQUEST_TIMEOUT_S

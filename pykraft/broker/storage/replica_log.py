@@ -9,14 +9,15 @@ from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import NamedTuple
+
+import msgspec
 
 from pykraft.broker.storage.producer_state import ProducerStates
 from pykraft.broker.storage.record_batch import Record, decode_records
 from pykraft.log.batch import BatchHeader, read_header
 
 
-class EpochStart(NamedTuple):
+class EpochStart(msgspec.Struct, frozen=True, gc=False):
     """A leader epoch and its first offset."""
 
     epoch: int
