@@ -1,4 +1,4 @@
-"""A producer and a consumer in one process, correct or with one flaw: `application.py CLIENT [FLAW]`.
+"""A producer and a consumer in one process, correct or with one flaw: `application.py CLIENT[+CONSUMER] [FLAW]`.
 
 It knows nothing of pykraft, and runs with old releases of the clients, too. `PRODUCER` and `CONSUMER` in the
 environment are JSON objects with further settings.
@@ -85,6 +85,20 @@ def kafka_python_consume(flaw):
     consumer.close()
 
 
+def aiokafka_consume(flaw):
+    import asyncio
+
+    from aiokafka import AIOKafkaConsumer
+
+    async def consume():
+        settings = {"client_id": "billing", "group_id": "billing", "auto_offset_reset": "earliest"}
+        async with AIOKafkaConsumer(TOPIC, bootstrap_servers=SERVERS, **settings) as consumer:
+            while not stopping.is_set():
+                await consumer.getmany(timeout_ms=200)
+
+    asyncio.run(consume())
+
+
 def main(client, flaw=None):
     def end_with_error(arguments):
         threading.__excepthook__(arguments)
@@ -92,7 +106,8 @@ def main(client, flaw=None):
 
     threading.excepthook = end_with_error
     signal.signal(signal.SIGTERM, lambda *_: stopping.set())
-    produce, consume = (globals()[f"{client.replace('-', '_')}_{each}"] for each in ("produce", "consume"))
+    names = client.replace("-", "_").split("+")
+    produce, consume = globals()[f"{names[0]}_produce"], globals()[f"{names[-1]}_consume"]
     consumer = threading.Thread(target=consume, args=(flaw,), daemon=True)
     consumer.start()
     produce(flaw)

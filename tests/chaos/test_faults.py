@@ -156,8 +156,8 @@ def test_a_rolling_upgrade_keeps_the_records(c):
 @pytest.mark.parametrize(
     ("fault", "given", "left"),
     [
-        ("kill", {}, [b"flushed", b"a", b"b"]),
-        ("power_off", {}, [b"flushed"]),
+        pytest.param("kill", {}, [b"flushed", b"a", b"b"], marks=pytest.mark.nightly),
+        pytest.param("power_off", {}, [b"flushed"], marks=pytest.mark.nightly),
         ("power_off", {"unflushed_records": 1}, [b"flushed", b"a"]),
         ("power_off", {"only_if_replicated": True}, [b"flushed", b"a", b"b"]),
     ],

@@ -1,0 +1,45 @@
+"""Runs `pykraft chaos` with the applications in this directory."""
+
+import json
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+from pykraft.lab import jars
+from pykraft.lab.jvm import jvm_command
+
+HERE = Path(__file__).parent
+
+
+def python_application(*words):
+    return [sys.executable, str(HERE / "application.py"), *words]
+
+
+def java_application(directory, clients_class_path=None):
+    """Return the command of the Java application, by default with the client of the lab's release."""
+    libraries = jars.ensure()
+    classes = jars.compile_sources(jars.DEFAULT_VERSION, HERE / "java", libraries)
+    class_path = f"{clients_class_path or libraries}{os.pathsep}{classes}"
+    return jvm_command(
+        jars.DEFAULT_VERSION, directory, "Application", [], class_path=class_path, heap_mb=64, log_level="ERROR"
+    )
+
+
+def findings(directory, application, *options, topic="orders:3", **environment):
+    """Return the findings of a run. The values of `environment` that are no texts become JSON."""
+    texts = {name: each if isinstance(each, str) else json.dumps(each) for name, each in environment.items()}
+    command = [sys.executable, "-m", "pykraft", "chaos", "--json", "--topic", topic, *map(str, options), "--"]
+    done = subprocess.run(
+        [*command, *application], cwd=directory, env=os.environ | texts, capture_output=True, text=True
+    )
+    assert done.returncode in (0, 1), done.stderr
+    sys.stdout.write(done.stderr + done.stdout)  # pytest shows them if the test fails.
+    verdict = json.loads(done.stdout)
+    assert done.returncode == bool(verdict["findings"])
+    assert all(run["figures"]["producers"] for run in verdict["runs"])
+    return verdict["findings"]
+
+
+def kinds(found):
+    return {each["kind"] for each in found}

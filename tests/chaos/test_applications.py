@@ -1,0 +1,44 @@
+"""The oracle of the verdict: an application with one flaw gets its finding, and a correct one gets none."""
+
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from tests.chaos.runs import findings, java_application, kinds, python_application
+
+pytestmark = [pytest.mark.nightly, pytest.mark.integration, pytest.mark.timeout(1800)]
+AT_ONCE = 5
+
+
+@pytest.mark.parametrize(
+    ("flaw", "schedule", "kind", "advice"),
+    [
+        ("acks-1", "isolated-leader", "lost", "acks=all"),
+        ("no-idempotence", "lost-responses", "duplicated", "enable.idempotence=true"),
+        ("commit-ahead", "leader-changes", "skipped", "commit only"),
+        ("reset-to-latest", "deleted-records", "skipped", "auto.offset.reset=earliest"),
+        ("gives-up", "leader-changes", "stalled", "keep polling"),
+    ],
+)
+def test_a_shipped_schedule_finds_a_flaw(tmp_path, flaw, schedule, kind, advice):
+    found = findings(tmp_path, python_application("confluent", flaw), "--schedule", schedule, "--catch-up", 15)
+    assert any(each["kind"] == kind and advice in each["advice"] for each in found)
+
+
+@pytest.mark.parametrize(("flaw", "kind"), [("acks-1", "lost"), ("no-idempotence", "duplicated")])
+def test_five_seeds_find_a_flaw(tmp_path, flaw, kind):
+    runs = (findings(tmp_path, python_application("confluent", flaw), "--seed", seed) for seed in range(1, 6))
+    assert any(kind in kinds(each) for each in runs)
+
+
+@pytest.mark.parametrize("client", ["confluent", "kafka-python", pytest.param("java", marks=pytest.mark.oracle)])
+def test_a_correct_application_has_no_finding_in_ten_seeds(tmp_path, client):
+    application = java_application(tmp_path) if client == "java" else python_application(client)
+    with ThreadPoolExecutor(AT_ONCE) as threads:
+        runs = threads.map(lambda seed: findings(tmp_path, application, "--seed", seed), range(1, 11))
+    assert [(each["seed"], each["message"]) for run in runs for each in run] == []
+
+
+@pytest.mark.parametrize("schedule", ["frozen-broker", "coordinator-moves", "failed-disk", "stale-metadata"])
+def test_a_correct_application_survives_a_shipped_schedule(tmp_path, schedule):
+    assert findings(tmp_path, python_application("confluent"), "--schedule", schedule) == []

@@ -1,0 +1,111 @@
+"""Public bugs of Kafka clients show with the affected release, and not with the fixed one. No response is edited.
+
+The releases are installed from their registries into a temporary directory.
+"""
+
+import shutil
+import subprocess
+import sys
+
+import pytest
+
+from pykraft.lab import jars
+from tests.chaos.runs import HERE, findings, java_application, kinds, python_application
+
+pytestmark = [pytest.mark.nightly, pytest.mark.integration, pytest.mark.timeout(900)]
+PATIENCE = ("--catch-up", 20)
+
+
+def releases(affected, fixed, *found):
+    """Parametrize a test with both releases and the kinds of finding that each gets."""
+    return pytest.mark.parametrize(
+        ("release", "expected"), [(affected, set(found)), (fixed, set())], ids=[affected, fixed]
+    )
+
+
+def installed(directory, requirement):
+    """Return a PYTHONPATH with one release of a client."""
+    command = [sys.executable, "-m", "pip", "install", "--quiet", "--no-deps", "--no-compile", "--only-binary", ":all:"]
+    subprocess.run([*command, "--target", directory / "client", requirement], check=True)
+    return str(directory / "client")
+
+
+def program(name):
+    return shutil.which(name) or pytest.skip(f"needs {name}")
+
+
+@releases("3.0.5", "3.0.6", "stalled")
+def test_kafka_python_3106_an_idle_consumer_stops_after_a_change_of_the_leader(tmp_path, release, expected):
+    found = findings(
+        tmp_path, python_application("confluent+kafka-python"), "--schedule", "leader-changes", *PATIENCE,
+        PYTHONPATH=installed(tmp_path, f"kafka-python=={release}"), INTERVAL_S=1,
+    )  # fmt: skip
+    assert kinds(found) == expected
+
+
+@pytest.mark.oracle
+@releases("3.0.0", "3.1.0", "stalled")
+def test_kafka_13488_a_producer_stops_when_a_topic_returns_with_a_lower_epoch(tmp_path, release, expected):
+    client = jars.ensure_more(
+        jars.DEFAULT_VERSION, f"clients-{release}", [("org.apache.kafka", "kafka-clients", release)]
+    )
+    options = ("--schedule", "recreated-topic", "--override", "auto.create.topics.enable=false", *PATIENCE)
+    found = findings(tmp_path, java_application(tmp_path, client), *options, topic="orders:1")
+    assert kinds(each for each in found if each["client"] == "shop") == expected
+
+
+@releases("2.2.0", "2.3.0", "crashed")
+def test_librdkafka_3584_a_rejected_retry_is_fatal(tmp_path, release, expected):
+    found = findings(
+        tmp_path, python_application("confluent"), "--schedule", "lost-responses", "--duration", 4, topic="orders:1",
+        PYTHONPATH=installed(tmp_path, f"confluent-kafka=={release}"), PRODUCER={"batch.num.messages": 1},
+    )  # fmt: skip
+    assert kinds(found) == expected
+
+
+@pytest.mark.parametrize(("consumer", "expected"), [("aiokafka", {"stalled"}), ("confluent", set())])
+def test_aiokafka_456_a_client_never_returns_to_the_bootstrap_address(tmp_path, consumer, expected):
+    found = findings(
+        tmp_path, python_application(f"confluent+{consumer}"), "--schedule", "new-addresses", *PATIENCE,
+        PYTHONPATH=installed(tmp_path, "aiokafka==0.15.0"),
+    )  # fmt: skip
+    assert kinds(found) == expected
+
+
+@releases("2.4.0", "2.8.0", "stalled")
+def test_librdkafka_4796_a_producer_keeps_its_leader_when_brokers_state_no_epoch(tmp_path, release, expected):
+    found = findings(
+        tmp_path, python_application("confluent"), "--schedule", "rolling-upgrade", "--duration", 12, *PATIENCE,
+        PYTHONPATH=installed(tmp_path, f"confluent-kafka=={release}"),
+    )  # fmt: skip
+    assert kinds(found) == expected
+
+
+@releases("1.41.2", "1.41.3", "crashed")
+def test_sarama_2664_one_broker_without_metadata_fails_sends(tmp_path, release, expected):
+    source, go = shutil.copytree(HERE / "go", tmp_path / "go"), program("go")
+    for words in ("mod init application", f"get github.com/IBM/sarama@v{release}", "build -mod=mod"):
+        subprocess.run([go, *words.split()], cwd=source, check=True)
+    steps = (f'[[step]]\nat_s = {5 * n - 4}\nfault = "empty_metadata"\nbroker = {n}\nfor_s = 4\n' for n in (1, 2, 3))
+    (tmp_path / "empty.toml").write_text("".join(steps))
+    assert kinds(findings(tmp_path, [source / "application"], "--schedule", "empty.toml")) == expected
+
+
+@releases("2.6.0", "2.6.1", "stalled")
+def test_librdkafka_4616_retention_overtakes_a_consumer_at_a_follower(tmp_path, release, expected):
+    selector = "replica.selector.class=org.apache.kafka.common.replica.RackAwareReplicaSelector"
+    options = ("--schedule", "deleted-records", "--racks", "a,b,c", "--override", selector, "--allow", "skipped")
+    found = findings(
+        tmp_path, python_application("confluent", "reset-to-latest"), *options, *PATIENCE,
+        PYTHONPATH=installed(tmp_path, f"confluent-kafka=={release}"), CONSUMER={"client.rack": "b"},
+    )  # fmt: skip
+    assert kinds(found) == expected
+
+
+@releases("1.11.0", "1.16.0", "crashed")
+def test_platformatic_120_a_backlog_ends_in_a_partial_batch(tmp_path, release, expected):
+    source = shutil.copytree(HERE / "node", tmp_path / "node")
+    install = [program("npm"), "install", "--silent", "--ignore-scripts", "--prefix", source]
+    subprocess.run([*install, f"@platformatic/kafka@{release}"], check=True)
+    application = [program("node"), source / "application.mjs"]
+    assert kinds(findings(tmp_path, application, "--schedule", "backlog", topic="orders:1")) == expected
