@@ -56,6 +56,7 @@ nav:
   - Install: install.md
   - Test:
       - A cluster without Java: cluster.md
+      - An application on a bad day: chaos.md
       - Test with a controller: testing.md
       - Migration tests: migration-testing.md
       - Fault injection: faults.md

@@ -1,4 +1,4 @@
-"""Writes the options of fault rules into docs/faults.md, and the HTTP routes into docs/control-api.md and cluster.md.
+"""Writes the options of fault rules, the faults by name, the shipped schedules and the HTTP routes into the manual.
 
 python -m tools.fault_words            write the tables
 python -m tools.fault_words --check    exit with 1 if they are out of date
@@ -12,6 +12,8 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
+from pykraft.chaos import faults
+from pykraft.chaos.schedule import load_schedule, shipped_names
 from pykraft.faults.kinds import KINDS, RuleOptions
 from pykraft.testing.http.brokers import BROKERS
 from pykraft.testing.http.replay import REPLAY
@@ -50,7 +52,21 @@ def render_routes(page: str) -> str:
 
 def render_more_routes(routes: Routes, page: str) -> str:
     """Return the page with the current routes that a command has besides those of a controller."""
-    return page_parts.put(page, "requests", table("route | arguments | effect", map(_route, routes)))
+    own = (each for each in routes if not each.path.startswith("/inject/"))  # chaos.md has those.
+    return page_parts.put(page, "requests", table("route | arguments | effect", map(_route, own)))
+
+
+def render_chaos(page: str) -> str:
+    """Return the page with the current schedules and faults by name. Its text explains the shared options."""
+    schedules = ((f"`{name}`", load_schedule(name).description) for name in shipped_names())
+    page = page_parts.put(page, "schedules", table("name | what happens", schedules))
+    return page_parts.put(page, "faults", table("fault | options | effect", map(_fault, faults.FAULTS.values())))
+
+
+def _fault(kind: type[faults.Fault]) -> tuple[str, str, str]:
+    base = next((each for each in (faults.Comeback, faults.OfBroker) if issubclass(kind, each)), faults.Fault)
+    own = [f"`{name}`" for name in kind.__struct_fields__ if name == "broker" or name not in base.__struct_fields__]
+    return f"`{kind.name}`" + r" \*" * (base is faults.Comeback), ", ".join(own), faults.summary(kind)
 
 
 def _route(route: Route) -> tuple[str, str, str]:
@@ -66,6 +82,7 @@ if __name__ == "__main__":
     pages: dict[Path, Callable[[str], str]] = {
         DOCS / "faults.md": render_options,
         DOCS / "control-api.md": render_routes,
+        DOCS / "chaos.md": render_chaos,
         DOCS / "cluster.md": partial(render_more_routes, BROKERS),
         DOCS / "replay.md": partial(render_more_routes, REPLAY),
     }

@@ -58,7 +58,7 @@ class Finding(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def findings_of(evidence: Iterable[Evidence], faults: Sequence[Cause], begun_s: float) -> list[Finding]:
-    """Return a finding for each client, partition, effect and fault; the gravest kinds first."""
+    """Return a finding for each client, partition, effect and fault; the gravest kinds and the largest first."""
     groups = defaultdict[tuple[object, ...], list[Evidence]](list)
     causes: dict[Evidence, Cause | None] = {}
     for each in evidence:
@@ -67,7 +67,7 @@ def findings_of(evidence: Iterable[Evidence], faults: Sequence[Cause], begun_s: 
         cause = causes[event]
         groups[each.kind, each.what, each.client, each.group, each.topic, each.partition, cause].append(each)
     found = [_finding(each, causes[each[0]._replace(start=-1, records=0)], begun_s) for each in groups.values()]
-    return sorted(found, key=lambda each: (KINDS.index(each.kind), each.at_s))
+    return sorted(found, key=lambda each: (KINDS.index(each.kind), -each.records, each.at_s))
 
 
 def _cause(evidence: Evidence, faults: Sequence[Cause]) -> Cause | None:
@@ -114,7 +114,7 @@ def _finding(group: Sequence[Evidence], cause: Cause | None, begun_s: float) -> 
         what = f"{role} {first.client!r}{'' if first.group is None else f' of group {first.group!r}'}: {what}"
         parts = [what]
     if cause is not None:
-        parts.append(f"cause: {cause.description} at {cause.began_ms / 1000 - begun_s:.1f} s")
+        parts.append(f"cause: at {cause.began_ms / 1000 - begun_s:.1f} s, {cause.description}")
     return Finding(
         kind=first.kind, message="; ".join([*parts, *filter(None, [first.advice])]), what=what, client=first.client,
         group=first.group, topic=first.topic, partition=first.partition, records=count, offsets=runs[:RANGES_KEPT_MAX],

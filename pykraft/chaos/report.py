@@ -110,13 +110,13 @@ def report_lines(report: ChaosReport) -> Iterator[Line]:
             yield []
             yield [(f"{kind:<11}", "bad"), (each.what, "")]
             if (fault := times.get(each.fault_number or 0)) is not None:
-                yield [("  cause    ", "quiet"), (f"{fault.description} at {fault.at_s:.1f} s", "")]
+                yield [("  cause    ", "quiet"), (f"at {fault.at_s:.1f} s, {fault.description}", "")]
             if each.advice:
                 yield [("  remedy   ", "quiet"), (each.advice, "")]
         if more := found[SHOWN_OF_A_KIND_MAX:]:
             records = sum(each.records for each in more)
             yield [
-                (f"{'':<11}and {len(more)} more of this kind" + f", with {records:,} records" * bool(records), "warn")
+                (f"{'':<11}and {len(more)} more of this kind" + f", with {records:,} record(s)" * bool(records), "warn")
             ]
     yield []
     for kind, count in Counter(each.kind for each in report.allowed).items():

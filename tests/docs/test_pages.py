@@ -6,7 +6,7 @@
 - `sh`: the commands and options exist. They need a cluster, as their first line says, or would change the checkout.
   Those that need a controller with the control interface run against one.
 - `go`, `java`: parts of docs/examples, which test_recipes.py runs, unless they begin with `// not run`.
-- `toml`: a file of fault rules.
+- `toml`: a file of fault rules, or a schedule.
 """
 
 from __future__ import annotations
@@ -31,6 +31,7 @@ import pytest
 
 import pykraft.testing
 from pykraft.broker.broker import SimulatedBroker, running
+from pykraft.chaos.schedule import load_schedule
 from pykraft.cli import main
 from pykraft.cli.completion import subparsers
 from pykraft.faults.plan import load_plan
@@ -180,6 +181,12 @@ def test_the_fault_rules_can_be_loaded(tmp_path: Path) -> None:
     [block] = blocks(PAGES["docs/faults.md"], "toml")
     (tmp_path / "plan.toml").write_text(block)
     load_plan(tmp_path / "plan.toml", Rules())
+
+
+def test_the_schedule_can_be_loaded(tmp_path: Path) -> None:
+    [block] = blocks(PAGES["docs/chaos.md"], "toml")
+    (tmp_path / "schedule.toml").write_text(block)
+    assert len(load_schedule(tmp_path / "schedule.toml").steps) == 2
 
 
 @contextmanager

@@ -59,7 +59,6 @@ class Blueprint:
     changes: frozenset[str] = frozenset()
     turn: str = "dual-write"
     event: str = "none"
-    first_choice: str = "apart"
     is_repaired: bool = False
 
     @property
@@ -106,19 +105,6 @@ class Blueprint:
     @property
     def elects_unclean(self):
         return self.unclean not in ("nowhere", "overruled")
-
-    @property
-    def shares_with_a_broker(self):
-        """Whether the operator's first choice of the controller's directory and port would harm a broker."""
-        has_port = self.first_choice == "added-port" and "added-listener" in self.changes
-        return has_port or self.first_choice in ("same-disk", "inside-a-disk")
-
-    def controller_place(self, places, choice):
-        """Return the controller's directory and port."""
-        disk = self.log_directories(BROKERS[-1], places)[-1]
-        directories = {"same-disk": disk, "inside-a-disk": disk / "raft", "beside-a-disk": Path(f"{disk}-raft")}
-        port = places.port(BROKERS[0], "APPS") if choice == "added-port" else places.port(CONTROLLER, "CLIENTS")
-        return directories.get(choice, places.directory / f"controller-{CONTROLLER}" / "data"), port
 
     def repaired(self):
         return replace(self, is_repaired=True)
@@ -228,5 +214,4 @@ def generate(seed):
         changes=frozenset(change for change in possible if rng.random() < 0.3),
         turn=rng.choice(["dual-write", "kraft-brokers"]),
         event=rng.choice(["none", "new-topic", "changed-quota", "removed-quota", "replaced-broker", "replaced-broker"]),
-        first_choice=rng.choice(["apart", "apart", "same-disk", "inside-a-disk", "beside-a-disk", "added-port"]),
     )

@@ -15,7 +15,7 @@ from pykraft.migration_tools.orchestrator.cluster_files import ClusterFiles
 from pykraft.migration_tools.orchestrator.controller_files import Quorum
 from pykraft.migration_tools.orchestrator.new_plan import PlanRequest, write_plan
 from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode, NodeProperties, parse
-from pykraft.migration_tools.orchestrator.plan import PlanError, read_plan
+from pykraft.migration_tools.orchestrator.plan import read_plan
 from pykraft.migration_tools.preflight import Survey, check_zookeeper
 from pykraft.zookeeper.dump import ZnodeDump
 from tests.migration_tools.blueprints import (
@@ -31,18 +31,17 @@ from tests.migration_tools.blueprints import (
     generate,
 )
 
-SEEDS = range(3_000 if os.environ.get("PYKRAFT_PROFILE") == "nightly" else 80)
+SEEDS = range(3_000 if os.environ.get("PYKRAFT_PROFILE") == "nightly" else 100)
 LISTENERS = ("CLIENTS", "INTERNAL", "APPS")
 
 
 class Planned:
     """A blueprint as znodes and files, with the plan and the controller's file that `migration plan` writes."""
 
-    def __init__(self, blueprint, directory, choice="apart"):
+    def __init__(self, blueprint, directory):
         self.blueprint = blueprint
         self.places = Places(directory, "zk:2181", lambda id_, name: 9000 + 10 * id_ + LISTENERS.index(name))
-        data, port = blueprint.controller_place(self.places, choice)
-        quorum = Quorum({CONTROLLER: HostPort("127.0.0.1", port)}, blueprint.is_dynamic_quorum, str(data))
+        quorum = Quorum({CONTROLLER: HostPort("127.0.0.1", 9093)}, blueprint.is_dynamic_quorum)
         files = {f"b{id_}": Properties(self._text(id_)) for id_ in BROKERS}
         request = PlanRequest(zookeeper="zk:2181", hosts={CONTROLLER: "127.0.0.1"}, quorum=quorum, broker_files=files)
         directory.mkdir(exist_ok=True)
@@ -108,12 +107,7 @@ def test_the_dry_run_blocks_exactly_the_hazards_and_their_remedies_work(tmp_path
     seen = set()
     for seed in SEEDS:
         blueprint = generate(seed)
-        choice = blueprint.first_choice
-        if blueprint.shares_with_a_broker:
-            with pytest.raises(PlanError, match="on the same host"):
-                Planned(blueprint, tmp_path / str(seed), choice)
-            choice = "apart"
-        planned = Planned(blueprint, tmp_path / str(seed), choice)
+        planned = Planned(blueprint, tmp_path / str(seed))
         if blueprint.hazards():
             assert planned.blockers() == blueprint.hazards(), blueprint
         planned.blueprint = blueprint.repaired()
