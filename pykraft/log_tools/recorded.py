@@ -391,7 +391,8 @@ class RecordedLog:
 
 
 def open_log(path: str | os.PathLike[str], *, skip_unknown: bool = False) -> RecordedLog:
-    """Open the metadata log at a path: a segment, a checkpoint, a directory with one log in or below it, or an archive.
+    """Open the metadata log at a path: a segment, a checkpoint, a directory with one log in or below it, an archive,
+    or the text of kafka-dump-log.
 
     With `skip_unknown`, records of types that Apache Kafka does not define are left out and counted in a warning.
     Takes no lock and changes nothing. Raises LogError, OSError.

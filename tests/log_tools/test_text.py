@@ -85,6 +85,7 @@ def wrapped(text):
 
 PASTED = {
     "CRLF": lambda text: text.replace("\n", "\r\n"),
+    "CR": lambda text: text.replace("\n", "\r"),
     "indented": lambda text: textwrap.indent(text, "    "),
     "quoted": lambda text: textwrap.indent(text, "> > "),
     "in a ticket": lambda text: f"Hi,\n\nat offset: 5 we see {'this ' * 200}\n```\n$ kafka-dump-log\n{text}```\nThanks",

@@ -26,7 +26,7 @@ from pykraft.testing import cluster, controller, simulated_brokers
 from pykraft.testing.from_log.shape import Shape
 from pykraft.transport import BlockingConnection
 from tests.clients.factories import Clients
-from tests.log_tools.samples import CONTROLLER_DATA, DATA, kafka_logs
+from tests.log_tools.samples import CONTROLLER_DATA, DATA, SEGMENT, dump_text, kafka_logs
 
 pytestmark = pytest.mark.integration
 
@@ -177,6 +177,19 @@ def test_a_zookeeper_dump_gives_the_cluster_that_kafka_migrated(tmp_path):
             return states, image.configs, image.client_quotas, set(image.acls.values())
 
         assert c.read(facts) == facts(migrated)
+
+
+def test_an_excerpt_of_a_text_gives_partitions_that_take_writes(tmp_path):
+    text = dump_text(INCIDENT / "__cluster_metadata-0" / SEGMENT, "3.9")
+    (tmp_path / "ticket.txt").write_text(text[text.index("baseOffset: 424 ") :])
+    with (
+        cluster(from_log=tmp_path / "ticket.txt", **PATIENT) as c,
+        closing(Clients(c.bootstrap_servers, "g")) as clients,
+    ):
+        admin = clients.confluent_admin()
+        assert len(admin.list_topics(timeout=WAIT_S).topics) == 1
+        assert [each.leader_epoch for each in c.read(partitions_of).values()] == [0]
+        assert [*write_everywhere(clients, c.read(lambda image: image)).values()] == [None]
 
 
 def test_a_running_quorum_with_another_release():

@@ -15,7 +15,8 @@ from pykraft.log_tools.archives import private_directory
 from pykraft.log_tools.recorded import RecordedLog
 
 LOG_HELP = (
-    "a segment, a snapshot, a directory with one metadata log in or below it, or an archive of these; - for stdin"
+    "a segment, a snapshot, a directory with one metadata log in or below it, an archive of these, or the text of"
+    " kafka-dump-log; - for stdin"
 )
 
 

@@ -62,7 +62,8 @@ class Conversion:
     def _parse(self, path: Path) -> Parser:
         parser = Parser()
         with path.open("rb") as file:
-            lines = (each.decode(errors="replace") for each in read_lines(file, ENTRY_CHARACTERS_MAX) if each)
+            pieces = filter(None, read_lines(file, ENTRY_CHARACTERS_MAX))
+            lines = (each.decode(errors="replace") for piece in pieces for each in piece.splitlines())  # also at CR
             for count, _ in enumerate(parser.read(lines)):
                 if count > 2 * RECORDS_MAX:
                     raise self._too_large()

@@ -74,6 +74,8 @@ def _adapted(state: PartitionRegistration, wanted: MetadataImage) -> PartitionRe
     if (state.elr or state.last_known_elr) and not wanted.is_elr_enabled:
         # Without the feature, the last replicas that had all committed records stay in the ISR.
         state = replace(state, isr=state.isr or state.elr or state.last_known_elr, elr=(), last_known_elr=())
+    if state.leader_epoch < 0:  # An excerpt does not tell it.
+        state = replace(state, leader_epoch=0)
     if state.directories and not wanted.metadata_version.is_directory_assignment_supported:
         state = replace(state, directories=())
     return state
