@@ -14,6 +14,8 @@ from tests.clients.raw_records import batch, fetch_request, produce_request, val
 from tests.waiting import until
 
 DEADLINE_S = 120
+STEADY_QUORUM = {"controller_quorum_election_timeout_ms": 1000, "controller_quorum_fetch_timeout_ms": 3000}
+"""With the quick defaults of a test quorum, a loaded machine causes elections that no test has asked for."""
 
 
 def eventually(attempt, what):

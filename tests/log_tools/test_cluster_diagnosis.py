@@ -19,6 +19,7 @@ from pykraft.protocol.records.unregister_broker_record import UnregisterBrokerRe
 from pykraft.protocol.records.zk_migration_state_record import ZkMigrationStateRecord
 from pykraft.testing import quorum
 from tests.log_tools.logs import VERSIONS, Log, broker, change, config, objects, register, topic
+from tests.log_tools.plain_client import STEADY_QUORUM
 from tests.log_tools.samples import DATA
 from tests.waiting import until
 
@@ -193,7 +194,7 @@ def test_a_controller_that_was_removed_holds_the_version_back(log, diagnosed):
 
 @pytest.mark.integration
 def test_a_running_quorum_with_a_lost_voter_and_then_without_a_leader(capsys, monkeypatch):
-    with quorum(3) as q:
+    with quorum(3, **STEADY_QUORUM) as q:
         words = "diagnose", "--bootstrap-controller", ",".join(each.address for each in q.controllers.values())
         leader = q.leader
         first, second = (each for each in q.controllers.values() if each is not leader)

@@ -24,7 +24,7 @@ from pykraft.log.meta_properties import MetaProperties, write_meta_properties
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from pykraft.testing import cluster, controller
 from tests.log_tools.disks import write_replica
-from tests.log_tools.plain_client import DEADLINE_S, PlainClient, eventually
+from tests.log_tools.plain_client import DEADLINE_S, STEADY_QUORUM, PlainClient, eventually
 
 SEEDS = range(25) if os.environ.get("PYKRAFT_PROFILE") == "nightly" else (0, 1)
 SESSION_MS = 1000
@@ -154,7 +154,12 @@ def lose_the_majority(run, tmp_path):
 @pytest.mark.expiry
 def test_no_acknowledged_message_is_lost_in_silence(seed, tmp_path, capsys):
     with cluster(
-        3, controllers=3, seed=seed + 1, broker_session_timeout_ms=SESSION_MS, replica_lag_time_max_ms=1000
+        3,
+        controllers=3,
+        seed=seed + 1,
+        broker_session_timeout_ms=SESSION_MS,
+        replica_lag_time_max_ms=1000,
+        **STEADY_QUORUM,
     ) as c:
         run, target = Run(c, random.Random(seed)), tmp_path / "recovered"
         left, node_id = lose_the_majority(run, tmp_path)
