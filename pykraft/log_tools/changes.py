@@ -203,16 +203,20 @@ def partition_text(before: PartitionRegistration, after: PartitionRegistration) 
             text = f"unclean election, {text}"
     if was != isr:
         text = f"{text}, in sync {IDS[was]} → {IDS[isr]}" if text else f"in sync {IDS[was]} → {IDS[isr]}"
-    if text and _OTHER_FIELDS(before) == _OTHER_FIELDS(after):  # As in nearly all changes of a real log.
+    is_same_move = (
+        before.adding_replicas == after.adding_replicas and before.removing_replicas == after.removing_replicas
+    )
+    has_recovered = before.leader_recovery_state > after.leader_recovery_state
+    if text and is_same_move and not has_recovered and before.replicas == after.replicas:  # As nearly always.
         return text
     parts = [text] if text else []
     if before.replicas != after.replicas:
         parts.append(f"replicas {IDS[before.replicas]} → {IDS[after.replicas]}")
     if before.elr != after.elr and not parts:  # Otherwise the ELR follows from the other fields.
         parts.append(f"ELR {IDS[before.elr]} → {IDS[after.elr]}")
-    if (before.adding_replicas, before.removing_replicas) != (after.adding_replicas, after.removing_replicas):
+    if not is_same_move:
         parts.insert(0, _reassignment(before, after))
-    if before.leader_recovery_state > after.leader_recovery_state:
+    if has_recovered:
         parts.append("the leader has recovered")
     is_moved = before.all_directories() != after.all_directories()
     return ", ".join(parts) or ("log directories changed" if is_moved else "same leader, new epoch")
@@ -222,11 +226,13 @@ def lines_of(entry: Change | list[PartitionStep]) -> str:
     """Return the time, offset and text of each change in an entry of a history, one a line."""
     if isinstance(entry, Change):
         return f"{clock(entry.timestamp_ms, with_day=True, with_ms=True)} {entry.offset:>8}  {one_line(entry.text)}\n"
-    return "".join([
-        f"{_SECONDS[time_ms // 1000]}{_MILLISECONDS[time_ms % 1000]} {offset:>8}  {_NAMES[topic.name]}-{number}:"
-        f" {partition_text(before, after)}\n"
-        for offset, time_ms, topic, number, before, after in entry
-    ])  # fmt: skip
+    lines, shown_ms, when = [], None, ""
+    for offset, time_ms, topic, number, before, after in entry:
+        if time_ms != shown_ms:
+            shown_ms, when = time_ms, _SECONDS[time_ms // 1000] + _MILLISECONDS[time_ms % 1000]
+        text = partition_text(before, after)
+        lines.append(f"{when} {str(offset).rjust(8)}  {_NAMES[topic.name]}-{number}: {text}\n")
+    return "".join(lines)
 
 
 def changes_of(entry: Change | list[PartitionStep]) -> list[Change]:
@@ -241,7 +247,6 @@ def changes_of(entry: Change | list[PartitionStep]) -> list[Change]:
     return found
 
 
-_OTHER_FIELDS: Final = attrgetter("replicas", "elr", "adding_replicas", "removing_replicas", "leader_recovery_state")
 _PARTITION_FIELDS: Final = "leader", "isr", "replicas", "elr", "adding_replicas", "removing_replicas"
 _SECONDS: Final = Cached[int](lambda time_s: clock(1000 * time_s, with_day=True))
 _MILLISECONDS: Final = [f".{number:03}" for number in range(1000)]

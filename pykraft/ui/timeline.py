@@ -17,7 +17,12 @@ SHUT_DOWN: Final = "shut down"
 """Fenced after a controlled shutdown. In red, rolling restarts would hide the failures."""
 STOPPED: Final = "stopped, or lost its session"
 """Fenced while the broker led nothing, which Kafka records alike in both cases."""
-_LEGEND: Final = {"calm": "unfenced", "pale": "starting", "warn": "stopped", "bad": "fenced without a shutdown"}
+_LEGEND: Final = {
+    "calm": "unfenced",
+    "pale": "starting",
+    "warn": "stopped, or fenced while it led nothing",
+    "bad": "lost its session",
+}
 _TONES: Final = {
     "fenced": "bad",
     STOPPED: "warn",

@@ -114,7 +114,7 @@ def test_stops_of_a_broker_that_leads_nothing_are_not_called_crashes(diagnosed):
     found = diagnosed(KAFKAS / "clean-stops", 0)
     assert (found["past-fencing"]["offset"], found["repeated-stops"]["offset"]) == (22, 31)
     assert "stopped or lost its session" in diagnosed(KAFKAS / "clean-stops", 1, "--until", 43)["fenced-broker"]["text"]
-    assert "lagging-replica" not in diagnosed(KAFKAS / "clean-stops", 1, "--until", 31)
+    assert "lagging-replica" not in found
 
 
 def test_two_brokers_with_one_address(diagnosed, capsys):

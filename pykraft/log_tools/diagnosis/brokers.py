@@ -4,12 +4,10 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator
-from ipaddress import ip_address
-from typing import Final, NamedTuple
+from typing import Final
 
-from pykraft.common.address import HostPort
-from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import DIRECTORY_LOST, BrokerRegistration, ZkMigrationState
+from pykraft.log_tools.diagnosis.addresses import shared_addresses
 from pykraft.log_tools.diagnosis.broker_health import REPEATS_MIN, Event, Stop
 from pykraft.log_tools.diagnosis.health import Moment
 from pykraft.log_tools.diagnosis.problems import Explanation, Problem, Repeats, Subject
@@ -18,34 +16,6 @@ from pykraft.protocol.uuids import Uuid, uuid_to_text
 
 NAMES_SHOWN_MAX: Final = 10
 _CHECK_SESSION: Final = "Look for crashes, long GC pauses and network faults, and check broker.session.timeout.ms."
-
-
-class SharedAddress(NamedTuple):
-    """An address that several unfenced brokers advertise for one listener."""
-
-    address: str
-    brokers: tuple[int, ...]
-
-
-def is_loopback(host: str) -> bool:
-    """Return whether a host is each machine's own."""
-    try:
-        return ip_address(host).is_loopback
-    except ValueError:
-        return host.lower() == "localhost"
-
-
-def shared_addresses(image: MetadataImage) -> Iterator[SharedAddress]:
-    """Yield the shared addresses. A loopback listener beside others is left out: it serves each broker's own host."""
-    found = defaultdict[tuple[str, str, int], list[int]](list)
-    for key, broker in sorted(image.brokers.items()):
-        is_local = all(is_loopback(each.host) for each in broker.listeners)
-        for each in () if broker.fenced else broker.listeners:
-            if is_local or not is_loopback(each.host):
-                found[each.name, each.host.lower(), each.port].append(key)
-    for (name, host, port), brokers in found.items():
-        if len(brokers) > 1:
-            yield SharedAddress(f"{name}://{HostPort(host, port)}", tuple(brokers))
 
 
 def broker_problems(moment: Moment) -> Iterator[Problem]:
@@ -59,6 +29,8 @@ def broker_problems(moment: Moment) -> Iterator[Problem]:
             explanation = Explanation("shared-address", "{has} shared an address since {when}", cause, repair)
             yield explanation.of(*(Subject(since, broker=key) for key in brokers))
     offline = _offline_replicas(moment)
+    states = (each.state for each in moment.health.partitions.unhealthy(moment.image))
+    out_of_sync = {key for state in states for key in state.replicas if key not in state.isr}
     for broker in moment.registrations():
         if broker.fenced:
             explanation = Explanation("fenced-broker", "{has} been fenced since {when}", *_why_fenced(moment, broker))
@@ -66,6 +38,8 @@ def broker_problems(moment: Moment) -> Iterator[Problem]:
         yield from _failed_directories(moment, broker, offline[broker.id])
         for event in Event:
             repeats = moment.health.brokers.events.get((broker.id, event))
+            if event is Event.LAG and broker.id in out_of_sync and repeats is not None and repeats.times == 1:
+                continue  # It is not over, and its partitions tell the cause.
             if repeats is not None and (past := _past(moment, broker, event, repeats)) is not None:
                 yield past.of(Subject(repeats.first, broker=broker.id))
 
@@ -171,8 +145,8 @@ def _past(moment: Moment, broker: BrokerRegistration, event: Event, repeats: Rep
             repair = "Check that liveness probes and memory limits allow for its log recovery."
             return Explanation("failed-starts", "needed several starts from {when} on", cause, repair)
         case Event.LAG:
-            cause = f"it was not fenced, but its leaders found it lagging{often}"
-            repair = "Check its disks and its network, and replica.lag.time.max.ms."
+            cause = f"it was not fenced, but lagged or could not reach a leader{often}"
+            repair = "Check its disks, the network between the brokers, and replica.lag.time.max.ms."
             return Explanation("lagging-replica", "fell out of sync at {when}", cause, repair)
         case Event.REPLACED_DIRECTORY:
             cause = f"it registered without a log directory that it had before{often}"

@@ -8,6 +8,7 @@ from typing import NamedTuple, TypeVar
 
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import BrokerRegistration, ResourceType
+from pykraft.log_tools.diagnosis.addresses import shared_addresses
 from pykraft.log_tools.diagnosis.broker_health import BrokerHealth, BrokerTracker
 from pykraft.log_tools.diagnosis.min_isr import MIN_ISR
 from pykraft.log_tools.diagnosis.partition_health import PartitionTracker
@@ -30,6 +31,7 @@ class HealthTracker:
         """What is said of a state that the first image has already."""
         self.partitions, self.brokers, self.quorum = PartitionTracker(static_min_isr), BrokerTracker(), QuorumTracker()
         self.migration_since = start = Mark(image.offset, 0)
+        self._has_shared_address = any(shared_addresses(image))
         if voters is not None:
             self.quorum.voter_set, self.quorum.voters = voters, tuple(voters.ids)
         for key, broker in image.brokers.items():
@@ -56,7 +58,7 @@ class HealthTracker:
     def add(self, entry: Entry, image: MetadataImage) -> None:
         """Follow an entry, after which the cluster is `image`."""
         if isinstance(entry, list):
-            self.partitions.add_steps(entry, image, self.brokers.drop)
+            self.partitions.add_steps(entry, image, self._drop)
             return
         mark = Mark(entry.offset, entry.time_ms)
         self.quorum.add(entry)
@@ -66,6 +68,10 @@ class HealthTracker:
             self._add_broker(key, before, image, mark)
         if entry.delta.configs or entry.delta.topics:
             self._add_topics(entry, mark)
+
+    def _drop(self, key: int, mark: Mark) -> None:
+        if not self._has_shared_address:  # Otherwise the follower is not to blame.
+            self.brokers.drop(key, mark)
 
     def _add_broker(self, key: int, before: BrokerRegistration | None, image: MetadataImage, mark: Mark) -> None:
         after, has_led = image.brokers.get(key), False
@@ -77,6 +83,7 @@ class HealthTracker:
         ):
             leaders = (state.leader for topic in image.topics_by_id.values() for state in topic.partitions.values())
             has_led = self.partitions.led_until_ms.get(key) == mark.time_ms or key in leaders
+        self._has_shared_address = any(shared_addresses(image))
         old = self.brokers.health.get(key)
         if (lost := self.brokers.add(key, before, after, mark, has_led=has_led)) and after and old:
             self.partitions.lose_directories(after, lost, lost == old.directories, image, mark)

@@ -101,32 +101,33 @@ class PartitionTracker:
         under_replicated, conditions, highest = self._under_replicated, self._conditions, self.min_isr.highest.get
         led_until_ms, dropped, dropped_ms = self.led_until_ms, NO_LEADER, 0
         for offset, time_ms, topic, number, before, after in steps:
-            key, isr, leader, was = (topic.id, number), after.isr, after.leader, before.isr
-            size = len(isr)
+            isr, leader, was = after.isr, after.leader, before.isr
+            size, is_plain = (
+                len(isr),
+                not (
+                    after.adding_replicas
+                    or after.removing_replicas
+                    or (conditions and (topic.id, number) in conditions)
+                ),
+            )
             if leader != before.leader:
                 led_until_ms[before.leader] = time_ms
-            elif (
-                size < len(was)
-                and (time_ms != dropped_ms or dropped in isr or dropped not in was)
-                and after.replicas == before.replicas
-            ):
+            elif size > len(was):
+                if is_plain and size == len(after.replicas):  # The most frequent change: all are in sync again.
+                    under_replicated.pop((topic.id, number), None)
+                    continue
+            elif (time_ms != dropped_ms or dropped in isr or dropped not in was) and after.replicas == before.replicas:
                 for dropped in was:
                     if dropped not in isr:
                         on_drop(dropped, Mark(offset, time_ms))
                         dropped_ms = time_ms
                         break
-            if (
-                size < highest(topic.name, _UNKNOWN)
-                or leader not in was
-                or after.adding_replicas
-                or after.removing_replicas
-                or (conditions and key in conditions)
-            ):
+            if not is_plain or size < highest(topic.name, _UNKNOWN) or leader not in was:
                 self.add(topic, number, before, after, image, Mark(offset, time_ms))
-            elif size >= len(after.replicas):
-                under_replicated.pop(key, None)
-            elif key not in under_replicated:
-                under_replicated[key] = offset, time_ms
+            elif size < len(after.replicas):
+                under_replicated.setdefault((topic.id, number), (offset, time_ms))
+            else:
+                under_replicated.pop((topic.id, number), None)
 
     def add(
         self,

@@ -7,7 +7,7 @@ from typing import Final
 
 from pykraft.image.model import NO_LEADER, ConfigResource, PartitionRegistration, ResourceType
 from pykraft.log_tools.changes import target_replicas
-from pykraft.log_tools.diagnosis.brokers import shared_addresses
+from pykraft.log_tools.diagnosis.addresses import shared_addresses
 from pykraft.log_tools.diagnosis.health import Moment
 from pykraft.log_tools.diagnosis.min_isr import MIN_ISR, MinIsr, highest_level
 from pykraft.log_tools.diagnosis.partition_health import PartitionHealth

@@ -10,7 +10,7 @@ from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.metadata_version import FEATURE_NAME
 from pykraft.image.model import ConfigResource, ResourceType, ZkMigrationState
 from pykraft.log_tools.changes import broker_of
-from pykraft.log_tools.diagnosis.brokers import is_loopback
+from pykraft.log_tools.diagnosis.addresses import is_loopback
 from pykraft.log_tools.diagnosis.health import Moment
 from pykraft.log_tools.diagnosis.min_isr import MIN_ISR, highest_level
 from pykraft.log_tools.diagnosis.problems import Explanation, Mark, Problem, Subject
