@@ -64,7 +64,7 @@ class Tracks:
         else:
             for key, before in delta.brokers.items():
                 self._add_broker(number, key, before, image.brokers.get(key))
-                if health.brokers.health[key].stop is Stop.UNCLEAR:
+                if key in image.brokers and health.brokers.health[key].stop is Stop.UNCLEAR:
                     self.unclear_stops.add((key, number))
             under_replicated = self.under_replicated[-1] + sum(
                 _more_under_replicated(each, key, image) for key, each in delta.topics.items()

@@ -239,7 +239,7 @@ class SimulatedPartition:
     @property
     def _min_isr(self) -> int:
         configured = self.config.min_insync_replicas
-        return min(configured, len(self.state.replicas)) if self._host.release.commits_only_with_min_isr else configured
+        return self._host.release.effective_min_isr(configured, len(self.state.replicas))
 
     @property
     def _maximal_isr(self) -> Collection[int]:

@@ -95,7 +95,8 @@ class Inputs(msgspec.Struct):
 
 
 def _has_log(directory: Path) -> bool:
-    return any(directory.glob(f"{METADATA_DIRECTORY}/[0-9]*")) or any(directory.glob("[0-9]*.log"))
+    patterns = f"{METADATA_DIRECTORY}/*[0-9]*", "[0-9]*.log", "[0-9]*.checkpoint"
+    return any(any(directory.glob(each)) for each in patterns)
 
 
 class Identity(msgspec.Struct, frozen=True):
