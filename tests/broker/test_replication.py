@@ -14,7 +14,8 @@ from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import PartitionRegistration, TopicPartition
 from pykraft.protocol.frame import decode_request
 from pykraft.protocol.messages.fetch_request import FetchPartition
-from tests.clients.raw_records import batch, fetch, produce, values
+from pykraft.protocol.messages.produce_request import PartitionProduceData
+from tests.clients.raw_records import batch, fetch, produce, produce_request, values
 from tests.clients.targets import SETTINGS, pykraft_target
 from tests.waiting import until
 
@@ -68,7 +69,10 @@ def test_writes_and_new_topics_do_not_touch_idle_partitions(target, monkeypatch)
     c, touched = target.handle, Counter()
     c.create_topic("idle", assignments=[[1, 2, 3]] * 300)
     busy = target.create_topic(assignment=[[1, 2, 3]])
-    for _ in range(3):  # The followers have the idle partitions in their sessions before they have the later topic.
+    to_all = produce_request("idle", b"")
+    to_all.topic_data[0].partition_data = [PartitionProduceData(n, batch(b"a")) for n in range(300)]
+    assert not any(each.error_code for each in target.send(1, to_all, 9).responses[0].partition_responses)
+    for _ in range(3):  # The responses also bring the followers the high watermarks of the idle partitions.
         produce(target, busy, batch(b"a"))
     result = PartitionRead.result
     monkeypatch.setattr(
