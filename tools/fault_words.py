@@ -14,7 +14,7 @@ from typing import Final
 
 from pykraft.chaos import faults
 from pykraft.chaos.schedule import load_schedule, shipped_names
-from pykraft.faults.kinds import KINDS, RuleOptions
+from pykraft.faults.kinds import KINDS, ON, RuleOptions
 from pykraft.testing.http.brokers import BROKERS
 from pykraft.testing.http.replay import REPLAY
 from pykraft.testing.http.routes import Route, Routes
@@ -38,7 +38,10 @@ def render_options(page: str) -> str:
     kinds = [f"### Every rule\n\n{rules(common)}"]
     for kind in KINDS.values():
         own = {name: word for name, word in kind.words.items() if name not in common}
-        kinds.append(f"### `{kind.name}`\n\n{kind.meaning}\n\n{rules(own)}")
+        shared = [name for name, word in own.items() if kind is not ON and ON.words.get(name) == word]
+        also = f" As in `on`: {', '.join(f'`{name}`' for name in shared)}." if shared else ""
+        rest = {name: word for name, word in own.items() if name not in shared}
+        kinds.append(f"### `{kind.name}`\n\n{kind.meaning}{also}\n\n{rules(rest)}")
     return page_parts.put(page, "words", "\n\n".join(kinds))
 
 

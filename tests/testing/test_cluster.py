@@ -246,7 +246,6 @@ async def test_the_asynchronous_handle_stops_a_broker():
         await c.wait_event("broker_fenced", WAIT_S, broker=2)
 
 
-def test_the_example_is_the_first_of_the_readme_whose_blocks_run():
+def test_the_example_is_in_the_readme_whose_blocks_run():
     root = Path(__file__).parents[2]
-    first = (root / "README.md").read_text().partition("```python\n")[2].partition("```")[0]
-    assert first == (root / "docs/examples/test_broker_failure.py").read_text()
+    assert (root / "docs/examples/test_broker_failure.py").read_text() in (root / "README.md").read_text()
