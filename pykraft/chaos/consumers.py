@@ -9,6 +9,7 @@ from typing import Final, NamedTuple, TypeAlias
 
 from pykraft.chaos.evidence import Evidence
 from pykraft.chaos.ranges import Ranges
+from pykraft.protocol.errors import ErrorCode
 
 PartitionName: TypeAlias = tuple[str, int]
 _KEEP_POLLING: Final = "keep polling after errors; if the application does, try a later version of the client"
@@ -24,14 +25,15 @@ class Bounds(NamedTuple):
 
 class Fetched(NamedTuple):
     """A partition in a consumer's Fetch. `offset` is None if the fetch session has it; `sent` are the offsets of the
-    whole batches in the response."""
+    whole batches in the response; `error` is None if no response has the partition."""
 
     client: str
     broker: int
     time_s: float
     offset: int | None
     sent: range = range(0)
-    is_out_of_range: bool = False
+    error: int | None = None
+    arrived_s: float = 0.0
 
 
 @dataclass(slots=True)
@@ -43,6 +45,7 @@ class _Position:
     broker: int
     moved_s: float
     fetched_s: float
+    arrived_s: float = 0.0
     was_at_end: bool = False
     out_of_range_s: float | None = None
 
@@ -124,26 +127,29 @@ class Consumers:
         known = self._positions[name].get(client)
         if known is None or known.topic_id != bounds.topic_id:
             known = self._positions[name][client] = _Position(bounds.topic_id, -1, fetched.broker, now_s, now_s)
-        offset = known.offset if fetched.offset is None else fetched.offset
-        if known.out_of_range_s is not None and offset != known.offset:
-            if self._committed.get(key):
-                what = "{records} {were} passed over by a reset after OFFSET_OUT_OF_RANGE"
-                found = Evidence("skipped", what, "use auto.offset.reset=earliest", known.out_of_range_s, now_s, client)
-                suspects = ("delete_records", "recreate_topic")
-                self._pass(name, bounds, 0 if offset < known.offset else known.offset, offset, found, suspects)
-            known.out_of_range_s = None
-        if fetched.is_out_of_range:
-            known.out_of_range_s = known.out_of_range_s or now_s
         if fetched.sent:
-            start = fetched.sent.start if fetched.offset is None else fetched.offset
-            offset, own = fetched.sent.stop, self._sent_to[(*key, self._group_of(client))]
-            self.records_sent += offset - start
-            self.records_redelivered += offset - start - sum(end - first for first, end in own.missing(start, offset))
-            own.add(start, offset)
-            self._sent[key].add(start, offset)
+            start, end = fetched.sent.start if fetched.offset is None else fetched.offset, fetched.sent.stop
+            own = self._sent_to[(*key, self._group_of(client))]
+            self.records_sent += end - start
+            self.records_redelivered += end - start - sum(after - first for first, after in own.missing(start, end))
+            own.add(start, end)
+            self._sent[key].add(start, end)
+        if fetched.arrived_s < known.arrived_s:
+            return  # A broker has held this request, and a fetch session would not state the later position again.
+        offset = known.offset if fetched.offset is None else fetched.offset
+        if known.out_of_range_s is not None and offset > known.offset and self._committed.get(key):
+            what = "{records} {were} passed over by a reset after OFFSET_OUT_OF_RANGE"
+            found = Evidence("skipped", what, "use auto.offset.reset=earliest", known.out_of_range_s, now_s, client)
+            self._pass(name, bounds, known.offset, offset, found, ("delete_records",))
+        if offset != known.offset or fetched.error == ErrorCode.NONE:
+            known.out_of_range_s = None
+        if fetched.error == ErrorCode.OFFSET_OUT_OF_RANGE:
+            known.out_of_range_s = known.out_of_range_s or now_s
+        offset = fetched.sent.stop if fetched.sent else offset
         if offset != known.offset:
             known.offset, known.moved_s = offset, now_s
-        known.broker, known.fetched_s, known.was_at_end = fetched.broker, now_s, offset >= bounds.end
+        known.broker, known.was_at_end = fetched.broker, offset >= bounds.end
+        known.arrived_s, known.fetched_s = fetched.arrived_s, now_s
 
     def on_commit(
         self, name: PartitionName, bounds: Bounds, client: str, group: str, offset: int, now_s: float

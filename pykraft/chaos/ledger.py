@@ -21,7 +21,7 @@ from pykraft.controller.topic_names import INTERNAL_TOPICS
 from pykraft.image.model import TopicPartition
 from pykraft.log.batch import HEADER_SIZE, read_header
 from pykraft.protocol.api import ApiKey
-from pykraft.protocol.errors import ErrorCode, ProtocolError, error_name
+from pykraft.protocol.errors import ProtocolError, error_name
 from pykraft.protocol.frame import decode_request, decode_request_header, decode_response
 from pykraft.protocol.messages.consumer_protocol_subscription import ConsumerProtocolSubscription
 
@@ -114,7 +114,7 @@ class Ledger:
                     writes = self._writes[key] = PartitionWrites(named[0], data.index, self._begin_offsets.get(key, 0))
                 try:
                     records = writes.fingerprints(bytes(data.records))
-                except ApiError:
+                except (ApiError, ValueError):  # The latter is for an unknown codec.
                     continue
                 attempt = Attempt(
                     client, exchange.peer, exchange.broker.broker_id, self._epoch_s + exchange.arrived_s, now_s,
@@ -152,13 +152,13 @@ class Ledger:
         for place in offsets | results:
             if (named := self._topic(exchange, *place[:2])) is None:
                 continue
-            fetched = Fetched(client, exchange.broker.broker_id, now_s, offsets.get(place))
+            fetched = Fetched(
+                client, exchange.broker.broker_id, now_s, offsets.get(place), arrived_s=exchange.arrived_s
+            )
             if (result := results.get(place)) is not None:
                 headers = [read_header(each) for each in split_batches(result.records or b"")]
                 sent = range(headers[0].base_offset, headers[-1].next_offset) if headers else range(0)
-                fetched = fetched._replace(
-                    sent=sent, is_out_of_range=result.error_code == ErrorCode.OFFSET_OUT_OF_RANGE
-                )
+                fetched = fetched._replace(sent=sent, error=result.error_code)
             self.consumers.on_fetch((named[0], place[2]), self.bounds(TopicPartition(named[1], place[2])), fetched)
         self.delivered[int(now_s)] += self.consumers.records_sent - before
 

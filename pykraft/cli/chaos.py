@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import argparse
+import logging
+import os
 from pathlib import Path
 
 from pykraft.chaos.evidence import KINDS
@@ -67,6 +69,8 @@ def run(options: argparse.Namespace) -> int:
         if path.is_dir() or not path.parent.is_dir():
             raise UsageError(f"{path} cannot be written: give a file in a directory that exists")
     prepare(options)
+    if "PYKRAFT_LOG" not in os.environ:  # A killed broker that returns within its session is refused at first.
+        logging.getLogger("pykraft.server.refusals").setLevel(logging.ERROR)
     import trio
 
     from pykraft.cli.chaos_process import run_all

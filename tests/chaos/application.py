@@ -40,7 +40,7 @@ def confluent_produce(flaw):
 
 
 def confluent_consume(flaw):
-    from confluent_kafka import Consumer, KafkaException, TopicPartition
+    from confluent_kafka import OFFSET_END, Consumer, KafkaException, TopicPartition
 
     consumer = Consumer({
         "bootstrap.servers": SERVERS, "client.id": "billing", "group.id": "billing", "log_level": 0,
@@ -54,6 +54,8 @@ def confluent_consume(flaw):
         message = consumer.poll(0.2)
         if flaw == "gives-up" and (errors or (message and message.error())):
             break
+        if flaw == "jumps" and message and message.offset() == 20:
+            consumer.seek(TopicPartition(TOPIC, message.partition(), OFFSET_END))
         if flaw == "commit-ahead" and message and not message.error():
             try:
                 consumer.commit(offsets=[TopicPartition(TOPIC, message.partition(), message.offset() + 5)])

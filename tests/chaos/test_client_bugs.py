@@ -92,11 +92,13 @@ def test_sarama_2664_one_broker_without_metadata_fails_sends(tmp_path, release, 
 
 
 @releases("2.6.0", "2.6.1", "stalled")
-def test_librdkafka_4616_retention_overtakes_a_consumer_at_a_follower(tmp_path, release, expected):
+def test_librdkafka_4616_a_consumer_at_a_follower_asks_it_for_the_end_offset(tmp_path, release, expected):
+    """The report's trigger is retention. But Kafka's OFFSET_OUT_OF_RANGE has no high watermark, and then the client
+    returns to the leader first. So the application seeks to the end itself."""
     selector = "replica.selector.class=org.apache.kafka.common.replica.RackAwareReplicaSelector"
-    options = ("--schedule", "deleted-records", "--racks", "a,b,c", "--override", selector, "--allow", "skipped")
+    options = ("--schedule", "backlog", "--racks", "a,b,c", "--override", selector, "--allow", "skipped")
     found = findings(
-        tmp_path, python_application("confluent", "reset-to-latest"), *options, *PATIENCE,
+        tmp_path, python_application("confluent", "jumps"), *options, *PATIENCE,
         PYTHONPATH=installed(tmp_path, f"confluent-kafka=={release}"), CONSUMER={"client.rack": "b"},
     )  # fmt: skip
     assert kinds(found) == expected

@@ -10,6 +10,7 @@ from pykraft.chaos.producers import Producers
 from pykraft.chaos.ranges import Ranges
 from pykraft.chaos.writes import Attempt, Fingerprints, PartitionWrites
 from pykraft.log.batch import HEADER_SIZE, LOG_APPEND_TIME_ATTRIBUTE, read_header
+from pykraft.protocol.errors import ErrorCode
 
 NAME, ID = ("t", 0), b"id"
 
@@ -201,10 +202,19 @@ def test_a_commit_skips_what_exists_and_no_consumer_was_sent():
 def test_a_reset_skips_once(reset_to, found):
     consumers = Consumers()
     commit(consumers, 5)
-    fetch(consumers, 5, bounds=(60, 100), is_out_of_range=True)
+    fetch(consumers, 5, bounds=(60, 100), error=ErrorCode.OFFSET_OUT_OF_RANGE)
     fetch(consumers, reset_to, bounds=(60, 100))
     commit(consumers, reset_to, start=60)
     assert skipped(consumers) == found
+
+
+def test_a_late_fetch_and_an_error_that_passed_leave_no_consumer_behind():
+    consumers, wanted = Consumers(), {NAME: Bounds(ID, 0, 100)}
+    fetch(consumers, 10, error=ErrorCode.OFFSET_OUT_OF_RANGE, arrived_s=2)
+    assert [each.offset for each in consumers.behind(wanted, 0)] == [-1]
+    fetch(consumers, 10, 100, error=ErrorCode.NONE, arrived_s=3)
+    fetch(consumers, 5, error=ErrorCode.NOT_LEADER_OR_FOLLOWER, arrived_s=1)
+    assert [*consumers.behind(wanted, 0)] == []
 
 
 def test_a_group_is_behind_until_any_member_arrives():

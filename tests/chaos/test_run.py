@@ -11,7 +11,7 @@ import pytest
 from pykraft.chaos import faults as f
 from pykraft.chaos.schedule import Schedule, Step, load_schedule
 from pykraft.testing import ChaosError, FaultError, async_cluster, cluster
-from tests.chaos.wire import commit, coordinator, fetch, produce, until
+from tests.chaos.wire import commit, coordinator, fetch, produce, produce_request_of, send, until
 
 pytestmark = pytest.mark.integration
 PATIENT = {"broker_session_timeout_ms": 600_000, "replica_lag_time_max_ms": 600_000}
@@ -78,8 +78,11 @@ def test_a_block_without_clients_or_that_ends_early_does_not_pass_in_silence(c):
     with pytest.raises(ChaosError) as raised, c.chaos(seed=1):
         pass
     assert not raised.value.report.was_used
+    request = produce_request_of([b"a"])
+    data = request.topic_data[0].partition_data[0]
+    data.records = data.records[:22] + b"\x07" + data.records[23:]  # No codec has this number: the ledger must cope.
     with pytest.warns(UserWarning, match="run.wait"), c.chaos(schedule=endless()):
-        produce(c.broker(1), b"a")
+        assert send(c.broker(1), request, 9).responses[0].partition_responses[0].error_code
     for options, message in [
         ({"seed": 1, "schedule": "backlog"}, "either"),
         ({"schedule": "backlogg"}, "did you mean 'backlog'"),
