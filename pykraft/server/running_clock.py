@@ -67,7 +67,8 @@ class RunningClock(trio.abc.Clock):
 
     def current_time(self) -> float:
         now_s = time.monotonic()
-        own_s, others_s = self._own.total_s(now_s), self._others.total_s(now_s)
+        own_s = self._own.total_s(now_s)
+        others_s = own_s if self._others is self._own else self._others.total_s(now_s)
         if own_s != self._own_s or others_s != self._others_s:
             self._skipped_s += max(own_s - self._own_s, others_s - self._others_s)
             self._own_s, self._others_s = own_s, others_s

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from pykraft.broker.metadata.zk_replicas import CONTROL_APIS
 from pykraft.broker.network.conditions import HEALTHY, ListenerFaults
 from pykraft.broker.network.connection import ClientConnection, Exchange, Observer
+from pykraft.broker.socket_stream import LeanSocketStream
 from pykraft.broker.state import BrokerState
 from pykraft.common.address import HostPort
 from pykraft.gate import Gate, NoResponseError, OneWayRequestError
@@ -77,7 +78,7 @@ class BrokerListener:
         try:
             with connection.scope, suppress(trio.BrokenResourceError):
                 await self.wait_ready()
-                await self._serve(FrameStream(stream, self.request_bytes_max), connection, peer)
+                await self._serve(FrameStream(LeanSocketStream(stream), self.request_bytes_max), connection, peer)
         finally:
             self._connections.discard(connection)
 

@@ -12,6 +12,7 @@ from pykraft.broker.controller_client.channel import CONNECTION_ERRORS, REQUEST_
 from pykraft.broker.replication.follower_session import FollowerSession
 from pykraft.broker.replication.partition import SimulatedPartition
 from pykraft.broker.replication.replica_manager import ReplicaManager
+from pykraft.broker.socket_stream import LeanSocketStream
 from pykraft.broker.state import BrokerState
 from pykraft.client.api_versions import NodeApiVersions, request_api_versions
 from pykraft.client.metadata_log import set_replica
@@ -138,7 +139,9 @@ class _Link:
     async def _fetch(self, stream: trio.SocketStream) -> bool:
         """Fetch on one connection. Returns whether the session goes on. Raises CONNECTION_ERRORS."""
         broker, session = self._broker, self._session
-        connection = Connection(stream, "{}:{}".format(*self.address), f"broker-{broker.broker_id}-fetcher-0")
+        connection = Connection(
+            LeanSocketStream(stream), "{}:{}".format(*self.address), f"broker-{broker.broker_id}-fetcher-0"
+        )
         if self._versions is None:
             self._versions = NodeApiVersions.of(await request_api_versions(partial(self._send, connection), 0))
         version = self._version(ApiKey.FETCH)

@@ -1,0 +1,62 @@
+"""A stream over a connected socket that needs fewer turns of the event loop than trio's, for the brokers' traffic."""
+
+from __future__ import annotations
+
+import os
+from typing import Final
+
+import trio
+
+from pykraft.transport import RECEIVE_BYTES_MAX
+
+READS_IN_ONE_TURN_MAX: Final = 4
+
+
+class LeanSocketStream(trio.abc.Stream):
+    """Yields once for a read and the send after it. It waits before it reads: most frames are not there yet.
+
+    One write with acks=all is five frames on three connections, and trio's stream takes an extra turn for each.
+    """
+
+    def __init__(self, stream: trio.SocketStream) -> None:
+        self._stream, self._socket = stream, stream.socket
+        self._full_reads = 0
+        self._has_waited = False
+        """Since the last send. Otherwise requests are queued, and their responses must let other connections in."""
+
+    async def send_all(self, data: bytes | bytearray | memoryview) -> None:
+        if self._has_waited:
+            await trio.lowlevel.checkpoint_if_cancelled()
+        else:
+            await trio.lowlevel.checkpoint()
+        self._has_waited = False
+        rest = memoryview(data)
+        while rest:
+            try:
+                rest = rest[os.write(self._socket.fileno(), rest) :]
+            except BlockingIOError:
+                await trio.lowlevel.wait_writable(self._socket)
+            except OSError as error:
+                raise trio.BrokenResourceError(f"socket connection broken: {error}") from error
+
+    async def receive_some(self, max_bytes: int | None = None) -> bytes:
+        max_bytes = max_bytes or RECEIVE_BYTES_MAX
+        while True:
+            if not self._full_reads:
+                await trio.lowlevel.wait_readable(self._socket)
+                self._has_waited = True
+            try:
+                data = os.read(self._socket.fileno(), max_bytes)
+            except BlockingIOError:
+                self._full_reads = 0
+            except OSError as error:
+                raise trio.BrokenResourceError(f"socket connection broken: {error}") from error
+            else:
+                self._full_reads = (self._full_reads + 1) % READS_IN_ONE_TURN_MAX if len(data) == max_bytes else 0
+                return data
+
+    async def wait_send_all_might_not_block(self) -> None:
+        await self._stream.wait_send_all_might_not_block()
+
+    async def aclose(self) -> None:
+        await self._stream.aclose()
