@@ -34,6 +34,8 @@ from pykraft.testing.schedule_runner import ScheduleRunner
 TICK_S: Final = 0.25
 JOIN_S: Final = 10.0
 """How long the schedule waits for the first Fetch of a client that has looked for a group's coordinator."""
+POLL_S_MAX: Final = 1.0
+"""Twice the time for which consumers let a Fetch wait by default."""
 RESUME_S: Final = 5.0
 """How long a healed cluster waits for a producer that has no failure; it may have nothing more to send."""
 CATCH_UPS_MAX: Final = 5
@@ -195,8 +197,9 @@ class ChaosRun:
         return [each for each in self._injector.faults if each.number > self._faults_before]
 
     def _first_fault_s(self) -> float:
+        """Return the time since which a consumer that was polling at the first fault has had a response."""
         steps = self._runner.schedule.steps
-        return self._begun_s + steps[0].at_s if steps else -math.inf
+        return self._begun_s + steps[0].at_s - POLL_S_MAX if steps else -math.inf
 
     def _catch_up(self) -> None:
         """Wait until producers succeed again, and then until consumers have what the partitions hold by then."""
