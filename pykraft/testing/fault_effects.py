@@ -93,8 +93,17 @@ class FaultEffects:
             lambda: self._handle.read(lambda image: not any(image.brokers[each].fenced for each in ids)),
             "all brokers are unfenced",
         )
+        self._wait(self._has_leaders, "all partitions have a leader")
         self.wait_in_sync()
         self._wait_serving(list(self._brokers))
+
+    def _has_leaders(self) -> bool:
+        """Elect leaders for offline partitions, as Kafka's periodic rebalance would, and return whether none was."""
+        offline = [each for each in self._handle.read(all_partitions) if each.state.leader < 0]
+        for each in offline:
+            with suppress(RejectedError):
+                self._handle.elect_leader(each.topic, each.key.partition)
+        return not offline
 
     def end_aftermath(self) -> None:
         """End what outlasts a fault: the loading of coordinators."""

@@ -5,6 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from pykraft.chaos.faults import FAULTS
+from pykraft.chaos.schedule import Schedule
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData
@@ -175,8 +176,12 @@ def test_a_broker_loses_what_it_has_not_flushed(c, fault, given, left):
 
 def test_a_broker_with_an_empty_disk_copies_its_replicas_again(c):
     produce(c.broker(1), b"a")
+    c.create_topic("one", assignments=[[1]])
     before = state(c).directory(1)
     c.inject("restart", broker=1, empty_disk=True)
+    assert state(c, "one").leader == -1  # As in Kafka, until an election.
+    c.run_schedule(Schedule("heal", "", 0, ()))
+    assert state(c, "one").leader == 1
     until(lambda: 1 in state(c).isr and state(c).directory(1) != before)
     c.inject("move_leader", to=1)
     until(lambda: fetch(c.broker(1)) == [b"a"])

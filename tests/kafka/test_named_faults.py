@@ -25,7 +25,7 @@ from tests.waiting import until
 pytestmark = [pytest.mark.nightly, pytest.mark.timeout(1200)]
 
 OLD, NEW = "3.8.1", "3.9.1"
-DEADLINE_S = 300
+DEADLINE_S = 120
 SETTINGS = {"auto.leader.rebalance.enable": "false", "broker.session.timeout.ms": 30_000}
 TOPICS = {"a": [1, 2], "b": [1, 2], "alone-a": [1], "alone-b": [1]}
 """Broker 1 puts one of each pair into each of its directories."""
@@ -125,10 +125,10 @@ def observations(target):
         """Whether all replicas are in sync and in registered directories, and brokers 1 and 2 know that."""
         brokers = image().brokers
         return all(
-            len(each.isr) == len(each.replicas) and each.leader >= 0
+            len(each.isr) == len(each.replicas)
             and all(each.directory(b) in brokers[b].directories for b in each.replicas)
             and all(metadata(target.address(b), name).topics[0].partitions[0].leader_id == each.leader for b in (1, 2))
-            and not isinstance(fetch(target.address(each.leader), topic=name), str)
+            and (each.leader < 0 or not isinstance(fetch(target.address(each.leader), topic=name), str))
             for name, each in states().items()
         )  # fmt: skip
 
@@ -161,7 +161,7 @@ def observations(target):
 
     target.empty_disk()
     wait(is_settled, "the return of broker 1")
-    note("empty disk", [fetch(target.address(1), offset=1, topic=name) for name in ("alone-a", "alone-b")])
+    note("empty disk", [client_of_broker_1(name) for name in ("alone-a", "alone-b")])
 
     target.add_broker()
     wait(lambda: len(metadata(target.address(3), "a").brokers) == 3, "the new broker")

@@ -82,8 +82,13 @@ class LogDirs:
         self._is_replaced = True
 
     async def assign(self, connection: Connection) -> None:
-        """Send AssignReplicasToDirs for the replicas that the controller has in another directory, or in none."""
+        """Send AssignReplicasToDirs for the replicas that the controller has in another directory, or in none.
+
+        Kafka's request comes after the unfencing, so a partition whose only replica was on a replaced disk stays
+        without a leader until an election.
+        """
         broker = self._broker
+        await self._lifecycle.wait_unfenced()
         while True:
             moved: dict[Uuid, list[dirs.TopicData]] = {}
             for key, directory in self.placement().items():
