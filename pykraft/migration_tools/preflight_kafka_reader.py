@@ -49,7 +49,7 @@ def _problem(path: str, data: bytes | None, value: Any) -> tuple[str, str] | Non
             fields = json.loads(data or b"")
             ends = [fields["block_start"], fields["block_end"]]
             is_typed = type(fields["broker"]) is int and all(isinstance(e, str) and _NUMBER.fullmatch(e) for e in ends)
-            if not is_typed or value.broker < -1 or value.block_end - value.block_start >= INT32_MAX:
+            if not is_typed or value.block_end - value.block_start >= INT32_MAX:
                 return "has no number as broker, or no block between two strings of digits", _AS_KAFKA
         case ["delegation_token", "tokens", _] if value is not None:
             fields = json.loads(data or b"")
