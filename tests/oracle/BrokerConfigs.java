@@ -1,3 +1,4 @@
+import java.lang.reflect.Method;
 import java.util.Map;
 import java.util.TreeMap;
 import org.apache.kafka.common.config.ConfigDef;
@@ -6,7 +7,10 @@ import org.apache.kafka.common.config.ConfigDef;
 public class BrokerConfigs {
     public static void main(String[] arguments) throws Exception {
         Map<?, ?> modes = updateModes();
-        ConfigDef all = (ConfigDef) Class.forName("kafka.server.KafkaConfig").getMethod("configDef").invoke(null);
+        Class<?> config = Class.forName("kafka.server.KafkaConfig$");
+        Method definitions = config.getDeclaredMethod("configDef");
+        definitions.setAccessible(true);
+        ConfigDef all = (ConfigDef) definitions.invoke(config.getField("MODULE$").get(null));
         new TreeMap<>(all.configKeys()).forEach((name, key) -> System.out.println(String.join(
             "\t", name, key.type.name(), modes.containsKey(name) ? modes.get(name).toString() : "read-only",
             String.valueOf(key.internalConfig),

@@ -158,12 +158,12 @@ class PartitionRead:
         replica, wanted, follower_id = self.replica, self.wanted, fetcher.follower_id
         if replica is None:
             return self._rejected(self.error, fetcher)
+        if fetcher.version < _ZSTD_SINCE and replica.config.compression is Compression.ZSTD:
+            return rejected(wanted.partition, ErrorCode.UNSUPPORTED_COMPRESSION_TYPE)
         try:
             divergence = self._divergence(replica, fetcher)
         except ApiError as error:
             return self._rejected(error.code, fetcher)
-        if fetcher.version < _ZSTD_SINCE and replica.config.compression is Compression.ZSTD:
-            return rejected(wanted.partition, ErrorCode.UNSUPPORTED_COMPRESSION_TYPE)
         log = replica.log
         result = m.PartitionData(
             wanted.partition, 0, log.high_watermark, log.high_watermark, log.start_offset, aborted_transactions=None,

@@ -158,7 +158,11 @@ def validate(batch: bytes, config: LogConfig, partition: str, now_ms: int) -> by
     if target != codec:
         if header.producer_id != -1 and header.producer_epoch == -1:
             raise ApiError(ErrorCode.UNKNOWN_SERVER_ERROR, "Invalid negative producer epoch")
-        batch = with_crc(stored, compress(target, records if are_consecutive else renumbered(records)))
+        if header.attributes & LOG_APPEND_TIME_ATTRIBUTE:  # Then all records have the header's largest timestamp.
+            records, stored = renumbered(records, keeps_times=False), stored._replace(base_timestamp_ms=latest_ms)
+        elif not are_consecutive:
+            records = renumbered(records, keeps_times=True)
+        batch = with_crc(stored, compress(target, records))
         _check_size(batch, config, partition)
     elif stored != header:
         batch = with_crc(stored, batch[HEADER_SIZE:])

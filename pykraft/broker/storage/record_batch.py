@@ -187,13 +187,14 @@ def _after_headers(records: bytes, at: int) -> int:
     return at
 
 
-def renumbered(records: bytes) -> bytes:
-    """Return well-formed records with the offsets 0, 1, 2 and so on."""
+def renumbered(records: bytes, *, keeps_times: bool) -> bytes:
+    """Return well-formed records with the offsets 0, 1, 2 and so on; unless it `keeps_times`, at the base timestamp."""
     parts, at = list[bytes](), 0
     while at < len(records):
         size, start = batch_walk.varint(records, at)
         _, before = batch_walk.varint(records, start + 1, bytes_max=10)
         _, after = batch_walk.varint(records, before)
         at = start + size
-        parts.append(_encode_bytes(records[start:before] + varint(2 * len(parts)) + records[after:at]))
+        head = records[start:before] if keeps_times else b"\0\0"
+        parts.append(_encode_bytes(head + varint(2 * len(parts)) + records[after:at]))
     return b"".join(parts)
