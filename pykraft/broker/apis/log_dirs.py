@@ -7,6 +7,7 @@ Source: ReplicaManager.scala.
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import Final
 
 from pykraft.broker.context import ClientContext
 from pykraft.broker.registry import handles
@@ -20,6 +21,9 @@ from pykraft.protocol.messages.alter_replica_log_dirs_request import AlterReplic
 from pykraft.protocol.messages.describe_log_dirs_request import DescribeLogDirsRequestData
 from pykraft.protocol.uuids import Uuid
 from pykraft.server.services import RequestError
+
+_MOVED_NAME_CHARACTERS_MAX: Final = 215
+"""A directory's name has at most 255, of which Kafka needs 40 to mark a replica that is being moved."""
 
 
 def _paths(context: ClientContext) -> dict[str, Uuid]:
@@ -85,6 +89,8 @@ async def alter(
     placement, moved = log_dirs.placement(), dict[TopicPartition, Uuid]()
 
     def error_of(path: str, topic: str, index: int) -> ErrorCode:
+        if len(f"{topic}-{index}") > _MOVED_NAME_CHARACTERS_MAX:
+            return ErrorCode.INVALID_TOPIC_EXCEPTION
         if path not in paths:
             return ErrorCode.LOG_DIR_NOT_FOUND
         key = local.get((topic, index))

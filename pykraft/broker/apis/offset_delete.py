@@ -9,7 +9,7 @@ from typing import Final
 
 from pykraft.broker.context import ClientContext
 from pykraft.broker.groups.coordinator import authorized_shard
-from pykraft.broker.groups.members import CONSUMER_PROTOCOL_TYPE, subscribed_topics
+from pykraft.broker.groups.members import CONSUMER_PROTOCOL_TYPE
 from pykraft.broker.groups.topics import partition_error
 from pykraft.broker.registry import handles
 from pykraft.controller.authorizer import AclOperation
@@ -39,7 +39,7 @@ async def handle(context: ClientContext, request: OffsetDeleteRequestData) -> Of
     group = shard.group(request.group_id)
     if group.members and group.protocol_type != CONSUMER_PROTOCOL_TYPE:
         raise ApiError(ErrorCode.NON_EMPTY_GROUP, "The group has members that are not consumers.")
-    subscribed = subscribed_topics(group.members.values(), group.protocol)
+    subscribed = group.subscribed if group.members else set()
     response, deleted = OffsetDeleteResponseData(), set()
     for topic in request.topics:
         is_consumed = subscribed is None or topic.name in subscribed

@@ -12,7 +12,7 @@ from enum import Enum, StrEnum, auto
 from functools import partial
 from typing import Final, NamedTuple, TypeAlias
 
-from pykraft.broker.groups.members import Member, common_protocols, select_protocol
+from pykraft.broker.groups.members import Member, common_protocols, select_protocol, subscribed_topics
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages.group_metadata_value import GroupMetadataValue
@@ -136,6 +136,8 @@ class Group:
         self.protocol: str | None = None
         self.leader_id: str | None = None
         self.members: dict[str, Member] = {}
+        self.subscribed: set[str] | None = None
+        """The topics of the current generation's members, if they are consumers whose metadata can be read."""
         self._settings = settings
         self._pending: dict[str, float] = {}
         """The ids that were handed out with MEMBER_ID_REQUIRED, and when they expire."""
@@ -157,6 +159,7 @@ class Group:
         for record in value.members:
             member = group.members[record.member_id] = Member.from_record(record, value.protocol or "")
             member.renew_session(now_s)
+        group.subscribed = subscribed_topics(group.members.values(), group.protocol)
         if len(group.members) > settings.max_size:
             group._rebalance(now_s)
         return group
@@ -442,12 +445,14 @@ class Group:
         if not self.members:
             self._move(Event.NOBODY_JOINED)
             self.generation, self.protocol, self._phase_end_s = self.generation + 1, None, math.inf
+            self.subscribed = set()
             self._store({}, None)
         elif not joined:
             self._phase_end_s = now_s + self._rebalance_timeout_s if self._rebalance_timeout_s else math.inf
         else:
             self._move(Event.MEMBERS_JOINED)
             self.generation, self.protocol = self.generation + 1, select_protocol(self.members.values())
+            self.subscribed = subscribed_topics(self.members.values(), self.protocol)
             self.leader_id = self.leader_id if self.leader_id in joined else joined[0]
             self._unsynced, self._phase_end_s = set(self.members), now_s + self._rebalance_timeout_s
             for member in self.members.values():

@@ -1,0 +1,62 @@
+"""What a broker says of its release, its settings and its directory, and checks that only some versions make."""
+
+import logging
+
+import pytest
+
+from pykraft.broker.settings import check_settings
+from pykraft.config.errors import ConfigError
+from pykraft.protocol.api import ApiKey
+from pykraft.protocol.errors import ErrorCode as E
+from pykraft.testing import cluster
+from tests.broker.serving import serving
+from tests.clients.raw_records import batch, list_offset, produce
+from tests.wire.sides import message
+
+
+@pytest.fixture(scope="module")
+def broker():
+    with serving(release="4.1", stored_bytes_max=10_000) as started:
+        started.create_topic("t")
+        yield started
+
+
+@pytest.mark.integration
+def test_a_broker_describes_the_settings_of_its_release(broker):
+    wanted = [{"resource_type": 4, "resource_name": "1", "configuration_keys": None}]
+    request = message(ApiKey.DESCRIBE_CONFIGS, resources=wanted, include_documentation=True)
+    configs = {each.name: each for each in broker.send(1, request, 4).results[0].configs}
+    assert "zookeeper.connect" not in configs
+    assert configs["group.share.max.size"].value == "200"
+    assert configs["advertised.listeners"].read_only
+    assert "no effect" in configs["log.retention.ms"].documentation
+    assert "obeys" in configs["compression.type"].documentation
+
+
+@pytest.mark.integration
+def test_a_directory_has_the_size_of_the_limit_of_records(broker):
+    produce(broker, "t", records := batch(b"a"))
+    [directory] = broker.send(1, message(ApiKey.DESCRIBE_LOG_DIRS, topics=None), 4).results
+    assert (directory.total_bytes, directory.usable_bytes) == (10_000, 10_000 - len(records))
+
+
+@pytest.mark.integration
+def test_requests_that_kafka_rejects(broker):
+    assert [list_offset(broker, "t", -3, version=each).error_code for each in (5, 7)] == [E.UNSUPPORTED_VERSION, 0]
+    assert list_offset(broker, "t", -1, leader_epoch=-2).error_code == E.FENCED_LEADER_EPOCH
+    software = message(ApiKey.API_VERSIONS, client_software_name="no name", client_software_version="1")
+    assert broker.send(1, software, 3).error_code == E.INVALID_REQUEST
+    change = [{"resource_type": 4, "resource_name": "", "configs": [{"name": "compression.type", "value": "rar"}]}]
+    [result] = broker.send(1, message(ApiKey.INCREMENTAL_ALTER_CONFIGS, resources=change), 1).responses
+    assert result.error_code == E.INVALID_REQUEST
+
+
+def test_a_setting_for_authentication_gets_a_warning(caplog):
+    with caplog.at_level(logging.WARNING):
+        check_settings({"connections.max.reauth.ms": "5"})
+    assert len(caplog.messages) == 1
+
+
+def test_a_release_that_is_no_text_is_refused():
+    with pytest.raises(ConfigError, match="release"), cluster(release=4.1):
+        pass
