@@ -62,7 +62,7 @@ class Difference(NamedTuple):
 
 def replay(side, episode):
     """Yield the differences of an episode. It ends early once the two clusters may be in different states."""
-    ids = {}
+    deleted, ids = set(), {}
     """Kafka's values of the CHOSEN fields, and pykraft's for them."""
     try:
         for step in episode.steps:
@@ -74,6 +74,10 @@ def replay(side, episode):
             else:
                 response = getattr(side, step.how)(request, step.version)
             _learn(step.response, response, ids)
+            if key == K.DELETE_RECORDS:
+                deleted |= {each.name for each in request.topics}
+            elif key == K.LIST_OFFSETS and deleted.intersection(each.name for each in request.topics):
+                step = step._replace(note="after a deletion")
             kafkas = _Normal(episode, step, {}).of(step.response)
             own = _Normal(episode, step, {value: name for name, value in ids.items()}).of(response)
             found = [Difference(api_name(key), step.version, *each, step) for each in _compare(kafkas, own, "", "")]
@@ -170,7 +174,9 @@ class _Normal:
         """Leave out what other episodes and the harness have left behind."""
         if self._key == K.LIST_GROUPS:
             return entry.group_id.startswith(self._episode.prefix)
-        if self._key == K.LIST_CLIENT_METRICS_RESOURCES and "named" in entry.name:
+        if self._key in (K.LIST_CLIENT_METRICS_RESOURCES, K.METADATA) and re.match(
+            r"e\d+-", getattr(entry, "name", "") or ""
+        ):
             return entry.name.startswith(self._episode.prefix)
         if self._key == K.DESCRIBE_CONFIGS and hasattr(entry, "read_only"):
             return entry.name not in SETTINGS_OF_THE_LAB

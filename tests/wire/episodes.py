@@ -66,6 +66,8 @@ class _Recorder:
         self.versions[K.PRODUCE] = [each for each in self.versions[K.PRODUCE] if each >= 3]  # Both only list 0 to 2.
         self.make = Requests(self.rng, f"e{seed}-", time.time_ns() // 1_000_000 - AGE_MS)
         self.generations, self.leaders, self.waiting = {}, {}, {}
+        self.hides_new_groups = 6 in self.versions[K.DESCRIBE_GROUPS]
+        """Kafka 4 may not describe a group before it has stored a record of it."""
         self.seen = {}
         """The position of each member in the order of their appearance; their ids are random."""
 
@@ -80,6 +82,9 @@ class _Recorder:
             for name, choices in TOPICS.items()
         ]  # fmt: skip
         self.send(message(K.CREATE_TOPICS, topics=topics, timeout_ms=60_000), 7)
+        for group_id in make.groups if self.hides_new_groups else ():
+            offsets = [{"name": make.prefix + "stamped", "partitions": [{"partition_index": 1}]}]
+            self.send(message(K.OFFSET_COMMIT, group_id=group_id, topics=offsets), 8)
         for key in self.rng.choices(keys, [WEIGHTS.get(each, 1) for each in keys], k=LENGTH):
             version = self.rng.choice(self.versions[key])
             if key in OF_MEMBERS:
@@ -133,7 +138,8 @@ class _Recorder:
         """Send a request that names a member. Only a JoinGroup may wait, and only one in each group."""
         make, group_id = self.make, self.make.group()
         group = self.kafka.describe(group_id)
-        if group.error_code == 30:  # Without DESCRIBE nothing tells whether a request would wait.
+        is_hidden = self.hides_new_groups and group.group_state == "Dead" and group_id in self.generations
+        if is_hidden or group.error_code == 30:  # Then nothing tells whether a request would wait.
             key, version = K.HEARTBEAT, 3
         for each in group.members:
             self.seen.setdefault(each.member_id, len(self.seen))
@@ -208,8 +214,9 @@ def end(side, clean_up):
     for mechanism in 1, 2:
         users = [{"name": each, "mechanism": mechanism} for each in ("alice", "bob")]
         side.exchange(message(K.ALTER_USER_SCRAM_CREDENTIALS, deletions=users), 0)
-    brokers = [{"resource_type": 4, "resource_name": each} for each in ("", "1")]
-    side.exchange(message(K.ALTER_CONFIGS, resources=brokers), 2)
+    deleted = [{"name": "log.cleaner.backoff.ms", "config_operation": 1}]
+    brokers = [{"resource_type": 4, "resource_name": each, "configs": deleted} for each in ("", "1")]
+    side.exchange(message(K.INCREMENTAL_ALTER_CONFIGS, resources=brokers), 1)
     for request, version in clean_up:
         side.exchange(request, version)
         side.settle()

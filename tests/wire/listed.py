@@ -10,6 +10,7 @@ def listed(difference, release):
     found = {
         "api": difference.api, "field": difference.field, "where": difference.where, "release": release,
         "kafka": str(difference.kafka), "pykraft": str(difference.pykraft), "note": difference.step.note,
+        "version": str(difference.version), "request": str(difference.step.request),
     }  # fmt: skip
     for entry in differences():
         for case in entry["cases"]:
