@@ -46,6 +46,7 @@ def test_a_leader_that_wrote_nothing_does_not_make_a_divergent_tail_survive(targ
     write(1, b"first")
     followers("pause_replication")
     produce(target, topic, batch(b"never-1", b"never-2"), acks=1)
+    c.broker(1).pause_replication()  # Or it would truncate these records while it shuts down.
     c.broker(1).shut_down(DEADLINE_S)
     c.broker(2).wait(lambda broker: broker.leaders[topic, 0] == 2, DEADLINE_S)
     followers("resume_replication")
@@ -58,6 +59,7 @@ def test_a_leader_that_wrote_nothing_does_not_make_a_divergent_tail_survive(targ
     followers("resume_replication")
     write(2, b"acked-4")
     lead(3, 2, 1)
+    c.broker(1).resume_replication()
     c.broker(1).start()
     target.wait_partition(topic, lambda each: len(each.isr_nodes) == 3)
     lead(1, 2, 3)

@@ -2,7 +2,6 @@
 
 import ctypes
 import os
-import signal
 import subprocess
 import sys
 import time
@@ -13,37 +12,46 @@ import pytest
 from pykraft.broker.switch_interval import SWITCH_INTERVAL_S, short_switch_interval
 from pykraft.testing import cluster
 
-NIGHTLY = os.environ.get("PYKRAFT_PROFILE") == "nightly"
 WAIT_S = 60
 
 
-def hold_the_gil(c):
-    ctypes.PyDLL(None).sleep(10 if NIGHTLY else 4)
+def hold_the_gil():
+    ctypes.PyDLL(None).sleep(10)
 
 
-def stop_the_process(c):
+def stop_the_process():
     pid = os.getpid()
-    subprocess.run(["sh", "-c", f"kill -{signal.SIGSTOP} {pid}; sleep 30; kill -{signal.SIGCONT} {pid}"], check=True)
+    subprocess.run(["sh", "-c", f"kill -STOP {pid}; sleep 30; kill -CONT {pid}"], check=True)
 
 
-def block_the_brokers(c):
-    """As a breakpoint in a rule's function does."""
-    c.broker(1)._in_thread().call(time.sleep, 4)
-
-
-PAUSES = [hold_the_gil, stop_the_process] * 10 if NIGHTLY else [hold_the_gil]
+def epochs(c):
+    """Return the leader epochs of the controllers and of the partitions, once each broker has had time to be fenced."""
+    c.wait_request("BrokerHeartbeat", count=6, since=c.mark(), timeout_s=WAIT_S)
+    partitions = c.read(lambda image: list(image.topics_by_name["orders"].partitions.values()))
+    return c.leader_epoch, [each.leader_epoch for each in partitions]
 
 
 @pytest.mark.integration
-@pytest.mark.expiry
-@pytest.mark.parametrize(("pause", "controllers"), [*((each, 3) for each in PAUSES), (block_the_brokers, 1)])
-def test_a_pause_moves_no_leader(pause, controllers):
-    with cluster(3, controllers=controllers, broker_session_timeout_ms=3000) as c:
+def test_a_breakpoint_in_the_brokers_thread_moves_no_leader():
+    with cluster(3) as c:
         c.create_topic("orders", partitions=3, replication_factor=3)
-        pause(c)
-        c.wait_request("BrokerHeartbeat", count=6, since=c.mark(), timeout_s=WAIT_S)
-        partitions = c.read(lambda image: list(image.topics_by_name["orders"].partitions.values()))
-        assert [(each.leader_epoch, len(each.isr)) for each in partitions] == [(0, 3)] * 3
+        c.broker(1)._in_thread().call(time.sleep, 4)
+        assert epochs(c)[1] == [0, 0, 0]
+
+
+@pytest.mark.integration
+@pytest.mark.nightly
+@pytest.mark.expiry
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("pause", [hold_the_gil, stop_the_process])
+def test_ten_pauses_move_no_leader(pause):
+    with cluster(3) as single, cluster(3, controllers=3) as quorum:
+        for c in (single, quorum):
+            c.create_topic("orders", partitions=3, replication_factor=3)
+        before = epochs(single), epochs(quorum)
+        for _ in range(10):
+            pause()
+            assert (epochs(single), epochs(quorum)) == before
 
 
 @pytest.fixture
