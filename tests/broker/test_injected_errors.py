@@ -94,6 +94,7 @@ LIMITED = {
     "OffsetFetch": (7, "topics", {"partition_indexes": [0, 1]}),
     "DescribeProducers": (0, "topics", {"partition_indexes": [0, 1]}),
     "OffsetForLeaderEpoch": (4, "topics", {"partitions": [{"partition": 0}, {"partition": 1}]}),
+    "Fetch": (12, "topics", {"partitions": [{"partition": 0}, {"partition": 1}]}),
     "Metadata": (12, "topics", {}),
     "DescribeTopicPartitions": (0, "topics", {}),
 }
@@ -108,9 +109,9 @@ def test_an_error_hits_only_the_partition_of_the_rule(client, api):
     client.request(ApiKey.OFFSET_COMMIT, 8, group_id="g", topics=kept)
 
     def errors(*topics):
-        entries = [{"topic" if key == 23 else "name": name, **entry} for name in topics]
+        entries = [{"topic" if key in (1, 23) else "name": name, **entry} for name in topics]
         response = client.request(key, version, **others, **{field: entries})
-        found = response.responses if key == 0 else response.topics
+        found = response.responses if key in (0, 1) else response.topics
         return [p.error_code for each in found for p in (each.partition_responses if key == 0 else each.partitions)]
 
     rule = client.c.on(api, topic=names[1], partition=1, error="UNKNOWN_TOPIC_OR_PARTITION")
