@@ -38,6 +38,7 @@ def test_findings_name_the_client_the_offsets_the_fault_and_the_setting(c, monke
         until(lambda: c.broker(1).is_cut_off)
         assert produce(c.broker(1), b"a", b"b", acks=1) == "NONE"
         c.fence(1)
+        until(lambda: all(c.broker(each).leaders["t", 0] == 2 for each in (2, 3)))
         c.end_faults()
         until(lambda: produce(c.broker(2), b"c") == "NONE")
         with c.inject("on", api="Produce", lose_response=True), pytest.raises(Exception, match="closed"):
