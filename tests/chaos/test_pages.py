@@ -1,0 +1,31 @@
+"""What the pages of a running cluster show of its clients."""
+
+import pytest
+
+from pykraft.testing import cluster
+from pykraft.ui.clients_page import clients_page
+from pykraft.ui.elements import to_html
+from pykraft.ui.frame_table import frame_tables
+from pykraft.ui.record_text import data_text
+from tests.chaos.wire import commit, coordinator, produce
+
+
+def test_keys_and_values_are_text_if_they_can_be():
+    found = [data_text(each) for each in (None, b"", "grün".encode(), b"\0\xff", "ü".encode() * 100)]
+    assert found == ["null", '""', "grün", "0x00ff", "ü" * 60 + "…"]
+
+
+@pytest.mark.integration
+def test_the_pages_have_lag_messages_faults_and_records():
+    with cluster(brokers=1, broker_session_timeout_ms=600_000) as c:
+        c.create_topic("t")
+        produce(c.broker(1), b"first", b"second", b"third")
+        assert commit(c.broker(coordinator(c.broker(1))), 1) == "NONE"
+        c.inject("slow", broker=1, delay_s=0)
+        view = c._clients_view()
+        request = to_html(frame_tables(c.requests("Produce")[0]))
+    assert [(each.name, each.lags) for each in view.groups] == [("g", {"t-0": 2})]
+    assert [(each.name, each.end, each.latest.value) for each in view.partitions] == [("t-0", 3, b"third")]
+    assert [(each.lanes, each.until_s) for each in view.faults] == [(["broker 1"], None)]
+    assert "t-0: 2" in to_html(clients_page(view, 0, {}).nodes)
+    assert "value second" in request
