@@ -20,3 +20,11 @@ def wall_clock() -> Callable[[], int]:
     now_s = time.monotonic if isinstance(trio.lowlevel.current_clock(), RunningClock) else trio.current_time
     start_ms = time.time() * 1000 - now_s() * 1000
     return lambda: int(start_ms + now_s() * 1000)
+
+
+def without_pauses(wall_ms: Callable[[], int]) -> Callable[[], int]:
+    """Return a wall clock for timeouts: in a test it falls behind by the time in which the node could not run."""
+    if not isinstance(trio.lowlevel.current_clock(), RunningClock):
+        return wall_ms
+    start_ms = wall_ms() - monotonic_ms()
+    return lambda: start_ms + monotonic_ms()

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from pykraft.server import running_clock
-from pykraft.server.clock import monotonic_ms, wall_clock
+from pykraft.server.clock import wall_clock, without_pauses
 from pykraft.server.running_clock import LATENESS_S_MAX, RunningClock, Stalls
 
 
@@ -49,14 +49,15 @@ def test_a_loop_that_has_ended_stalls_nobody(real):
 
 
 @pytest.mark.integration
-def test_the_wall_clock_goes_on_during_a_pause():
+def test_timestamps_go_on_during_a_pause_and_timeouts_do_not():
     elapsed = []
 
     async def main():
         now_ms = wall_clock()
-        before = monotonic_ms(), now_ms()
+        running_ms = without_pauses(now_ms)
+        before = running_ms(), now_ms()
         time.sleep(0.4)  # noqa: ASYNC251
-        elapsed.extend((monotonic_ms() - before[0], now_ms() - before[1]))
+        elapsed.extend((running_ms() - before[0], now_ms() - before[1]))
 
     RunningClock().run(main)
     assert elapsed[0] < 200 < elapsed[1]

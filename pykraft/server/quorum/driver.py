@@ -32,6 +32,7 @@ from pykraft.raft.events import Effect, Event, LeaderChanged, LogFlushed, RaftRe
 from pykraft.raft.node import RaftNode
 from pykraft.raft.roles import Role
 from pykraft.raft.voter_set import Endpoint, VoterNode, VoterSet
+from pykraft.server.clock import without_pauses
 from pykraft.server.quorum.recorded_quorum import voters_in, voters_in_snapshot
 from pykraft.server.quorum.statistics import QuorumStatistics
 from pykraft.server.quorum.voter_changes import VoterChanges, VoterClient, VoterRequest
@@ -94,11 +95,12 @@ class QuorumDriver:
         self._connect = connect
         self.has_grown = trio.Event()
         """Set once the only voter has added a second voter."""
+        self._quorum_ms = without_pauses(now_ms)
         self._changes = VoterChanges(
             quorum,
             own,
             lambda: self._others,
-            now_ms,
+            self._quorum_ms,
             spawn=self._spawn,
             wait_progress=self.wait_progress,
             cluster_id=cluster_id,
@@ -250,7 +252,7 @@ class QuorumDriver:
         while True:
             deadline_ms = self._quorum.deadline_ms
             self._rescheduled = trio.Event()
-            wait_s = float("inf") if deadline_ms is None else max(0, deadline_ms - self._now_ms()) / 1000
+            wait_s = float("inf") if deadline_ms is None else max(0, deadline_ms - self._quorum_ms()) / 1000
             with trio.move_on_after(wait_s) as waited:
                 await self._rescheduled.wait()
             if waited.cancelled_caught:
@@ -374,7 +376,7 @@ class QuorumDriver:
                 event = self._after_leader_change(event, appended_in)
             pending = [event]
             while pending:
-                effects = self._quorum.step(pending.pop(0), self._now_ms())
+                effects = self._quorum.step(pending.pop(0), self._quorum_ms())
                 # Effects also complete other requests: cancelling this one must not interrupt them.
                 with trio.CancelScope(shield=True):
                     for effect in effects:
