@@ -21,7 +21,8 @@ from pykraft.protocol.records.broker_registration_change_record import BrokerReg
 from pykraft.protocol.records.partition_change_record import PartitionChangeRecord
 from pykraft.testing import cluster
 from tests.clients.raw_records import batch, produce_request
-from tests.log_tools.plain_client import DEADLINE_S, STEADY_QUORUM, PlainClient
+from tests.log_tools.plain_client import DEADLINE_S, STEADY_QUORUM, PlainClient, eventually
+from tests.waiting import until
 
 pytestmark = pytest.mark.integration
 NIGHTLY = os.environ.get("PYKRAFT_PROFILE") == "nightly"
@@ -80,7 +81,16 @@ def wait_in_sync(c):
         is_whole = all(each.leader > 0 and {*each.isr} == {*each.replicas} for each in states)
         return is_whole and not any(each.fenced for each in image.brokers.values())
 
-    c.wait(are_in_sync, DEADLINE_S)
+    until(
+        lambda: c.read(are_in_sync),
+        "all are in sync",
+        lambda: str(pykraft.open_log(c.leader.data_directory).diagnose()),
+        deadline_s=DEADLINE_S,
+    )
+
+
+def leader_of_single(image):
+    return image.topics_by_name["single"].partitions[0].leader
 
 
 def saved_log(c, tmp_path):
@@ -148,9 +158,11 @@ def test_the_diagnosis_tells_what_was_done(seed, tmp_path):
         with producing(c) as writes:
             c.run_schedule(schedule)
             if seed % 2 == 0:  # Beyond what Kafka promises to survive.
-                key = c.read(lambda image: image.topics_by_name["single"].partitions[0].leader)
+                key = c.read(lambda image: image.topics_by_name["single"].partitions[0].replicas[0])
                 with c.inject("kill", broker=key, empty_disk=True):
                     c.wait(lambda image: image.brokers[key].fenced, DEADLINE_S)
+                # As in Kafka, nothing elects a replica whose new directory is assigned after its broker is unfenced.
+                eventually(lambda: client.elect(key, "single") or c.read(leader_of_single) == key, "a leader")
             wait_in_sync(c)
         acknowledged = {topic: {each.value for each in writes if each.topic == topic} for topic in TOPICS}
         acknowledged["single"].add(b"first")

@@ -21,7 +21,10 @@ _EMPTIED: Final = (
     "back with new log directories",
     "Restore the old disks of {who}: if it is elected as it is, all replicas delete their messages.",
 )
-_CANNOT_LEAD: Final = "running but cannot lead", "Check the log directories of {who}."
+_CANNOT_LEAD: Final = (
+    "running, but has not been elected",
+    "Check the log directories of {who}, and run `kafka-leader-election --election-type preferred`.",
+)
 
 _Replicas = tuple[tuple[int, str, str], ...]
 """Brokers, each with the reason that its replica is not in sync and the repair. Both texts follow the broker's name;
