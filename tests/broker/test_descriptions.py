@@ -60,3 +60,12 @@ def test_a_setting_for_authentication_gets_a_warning(caplog):
 def test_a_release_that_is_no_text_is_refused():
     with pytest.raises(ConfigError, match="release"), cluster(release=4.1):
         pass
+
+
+@pytest.mark.integration
+def test_a_tool_reads_the_offsets_of_a_follower():
+    with serving(2) as two:
+        two.create_topic("t", (1, 2))
+        wanted = [{"name": "t", "partitions": [{"timestamp": -1}]}]
+        responses = [two.send(2, message(ApiKey.LIST_OFFSETS, replica_id=each, topics=wanted), 7) for each in (-1, -2)]
+    assert [each.topics[0].partitions[0].error_code for each in responses] == [E.NOT_LEADER_OR_FOLLOWER, E.NONE]

@@ -27,6 +27,8 @@ _SINCE: Final = {
 }  # fmt: skip
 """The first version with each special timestamp."""
 _CONSUMER_ID: Final = -1
+_DEBUGGER_ID: Final = -2
+"""The replica id with which tools read the offsets of a follower."""
 _LEADER_EPOCH_SINCE: Final = 4
 _OFFSET_NOT_AVAILABLE_SINCE: Final = 5
 _NOT_FOUND: Final = -1, -1, -1
@@ -59,7 +61,9 @@ async def handle(context: ClientContext, request: ListOffsetsRequestData) -> m.L
                 raise ApiError(ErrorCode.INVALID_REQUEST, f"{topic}-{index} is in the request twice.")
             if wanted.timestamp < 0 and context.api_version < _SINCE.get(wanted.timestamp, math.inf):
                 raise ApiError(ErrorCode.UNSUPPORTED_VERSION, f"This version has no timestamp {wanted.timestamp}.")
-            replica = context.services.replicas.leader(topic, index, wanted.current_leader_epoch)
+            replica = context.services.replicas.find(topic, index)
+            check = replica.check_epoch if request.replica_id == _DEBUGGER_ID else replica.check_leader
+            check(wanted.current_leader_epoch)
             timestamp_ms, offset, epoch = _find(replica, wanted.timestamp, request.replica_id == _CONSUMER_ID)
         except ApiError as error:
             code = error.code
