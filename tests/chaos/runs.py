@@ -26,8 +26,12 @@ def java_application(directory, clients_class_path=None):
     )
 
 
-def findings(directory, application, *options, topic="orders:3", **environment):
-    """Return the findings of a run. The values of `environment` that are no texts become JSON."""
+def findings(*arguments, **options):
+    return verdict_of(*arguments, **options)["findings"]
+
+
+def verdict_of(directory, application, *options, topic="orders:3", **environment):
+    """Return the JSON of a run. The values of `environment` that are no texts become JSON."""
     texts = {name: each if isinstance(each, str) else json.dumps(each) for name, each in environment.items()}
     command = [sys.executable, "-m", "pykraft", "chaos", "--json", "--topic", topic, *map(str, options), "--"]
     done = subprocess.run(
@@ -38,7 +42,7 @@ def findings(directory, application, *options, topic="orders:3", **environment):
     verdict = json.loads(done.stdout)
     assert done.returncode == bool(verdict["findings"])
     assert all(run["figures"]["producers"] for run in verdict["runs"])
-    return verdict["findings"]
+    return verdict
 
 
 def kinds(found):
