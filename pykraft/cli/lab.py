@@ -28,11 +28,11 @@ from pykraft.cli.common import (
 from pykraft.lab import jars, releases, state, up
 from pykraft.lab.cluster import Lab
 from pykraft.lab.errors import LabError
-from pykraft.lab.migrate import LabMigration, Settings
 from pykraft.lab.prepare import prepare_all
 from pykraft.lab.quorum import PYKRAFT
 from pykraft.lab.security import PROTOCOLS
 from pykraft.lab.view import View, make_view
+from pykraft.rehearsal.lab_migration import LabMigration, Settings
 
 KAFKA: Final = "kafka"
 SUBCOMMANDS: Final = {

@@ -54,6 +54,14 @@ class Quorum:
         self._ports = {node_id: free_port() for node_id in self.makes}
         self.nodes: dict[int, Node] = {}
 
+    @classmethod
+    def _of_nodes(cls, lab: Lab, makes: Mapping[int, str], nodes: dict[int, Node]) -> Self:
+        """Return the quorum of controllers that the caller configures and starts."""
+        quorum = cls(lab, ())
+        quorum.makes, quorum.nodes = makes, nodes
+        quorum._ports = {node_id: node.port for node_id, node in nodes.items()}
+        return quorum
+
     @property
     def voters(self) -> str:
         """The value of controller.quorum.voters."""
@@ -64,11 +72,14 @@ class Quorum:
         self._cluster_id = cluster_id
         for node_id in self.makes:
             self.nodes[node_id] = self._start_one(node_id, self._zookeeper)
+        self._wait_ready()
+        return self
+
+    def _wait_ready(self) -> None:
         for node in self.nodes.values():
             if isinstance(node, PykraftNode):
                 node.wait_ready()
         self.wait_leader()
-        return self
 
     def leave_zookeeper(self) -> None:
         """Finalize the migration with a rolling restart without the ZooKeeper settings. Raises LabError."""

@@ -14,8 +14,8 @@ from pykraft.lab import jars, releases, state
 from pykraft.lab.cluster import Lab, Node
 from pykraft.lab.errors import LabError
 from pykraft.lab.guard import start_time
-from pykraft.lab.migrate import Settings
 from pykraft.lab.process import Process
+from pykraft.rehearsal.lab_migration import Settings
 
 
 def run(*arguments: str) -> int:

@@ -22,13 +22,16 @@ from pykraft.lab.errors import LabError
 from pykraft.lab.facts import LogImage, differences, facts_of_tree, read_tree
 from pykraft.lab.nodes import Mode, Node, PykraftNode, ZooKeeperNode
 from pykraft.lab.ports import HOST
-from pykraft.lab.quorum import PYKRAFT, Quorum
-from pykraft.lab.releases import ACLS, TOKENS
+from pykraft.lab.quorum import FIRST_ID, PYKRAFT, Quorum
+from pykraft.lab.releases import TOKENS
 from pykraft.lab.report import Check, Report, RunStage
 from pykraft.lab.scenario import ALICE, JAVA_TOPIC, LIBRDKAFKA_TOPIC, WORKLOAD_PARTITIONS, Scenario
 from pykraft.lab.view import View
 from pykraft.lab.watch import Watch
+from pykraft.migration_tools.orchestrator.node_properties import Mode as NodeMode
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
+from pykraft.testing.migration.real_nodes import START_TIMEOUT_S, RealNodes
+from pykraft.testing.migration.stages import Stages
 
 ISR_TIMEOUT_S = 120.0
 REGISTER_TIMEOUT_S = 90.0
@@ -97,11 +100,11 @@ class LabMigration:
         self._quorum: Quorum
         self._watch: Watch
         self._controllers: dict[int, Node] = {}
-        """Empty until `_quorum` and `_watch` have started."""
+        """Empty until the controllers and `_watch` have started."""
         self._killed: int | None = None
         """The controller that the run has killed on purpose."""
         self._epoch_before = 0
-        self._cluster_id = ""
+        self._stages: Stages
         self._zookeeper: ZooKeeperNode
         self._brokers: dict[int, Node] = {}
         self._shell: AdminShell
@@ -130,10 +133,7 @@ class LabMigration:
     def _set_up(self) -> None:
         with self._stage("start ZooKeeper and brokers") as stage:
             self._zookeeper = self.lab.zookeeper()
-            for broker in range(self.settings.brokers):
-                self._brokers[broker] = self._start_broker(broker, None, wait=False)
-            for node in self._brokers.values():
-                node.process.wait_port(node.port)
+            self._stages = Stages(self._start_nodes())
             self._shell = AdminShell(self.lab.folder, self._bootstrap, version=self.settings.newest).start()
             self.lab.own(self._shell.process)
             self._wait(
@@ -160,16 +160,13 @@ class LabMigration:
             stage.detail = f"{self.settings.rate} messages/s, idempotent, acks=all"
         tree = self._tree()
         self._epoch_before = int(tree["/controller_epoch"].data)
-        self._cluster_id = tree["/cluster/id"].json()["id"]
 
     def _migrate(self) -> None:
         with self._stage(f"start {self.report.controller_name}") as stage:
-            quorum = self._quorum = Quorum(
-                self.lab,
-                self.settings.controllers,
-                release=self.settings.metadata_version,
-                zookeeper=self._zookeeper.connect,
-            ).start(self._cluster_id)
+            quorum = self._quorum
+            for node_id in quorum.nodes:
+                self._stages.restart(node_id, NodeMode.MIGRATION, is_new=True)
+            quorum._wait_ready()
             controllers = list(quorum.nodes.values())
             self._watch = Watch(
                 controllers, self._zookeeper.address, self.view.update, self.view.note, self._zookeeper_login
@@ -181,7 +178,7 @@ class LabMigration:
             stage.detail = ", ".join(f"{each.name} at {each.address}" for each in controllers)
         with self._stage("brokers into migration mode"):
             for broker in self._brokers:
-                self._roll(broker, quorum.voters)
+                self._roll(broker)
         with self._stage("copy metadata, dual write") as stage:
             self._wait_dual_write()
             self._restart_killed(quorum)
@@ -215,29 +212,33 @@ class LabMigration:
             Check("no offline or under-replicated partitions", tuple(self._unhealthy_partitions())),
         ]
 
-    def _start_broker(self, broker: int, controllers: str | None, *, wait: bool = True) -> Node:
-        return self.lab.zk_broker(
-            broker,
-            self._zookeeper.connect,
-            controllers=controllers,
-            rack=self._rack(broker),
-            version=self.settings.version_of(broker),
-            extra={"inter.broker.protocol.version": self.settings.metadata_version, **self._broker_settings()},
-            wait=wait,
+    def _start_nodes(self) -> RealNodes:
+        """Start the brokers, and write the files of the controllers."""
+        settings, replication = self.settings, self.scenario.workload_replication
+        brokers, makes = range(settings.brokers), dict(enumerate(settings.controllers, FIRST_ID))
+        kafka = {node_id: version for node_id, version in makes.items() if version != PYKRAFT}
+        nodes = RealNodes(
+            self.lab,
+            self._zookeeper.address,
+            brokers,
+            makes,
+            pykraft=makes.keys() - kafka.keys(),
+            extra={
+                "offsets.topic.replication.factor": replication,
+                "transaction.state.log.replication.factor": replication,
+            },
+            versions={broker: settings.version_of(broker) for broker in brokers} | kafka,
+            racks={broker: f"rack-{broker % 2}" for broker in brokers},
+            secure_zookeeper=self._zookeeper.connect,
         )
+        self._brokers = nodes.brokers
+        self._quorum = Quorum._of_nodes(self.lab, makes, nodes.controllers)
+        return nodes
 
-    def _broker_settings(self) -> dict[str, object]:
-        """Return the settings of brokers in either mode; None removes a default of the lab."""
-        replication = self.scenario.workload_replication
-        settings: dict[str, object] = {
-            "offsets.topic.replication.factor": replication,
-            "transaction.state.log.replication.factor": replication,
-        }
-        return settings | ({} if ACLS in self.scenario.security else {"authorizer.class.name": None})
-
-    @staticmethod
-    def _rack(broker: int) -> str:
-        return f"rack-{broker % 2}"
+    def _restart(self, broker: int, mode: NodeMode) -> None:
+        self.view.node(f"broker-{broker}", Mode.RESTARTING)
+        self._stages.restart(broker, mode)
+        self._brokers[broker].process.wait_port(self._brokers[broker].port, START_TIMEOUT_S)
 
     def _start_clients(self, topic: str) -> Workload:
         """Start a producer and a consumer that use `topic` until the end of the run."""
@@ -299,9 +300,8 @@ class LabMigration:
             self._wait_flowing()
             stage.detail = f"new leader after {self.report.without_controller_s:.1f} s"
 
-    def _roll(self, broker: int, voters: str) -> None:
-        self.view.node(f"broker-{broker}", Mode.RESTARTING)
-        self._brokers[broker] = self._start_broker(broker, voters)
+    def _roll(self, broker: int) -> None:
+        self._restart(broker, NodeMode.MIGRATION)
         self._wait(
             lambda: broker in self._watch.status.registered,
             f"broker {broker} has registered with the controller",
@@ -357,15 +357,7 @@ class LabMigration:
     def _move_brokers_on(self) -> None:
         with self._stage("brokers into KRaft mode"):
             for broker in self._brokers:
-                self.view.node(f"broker-{broker}", Mode.RESTARTING)
-                self._brokers[broker] = self.lab.kraft_broker(
-                    broker,
-                    self._cluster_id,
-                    self._quorum.voters,
-                    rack=self._rack(broker),
-                    version=self.settings.version_of(broker),
-                    extra=self._broker_settings(),
-                )
+                self._restart(broker, NodeMode.KRAFT)
                 self._wait_in_sync()
                 self.view.node(f"broker-{broker}", Mode.KRAFT)
                 if broker == 0:
@@ -379,7 +371,9 @@ class LabMigration:
             if len(quorum.nodes) == 1 and isinstance(alone, PykraftNode):
                 alone.stop()
                 alone.finalize(FINALIZE_TIMEOUT_S)
-            quorum.leave_zookeeper()
+            for node_id in quorum.nodes:
+                self._stages.restart(node_id, NodeMode.KRAFT)
+                quorum.wait_caught_up(node_id)
             self._wait(
                 lambda: self._image().migration_state == POST_MIGRATION,
                 "the migration is finalized",
