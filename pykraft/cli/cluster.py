@@ -127,6 +127,7 @@ def cluster_options(parser: argparse.ArgumentParser, port: int) -> None:
     )  # fmt: skip
     alias(parser, "--faults", "--f")  # Abbreviations from before --from-log and --until.
     alias(parser, "--ui", "--u")
+    alias(parser, "--advertised-host", *("--advertised-"[:end] for end in range(len("--ad"), len("--advertised-") + 1)))
 
 
 def _numbers(text: str) -> list[int]:

@@ -21,7 +21,7 @@ def test_help_has_an_example_that_the_command_takes(name: str) -> None:
     text = COMMANDS[name].epilog or ""
     _, said, examples = text.partition("example")
     assert said, f"{name} --help has no example"
-    found = re.findall(r"(?<!`)pykraft (?!-)[^|\n]*", examples)
+    found = re.findall(r"(?<!`)pykraft (?!-)[^|>\n]*", examples)
     assert found
     for example in found:
         options = PARSER.parse_args(shlex.split(example)[1:])
