@@ -91,6 +91,7 @@ requires_finite_quotas                     -    -    -    -    -    -    -    - 
 has_two_phase_commit_acls                  -    -    -    -    -    -    -  yes  yes  yes  yes
 has_cidr_acls                              -    -    -    -    -    -    -    -    -    -  yes
 removes_expired_tokens_on_request          -    -    -  yes  yes  yes  yes  yes  yes  yes  yes
+has_new_group_coordinator                  -    -    -    -    -    -  yes  yes  yes  yes  yes
 commits_only_with_min_isr                  -    -    -  yes  yes  yes  yes  yes  yes  yes  yes
 has_zookeeper                            yes  yes  yes  yes  yes  yes    -    -    -    -    -
 records_absence_of_migration               -  yes  yes  yes  yes  yes    -    -    -    -    -

@@ -144,13 +144,15 @@ def _fetcher(context: ClientContext, request: FetchRequestData, fetches: Fetches
     )
 
 
-def _check(context: ClientContext, fetcher: Fetcher) -> Callable[[str, int], None]:
+def _check(context: ClientContext, fetcher: Fetcher) -> Callable[[str | None, int], None]:
     """Return the function that rejects a partition by a fault rule or for lack of permission."""
     allowed: dict[str, bool] = {}
 
-    def check(topic: str, index: int) -> None:
+    def check(topic: str | None, index: int) -> None:
         if context.injected is not None:
             context.check_injected(topic, index)
+        if topic is None:
+            return
         if topic not in allowed:
             allowed[topic] = (
                 context.may_on_cluster(AclOperation.CLUSTER_ACTION)

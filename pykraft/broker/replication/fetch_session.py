@@ -122,7 +122,7 @@ class FetchSession:
             self._requests.append(request)
 
     def begin(
-        self, fetcher: Fetcher, min_bytes: int, check: Callable[[str, int], None], *, is_complete: bool = False
+        self, fetcher: Fetcher, min_bytes: int, check: Callable[[str | None, int], None], *, is_complete: bool = False
     ) -> None:
         """Begin a request. `check` rejects a topic's partition with ApiError.
 

@@ -85,12 +85,16 @@ class PartitionRead:
         """Whether the partition has an error that Kafka finds before it reads."""
         return self.error in _BEFORE_READING
 
-    def begin(self, replicas: ReplicaManager, fetcher: Fetcher, check: Callable[[str, int], None]) -> None:
+    def begin(self, replicas: ReplicaManager, fetcher: Fetcher, check: Callable[[str | None, int], None]) -> None:
         """Find the replica, and tell it the position of a follower. `check` may reject a partition with ApiError."""
         wanted, follower_id = self.wanted, fetcher.follower_id
         try:
             if fetcher.version >= TOPIC_IDS_SINCE:
-                self.name = replicas.topic_name(self.topic_id)
+                try:
+                    self.name = replicas.topic_name(self.topic_id)
+                except ApiError:
+                    check(None, wanted.partition)  # An injected error also hits a topic whose id is unknown.
+                    raise
             check(self.name, wanted.partition)
             replica = replicas.find(self.name, wanted.partition)
             if self.replica is not replica:
