@@ -19,6 +19,7 @@ from pykraft.faults.errors import FaultError, check_broker_id, unknown
 from pykraft.journal.journal import Journal
 from pykraft.log_tools import lookup
 from pykraft.log_tools.changes import Change
+from pykraft.log_tools.errors import NotALogError
 from pykraft.log_tools.history import Selection
 from pykraft.log_tools.recorded import Point, RecordedLog
 from pykraft.protocol.errors import ErrorCode
@@ -74,6 +75,8 @@ class Replay(Controller):
         self._log, self._is_isolated = log, settings.isolate
         self._server = server = ReplayServer(log, settings)
         if node_id is None and (node_id := lookup.last_leader(log)) is None:
+            if server.last.offset < 0:
+                raise NotALogError(f"{log.root} has no records, and so names no leader: give another log")
             node_id = min(server.last.controllers, default=first_controller_id(server.last.brokers))
         cluster_id = cluster_id or lookup.cluster_id(log) or uuid_to_text(random_uuid(random.Random()))
         release = max(Release.of_metadata_version(server.last.metadata_version), DEFAULT_RELEASE)

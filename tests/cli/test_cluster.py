@@ -2,6 +2,7 @@
 
 import http.client
 import json
+import re
 import signal
 import socket
 import subprocess
@@ -140,9 +141,9 @@ def test_brokers_are_hurt_over_http():
             assert call(ready, "POST", path)[0] == 400
         paths = call(ready, "GET", "/openapi.json")[1]["paths"]
         page = (Path(__file__).parents[2] / "docs/cluster.md").read_text()
-        assert [
-            each.path for each in BROKERS if each.path not in paths or f"{each.method} {each.path}" not in page
-        ] == []
+        assert [each.path for each in BROKERS if each.path not in paths] == []
+        routes = {re.sub(r"/inject/\w+", "/inject/NAME", f"{each.method} {each.path}") for each in BROKERS}
+        assert [each for each in routes if each not in page] == []
     assert {"event": "broker_fenced", "broker_id": 1} in map(json.loads, process.rest[0].splitlines())
 
 

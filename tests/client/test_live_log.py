@@ -112,14 +112,15 @@ def test_each_command_reads_the_quorum_as_it_reads_the_disk(tmp_path, capsys):
         source = "--bootstrap-controller", c.address
         for words in ("history", "diagnose", "stats", "verify", "image", "image --until 5", "dump --json"):
             from_disk = run(capsys, *words.split(), c.data_directory / "__cluster_metadata-0").out
-            assert without_files(run(capsys, *words.split(), *source).out) == without_files(from_disk), words
+            live = run(capsys, *words.split(), *source).out.replace(" and DescribeQuorum", "")
+            assert without_files(live) == without_files(from_disk.replace(" and quorum-state", "")), words
         assert run(capsys, "compare", c.data_directory, *source).out.count("most advanced") == 2
         run(capsys, "view", "--export", tmp_path / "page.html", *source)
         assert "alice" in run(capsys, "history", *source).out
         sent = c.requests("Fetch")
         assert {(each.message.replica_id, each.message.replica_state.replica_id) for each in sent} == {(-1, -1)}
         keys = {type(each.message).__name__.removesuffix("RequestData") for each in c.journal}
-        assert keys == {"AlterClientQuotas", "ApiVersions", "DescribeCluster", "Fetch"}
+        assert keys == {"AlterClientQuotas", "ApiVersions", "DescribeCluster", "DescribeQuorum", "Fetch"}
 
 
 def without_files(text):
