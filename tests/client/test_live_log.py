@@ -112,8 +112,7 @@ def test_each_command_reads_the_quorum_as_it_reads_the_disk(tmp_path, capsys):
         source = "--bootstrap-controller", c.address
         for words in ("history", "diagnose", "stats", "verify", "image", "image --until 5", "dump --json"):
             from_disk = run(capsys, *words.split(), c.data_directory / "__cluster_metadata-0").out
-            live = run(capsys, *words.split(), *source).out.replace(" and DescribeQuorum", "")
-            assert without_files(live) == without_files(from_disk.replace(" and quorum-state", "")), words
+            assert without_files(run(capsys, *words.split(), *source).out) == without_files(from_disk), words
         assert run(capsys, "compare", c.data_directory, *source).out.count("most advanced") == 2
         run(capsys, "view", "--export", tmp_path / "page.html", *source)
         assert "alice" in run(capsys, "history", *source).out
@@ -124,7 +123,9 @@ def test_each_command_reads_the_quorum_as_it_reads_the_disk(tmp_path, capsys):
 
 
 def without_files(text):
-    lines = [json.loads(line) if line.startswith('{"') else line for line in text.splitlines()]
+    """Return the lines without what depends on the source: names of files, and what a diagnosis could check."""
+    kept = [line for line in text.splitlines() if not line.startswith(("Checked:", "Not checked:"))]
+    lines = [json.loads(line) if line.startswith('{"') else line for line in kept]
     return [line | {"file": ""} if isinstance(line, dict) else line for line in lines]
 
 
