@@ -39,7 +39,7 @@ CHECKS = {
 FINAL_CHECKS = {"all brokers are in KRaft mode", "admin changes are in the log after finalizing"}
 
 
-@pytest.mark.parametrize("kafka", chosen("3.4.1", MIXED, nightly=("3.5.2", "3.6.2", "3.7.2", "3.8.1", "3.9.1")))
+@pytest.mark.parametrize("kafka", chosen(MIXED, nightly=("3.4.1", "3.5.2", "3.6.2", "3.7.2", "3.8.1", "3.9.1")))
 def test_a_zookeeper_cluster_in_use_moves_to_pykraft(
     kafka: str, tmp_path: Path, kafka_class_path: str, capsys: pytest.CaptureFixture[str]
 ) -> None:

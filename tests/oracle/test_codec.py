@@ -22,7 +22,7 @@ from pykraft.protocol import jsonconv
 from pykraft.protocol.api import releases
 from pykraft.protocol.layout import Field, is_flexible, layout
 from pykraft.protocol.message import AnyStruct, Message
-from tests.kafka.own_process import NIGHTLY, NIGHTLY_ONLY
+from tests.kafka.own_process import NIGHTLY
 from tests.protocol.compiled import compiled
 from tests.protocol.strategies import drawn, filled, messages
 from tests.protocol.values import every_class, every_version
@@ -32,9 +32,9 @@ from .codec_oracle import ask
 # Values drawn for each message and version, half of them with unknown tagged fields where the version has tagged
 # fields. Before them comes one that has something in every field, so that no name of a field goes unseen.
 VALUES: Final = 24 if NIGHTLY else 4
-EVERY_RELEASE: Final = tuple(release for release in releases() if NIGHTLY or release not in NIGHTLY_ONLY)
+EVERY_RELEASE: Final = tuple(releases()) if NIGHTLY else ("3.4.1", "3.9.1", "4.4.0")
 # The others are asked for that first value only, except in the nightly profile.
-ASKED_FOR_ALL: Final = EVERY_RELEASE if NIGHTLY else ("3.4.1", "3.6.2", "3.9.1")
+ASKED_FOR_ALL: Final = EVERY_RELEASE if NIGHTLY else ("3.4.1", "3.9.1")
 # Classes that came with 4.0 and later releases.
 NEWER: Final = frozenset({
     "AbortedTxn", "AlterShareGroupOffsetsRequestData", "AlterShareGroupOffsetsResponseData", "ClearElrRecord",

@@ -427,7 +427,7 @@ class Script:
         self.sides.run(f"ELR {level}", theirs, lambda ctx: update_features(ctx, request), whole=False)
 
 
-@pytest.mark.parametrize("number", range(len(CASES)))
+@pytest.mark.parametrize("number", range(len(CASES)) if NIGHTLY else (0, 2, 4))  # one for each release
 def test_the_life_of_brokers_and_partitions(number: int, tmp_path: Path) -> None:
     version, level = CASES[number]
     with ReplicationOracle(version, tmp_path) as oracle:

@@ -31,6 +31,7 @@ RULES: Final[dict[str, tuple[Options, list[Options]]]] = {
         [
             *({"close": True} | each for each in (*_FREQUENCY, *_MATCH)),
             *_WAIT,
+            {"lose_response": True}, {"error": "NOT_LEADER_OR_FOLLOWER", "topic": "orders", "partition": 0},
             *({"corrupt": part} for part in ("crc", "length", "offset", "epoch")),
             *({name: {"throttle_time_ms": 1}} for name in ("respond", "change")),
             {"error": "NOT_CONTROLLER"}, {"drop": True}, {"truncate": 3}, {"change_request": {"max_wait_ms": 1}},
