@@ -184,6 +184,7 @@ class ZkModeApis:
         if key in self.replicas and state.leader_epoch < self.replicas[key].state.leader_epoch:
             return ErrorCode.STALE_CONTROLLER_EPOCH
         self._manager.update(key, topic, state)  # type: ignore[arg-type]  # it has the same fields
+        self._manager.changed.notify()
         return ErrorCode.NONE
 
     async def _stop_replica(self, request: StopReplicaRequestData, version: int) -> StopReplicaResponseData:

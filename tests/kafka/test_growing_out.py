@@ -53,7 +53,7 @@ def test_kafkas_controllers_take_a_running_cluster_over(version: str, tmp_path: 
     with Lab(tmp_path, version) as lab:
         cluster_id = new_cluster_id()
         pykraft = lab.pykraft(OURS, cluster_id=cluster_id, release="3.9-IV0", extra={"controller.quorum.voters": None})
-        ours = pykraft.common.address
+        ours = pykraft.address
         extra = {"controller.quorum.voters": None, "controller.quorum.bootstrap.servers": ours}
 
         def start(node_id: int, servers: str = ours) -> Node:
