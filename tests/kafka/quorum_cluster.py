@@ -27,6 +27,7 @@ from tests import waiting
 BROKER_ID: Final = 1
 CREATE_TOPICS_VERSION: Final = 5
 DEADLINE_S: Final = 120.0
+ATTEMPT_S: Final = 20.0
 BETWEEN_TOPICS_S: Final = 0.25
 
 until = partial(waiting.until, deadline_s=DEADLINE_S)
@@ -38,8 +39,12 @@ def create_topic(broker: Node, name: str) -> None:
     errors: list[str] = []
 
     def created() -> bool:
-        with BlockingConnection(HOST, broker.port, "test", DEADLINE_S) as connection:
-            answer = connection.ask(request, CREATE_TOPICS_VERSION, CreateTopicsResponseData).topics[0]
+        try:
+            with BlockingConnection(HOST, broker.port, "test", ATTEMPT_S) as connection:
+                answer = connection.ask(request, CREATE_TOPICS_VERSION, CreateTopicsResponseData).topics[0]
+        except TimeoutError:  # A broker may never respond to a request from the moment when its controller changes.
+            errors.append("no response")
+            return False
         errors.append(ErrorCode(answer.error_code).name)
         return answer.error_code in (ErrorCode.NONE, ErrorCode.TOPIC_ALREADY_EXISTS)
 
