@@ -18,6 +18,7 @@ from typing import Final, NamedTuple, TypeAlias
 from pykraft.image.delta import MetadataDelta
 from pykraft.image.fast_forward import FastForward, PartitionStep
 from pykraft.image.metadata_image import MetadataImage
+from pykraft.image.model import TopicPartition
 from pykraft.log.batch import Batch, ControlRecordType
 from pykraft.log.checkpoint import iter_checkpoint, last_contained_timestamp_ms
 from pykraft.log.errors import CorruptLogError
@@ -26,6 +27,7 @@ from pykraft.log_tools.formatting import clock
 from pykraft.log_tools.points import NEVER, Window
 from pykraft.log_tools.recorded import LoggedBatch, NotALogError, Place, Progress, RecordedLog, Replay
 from pykraft.protocol.messages.leader_change_message import LeaderChangeMessage
+from pykraft.protocol.records.clear_elr_record import ClearElrRecord
 from pykraft.protocol.records.config_record import ConfigRecord
 from pykraft.protocol.records.partition_record import PartitionRecord
 from pykraft.protocol.records.topic_record import TopicRecord
@@ -39,6 +41,7 @@ KIND: Final = slice(1, 2)
 PARTITION: Final = slice(3, 23)
 """The partition id and the topic id in the bytes of a PartitionRecord."""
 _TOPIC, _PARTITION, _CONFIG = (bytes([each.API_KEY]) for each in (TopicRecord, PartitionRecord, ConfigRecord))
+_CLEAR_ELR: Final = bytes([ClearElrRecord.API_KEY])
 
 Batches: TypeAlias = Callable[[Place], Iterable[LoggedBatch]]
 """Gives the batches of a log from a place on, such as those of a log that still grows."""
@@ -122,6 +125,13 @@ class RecordPlayer:
                 return None
             return Step(0, offset, self.time_ms, MetadataDelta(), election, image, voters)
         kind = values[offset - base][KIND]
+        if kind == _CLEAR_ELR:  # The only record whose effect depends on an index that lists leave stale.
+            image.with_elr = {
+                TopicPartition(topic.id, number)
+                for topic in image.topics_by_id.values()
+                for number, state in topic.partitions.items()
+                if state.elr or state.last_known_elr
+            }
         for later in range(offset + 1, min(base + len(values), last + 1)) if kind == _TOPIC else ():
             value = values[later - base]
             if value[KIND] == _PARTITION:

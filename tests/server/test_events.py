@@ -13,6 +13,7 @@ from typing import Any, Final
 
 import pytest
 
+from pykraft.log_tools.changes import Change
 from pykraft.server import events
 from pykraft.server.events import EventWriter, LogHandler
 from tests.waiting import until
@@ -29,6 +30,8 @@ def test_the_list_has_what_is_reported() -> None:
             match node:
                 case ast.Call(ast.Name("emit") | ast.Attribute(attr="_emit"), [ast.Constant(str(name))], keywords):
                     reported.setdefault(name, set()).update(str(each.arg) for each in keywords)
+    assert reported["change"] == {"None"}  # Its fields are those of a Change, given with `**`.
+    reported["change"] = set(Change.__struct_fields__)
     assert reported == {name: set(event.fields) for name, event in events.EVENTS.items()}
 
 
