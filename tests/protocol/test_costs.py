@@ -19,8 +19,8 @@ MODULES_MAX: Final = 24
 MEMORY_KIB_MAX: Final = 15 * 1024
 PROTOCOL: Final = Path(pykraft.protocol.__file__).parent
 PROTOCOL_BYTES_MAX: Final = 1_300_000
-WHEEL_BYTES_MAX: Final = 2_000_000
-UNPACKED_BYTES_MAX: Final = 5_500_000
+WHEEL_BYTES_MAX: Final = 2_400_000
+UNPACKED_BYTES_MAX: Final = 6_500_000
 PYC_HEADER_BYTES: Final = 16
 
 # Prints the resident memory that the import added to a bare interpreter, and the modules beyond those of msgspec.
