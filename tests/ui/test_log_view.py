@@ -78,7 +78,7 @@ def test_keys_go_from_change_to_change(link: str, open_page: Open) -> None:
 
 def test_a_topic_lists_its_partitions(link: str, open_page: Open) -> None:
     page = open_page(link + "?at=86")
-    page.get_by_role("link", name="topic-2", exact=True).click()
+    page.get_by_title("topic-2", exact=True).click()
     row = page.locator(".opened tbody tr").first
     expect(row.locator("td")).to_have_text(["0", "2 0", "0", "2", "1"])
 
