@@ -145,6 +145,7 @@ public final class PykraftBroker {
     }
 
     private Option<Partition> partition(Object[] partition) {
+        if (!isRunning) return Option.empty();  // Else tests take a stopped leader for a follower.
         return Option.apply(replica(partition).map(found -> part(Partition.class, Map.of(
             "getLeaderEpoch", arguments -> found.get("leaderEpoch").asInt(),
             "leaderReplicaIdOpt", arguments -> Option.apply(found.get("leader").asInt()),
