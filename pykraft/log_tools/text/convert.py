@@ -147,8 +147,8 @@ class Conversion:
             header = SnapshotHeaderRecord(last_contained_log_timestamp=time_ms).encode(0)
             content = [TextRecord(0, 0, time_ms, 0, ControlRecordType.SNAPSHOT_HEADER, header)]
             content += [TextRecord(0, 0, time_ms, 0, None, each) for each in excerpt.stand_ins]
-            base = base[0], [*content, *map(excerpt.mended, base[1])]
-        records = [*records[: len(records) - len(later)], *map(excerpt.mended, later)]
+            base = base[0], [*content, *map(excerpt.repaired, base[1])]
+        records = [*records[: len(records) - len(later)], *map(excerpt.repaired, later)]
         self.early_changes = excerpt.early_changes
         self.lacks += _consequences(excerpt)
         if not any(each.value and FEATURE_NAME.encode() in each.value[:32] for each in every):

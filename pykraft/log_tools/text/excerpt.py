@@ -49,7 +49,7 @@ class EarlyChange(NamedTuple):
 
 
 class Excerpt:
-    """Mends records one after the other.
+    """Repairs records one after the other.
 
     `stand_ins` are the records of the snapshot that has to come before them, for the `unknown_brokers` and for
     `unknown_topics`. `unknown_partitions` appear without their creation, `early_changes` are their changes before
@@ -70,7 +70,7 @@ class Excerpt:
         if lacks_beginning:
             self._stand_in(each for _, each in _messages(records))
 
-    def mended(self, record: TextRecord) -> TextRecord:
+    def repaired(self, record: TextRecord) -> TextRecord:
         """Return a record that fits after the earlier ones; it has no value if it is left out."""
         if record.control_type is not None or record.value in (None, NO_OP_VALUE):
             return record
