@@ -16,7 +16,7 @@ from pykraft.protocol.errors import ErrorCode, ProtocolError
 from pykraft.protocol.frame import decode_request_header
 from pykraft.protocol.message import Message
 
-_FOLLOWER: Final = re.compile(r"broker-([0-9]{1,10})-fetcher-[0-9]+")
+_FOLLOWER: Final = re.compile(r"broker-([0-9]{1,10})-(?:fetcher-[0-9]+|txn-[a-z-]+)")
 _WHILE_LOADING: Final = {
     ApiKey.SYNC_GROUP: ErrorCode.REBALANCE_IN_PROGRESS,
     **dict.fromkeys(
@@ -29,7 +29,7 @@ _WHILE_LOADING: Final = {
 
 
 def follower_of(client_id: str | None) -> int | None:
-    """Return the broker whose replica fetcher has this client id."""
+    """Return the broker whose replica fetcher, or sender of transaction requests, has this client id."""
     found = _FOLLOWER.fullmatch(client_id or "")
     return None if found is None else int(found[1])
 
