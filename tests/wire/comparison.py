@@ -15,7 +15,7 @@ from tests.wire.requests import KEYS
 from tests.wire.sides import MARKER
 
 K = ApiKey
-CHOSEN = ("topic_id", "member_id", "leader")
+CHOSEN = ("topic_id", "member_id", "leader", "session_id")
 """The fields whose values a cluster chooses at random, and that later requests repeat."""
 OF_THE_RUN = {
     "port", "error_message", "batch_index_error_message", "log_dir", "finalized_features_epoch",
@@ -60,42 +60,82 @@ class Difference(NamedTuple):
         return f"{self.api} v{self.version} {self.field} at {self.where}: {found}{step or ''}"
 
 
-def replay(side, episode):
-    """Yield the differences of an episode. It ends early once the two clusters may be in different states."""
-    deleted, ids = set(), {}
-    """Kafka's values of the CHOSEN fields, and pykraft's for them."""
-    try:
-        for step in episode.steps:
-            if waiting := _new_members(step.request, ids):  # Only DescribeGroups has told of a member that waits.
-                ids |= zip(waiting, _new_members(side.describe(step.request.group_id), ids.values()), strict=False)
-            request, key = _translated(step.request, ids), step.request.API_KEY
-            if step.how == "end_join":
-                response = side.end_join(request.group_id)
-            else:
-                response = getattr(side, step.how)(request, step.version)
-            _learn(step.response, response, ids)
-            if key == K.DELETE_RECORDS:
-                deleted |= {each.name for each in request.topics}
-            elif key == K.LIST_OFFSETS and deleted.intersection(each.name for each in request.topics):
-                step = step._replace(note="after a deletion")
-            kafkas = _Normal(episode, step, {}).of(step.response)
-            own = _Normal(episode, step, {value: name for name, value in ids.items()}).of(response)
-            found = [Difference(api_name(key), step.version, *each, step) for each in _compare(kafkas, own, "", "")]
-            yield step, found
-            if key in CHANGE_STATE and any("NONE" in (each.kafka, each.pykraft) or not each.field for each in found):
-                return
-    finally:
-        end(side, episode.clean_up)
+class Replay:
+    """Sends one episode to pykraft. A theme extends the attributes and the methods for what its requests add."""
 
+    chosen = CHOSEN
+    change_state = CHANGE_STATE
 
-def _translated(struct, ids):
-    values = {}
-    for field in layout(type(struct)):
-        value = getattr(struct, field.attr)
-        if field.struct is not None and value is not None:
-            value = [_translated(each, ids) for each in value] if field.is_array else _translated(value, ids)
-        values[field.attr] = ids.get(value, value) if field.attr in CHOSEN else value
-    return type(struct)(**values)
+    def __init__(self, side, episode):
+        self.side, self.episode = side, episode
+        self.ids = {}
+        """Kafka's values of the `chosen` fields, and pykraft's for them."""
+
+    def __iter__(self):
+        """Yield each step and its differences. It ends early once the two clusters may be in different states."""
+        deleted = set()
+        try:
+            for step in self.episode.steps:
+                response, key = self.send(step), step.request.API_KEY
+                if isinstance(step.response, Message) and isinstance(response, Message):
+                    self.learn(step.response, response)
+                if key == K.DELETE_RECORDS:
+                    deleted |= {each.name for each in step.request.topics}
+                elif key == K.LIST_OFFSETS and deleted.intersection(each.name for each in step.request.topics):
+                    step = step._replace(note="after a deletion")
+                kafkas = self.normal(step, step.response, {})
+                own = self.normal(step, response, {value: name for name, value in self.ids.items()})
+                found = [Difference(api_name(key), step.version, *each, step) for each in _compare(kafkas, own, "", "")]
+                yield step, found
+                if key in self.change_state and any(
+                    "NONE" in (each.kafka, each.pykraft) or not each.field for each in found
+                ):
+                    return
+        finally:
+            end(self.side, self.episode.clean_up)
+
+    def send(self, step):
+        """Return pykraft's response."""
+        side, ids = self.side, self.ids
+        if waiting := _new_members(step.request, ids):  # Only DescribeGroups has told of a member that waits.
+            ids |= zip(waiting, _new_members(side.describe(step.request.group_id), ids.values()), strict=False)
+        request = self.translated(step.request)
+        if step.how == "end_join":
+            return side.end_join(request.group_id)
+        return getattr(side, step.how)(request, step.version)
+
+    def translated(self, struct):
+        """Return a copy of a request, or of a struct in it, with pykraft's ids."""
+        values = {}
+        for field in layout(type(struct)):
+            value = getattr(struct, field.attr)
+            if field.struct is not None and value is not None:
+                value = [self.translated(each) for each in value] if field.is_array else self.translated(value)
+            values[field.attr] = self.ids.get(value, value) if field.attr in self.chosen else value
+        return type(struct)(**values)
+
+    def learn(self, kafkas, own):
+        """Pair the ids that the two responses have."""
+        ids = self.ids
+        if kafkas.API_KEY == K.DESCRIBE_GROUPS:
+            for group in kafkas.groups:
+                same = [each for each in own.groups if each.group_id == group.group_id]
+                ids |= zip(_new_members(group, ids), _new_members(same, ids.values()), strict=False)
+        elif kafkas.API_KEY == K.JOIN_GROUP:
+            ids |= zip(_new_members(kafkas, ids), _new_members(own, ids.values()), strict=False)
+        elif kafkas.API_KEY == K.FETCH and kafkas.session_id and own.session_id:
+            ids.setdefault(kafkas.session_id, own.session_id)
+        elif kafkas.API_KEY in (K.CREATE_TOPICS, K.METADATA):
+            by_name = {each.name: each.topic_id for each in own.topics if any(each.topic_id)}
+            ids |= {
+                each.topic_id: by_name[each.name]
+                for each in kafkas.topics
+                if each.name and any(each.topic_id) and each.name in by_name
+            }
+
+    def normal(self, step, response, ids):
+        """Return what is compared of a response; `ids` turn its ids into Kafka's."""
+        return Normal(self.episode, step, ids, self.chosen).of(response)
 
 
 def _new_members(value, known):
@@ -114,29 +154,12 @@ def _new_members(value, known):
     return [value] if isinstance(value, str) and _MEMBER_ID.fullmatch(value) and value not in known else []
 
 
-def _learn(kafkas, own, ids):
-    if not (isinstance(kafkas, Message) and isinstance(own, Message)):
-        return
-    if kafkas.API_KEY == K.DESCRIBE_GROUPS:
-        for group in kafkas.groups:
-            same = [each for each in own.groups if each.group_id == group.group_id]
-            ids |= zip(_new_members(group, ids), _new_members(same, ids.values()), strict=False)
-    elif kafkas.API_KEY == K.JOIN_GROUP:
-        ids |= zip(_new_members(kafkas, ids), _new_members(own, ids.values()), strict=False)
-    elif kafkas.API_KEY in (K.CREATE_TOPICS, K.METADATA):
-        by_name = {each.name: each.topic_id for each in own.topics if any(each.topic_id)}
-        ids |= {
-            each.topic_id: by_name[each.name]
-            for each in kafkas.topics
-            if each.name and any(each.topic_id) and each.name in by_name
-        }
-
-
-class _Normal:
+class Normal:
     """Turns a response into dictionaries, with Kafka's ids and without what differs from run to run."""
 
-    def __init__(self, episode, step, ids):
+    def __init__(self, episode, step, ids, chosen):
         self._episode, self._step, self._ids, self._key = episode, step, ids, step.request.API_KEY
+        self._chosen = chosen
 
     def of(self, struct):
         if not isinstance(struct, AnyStruct):
@@ -158,14 +181,12 @@ class _Normal:
             return error_name(value)
         if field.kind == "records":
             return self._batches(value)
-        if name in CHOSEN:
+        if name in self._chosen:
             return self._ids.get(value, value)
         if name in ("log_append_time_ms", "timestamp", "last_timestamp"):
             return self._time(value)
         if name in ("total_bytes", "usable_bytes", "partition_size") or (self._key, name) in _ONLY_SIGNS:
             return value >= 0
-        if name == "session_id":
-            return value != 0
         if name == "documentation":
             return bool(value)
         return bytes(value) if field.kind == "bytes" else value

@@ -17,18 +17,22 @@ K = ApiKey
 LENGTH = 200
 AGE_MS = 5 * 3_600_000
 """How old the records' timestamps are, which tells them from log append times."""
-NOT_GENERATED = {K.CONSUMER_GROUP_HEARTBEAT, K.SHARE_GROUP_HEARTBEAT}
-"""pykraft lists these only to reject them."""
+GENERATED = {
+    K(each)
+    for each in (*range(4), *range(8, 17), *range(18, 24), *range(29, 36), *range(37, 52), 55, 57, 60, 61, 64, 74, 75)
+} | {K.ADD_RAFT_VOTER, K.REMOVE_RAFT_VOTER, K.UNREGISTER_CONTROLLER}
+"""The APIs of the general episodes. It is fixed, so that a seed keeps its requests when pykraft serves another API."""
 CHANGE_METADATA = {
     K.CREATE_TOPICS, K.DELETE_TOPICS, K.CREATE_PARTITIONS, K.CREATE_ACLS, K.DELETE_ACLS, K.ALTER_CONFIGS,
     K.INCREMENTAL_ALTER_CONFIGS, K.ALTER_CLIENT_QUOTAS, K.ALTER_USER_SCRAM_CREDENTIALS,
 }  # fmt: skip
 OF_MEMBERS = {K.JOIN_GROUP, K.SYNC_GROUP, K.HEARTBEAT, K.LEAVE_GROUP, K.OFFSET_COMMIT}
 WEIGHTS = {
-    K.PRODUCE: 50, K.FETCH: 20, K.LIST_OFFSETS: 14, K.JOIN_GROUP: 16, K.SYNC_GROUP: 9, K.OFFSET_COMMIT: 10,
+    K.PRODUCE: 50, K.FETCH: 30, K.LIST_OFFSETS: 14, K.JOIN_GROUP: 16, K.SYNC_GROUP: 9, K.OFFSET_COMMIT: 10,
     K.OFFSET_FETCH: 7, K.HEARTBEAT: 5, K.LEAVE_GROUP: 4, K.DESCRIBE_GROUPS: 4, K.METADATA: 5, K.DESCRIBE_CONFIGS: 3,
     K.OFFSET_DELETE: 3, K.DELETE_GROUPS: 2, K.LIST_GROUPS: 2, K.DELETE_RECORDS: 2, K.OFFSET_FOR_LEADER_EPOCH: 2,
     K.DESCRIBE_PRODUCERS: 2, K.DESCRIBE_TOPIC_PARTITIONS: 2, K.FIND_COORDINATOR: 2,
+    K.INCREMENTAL_ALTER_CONFIGS: 2,
 }  # fmt: skip
 """Every other API has 1."""
 
@@ -50,29 +54,34 @@ class Episode(NamedTuple):
     clean_up: list[tuple[Message, int]]
 
 
-def record(kafka, served, seed):
-    """Run an episode on Kafka, with the APIs and versions that both it and pykraft have `served`."""
-    return _Recorder(kafka, served, seed).run()
+class Recorder:
+    """Runs one episode on Kafka, with those of its `apis` and their versions that both Kafka and pykraft have `served`.
 
+    A theme with other requests overrides `apis`, `requests` and `generate`, and extends `learn`.
+    """
 
-class _Recorder:
+    apis = GENERATED
+    requests = Requests
+
     def __init__(self, kafka, served, seed):
         self.kafka, self.rng, self.steps = kafka, Random(seed), []
         self.versions = {
             key: common
             for key, own in served.items()
-            if key not in NOT_GENERATED and (common := [each for each in own if each in kafka.versions.get(key, ())])
+            if key in self.apis and (common := [each for each in own if each in kafka.versions.get(key, ())])
         }
-        self.versions[K.PRODUCE] = [each for each in self.versions[K.PRODUCE] if each >= 3]  # Both only list 0 to 2.
-        self.make = Requests(self.rng, f"e{seed}-", time.time_ns() // 1_000_000 - AGE_MS)
+        if K.PRODUCE in self.versions:  # Both only list 0 to 2.
+            self.versions[K.PRODUCE] = [each for each in self.versions[K.PRODUCE] if each >= 3]
+        self.make = self.requests(self.rng, f"e{seed}-", time.time_ns() // 1_000_000 - AGE_MS)
         self.generations, self.leaders, self.waiting = {}, {}, {}
-        self.hides_new_groups = 6 in self.versions[K.DESCRIBE_GROUPS]
+        self.hides_new_groups = 6 in kafka.versions[K.DESCRIBE_GROUPS]
         """Kafka 4 may not describe a group before it has stored a record of it."""
         self.seen = {}
         """The position of each member in the order of their appearance; their ids are random."""
 
     def run(self):
-        make, keys = self.make, sorted(self.versions)
+        """Create the topics, generate the requests, clean up, and return the episode."""
+        make = self.make
         assignments = [{"partition_index": index, "broker_ids": [each]} for index, each in enumerate(LEADERS)]
         topics = [
             {
@@ -82,15 +91,7 @@ class _Recorder:
             for name, choices in TOPICS.items()
         ]  # fmt: skip
         self.send(message(K.CREATE_TOPICS, topics=topics, timeout_ms=60_000), 7)
-        for group_id in make.groups if self.hides_new_groups else ():
-            offsets = [{"name": make.prefix + "stamped", "partitions": [{"partition_index": 1}]}]
-            self.send(message(K.OFFSET_COMMIT, group_id=group_id, topics=offsets), 8)
-        for key in self.rng.choices(keys, [WEIGHTS.get(each, 1) for each in keys], k=LENGTH):
-            version = self.rng.choice(self.versions[key])
-            if key in OF_MEMBERS:
-                self.act_as_member(key, version)
-            else:
-                self.send(make.make(key, version), version)
+        self.generate()
         everything = {"resource_type_filter": 1, "pattern_type_filter": 1, "operation": 1, "permission_type": 1}
         everything |= dict.fromkeys(("resource_name_filter", "principal_filter", "host_filter"))
         names = [make.prefix + each for each in (*TOPICS, "spare", "other")]
@@ -100,6 +101,20 @@ class _Recorder:
         ]
         end(self.kafka, clean_up)
         return Episode(make.prefix, make.now_ms, self.steps, clean_up)
+
+    def generate(self):
+        make, keys = self.make, sorted(self.versions)
+        for group_id in make.groups if self.hides_new_groups else ():
+            offsets = [{"name": make.prefix + "stamped", "partitions": [{"partition_index": 1}]}]
+            self.send(message(K.OFFSET_COMMIT, group_id=group_id, topics=offsets), 8)
+        for key in self.rng.choices(keys, [WEIGHTS.get(each, 1) for each in keys], k=LENGTH):
+            version = self.rng.choice(self.versions[key])
+            if key in OF_MEMBERS:
+                self.act_as_member(key, version)
+            else:
+                self.send(make.make(key, version), version)
+        for session_id in list(make.sessions):  # Else they would fill the cache.
+            self.send(message(K.FETCH, session_id=session_id, session_epoch=-1), 12)
 
     def send(self, request, version, how="exchange"):
         response = getattr(self.kafka, how)(request, version)
@@ -130,6 +145,8 @@ class _Recorder:
                     make.ends[partition] = max(make.ends.get(partition, 0), each.base_offset + batch.record_count)
                     following = batch.base_sequence + batch.record_count
                     make.sequences[*partition, batch.producer_id] = batch.producer_epoch, batch.base_sequence, following
+        elif request.API_KEY == K.FETCH and not response.error_code:
+            make.fetched(request, response.session_id)
         elif request.API_KEY == K.JOIN_GROUP and not response.error_code:
             self.seen.setdefault(response.member_id, len(self.seen))
             self.generations[request.group_id], self.leaders[request.group_id] = response.generation_id, response.leader

@@ -32,6 +32,10 @@ _BROKER_CONFIGS = [
     ("log.cleaner.backoff.ms", "20000"), ("log.cleaner.backoff.ms", "soon"), ("broker.rack", "a"),
     ("compression.type", "rar"), ("log.cleaner.backoff.ms", None),
 ]  # fmt: skip
+_LOGGERS = [
+    ("kafka.server.KafkaApis", "WARN"), ("kafka.server.KafkaApis", "LOUD"), ("kafka.server.KafkaApis", "warn"),
+    ("kafka.server.KafkaApis", None), ("unknown", "INFO"), ("root", "INFO"),
+]  # fmt: skip
 _SUBSCRIPTION = "0000 00000001 {size:04x} {topic} ffffffff"
 
 
@@ -43,6 +47,8 @@ class Requests:
         self.topic_ids, self.ends, self.sequences = {}, {}, {}
         self.groups = [f"{prefix}group-{each}" for each in range(4)]
         self.notes = []
+        self.sessions = {}
+        """The open fetch sessions by id: the next epoch, whether it has topic ids, and whether only `plain`."""
 
     def pick(self, usual, *wrong, rate=0.1):
         """Return one of the `usual` values, or at times one of the `wrong` ones."""
@@ -59,7 +65,15 @@ class Requests:
         """Return a request; `given` has values for fields of these names, wherever they are."""
         self.key, self.version, self.notes = key, version, []
         self._current, self._is_plain = {}, self.rng.random() < 0.5
+        if key is K.FETCH:
+            self._choose_session()
         return self._struct(request_class(key), given)
+
+    def fetched(self, request, session_id):
+        """Keep track of the session that a Fetch has opened, continued or closed."""
+        self.sessions.pop(request.session_id, None)
+        if session_id:
+            self.sessions[session_id] = request.session_epoch + 1, self.version >= 13, self._is_plain
 
     def _struct(self, cls, given):
         fields = [each for each in layout(cls) if self.version in each.versions]
@@ -110,8 +124,8 @@ class Requests:
 
     def _any__name(self, cls):
         if cls.__name__.endswith("Config"):
-            is_broker = self._current.get("resource_type") == 4
-            name, self._value = self.rng.choice(_BROKER_CONFIGS if is_broker else _TOPIC_CONFIGS)
+            configs = {4: _BROKER_CONFIGS, 8: _LOGGERS}.get(self._current.get("resource_type"), _TOPIC_CONFIGS)
+            name, self._value = self.rng.choice(configs)
             return name
         return self.pick(["alice", "bob"], "") if "SCRAM" in self.key.name else self._topic
 
@@ -144,7 +158,7 @@ class Requests:
         return self.group()
 
     def _any__resource_type(self, _):
-        return self.pick([2, 3], 1, 0) if "ACL" in self.key.name else self.pick([2, 2, 2, 4], 0, 3, 8, 16, 32)
+        return self.pick([2, 3], 1, 0) if "ACL" in self.key.name else self.pick([2, 2, 2, 2, 4, 8], 0, 3, 16, 32)
 
     def _any__resource_name(self, _):
         kind = self._current["resource_type"]
@@ -186,15 +200,25 @@ class Requests:
     def _fetch__max_bytes(self, _):
         return self.pick([1 << 24, 0, 150, 2000]) if self._is_plain else 1 << 24
 
+    def _choose_session(self):
+        self._session = self.pick([(0, -1), (0, 0)], (0, 5), (77, 1), (77, -1), rate=0.05)
+        fitting = [key for key, (_, has_ids, _) in self.sessions.items() if has_ids == (self.version >= 13)]
+        if fitting and self.rng.random() < 0.7:
+            session_id = self.pick(fitting[-2:], *self.sessions, rate=0.05)
+            epoch, _, self._is_plain = self.sessions[session_id]
+            self._session = session_id, self.pick([epoch], epoch + 1, epoch - 1, 0, -1)
+
     def _fetch__session_id(self, _):
-        self._session = self.pick([(0, -1), (0, -1), (0, 0)], (0, 5), (77, 1), (77, -1), rate=0.05)
         return self._session[0]
 
     def _fetch__session_epoch(self, _):
         return self._session[1]
 
     def _fetch__forgotten_topics_data(self, _):
-        return []
+        return ... if self.rng.random() < 0.2 else []
+
+    def _fetch__topics(self, _):
+        return [] if self._current.get("session_epoch", 0) > 0 and self.rng.random() < 0.3 else ...
 
     def _list_offsets__timestamp(self, _):
         special = [-1, -2] if self._topic.endswith("stamped") else [-1, -2, -3]

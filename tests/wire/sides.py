@@ -202,8 +202,8 @@ def _side(address, *, is_kafka):
 
 
 @contextmanager
-def pykraft_side(release):
-    overrides = {key.replace(".", "_"): value for key, value in SETTINGS.items()}
+def pykraft_side(release, settings=()):
+    overrides = {key.replace(".", "_"): value for key, value in (SETTINGS | dict(settings)).items()}
     with (
         cluster(2, release=release, cluster_id=CLUSTER_ID, **overrides) as c,
         _side(c.broker(1).address, is_kafka=False) as side,
@@ -212,10 +212,10 @@ def pykraft_side(release):
 
 
 @contextmanager
-def kafka_side(directory, release):
+def kafka_side(directory, release, settings=()):
     """Broker 2 gets no request, so a simulated broker spares a JVM."""
     port = free_port()
-    extra = SETTINGS | {"super.users": None, "controller.quorum.append.linger.ms": 0}
+    extra = SETTINGS | dict(settings) | {"super.users": None, "controller.quorum.append.linger.ms": 0}
     with Lab(directory, release) as lab, ExitStack() as stack:
         voters = f"{CONTROLLER_ID}@{HOST}:{port}"
         lab.kraft_controller(CONTROLLER_ID, CLUSTER_ID, voters=voters, port=port, extra=extra, wait=False)

@@ -1,0 +1,31 @@
+"""Each module here has a THEME: one kind of episodes, which run on clusters of their own."""
+
+from collections.abc import Callable
+from importlib import import_module
+from pkgutil import iter_modules
+from typing import NamedTuple
+
+from tests.wire.comparison import Replay
+from tests.wire.episodes import Recorder
+
+
+class Theme(NamedTuple):
+    """How episodes are made and compared, and on how many seeds.
+
+    `settings(release)` adds to those of both clusters, and `prepare(side)` runs once on each. The nightly run must
+    compare `nightly_requests` in each release. Every build runs `ci_seeds` on the first of the `releases`.
+    """
+
+    recorder: type = Recorder
+    replay: type = Replay
+    settings: Callable = lambda _release: {}
+    prepare: Callable = lambda _side: None
+    releases: tuple = ("3.9.1", "4.4.0")
+    ci_seeds: int = 0
+    nightly_seeds: int = 20
+    nightly_requests: int = 1_000
+
+
+def themes():
+    """Return the themes by name."""
+    return {each.name: import_module(f"{__name__}.{each.name}").THEME for each in iter_modules(__path__)}

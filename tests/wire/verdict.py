@@ -1,0 +1,33 @@
+"""Counts what was compared, and collects the differences that are not allowed."""
+
+from pykraft.faults.kafkas_errors import kafkas_errors
+from pykraft.journal.request import error_names
+from pykraft.protocol.api import ApiKey
+from tests.wire.listed import listed
+
+
+class Verdict:
+    """What the episodes of one release have shown so far."""
+
+    def __init__(self, release):
+        self.release, self.problems, self.keys = release, [], set()
+        self.sent = self.compared = self.listed = 0
+
+    def add(self, seed, replay):
+        """Run a `comparison.Replay`."""
+        self.sent += len(replay.episode.steps)
+        for position, (step, differences) in enumerate(replay):
+            self.compared += 1
+            self.keys.add(key := ApiKey(step.request.API_KEY))
+            for each in differences:
+                if each.is_false_pass or not listed(each, self.release):
+                    self.problems.append(f"seed {seed}, step {position}: {each}")
+                else:
+                    self.listed += 1
+            if (known := kafkas_errors(key)) is not None:
+                unknown = set(error_names(step.response)) - {each.name for each in known}
+                self.problems += [f"faults/kafkas_errors.py lacks {each} for {key.name}" for each in unknown]
+
+    def __str__(self):
+        found = f"{self.listed} listed differences, {len(self.problems)} problems"
+        return f"{self.release}: compared {self.compared} of {self.sent} requests of {len(self.keys)} APIs; {found}"
