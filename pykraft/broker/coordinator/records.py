@@ -1,0 +1,40 @@
+"""The records of a coordinator's topic: which partition has a key, and messages that begin with their version."""
+
+from __future__ import annotations
+
+import struct
+from typing import Final, TypeAlias, TypeVar
+
+from pykraft.protocol.message import Message
+
+MessageT = TypeVar("MessageT", bound=Message)
+
+KeyAndValue: TypeAlias = tuple[bytes | None, bytes | None]
+"""An encoded record; one without a value deletes its key."""
+
+_VERSION: Final = struct.Struct(">h")
+_INT_MIN: Final = -(2**31)
+
+
+def partition_for(key: str, partitions: int) -> int:
+    """Return the partition of a group id or a transactional id, from Java's String.hashCode as in Kafka."""
+    code = 0
+    for (unit,) in struct.iter_unpack(">H", key.encode("utf-16-be", "surrogatepass")):
+        code = (31 * code + unit - _INT_MIN) % 2**32 + _INT_MIN
+    return 0 if code == _INT_MIN else abs(code) % partitions
+
+
+def encode_versioned(message: Message, version: int) -> bytes:
+    """Return a record's key or value, after its version. Raises EncodeError."""
+    return _VERSION.pack(version) + message.encode(version)
+
+
+def version_of(data: bytes) -> int:
+    """Return the version of a record's key or value. That of a key also tells the record's type."""
+    version: int = _VERSION.unpack_from(data)[0]
+    return version
+
+
+def decode_versioned(kind: type[MessageT], data: bytes) -> MessageT:
+    """Return what `encode_versioned` has encoded; clients cannot write to a coordinator's topic."""
+    return kind.decode(data[_VERSION.size :], version_of(data))

@@ -1,0 +1,56 @@
+"""The shards of a coordinator: one for each partition of its topic that the broker leads."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import Generic, Protocol, TypeVar
+
+from pykraft.broker.context import BrokerServices
+from pykraft.broker.coordinator.records import partition_for
+from pykraft.broker.coordinator.state_partition import StatePartition
+from pykraft.controller.errors import ApiError
+from pykraft.protocol.errors import ErrorCode
+
+
+class Unloadable(Protocol):
+    """A shard: the state in one partition of a coordinator's topic."""
+
+    def unload(self) -> None:
+        """Send the waiting clients to the next coordinator."""
+
+
+ShardT = TypeVar("ShardT", bound=Unloadable)
+
+
+class CoordinatorRuntime(Generic[ShardT]):
+    """Loads and unloads shards as the leaders change. A load takes no time, so no client sees one in progress.
+
+    `load` builds a shard from the records of its partition. Iterating yields the loaded shards.
+    """
+
+    def __init__(self, services: BrokerServices, topic: str, load: Callable[[StatePartition], ShardT]) -> None:
+        self._services, self._topic, self._load = services, topic, load
+        self._shards: dict[int, tuple[StatePartition, ShardT]] = {}
+        services.replicas.watch_leadership(self._on_leadership)
+
+    def __iter__(self) -> Iterator[ShardT]:
+        return iter([shard for _, shard in self._shards.values()])
+
+    def shard(self, key: str) -> ShardT:
+        """Return the shard of a group id or a transactional id, known or not. Raises ApiError NOT_COORDINATOR."""
+        topic = self._services.image.topics_by_name.get(self._topic)
+        loaded = None if topic is None else self._shards.get(partition_for(key, len(topic.partitions)))
+        if loaded is None:
+            raise ApiError(ErrorCode.NOT_COORDINATOR, "This is not the correct coordinator.")
+        return loaded[1]
+
+    def _on_leadership(self, topic: str, index: int, leader_epoch: int | None) -> None:
+        if topic != self._topic:
+            return
+        if leader_epoch is None and index in self._shards:
+            partition, shard = self._shards.pop(index)
+            partition.unload()
+            shard.unload()
+        elif leader_epoch is not None and index not in self._shards:
+            partition = StatePartition(self._services, topic, index)
+            self._shards[index] = partition, self._load(partition)
