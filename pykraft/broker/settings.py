@@ -45,7 +45,6 @@ WITHOUT_EFFECT: Final[Mapping[str, tuple[str, ...]]] = {
     "records stay until they are deleted or their topic is": (
         "log.retention.*", "log.local.retention.*", "log.cleaner.*", "producer.id.expiration.*",
     ),
-    "committed offsets stay until they, their group or their topic are deleted": ("offsets.retention.*",),
     "records are kept in memory, not in segment files": (
         "log.segment.*", "log.roll.*", "log.index.*", "log.flush.*", "log.preallocate", "offsets.topic.segment.bytes",
         "replica.high.watermark.checkpoint.interval.ms",

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from pykraft.broker.groups.offsets_topic import OFFSETS_TOPIC, partition_for
+from pykraft.broker.coordinator.records import partition_for
+from pykraft.broker.groups.offsets_topic import OFFSETS_TOPIC
 from pykraft.chaos.faults import OfBroker
 from pykraft.controller.topic_names import INTERNAL_TOPICS
 from pykraft.faults.errors import FaultError, unknown

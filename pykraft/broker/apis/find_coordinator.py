@@ -12,7 +12,8 @@ from enum import IntEnum
 from typing import Final
 
 from pykraft.broker.context import ClientContext
-from pykraft.broker.groups.offsets_topic import OFFSETS_TOPIC, partition_for
+from pykraft.broker.coordinator.records import partition_for
+from pykraft.broker.groups.offsets_topic import OFFSETS_TOPIC
 from pykraft.broker.metadata.metadata_cache import nodes
 from pykraft.broker.registry import handles
 from pykraft.broker.topic_creation import TopicCreator

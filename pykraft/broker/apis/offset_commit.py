@@ -12,7 +12,7 @@ from typing import Final
 from pykraft.broker.context import ClientContext
 from pykraft.broker.groups.coordinator import GroupCoordinator
 from pykraft.broker.groups.injected import raise_injected
-from pykraft.broker.groups.shard import PartitionName
+from pykraft.broker.groups.offsets import PartitionName
 from pykraft.broker.groups.topics import partition_error, topic_name
 from pykraft.broker.registry import handles
 from pykraft.broker.settings import number
@@ -31,6 +31,7 @@ from pykraft.server.services import RequestError
 
 GROUP_NOT_FOUND_SINCE: Final = 9
 METADATA_BYTES: Final = "offset.metadata.max.bytes"
+_TIMESTAMP_MAX: Final = 2**63 - 1
 
 
 def _response(request: OffsetCommitRequestData, errors: Iterator[ErrorCode]) -> OffsetCommitResponseData:
@@ -53,13 +54,20 @@ async def handle(context: ClientContext, request: OffsetCommitRequestData) -> Of
         raise default_error(ErrorCode.GROUP_AUTHORIZATION_FAILED)
     entries: list[tuple[PartitionName, OffsetCommitValue]] = []
     errors: list[ErrorCode] = []
+    now_ms = context.services.replicas.wall_time_ms()
+    expire_ms = -1 if request.retention_time_ms == -1 else min(now_ms + request.retention_time_ms, _TIMESTAMP_MAX)
     for topic in request.topics:
         name = topic_name(context, topic.name, topic.topic_id)
         for each in topic.partitions:
             errors.append(partition_error(context, name, each.partition_index))
             if name is not None and not errors[-1]:
+                commit_ms = now_ms if each.commit_timestamp == -1 else each.commit_timestamp
                 value = OffsetCommitValue(
-                    each.committed_offset, each.committed_leader_epoch, each.committed_metadata or ""
+                    each.committed_offset,
+                    each.committed_leader_epoch,
+                    each.committed_metadata or "",
+                    commit_ms,
+                    expire_ms,
                 )
                 entries.append(((name, each.partition_index), value))
     if not context.services.config.release.has_new_group_coordinator:  # A repeated partition has its last offset.

@@ -10,7 +10,7 @@ from typing import Final
 
 from pykraft.broker.context import ClientContext
 from pykraft.broker.groups.coordinator import authorized_shard
-from pykraft.broker.groups.shard import PartitionName
+from pykraft.broker.groups.offsets import PartitionName
 from pykraft.broker.groups.topics import topic_error, topic_name
 from pykraft.broker.registry import handles
 from pykraft.controller.authorizer import AclOperation

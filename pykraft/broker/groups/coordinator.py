@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from pykraft.broker.context import BrokerServices, ClientContext
-from pykraft.broker.groups.group import Group, GroupSettings
-from pykraft.broker.groups.offsets_topic import OFFSETS_TOPIC, partition_for
-from pykraft.broker.groups.shard import Shard
+from pykraft.broker.coordinator.runtime import CoordinatorRuntime
+from pykraft.broker.groups.group import Group
+from pykraft.broker.groups.offsets_topic import OFFSETS_TOPIC
+from pykraft.broker.groups.shard import SETTINGS, Shard
 from pykraft.broker.registry import part
-from pykraft.broker.settings import number
 from pykraft.controller.authorizer import AclOperation, AclResourceType
 from pykraft.controller.errors import ApiError, default_error
 from pykraft.image.delta import MetadataDelta
@@ -15,44 +17,30 @@ from pykraft.image.metadata_image import MetadataImage
 from pykraft.protocol.errors import ErrorCode
 
 
-@part(settings=("group.initial.rebalance.delay.ms", "group.max.size", "offsets.commit.timeout.ms"))
+@part(settings=SETTINGS)
 class GroupCoordinator:
-    """Loads and unloads shards as the leaders change. A load takes no time, so no client sees one in progress."""
+    """The groups of the partitions that this broker leads."""
 
     def __init__(self, services: BrokerServices) -> None:
-        self._services = services
-        self._shards: dict[int, Shard] = {}
-        services.replicas.watch_leadership(self._on_leadership)
+        self._shards = CoordinatorRuntime(services, OFFSETS_TOPIC, partial(Shard, services))
         services.subscribe(self._on_metadata)
 
     def shard(self, group_id: str) -> Shard:
         """Return the shard that has a group, whether the group exists or not. Raises ApiError NOT_COORDINATOR."""
-        topic = self._services.image.topics_by_name.get(OFFSETS_TOPIC)
-        shard = None if topic is None else self._shards.get(partition_for(group_id, len(topic.partitions)))
-        if shard is None:
-            raise ApiError(ErrorCode.NOT_COORDINATOR, "This is not the correct coordinator.")
-        return shard
+        return self._shards.shard(group_id)
 
     def groups(self) -> list[Group]:
         """Return the groups that this broker coordinates."""
-        return [group for shard in self._shards.values() for group in shard.groups()]
+        return [group for shard in self._shards for group in shard.groups()]
 
-    def _on_leadership(self, topic: str, partition: int, leader_epoch: int | None) -> None:
-        if topic != OFFSETS_TOPIC:
-            return
-        if leader_epoch is None and partition in self._shards:
-            self._shards.pop(partition).unload()
-        elif leader_epoch is not None and partition not in self._shards:
-            config = self._services.config
-            settings = GroupSettings(
-                number(config, "group.max.size"), number(config, "group.initial.rebalance.delay.ms")
-            )
-            timeout_s = number(config, "offsets.commit.timeout.ms") / 1000
-            self._shards[partition] = Shard(self._services, partition, settings, timeout_s)
+    def expire_offsets(self, now_ms: int) -> None:
+        """Delete the offsets that are past offsets.retention.minutes at that time, and the groups that end so."""
+        for shard in self._shards:
+            shard.expire_offsets(now_ms)
 
     def _on_metadata(self, image: MetadataImage, delta: MetadataDelta | None) -> None:
         removed = set() if delta is None else {each.name for each in delta.topics.values() if each.removed is not None}
-        for shard in self._shards.values() if removed or delta is None else ():
+        for shard in self._shards if removed or delta is None else ():
             shard.delete_topics(lambda name: name in removed or name not in image.topics_by_name)
 
 

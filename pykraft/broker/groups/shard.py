@@ -3,33 +3,34 @@
 from __future__ import annotations
 
 import math
-import time
-from collections import deque
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
-from typing import Any, Final, TypeAlias, cast
+from functools import partial
+from typing import Any, Final, cast
 
 import trio
 
 from pykraft.broker.context import BrokerServices
-from pykraft.broker.groups.group import EMPTY, Group, GroupSettings, Respond, Store
-from pykraft.broker.groups.offsets_topic import (
-    OFFSETS_TOPIC,
-    GroupRecord,
-    OffsetRecord,
-    Record,
-    decode_record,
-    encode_record,
-)
+from pykraft.broker.coordinator.state_partition import StatePartition
+from pykraft.broker.groups.group import EMPTY, STABLE, Group, GroupSettings, Respond, Store
+from pykraft.broker.groups.members import CONSUMER_PROTOCOL_TYPE
+from pykraft.broker.groups.offsets import NO_PRODUCER, Commit, Marker, Offsets, PartitionName
+from pykraft.broker.groups.offsets_topic import GroupRecord, OffsetRecord, Record, decode_record, encode_record
+from pykraft.broker.settings import number
+from pykraft.broker.storage.record_batch import decode_records
 from pykraft.controller.errors import ApiError
+from pykraft.log.batch import read_header
 from pykraft.protocol.errors import EncodeError, ErrorCode
 from pykraft.protocol.messages.group_metadata_key import GroupMetadataKey
+from pykraft.protocol.messages.group_metadata_value import GroupMetadataValue
 from pykraft.protocol.messages.offset_commit_key import OffsetCommitKey
 from pykraft.protocol.messages.offset_commit_value import OffsetCommitValue
 
-PartitionName: TypeAlias = tuple[str, int]
-"""A topic's name and the index of one of its partitions."""
+SETTINGS: Final = (
+    "group.initial.rebalance.delay.ms", "group.max.size", "offsets.commit.timeout.ms", "offsets.retention.minutes",
+    "offsets.retention.check.interval.ms",
+)  # fmt: skip
 
 _WRITE_ERRORS: Final = {
     ErrorCode.UNKNOWN_TOPIC_OR_PARTITION: ErrorCode.COORDINATOR_NOT_AVAILABLE,
@@ -58,32 +59,55 @@ class Shard:
     A committed offset becomes visible when the high watermark has passed it, and a deletion at once.
     """
 
-    def __init__(self, services: BrokerServices, index: int, settings: GroupSettings, commit_timeout_s: float) -> None:
-        self._replicas, self._nursery = services.replicas, services.nursery
-        self._replica = services.replicas.leader(OFFSETS_TOPIC, index)
-        self._settings, self._commit_timeout_s = settings, commit_timeout_s
-        self._keeps_empty_groups = services.config.release.has_new_group_coordinator
-        self._is_loaded = True
+    def __init__(self, services: BrokerServices, partition: StatePartition) -> None:
+        config = services.config
+        self._partition, self._wall_time_ms = partition, services.replicas.wall_time_ms
+        self._settings = GroupSettings(
+            number(config, "group.max.size"), number(config, "group.initial.rebalance.delay.ms")
+        )
+        self._commit_timeout_s = number(config, "offsets.commit.timeout.ms") / 1000
+        self._retention_ms = number(config, "offsets.retention.minutes") * 60_000
+        self._retention_check_s = number(config, "offsets.retention.check.interval.ms") / 1000
+        self._keeps_empty_groups = config.release.has_new_group_coordinator
         self._groups: dict[str, Group] = {}
         """The groups, except those that were loaded with only offsets."""
-        self._offsets: dict[str, dict[PartitionName, OffsetCommitValue]] = {}
-        self._unreplicated: deque[tuple[int, OffsetRecord]] = deque()
-        """The offsets that are not visible yet, each with the end offset of its batch."""
-        self._timers: dict[Group, trio.CancelScope] = {}
+        self._stored_ms: dict[str, int] = {}
+        """When each group's record was written; for an empty group, that is since when it is empty."""
+        self._all_offsets = Offsets()
         self._load()
+        partition.watch_batches(self._on_batch)
+        partition.start_soon(self._expire_offsets_regularly)
 
     def _load(self) -> None:
-        latest = {each.key: each.value for each in self._replica.log.records() if each.key is not None}
-        for key, value in latest.items():
-            record = decode_record(key, value)
-            if isinstance(record, OffsetRecord):
-                self._apply(record)
-            elif record.value is not None:
-                self._carry_out(Group.load(record.key.group, self._settings, record.value, trio.current_time()))
+        stored: dict[str, GroupMetadataValue | None] = {}
+        for batch in self._partition.batches():
+            self._on_batch(batch)
+            header = read_header(batch)
+            for each in () if header.is_control else decode_records(batch):
+                record = decode_record(each.key or b"", each.value)
+                if isinstance(record, GroupRecord):
+                    stored[record.key.group] = record.value
+                    continue
+                group_id, name = record.key.group, (record.key.topic, record.key.partition)
+                if record.value is None:
+                    self._all_offsets.forget(group_id, [name])
+                else:
+                    self._all_offsets.add(Commit(each.offset, group_id, name, record.value, header.producer_id))
+            self._all_offsets.advance(header.next_offset)
+        for group_id, value in stored.items():
+            if value is not None:
+                self._stored_ms[group_id] = value.current_state_timestamp
+                self._carry_out(Group.load(group_id, self._settings, value, trio.current_time()))
+
+    def _on_batch(self, batch: bytes) -> None:
+        """Note the markers, which the transaction coordinators write."""
+        if (header := read_header(batch)).is_control:
+            self._all_offsets.add(
+                Marker(header.base_offset, header.producer_id, decode_records(batch)[0].key == b"\0\0\0\1")
+            )
 
     def unload(self) -> None:
-        """Stop the timers, and send the waiting members to the next coordinator."""
-        self._is_loaded = False
+        """Send the waiting members to the next coordinator."""
         for group in self._groups.values():
             group.unload(trio.current_time())
             self._carry_out(group)
@@ -92,11 +116,10 @@ class Shard:
 
     def groups(self) -> list[Group]:
         """Return all groups, including those that only have offsets."""
-        self._apply_replicated()
-        return [self.group(group_id) for group_id in {**self._groups, **self._offsets}]
+        return [self.group(group_id) for group_id in dict.fromkeys([*self._groups, *self._offsets.group_ids()])]
 
     def has_group(self, group_id: str) -> bool:
-        return group_id in self._groups or bool(self.offsets(group_id))
+        return group_id in self._groups or self._offsets.has_group(group_id)
 
     def create(self, group_id: str) -> None:
         """Create an empty group unless it exists. As in Kafka, it stays even if the request that creates it fails."""
@@ -134,23 +157,15 @@ class Shard:
                     self._store(group, effect)
         if not group.is_unused:
             self._groups[group.id] = group
-        self._set_timer(group, group.deadline_s if self._is_loaded else math.inf)
+        self._set_timer(group, group.deadline_s)
 
     def _is_current(self, group: Group) -> bool:
-        return self._is_loaded and self._groups.get(group.id) is group
+        return self._partition.is_loaded and self._groups.get(group.id) is group
 
     def _set_timer(self, group: Group, deadline_s: float) -> None:
-        timer = self._timers.get(group)
-        if timer is not None:
-            timer.deadline = deadline_s if deadline_s < math.inf else -math.inf
-        elif deadline_s < math.inf:
-            self._timers[group] = trio.CancelScope(deadline=deadline_s)
-            self._nursery.start_soon(self._expire, group)
+        self._partition.set_timer(group, deadline_s, partial(self._expire, group))
 
-    async def _expire(self, group: Group) -> None:
-        with self._timers[group]:
-            await trio.sleep_forever()
-        del self._timers[group]
+    def _expire(self, group: Group) -> None:
         if self._is_current(group):
             group.expire(trio.current_time())
             self._carry_out(group)
@@ -170,28 +185,39 @@ class Shard:
                 report(error)
                 self._carry_out(group)
 
-        store.value.current_state_timestamp = _timestamp_ms()
+        store.value.current_state_timestamp = self._stored_ms[group.id] = self._wall_time_ms()
         try:
-            self._nursery.start_soon(wait, self._append([GroupRecord(GroupMetadataKey(group.id), store.value)]))
+            end_offset = self._append([GroupRecord(GroupMetadataKey(group.id), store.value)])
+            self._partition.start_soon(partial(wait, end_offset))
         except ApiError as failure:
             report(failure.code)
 
     # -- offsets -------------------------------------------------------------------------------------------------
 
+    @property
+    def _offsets(self) -> Offsets:
+        self._all_offsets.advance(self._partition.log.high_watermark)
+        return self._all_offsets
+
     def offsets(self, group_id: str) -> Mapping[PartitionName, OffsetCommitValue]:
         """Return the committed offsets of a group."""
-        self._apply_replicated()
-        return self._offsets.get(group_id, {})
+        return self._offsets.committed(group_id)
+
+    def unstable(self, group_id: str) -> set[PartitionName]:
+        """Return the partitions with an offset of a group that is not replicated yet, or in an open transaction."""
+        return self._offsets.pending(group_id)
+
+    async def wait_written(self) -> None:
+        """Wait until the ISR has all that has been written so far. Raises ApiError."""
+        await self._wait_replicated(self._partition.log.end_offset)
 
     async def commit(self, group_id: str, offsets: Mapping[PartitionName, OffsetCommitValue]) -> None:
         """Write offsets, and wait until the ISR has them. Raises ApiError."""
-        for value in offsets.values():
-            value.commit_timestamp = _timestamp_ms()
         records = [OffsetRecord(OffsetCommitKey(group_id, *name), value) for name, value in offsets.items()]
         end_offset = self._append(records)
-        self._unreplicated.extend((end_offset, record) for record in records)
+        for position, (name, value) in enumerate(offsets.items(), end_offset - len(offsets)):
+            self._offsets.add(Commit(position, group_id, name, value, NO_PRODUCER))
         await self._wait_replicated(end_offset)
-        self._apply_replicated()
 
     async def delete(self, group_id: str, names: Collection[PartitionName] | None = None) -> None:
         """Delete some offsets of a group, or all, and wait until the ISR has the deletion. Raises ApiError.
@@ -202,18 +228,37 @@ class Shard:
 
     def delete_topics(self, is_deleted: Callable[[str], bool]) -> None:
         """Delete the offsets of deleted topics. They go even if the partition takes no write now, as in Kafka."""
-        for group_id in {*self._offsets, *(record.key.group for _, record in self._unreplicated)}:
-            if names := {name for name in self._names(group_id) if is_deleted(name[0])}:
+        for group_id in self._offsets.group_ids():
+            if names := {name for name in self._offsets.names(group_id) if is_deleted(name[0])}:
                 with suppress(ApiError):
                     self._delete(group_id, names)
-                self._forget(group_id, names)
+                self._offsets.forget(group_id, names)
 
-    def _names(self, group_id: str) -> set[PartitionName]:
-        keys = (record.key for _, record in self._unreplicated if record.key.group == group_id)
-        return {*self._offsets.get(group_id, ()), *((key.topic, key.partition) for key in keys)}
+    def expire_offsets(self, now_ms: int) -> None:
+        """Delete the offsets that are past their retention at that time, and the empty groups that then have none."""
+        for group in self.groups():
+            empty_since_ms, subscribed = None, set[str]()
+            if group.protocol_type is not None and group.state is EMPTY:
+                empty_since_ms = self._stored_ms.get(group.id)
+            elif group.protocol_type is not None:
+                is_known = group.protocol_type == CONSUMER_PROTOCOL_TYPE and group.state is STABLE
+                if not is_known or group.subscribed is None:
+                    continue
+                subscribed = group.subscribed
+            expired = self._offsets.expired(group.id, now_ms, self._retention_ms, empty_since_ms, subscribed)
+            with suppress(ApiError):  # The next check tries again.
+                if group.state is EMPTY and expired == self._offsets.names(group.id):
+                    self._delete(group.id, None)
+                elif expired:
+                    self._delete(group.id, expired)
+
+    async def _expire_offsets_regularly(self) -> None:
+        while True:
+            await trio.sleep(self._retention_check_s)
+            self.expire_offsets(self._wall_time_ms())
 
     def _delete(self, group_id: str, wanted: Collection[PartitionName] | None) -> int:
-        group, known = self.group(group_id), self._names(group_id)
+        group, known = self.group(group_id), self._offsets.names(group_id)
         names = known if wanted is None else known.intersection(wanted)
         records: list[Record] = [OffsetRecord(OffsetCommitKey(group_id, *name), None) for name in sorted(names)]
         ends_group = group.state is EMPTY and names == known and (wanted is None or not self._keeps_empty_groups)
@@ -222,44 +267,22 @@ class Shard:
         if ends_group:
             records.append(GroupRecord(GroupMetadataKey(group_id), None))
         end_offset = self._append(records) if records else 0
-        self._forget(group_id, names)
+        self._offsets.forget(group_id, names)
         if ends_group:
             self._groups.pop(group_id, None)
+            self._stored_ms.pop(group_id, None)
             self._set_timer(group, math.inf)
         return end_offset
-
-    def _forget(self, group_id: str, names: Collection[PartitionName]) -> None:
-        self._unreplicated = deque(
-            (end_offset, record)
-            for end_offset, record in self._unreplicated
-            if record.key.group != group_id or (record.key.topic, record.key.partition) not in names
-        )
-        for name in names:
-            self._apply(OffsetRecord(OffsetCommitKey(group_id, *name), None))
-
-    def _apply_replicated(self) -> None:
-        while self._unreplicated and self._unreplicated[0][0] <= self._replica.log.high_watermark:
-            self._apply(self._unreplicated.popleft()[1])
-
-    def _apply(self, record: OffsetRecord) -> None:
-        key, value = record
-        offsets = self._offsets.setdefault(key.group, {})
-        if value is not None:
-            offsets[key.topic, key.partition] = value
-        else:
-            offsets.pop((key.topic, key.partition), None)
-        if not offsets:
-            del self._offsets[key.group]
 
     # -- the partition -------------------------------------------------------------------------------------------
 
     def _append(self, records: Sequence[Record]) -> int:
         with _coordinator_errors():
-            return self._replicas.append_records(self._replica, [encode_record(record) for record in records])
+            return self._partition.append([encode_record(record) for record in records])
 
     async def _wait_replicated(self, end_offset: int) -> None:
         with _coordinator_errors():
-            await self._replicas.wait_committed(self._replica, end_offset, self._commit_timeout_s)
+            await self._partition.wait_replicated(end_offset, self._commit_timeout_s)
 
 
 @contextmanager
@@ -270,7 +293,3 @@ def _coordinator_errors() -> Iterator[None]:
         raise ApiError(_WRITE_ERRORS.get(error.code, error.code), error.message) from error
     except EncodeError as error:
         raise ApiError(ErrorCode.UNKNOWN_SERVER_ERROR, str(error)) from error
-
-
-def _timestamp_ms() -> int:
-    return time.time_ns() // 1_000_000

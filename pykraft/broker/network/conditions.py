@@ -89,7 +89,8 @@ class ListenerFaults:
         """Return the error for a request about a group whose partition this broker leads and still loads."""
         if not self.current.loading or key not in _WHILE_LOADING:
             return ErrorCode.NONE
-        from pykraft.broker.groups.offsets_topic import OFFSETS_TOPIC, partition_for  # Only with groups.
+        from pykraft.broker.coordinator.records import partition_for
+        from pykraft.broker.groups.offsets_topic import OFFSETS_TOPIC  # Only with groups.
 
         topic = self._broker.metadata_log.image.topics_by_name.get(OFFSETS_TOPIC)
         named = getattr(request, "groups", None) or getattr(request, "groups_names", None)

@@ -1,0 +1,128 @@
+"""The committed offsets in one partition of `__consumer_offsets`, and those of open transactions; no IO.
+
+Sources: GroupMetadata.scala, OffsetMetadataManager.java.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Collection, Iterator, Mapping
+from typing import Final, NamedTuple, TypeAlias
+
+from pykraft.protocol.messages.offset_commit_value import OffsetCommitValue
+
+PartitionName: TypeAlias = tuple[str, int]
+"""A topic's name and the index of one of its partitions."""
+
+NO_PRODUCER: Final = -1
+
+
+class Commit(NamedTuple):
+    """A group's offset for a partition, at a `position` in the log; in a transaction if it has a producer."""
+
+    position: int
+    group_id: str
+    name: PartitionName
+    value: OffsetCommitValue
+    producer_id: int = NO_PRODUCER
+
+
+class Marker(NamedTuple):
+    """The end of a producer's transaction, at a `position` in the log."""
+
+    position: int
+    producer_id: int
+    is_commit: bool
+
+
+class Offsets:
+    """Follows the log: an entry counts once the high watermark has passed it, and a deletion at once.
+
+    Of two offsets for one partition the later in the log wins, even if the other's transaction commits after it. So
+    compaction, which keeps the later one, changes nothing.
+    """
+
+    def __init__(self) -> None:
+        self._committed: dict[str, dict[PartitionName, Commit]] = {}
+        self._open: dict[int, dict[tuple[str, PartitionName], Commit]] = {}
+        """The offsets of each producer's open transaction."""
+        self._unreplicated: deque[Commit | Marker] = deque()
+
+    def add(self, entry: Commit | Marker) -> None:
+        """Note the next entry of the log."""
+        self._unreplicated.append(entry)
+
+    def advance(self, high_watermark: int) -> None:
+        """Apply the entries before the high watermark."""
+        while self._unreplicated and self._unreplicated[0].position < high_watermark:
+            entry = self._unreplicated.popleft()
+            if isinstance(entry, Marker):
+                ended = self._open.pop(entry.producer_id, {})
+                for commit in ended.values() if entry.is_commit else ():
+                    self._apply(commit)
+            elif entry.producer_id == NO_PRODUCER:
+                self._apply(entry)
+            else:
+                self._open.setdefault(entry.producer_id, {})[entry.group_id, entry.name] = entry
+
+    def _apply(self, commit: Commit) -> None:
+        offsets = self._committed.setdefault(commit.group_id, {})
+        if commit.name not in offsets or offsets[commit.name].position < commit.position:
+            offsets[commit.name] = commit
+
+    def forget(self, group_id: str, names: Collection[PartitionName]) -> None:
+        """Delete offsets of a group, including those that do not count yet."""
+        self._unreplicated = deque(
+            each
+            for each in self._unreplicated
+            if isinstance(each, Marker) or each.group_id != group_id or each.name not in names
+        )
+        offsets = self._committed.get(group_id, {})
+        for name in names:
+            offsets.pop(name, None)
+            for transaction in self._open.values():
+                transaction.pop((group_id, name), None)
+        if not offsets:
+            self._committed.pop(group_id, None)
+
+    def _pending(self) -> Iterator[Commit]:
+        for transaction in self._open.values():
+            yield from transaction.values()
+        yield from (each for each in self._unreplicated if isinstance(each, Commit))
+
+    def committed(self, group_id: str) -> Mapping[PartitionName, OffsetCommitValue]:
+        """Return the offsets of a group that count."""
+        return {name: commit.value for name, commit in self._committed.get(group_id, {}).items()}
+
+    def pending(self, group_id: str) -> set[PartitionName]:
+        """Return the partitions with an offset of a group that is not replicated yet, or in an open transaction."""
+        return {each.name for each in self._pending() if each.group_id == group_id}
+
+    def names(self, group_id: str) -> set[PartitionName]:
+        """Return the partitions with a committed or a pending offset of a group."""
+        return {*self._committed.get(group_id, ()), *self.pending(group_id)}
+
+    def has_group(self, group_id: str) -> bool:
+        """Return whether a group has a committed or a pending offset."""
+        return group_id in self._committed or bool(self.pending(group_id))
+
+    def group_ids(self) -> list[str]:
+        """Return the groups with a committed or a pending offset."""
+        return list({**self._committed, **{each.group_id: None for each in self._pending()}})
+
+    def expired(
+        self, group_id: str, now_ms: int, retention_ms: int, empty_since_ms: int | None, subscribed: Collection[str]
+    ) -> set[PartitionName]:
+        """Return the partitions whose offsets are past their retention (KIP-211), unless `subscribed` has their topic.
+
+        The retention begins at `empty_since_ms`, or without that at each offset's commit.
+        """
+
+        def end_ms(value: OffsetCommitValue) -> int:
+            if value.expire_timestamp != -1:
+                return value.expire_timestamp
+            return (value.commit_timestamp if empty_since_ms is None else empty_since_ms) + retention_ms
+
+        offsets = self.committed(group_id).items()
+        ended = {name for name, value in offsets if name[0] not in subscribed and end_ms(value) <= now_ms}
+        return ended - self.pending(group_id)
