@@ -87,7 +87,7 @@ def _options() -> argparse.Namespace:
     options = parser.parse_args()
     if options.cluster and options.version not in class_paths.WITH_BROKERS:
         parser.error(f"--cluster needs --version {' or '.join(class_paths.WITH_BROKERS)}")
-    options.table_name = options.version + "-brokers" * options.cluster
+    options.table_name = options.version + table.WITH_BROKERS * options.cluster
     return options
 
 

@@ -13,6 +13,7 @@ from tests.suite.runner import Outcome
 IN_CI: Final = "ci"
 JUDGES_BROKERS: Final = "broker"
 NOT_RUN: Final = "?"
+WITH_BROKERS: Final = "-brokers"
 
 
 @dataclass(frozen=True)
@@ -38,14 +39,15 @@ class Row:
 def read(version: str) -> dict[str, Row]:
     """The classes of a release by name."""
     lines = _file(version).read_text().splitlines()
-    rows = (Row(*line.split()) for line in lines if not line.startswith("#"))
+    fields = (dict(zip(_columns(version), line.split(), strict=False)) for line in lines if not line.startswith("#"))
+    rows = (Row(**each) for each in fields)
     return {row.name: row for row in rows}
 
 
 def keep(version: str, row: Row) -> None:
     """Write the row over the one that its class has in the table; a class that is not in it is not added."""
     lines = _file(version).read_text().splitlines()
-    text = " ".join((row.name, row.tests, row.kafka, row.pykraft, row.mark)).rstrip()
+    text = " ".join(getattr(row, each) for each in _columns(version)).rstrip()
     kept = (text if line.startswith(f"{row.name} ") else line for line in lines)
     _file(version).write_text("\n".join(kept) + "\n")
 
@@ -59,6 +61,11 @@ def total(rows: Iterable[Row]) -> Row:
         NOT_RUN if any(row.kafka == NOT_RUN for row in ran) else str(sum(int(row.kafka) for row in ran)),
         str(sum(int(row.pykraft) for row in ran)),
     )
+
+
+def _columns(version: str) -> tuple[str, ...]:
+    """The table for pykraft's brokers has no column for Kafka's."""
+    return ("name", "tests", *(() if version.endswith(WITH_BROKERS) else ("kafka",)), "pykraft", "mark")
 
 
 def _file(version: str) -> Path:

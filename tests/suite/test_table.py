@@ -58,7 +58,9 @@ def test_what_has_not_run_with_kafkas_controller_has_no_sum() -> None:
     assert table.total(rows) == Row("2 classes", "4", "?", "3")
 
 
-@pytest.mark.parametrize("version", class_paths.JUNIT)
+@pytest.mark.parametrize(
+    "version", [*class_paths.JUNIT, *(each + table.WITH_BROKERS for each in class_paths.WITH_BROKERS)]
+)
 def test_the_table_of_a_release_is_well_formed(version: str) -> None:
     rows = table.read(version)
     assert {row.mark for row in rows.values()} <= {"", table.IN_CI, table.JUDGES_BROKERS}

@@ -28,7 +28,7 @@ public class BrokerServer implements KafkaBroker {
     public void shutdown(Duration timeout) { broker.stop(); }
     public void awaitShutdown() { }
     public boolean isShutdown() { return !broker.isRunning(); }
-    public BrokerState brokerState() { return broker.isRunning() ? BrokerState.RUNNING : BrokerState.NOT_RUNNING; }
+    public BrokerState brokerState() { return broker.isRunning() ? BrokerState.RUNNING : BrokerState.SHUTTING_DOWN; }
 
     public SharedServer sharedServer() { return sharedServer; }
     public KafkaConfig config() { return sharedServer.brokerConfig(); }
@@ -38,6 +38,7 @@ public class BrokerServer implements KafkaBroker {
     public KRaftMetadataCache metadataCache() { return broker.metadataCache(); }
     public KafkaApis dataPlaneRequestProcessor() { return broker.apis(); }
     public GroupCoordinator groupCoordinator() { return broker.groupCoordinator(); }
+    public BrokerLifecycleManager lifecycleManager() { return broker.lifecycleManager(); }
     public LogManager logManager() { return broker.logManager(); }
     public ReplicaManager replicaManager() { return broker.replicaManager(); }
 

@@ -7,12 +7,14 @@ import java.io.File;
 import java.util.Map;
 import java.util.Optional;
 import java.util.Properties;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
 import java.util.function.Function;
 import kafka.cluster.Partition;
 import kafka.log.LogManager;
 import kafka.log.UnifiedLog;
 import kafka.network.SocketServer;
+import kafka.server.BrokerLifecycleManager;
 import kafka.server.KafkaApis;
 import kafka.server.KafkaConfig;
 import kafka.server.ReplicaManager;
@@ -100,6 +102,11 @@ public final class PykraftBroker {
 
     public SocketServer socketServer() {
         return part(SocketServer.class, Map.of("boundPort", arguments -> port, "config", arguments -> config));
+    }
+
+    /** `start` returns only when the broker is unfenced. */
+    public BrokerLifecycleManager lifecycleManager() {
+        return part(BrokerLifecycleManager.class, Map.of("initialUnfenceFuture", arguments -> CompletableFuture.completedFuture(null)));
     }
 
     public KafkaApis apis() {
