@@ -19,6 +19,7 @@ from pykraft.broker.storage.record_batch import split_batches, stamped
 from pykraft.broker.storage.replica_log import SimulatedLog, Storage
 from pykraft.controller.errors import ApiError
 from pykraft.controller.releases import Release
+from pykraft.controller.topic_names import INTERNAL_TOPICS
 from pykraft.image.model import NO_LEADER, PartitionRegistration
 from pykraft.log.batch import check_crc, read_header
 from pykraft.protocol.errors import ErrorCode
@@ -26,6 +27,9 @@ from pykraft.protocol.messages import alter_partition_response
 from pykraft.protocol.messages.fetch_request import FetchPartition
 from pykraft.protocol.messages.fetch_response import EpochEndOffset, PartitionData
 
+INTERNAL_SEGMENT_BYTES_MAX: Final = 256 * 1024
+"""The active segment is never compacted, and Kafka's 100 MiB for each partition would fill a broker's memory."""
+_DEFAULT_CONFIG: Final = LogConfig()
 _NOT_ATTEMPTED: Final = (ErrorCode.OPERATION_NOT_ATTEMPTED, ErrorCode.INELIGIBLE_REPLICA)
 """AlterPartition errors after which the ISR is known to be unchanged."""
 _OUTDATED: Final = (
@@ -102,8 +106,8 @@ class SimulatedPartition:
 
     def __init__(self, host: ReplicaHost, topic: str, index: int, state: PartitionRegistration) -> None:
         self.topic, self.index, self.state = topic, index, state
-        self.config = LogConfig()
         self.log = SimulatedLog(host.storage)
+        self.configure(_DEFAULT_CONFIG)
         self.followers: dict[int, Follower] = {}
         self.proposed: dict[int, int] | None = None
         self.awaits_metadata = False
@@ -124,6 +128,13 @@ class SimulatedPartition:
     def is_committing(self) -> bool:
         """Whether the leader's high watermark is still behind the start of its epoch, and so may be outdated."""
         return self.log.high_watermark < self._epoch_start_offset
+
+    def configure(self, config: LogConfig) -> None:
+        """Apply the topic's configs."""
+        self.config, segments = config, self.log.segments
+        segments.bytes_max, segments.span_ms = config.segment_bytes, config.segment_ms
+        if self.topic in INTERNAL_TOPICS:
+            segments.bytes_max = min(segments.bytes_max, INTERNAL_SEGMENT_BYTES_MAX)
 
     def update(self, state: PartitionRegistration) -> None:
         """Apply the partition's state from the metadata, unless a later one is known."""
@@ -217,9 +228,13 @@ class SimulatedPartition:
         offset = self.log.high_watermark if offset == -1 else offset
         if not 0 <= offset <= self.log.high_watermark:
             raise ApiError(ErrorCode.OFFSET_OUT_OF_RANGE, f"The offset {offset} for partition {self} is not valid")
+        self.delete_before(offset)
+        return offset
+
+    def delete_before(self, offset: int) -> None:
+        """Advance the leader's log start offset, which its followers then take over."""
         self.log.delete_before(offset)
         self._notify()
-        return offset
 
     def divergence(self, wanted: FetchPartition) -> EpochEndOffset | None:
         """Return where the fetcher's log has to be truncated, if it differs. Raises ApiError OFFSET_OUT_OF_RANGE."""

@@ -189,7 +189,7 @@ class ReplicaManager:
             replica = self.partitions[key] = SimulatedPartition(self, topic, key.partition, state)
         before = replica.state
         if config is not None and config != replica.config:
-            replica.config = config
+            replica.configure(config)
             self.check_isr_by(replica, -math.inf)  # A lower min.insync.replicas may free the high watermark.
         if key not in self._failed:
             replica.update(state)

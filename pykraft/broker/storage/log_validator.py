@@ -49,6 +49,15 @@ class LogConfig(NamedTuple):
     segment_bytes: int = 1 << 30
     compression: Compression | None = None
     """None keeps the producer's."""
+    segment_ms: int = 604_800_000
+    """For a compacted topic, at most its `max_compaction_lag_ms`."""
+    retention_ms: int = 604_800_000
+    retention_bytes: int = -1
+    """Both are negative for no limit, which includes a cleanup.policy without `delete`."""
+    delete_retention_ms: int = 86_400_000
+    min_compaction_lag_ms: int = 0
+    max_compaction_lag_ms: int = _UNLIMITED_MS
+    min_dirty_ratio: float = 0.5
 
     @classmethod
     def of(cls, configs: Mapping[str, str]) -> LogConfig:
@@ -71,6 +80,13 @@ class LogConfig(NamedTuple):
             policies != {"compact"},
             number("internal.segment.bytes" if configs.get("internal.segment.bytes") else "segment.bytes"),
             _COMPRESSION_TYPES.get(trim(configs["compression.type"]).lower()),
+            min(number("segment.ms"), number("max.compaction.lag.ms") if "compact" in policies else _UNLIMITED_MS),
+            number("retention.ms") if "delete" in policies else -1,
+            number("retention.bytes") if "delete" in policies else -1,
+            number("delete.retention.ms"),
+            number("min.compaction.lag.ms"),
+            number("max.compaction.lag.ms"),
+            float(trim(configs["min.cleanable.dirty.ratio"]).rstrip("dDfF")),
         )
 
 

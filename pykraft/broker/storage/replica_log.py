@@ -5,15 +5,18 @@ Sources: UnifiedLog.scala, LeaderEpochFileCache.java.
 
 from __future__ import annotations
 
+import time
 from array import array
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
+from itertools import accumulate
 
 import msgspec
 
 from pykraft.broker.storage.producer_state import ProducerStates
 from pykraft.broker.storage.record_batch import Record, decode_records
+from pykraft.broker.storage.segments import Segment, Segments
 from pykraft.log.batch import BatchHeader, read_header
 
 
@@ -26,23 +29,28 @@ class EpochStart(msgspec.Struct, frozen=True, gc=False):
 
 @dataclass(slots=True)
 class Storage:
-    """Counts the bytes in all logs of a broker."""
+    """Counts the bytes in all logs of a broker, and tells the time since 1970 at which they are written."""
 
     used_bytes: int = 0
+    wall_time_ms: Callable[[], int] = lambda: time.time_ns() // 1_000_000
 
 
 class SimulatedLog:
-    """A replica's log, from `start_offset` to `end_offset`. Records before `high_watermark` are committed."""
+    """A replica's log, from `start_offset` to `end_offset`. Records before `high_watermark` are committed.
+
+    Compaction leaves gaps in the offsets, inside batches and between them, but never at the end.
+    """
 
     def __init__(self, storage: Storage) -> None:
         self.start_offset = self.end_offset = self.high_watermark = self.size_bytes = 0
         self.producers = ProducerStates()
+        self.segments = Segments(storage.wall_time_ms)
         self._storage = storage
         self._batches: list[bytes] = []
         self._next_offsets = array("q")
         """The offset after each batch."""
         self._positions = array("q", [0])
-        """The number of bytes that were appended before each batch, and at the end in all."""
+        """Where each batch begins, and where the last one ends, in bytes from any origin."""
         self._epochs: list[EpochStart] = []
 
     # -- reading -------------------------------------------------------------------------------------------------
@@ -60,6 +68,10 @@ class SimulatedLog:
         """Yield the batches from the one that contains `offset` to the last one that ends by `end_offset`."""
         for index in range(self._index(offset), self._index(end_offset)):
             yield self._batches[index]
+
+    def headers(self, offset: int, end_offset: int) -> Iterator[BatchHeader]:
+        """Yield the headers of `batches`."""
+        return map(read_header, self.batches(offset, end_offset))
 
     def read(self, offset: int, end_offset: int, bytes_max: int, *, has_one_batch: bool) -> bytes:
         """Return `batches`, cut off at `bytes_max` even inside a batch, as Kafka does.
@@ -138,6 +150,7 @@ class SimulatedLog:
         """Append a batch that has its offsets and leader epoch; `header` saves reading it again."""
         header = header or read_header(batch)
         self.begin_epoch(header.leader_epoch, header.base_offset)
+        self.segments.add(header, len(batch))
         self.producers.add(header)
         self.end_offset = header.next_offset
         self._batches.append(batch)
@@ -155,6 +168,16 @@ class SimulatedLog:
         self.high_watermark = min(self.high_watermark, self.end_offset)
         self._epochs = [each for each in self._epochs if each.offset < self.end_offset]
         self.producers.truncate(self.end_offset, map(read_header, self._batches))
+        self._truncate_segments()
+
+    def _truncate_segments(self) -> None:
+        segments, active = self.segments, []
+        index = segments.index(self.end_offset)
+        if self._batches:
+            last = segments.all[index]
+            active = [Segment.of(last.base_offset, self.headers(last.base_offset, self.end_offset), last)]
+        segments.replace(index if active else 0, len(segments.all), active)
+        segments.cleaned_offset = min(segments.cleaned_offset, active[0].base_offset if active else 0)
 
     def restart_at(self, offset: int) -> None:
         """Remove everything, and continue at an offset."""
@@ -169,8 +192,27 @@ class SimulatedLog:
             removed = self._index(offset)
             self._grow(self._positions[0] - self._positions[removed])
             del self._batches[:removed], self._next_offsets[:removed], self._positions[:removed]
+            self.segments.replace(0, self.segments.index(offset) if self._batches else len(self.segments.all))
             if epoch >= 0:
                 self._epochs = [EpochStart(epoch, offset), *(each for each in self._epochs if each.epoch > epoch)]
+
+    def split_segment(self, offset: int) -> None:
+        """Let a segment begin at an offset between two batches, or an empty one at the end."""
+        segments = self.segments
+        index = segments.index(offset)
+        if segments.all and (whole := segments.all[index]).base_offset < offset:
+            end_offset = segments.all[index + 1].base_offset if index + 1 < len(segments.all) else self.end_offset
+            parts = (whole.base_offset, offset), (offset, end_offset)
+            segments.replace(index, index + 1, [Segment.of(each[0], self.headers(*each), whole) for each in parts])
+
+    def replace_before(self, offset: int, batches: Sequence[bytes], next_offsets: Sequence[int]) -> None:
+        """Put compacted batches, each with the offset after it, in the place of the batches before an offset."""
+        replaced = self._index(offset)
+        # The positions of the later batches stay, so the first position may be negative.
+        first_position = self._positions[replaced] - sum(map(len, batches))
+        self._grow(self._positions[0] - first_position)
+        self._batches[:replaced], self._next_offsets[:replaced] = batches, array("q", next_offsets)
+        self._positions[: replaced + 1] = array("q", accumulate(map(len, batches), initial=first_position))
 
     def _grow(self, size: int) -> None:
         self.size_bytes += size

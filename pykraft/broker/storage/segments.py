@@ -1,0 +1,93 @@
+"""Where Kafka would begin a new file in a log: compaction and retention work on whole segments; no IO.
+
+Sources: LogSegment.java, LogSegments.java.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Callable, Iterable
+
+import msgspec
+
+from pykraft.log.batch import BatchHeader
+
+
+class Segment(msgspec.Struct, gc=False):
+    """The batches from `base_offset` to the next segment. Times are since 1970, and -1 for none."""
+
+    base_offset: int
+    size_bytes: int = 0
+    first_ms: int = -1
+    """The largest timestamp of the first batch."""
+    largest_ms: int = -1
+    created_ms: int = -1
+    modified_ms: int = -1
+    """Stands for the time of the file: the timestamp of the last batch, or without one the time of its append."""
+
+    @classmethod
+    def of(cls, base_offset: int, batches: Iterable[BatchHeader], like: Segment) -> Segment:
+        """Return a segment of these batches, with the times that the file of another one has."""
+        segment = cls(base_offset, created_ms=like.created_ms, modified_ms=like.modified_ms)
+        for each in batches:
+            if not segment.size_bytes:
+                segment.first_ms = each.max_timestamp_ms
+            segment.size_bytes += each.size
+            segment.largest_ms = max(segment.largest_ms, each.max_timestamp_ms)
+        return segment
+
+    @property
+    def latest_ms(self) -> int:
+        """The time from which the segment's age counts."""
+        return self.largest_ms if self.largest_ms >= 0 else self.modified_ms
+
+
+class Segments:
+    """The segments of a log, oldest first in `all`. The last one is active; a log without batches may have none.
+
+    A segment ends before the batch that would take it past `bytes_max`, or its timestamps past `span_ms`, and then
+    `on_roll` is called. `cleaned_offset` is the end of the compacted part. `version` grows with each change but an
+    append.
+    """
+
+    __slots__ = ("_wall_time_ms", "all", "bytes_max", "cleaned_offset", "on_roll", "span_ms", "version")
+
+    def __init__(self, wall_time_ms: Callable[[], int]) -> None:
+        self.all: list[Segment] = []
+        self.bytes_max = self.span_ms = 2**63
+        self.on_roll: Callable[[], object] | None = None
+        self.cleaned_offset = self.version = 0
+        self._wall_time_ms = wall_time_ms
+
+    def index(self, offset: int) -> int:
+        """Return the position of the segment that has an offset; 0 for an offset before all."""
+        return max(0, bisect_right(self.all, offset, key=lambda each: each.base_offset) - 1)
+
+    def add(self, batch: BatchHeader, size_bytes: int) -> None:
+        """Count a batch that is appended."""
+        time_ms, active = batch.max_timestamp_ms, self.all[-1] if self.all else None
+        if (
+            active is None
+            or not 0 < active.size_bytes <= self.bytes_max - size_bytes
+            or (time_ms - active.first_ms if active.first_ms >= 0 else self._wall_time_ms() - active.created_ms)
+            > self.span_ms
+        ):
+            active = self._roll(batch)
+        active.size_bytes += size_bytes
+        if time_ms > active.largest_ms:
+            active.largest_ms = time_ms
+        active.modified_ms = time_ms if time_ms >= 0 else self._wall_time_ms()
+
+    def _roll(self, batch: BatchHeader) -> Segment:
+        if not self.all or self.all[-1].size_bytes:
+            self.all.append(Segment(batch.base_offset))
+            if self.on_roll is not None and len(self.all) > 1:
+                self.on_roll()
+        active = self.all[-1]
+        active.first_ms, active.created_ms = batch.max_timestamp_ms, self._wall_time_ms()
+        return active
+
+    def replace(self, start: int, end: int, segments: Iterable[Segment] = ()) -> None:
+        """Put other segments, or none, in the place of those from position `start` to before `end`."""
+        self.all[start:end] = segments
+        self.version += 1
