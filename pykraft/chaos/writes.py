@@ -75,12 +75,21 @@ class Attempt:
     was_abandoned: bool = False
 
 
+class _Sequence(NamedTuple):
+    """What a broker recognizes a retry by; -1 without idempotence."""
+
+    producer_id: int
+    epoch: int
+    number: int
+
+
 class _Stored(NamedTuple):
     base_offset: int
     next_offset: int
     leader_epoch: int
     crc: int
     records: Fingerprints
+    first: _Sequence
 
 
 class _Send(NamedTuple):
@@ -140,7 +149,9 @@ class PartitionWrites:
                 records = self.fingerprints(batch)
             except ApiError:
                 continue  # Its attempt was left out, too.
-            stored.append(_Stored(header.base_offset, header.next_offset, header.leader_epoch, header.crc, records))
+            first = _Sequence(header.producer_id, header.producer_epoch, header.base_sequence)
+            offsets = header.base_offset, header.next_offset
+            stored.append(_Stored(*offsets, header.leader_epoch, header.crc, records, first))
         self._end_offset, self._followed_s = log.end_offset, now_s
         self._decoded.clear()
 
@@ -217,11 +228,16 @@ class PartitionWrites:
         reason = f"a Produce request got {failed.error}"
         meant = _times_meant(sends)
         for offset in copies[meant:]:
-            what = f"{{records}} {{were}} stored again by a retry, after {reason}"
-            yield self._evidence("duplicated", what, advice, failed, offset, _BREAK_REQUESTS)
+            how, cause = _explain_duplicate(self._sequence(copies[0]), self._sequence(offset))
+            what = f"{{records}} {{were}} stored again by a retry{how}, after {reason}"
+            yield self._evidence("duplicated", what, cause or advice, failed, offset, _BREAK_REQUESTS)
         if meant == 1 and order.was_overtaken(first, {each.peer for each in own}, copies[0]):
             what = f"{{records}} {{were}} stored behind later ones by a retry, after {reason}"
             yield self._evidence("reordered", what, advice, failed, copies[0], _BREAK_REQUESTS)
+
+    def _sequence(self, offset: int) -> _Sequence:
+        batch = self._stored[bisect_right(self._stored, offset, key=lambda each: each.base_offset) - 1]
+        return batch.first._replace(number=batch.first.number + offset - batch.base_offset)
 
     def _evidence(
         self, kind: Kind, what: str, advice: str, attempt: Attempt, offset: int, suspects: tuple[str, ...]
@@ -235,6 +251,17 @@ class PartitionWrites:
 def _has(log: Log, stored: _Stored) -> bool:
     header = next(map(read_header, log.batches(stored.base_offset, stored.next_offset)), None)
     return header is not None and (header.base_offset, header.leader_epoch, header.crc) == (stored[0], *stored[2:4])
+
+
+def _explain_duplicate(first: _Sequence, again: _Sequence) -> tuple[str, str | None]:
+    """Return the words for the producer epochs of two copies, and the advice if the application is not the cause."""
+    if first.producer_id < 0 or first.producer_id != again.producer_id:
+        return "", None
+    if first.epoch != again.epoch:
+        cause = "the client raised its epoch, and no broker recognizes a retry across epochs: use transactions"
+        return f" in producer epoch {again.epoch}, and first in epoch {first.epoch}", cause
+    cause = "the broker should have recognized the sequence number: report this as a fault of pykraft"
+    return f" in the same producer epoch {first.epoch}", cause if first.number == again.number else None
 
 
 def _times_meant(sends: list[_Send]) -> int:

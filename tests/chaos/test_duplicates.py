@@ -1,0 +1,48 @@
+"""The verdict on an idempotent producer's duplicates names their producer epochs, and blames who caused them."""
+
+import pytest
+
+from pykraft.broker.storage.producer_state import ProducerStates
+from pykraft.chaos.schedule import Schedule
+from pykraft.testing import cluster
+from tests.chaos.wire import send
+from tests.clients.raw_records import batch, produce_request
+
+pytestmark = pytest.mark.integration
+
+
+@pytest.fixture(autouse=True)
+def no_wait_for_clients(monkeypatch):
+    monkeypatch.setattr("pykraft.testing.chaos_run.RESUME_S", 0)
+
+
+def findings(retry):
+    """Store a record whose response is an error, and send it again as the producer (id, epoch, sequence) `retry`."""
+    with cluster(1, broker_session_timeout_ms=600_000) as c:
+        c.create_topic("t")
+        with c.chaos(schedule=Schedule("calm", "", 0.0, ()), allow=["duplicated"]) as run:
+            c.on("Produce", error="NOT_ENOUGH_REPLICAS_AFTER_APPEND")
+            for producer in (7, 0, 0), retry:
+                send(c.broker(1), produce_request("t", batch(b"a", producer=producer, timestamps_ms=[1])), 9)
+            run.wait()
+    return run.report.allowed
+
+
+def test_a_retry_in_a_higher_epoch_is_the_clients_doing():
+    """librdkafka does so after NOT_ENOUGH_REPLICAS_AFTER_APPEND and OUT_OF_ORDER_SEQUENCE_NUMBER."""
+    [found] = findings((7, 1, 0))
+    assert "epoch 1, and first in epoch 0" in found.what
+    assert "pykraft" not in found.advice
+
+
+def test_a_retry_with_a_new_sequence_number_is_the_applications_doing():
+    [found] = findings((7, 0, 1))
+    assert "same producer epoch 0" in found.what
+    assert "pykraft" not in found.advice
+
+
+def test_only_a_broker_that_misses_a_retry_is_blamed(monkeypatch):
+    assert findings((7, 0, 0)) == []
+    monkeypatch.setattr(ProducerStates, "check", lambda *_, **__: None)
+    [found] = findings((7, 0, 0))
+    assert "pykraft" in found.advice
