@@ -89,6 +89,18 @@ def test_writes_and_new_topics_do_not_touch_idle_partitions(target, monkeypatch)
     assert max(sum(len(topic.partitions) for topic in each.topics) for each in sent) <= 2
 
 
+def test_the_return_of_a_broker_examines_each_partition_only_a_few_times(target, monkeypatch):
+    c, partitions, examined = target.handle, 600, Counter()
+    c.create_topic("t", partitions=partitions, replication_factor=3)
+    c.broker(3).shut_down(DEADLINE_S)
+    for name in "available_bytes", "result":
+        method = getattr(PartitionRead, name)
+        monkeypatch.setattr(PartitionRead, name, lambda *a, m=method, **k: examined.update([m]) or m(*a, **k))
+    c.broker(3).start()
+    c.wait(lambda image: all(len(each.isr) == 3 for each in image.topics_by_name["t"].partitions.values()), DEADLINE_S)
+    assert partitions <= examined.total() <= 40 * partitions
+
+
 def test_replicas_share_their_batches_and_a_deleted_topic_frees_them(target):
     def used_mb():
         target.handle.journal.clear()
