@@ -437,6 +437,25 @@ class Release(NamedTuple):
         return self >= (4, 0)
 
     @property
+    def verifies_transactions(self) -> bool:
+        """Whether a leader has the coordinator confirm a transaction before its first batch (KIP-890).
+
+        Source: AddPartitionsToTxnManager.scala.
+        """
+        return self >= (3, 6)
+
+    @property
+    def has_abortable_transactions(self) -> bool:
+        """Whether a failed verification is TRANSACTION_ABORTABLE, not INVALID_TXN_STATE. Source: Errors.java."""
+        return self >= (3, 8)
+
+    @property
+    def verifies_each_producer_epoch(self) -> bool:
+        """Whether a leader rejects an old producer epoch before the verification, and has a new one verified even
+        within an open transaction. Source: UnifiedLog.maybeStartTransactionVerification."""
+        return self >= (4, 0)
+
+    @property
     def commits_only_with_min_isr(self) -> bool:
         """Whether a broker's high watermark stands still below min.insync.replicas, which then counts as at most the
         replication factor (KIP-966). Source: Partition.scala."""

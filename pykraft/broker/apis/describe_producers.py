@@ -1,10 +1,9 @@
-"""DescribeProducers (61): the idempotent producers of a replica. Source: ReplicaManager.activeProducerState."""
+"""DescribeProducers (61): a replica's producers and their open transactions. Source: UnifiedLog.activeProducers."""
 
 from __future__ import annotations
 
 from pykraft.broker.context import ClientContext
 from pykraft.broker.registry import handles
-from pykraft.broker.storage.producer_state import last_sequence
 from pykraft.controller.authorizer import AclOperation
 from pykraft.controller.errors import ApiError
 from pykraft.controller.topic_names import topic_name_problem
@@ -34,13 +33,16 @@ async def handle(context: ClientContext, request: DescribeProducersRequestData) 
             if (problem := topic_name_problem(topic)) is not None:
                 raise ApiError(ErrorCode.INVALID_TOPIC_EXCEPTION, problem)
             context.check_topic_operation(AclOperation.READ, topic)
-            batches = context.services.replicas.find(topic, index).log.producers.latest
+            known = context.services.replicas.find(topic, index).log.producers
         except ApiError as error:
             return m.PartitionResponse(index, error.code)
         producers = [
-            m.ProducerState(each.producer_id, each.producer_epoch, last_sequence(each), each.max_timestamp_ms, -1)
-            for each in batches
-        ]
+            m.ProducerState(
+                producer_id, each.epoch, each.last_sequence, each.last.max_timestamp_ms, each.coordinator_epoch,
+                known.transactions.open.get(producer_id, -1),
+            )
+            for producer_id, each in known.by_id.items()
+        ]  # fmt: skip
         return m.PartitionResponse(index, active_producers=producers)
 
     return m.DescribeProducersResponseData(

@@ -26,6 +26,7 @@ _SINCE: Final = {
     _LATEST: 1, _EARLIEST: 1, _MAX_TIMESTAMP: 7, _EARLIEST_LOCAL: 8, _LATEST_TIERED: 9, _EARLIEST_PENDING_UPLOAD: 11,
 }  # fmt: skip
 """The first version with each special timestamp."""
+_READ_COMMITTED: Final = 1
 _CONSUMER_ID: Final = -1
 _DEBUGGER_ID: Final = -2
 """The replica id with which tools read the offsets of a follower."""
@@ -64,7 +65,7 @@ async def handle(context: ClientContext, request: ListOffsetsRequestData) -> m.L
             replica = context.services.replicas.find(topic, index)
             check = replica.check_epoch if request.replica_id == _DEBUGGER_ID else replica.check_leader
             check(wanted.current_leader_epoch)
-            timestamp_ms, offset, epoch = _find(replica, wanted.timestamp, request.replica_id == _CONSUMER_ID)
+            timestamp_ms, offset, epoch = _find(replica, wanted.timestamp, request)
         except ApiError as error:
             code = error.code
             if code is ErrorCode.OFFSET_NOT_AVAILABLE and context.api_version < _OFFSET_NOT_AVAILABLE_SINCE:
@@ -81,10 +82,12 @@ async def handle(context: ClientContext, request: ListOffsetsRequestData) -> m.L
     )
 
 
-def _find(replica: SimulatedPartition, timestamp: int, is_consumer: bool) -> tuple[int, int, int]:
+def _find(replica: SimulatedPartition, timestamp: int, request: ListOffsetsRequestData) -> tuple[int, int, int]:
     """Return a timestamp, an offset and its leader epoch. Raises ApiError."""
-    records = replica.log
+    records, is_consumer = replica.log, request.replica_id == _CONSUMER_ID
     end_offset = records.high_watermark if is_consumer else records.end_offset
+    if is_consumer and request.isolation_level == _READ_COMMITTED:
+        end_offset = records.last_stable_offset
     if timestamp in (_EARLIEST, _EARLIEST_LOCAL):
         return -1, records.start_offset, records.epoch_at(records.start_offset)
     if timestamp >= 0 or timestamp == _MAX_TIMESTAMP:

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from pykraft.broker.replication.throttle import ReplicationThrottle
 from pykraft.broker.storage.log_validator import LogConfig, validate
-from pykraft.broker.storage.record_batch import split_batches, stamped
+from pykraft.broker.storage.record_batch import Marker, encode_marker, split_batches, stamped
 from pykraft.broker.storage.replica_log import SimulatedLog, Storage
 from pykraft.controller.errors import ApiError
 from pykraft.controller.releases import Release
@@ -186,8 +186,31 @@ class SimulatedPartition:
 
     # -- the leader's log ----------------------------------------------------------------------------------------
 
-    def append(self, batch: bytes, *, needs_min_isr: bool) -> Appended:
-        """Append a producer's batch; a repeated batch gets its first offsets. Raises ApiError."""
+    def append(self, batch: bytes, *, needs_min_isr: bool, is_from_client: bool = True) -> Appended:
+        """Append a batch. A client's has sequence numbers, and gets its first offsets if repeated. Raises ApiError."""
+        self._check_writable(needs_min_isr=needs_min_isr)
+        now_ms = self._host.wall_time_ms()
+        log, append_time_ms, name = self.log, now_ms if self.config.has_log_append_time else -1, str(self)
+        batch = validate(batch, self.config, name, now_ms)
+        header = read_header(batch)
+        if not is_from_client:
+            log.producers.check_epoch(header.producer_id, header.producer_epoch, name)
+        elif (stored := log.producers.check(header, name)) is not None:
+            return Appended(stored.base_offset, stored.next_offset, stored.max_timestamp_ms)
+        self._host.check_room(self.topic, len(batch))
+        return Appended(log.end_offset, self._store(batch), append_time_ms)
+
+    def append_marker(self, marker: Marker, *, bumps_epoch: bool = False) -> int:
+        """Append a transaction's marker, even if the broker is full, and return its end offset. Raises ApiError.
+
+        A coordinator `bumps_epoch` at the end of each transaction in version 2 of the protocol (KIP-890).
+        """
+        self._check_writable(needs_min_isr=True)
+        self.log.producers.check_marker(marker, str(self), bumps_epoch=bumps_epoch)
+        now_ms = self._host.wall_time_ms()
+        return self._store(encode_marker(marker, now_ms, is_append_time=self.config.has_log_append_time))
+
+    def _check_writable(self, *, needs_min_isr: bool) -> None:
         self.check_leader()
         if needs_min_isr and len(self.state.isr) < self._min_isr:
             raise ApiError(
@@ -195,22 +218,19 @@ class SimulatedPartition:
                 f"The size of the current ISR {list(self.state.isr)} is insufficient to satisfy the min.isr requirement"
                 f" of {self._min_isr} for partition {self}",
             )
-        now_ms = self._host.wall_time_ms()
-        log, append_time_ms, name = self.log, now_ms if self.config.has_log_append_time else -1, str(self)
-        batch = validate(batch, self.config, name, now_ms)
-        stored = log.producers.check(read_header(batch), name)
-        if stored is not None:
-            return Appended(stored.base_offset, stored.next_offset, stored.max_timestamp_ms)
-        self._host.check_room(self.topic, len(batch))
-        base_offset = log.end_offset
+
+    def _store(self, batch: bytes) -> int:
+        """Append a valid batch, and return its end offset."""
+        log = self.log
         for follower in self.followers.values():
             self._note_caught_up(follower)
-        log.append(stamped(batch, base_offset, self.state.leader_epoch))
+        log.append(stamped(batch, log.end_offset, self.state.leader_epoch))
+        end_offset = log.end_offset  # A watcher may append more.
         if self.followers:
             self._host.check_isr_by(self, self._host.now_s() + self._host.lag_time_max_s / 2)
         self.advance()
         self._notify()
-        return Appended(base_offset, log.end_offset, append_time_ms)
+        return end_offset
 
     def commit_result(self, end_offset: int) -> ErrorCode | None:
         """Return the result of an append with acks=all, or None while it is not replicated."""

@@ -11,6 +11,7 @@ from typing import Final, NamedTuple
 from pykraft.broker.replication.partition import Presence, SimulatedPartition
 from pykraft.broker.replication.replica_manager import ReplicaManager
 from pykraft.broker.storage.compression import Compression
+from pykraft.broker.storage.replica_log import SimulatedLog
 from pykraft.controller.errors import ApiError
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import fetch_response as m
@@ -41,6 +42,12 @@ class Fetcher(NamedTuple):
     rack: str = ""
     is_read_committed: bool = False
     access: object = None
+
+    def end_offset(self, log: SimulatedLog) -> int:
+        """Return the offset up to which the sender may read."""
+        if self.follower_id >= 0:
+            return log.end_offset
+        return log.last_stable_offset if self.is_read_committed else log.high_watermark
 
 
 def rejected(index: int, code: int) -> m.PartitionData:
@@ -152,7 +159,7 @@ class PartitionRead:
         log = replica.log
         if follower_id >= 0 and 0 <= wanted.log_start_offset < log.start_offset:
             return None
-        end_offset = log.high_watermark if follower_id < 0 else log.end_offset
+        end_offset = fetcher.end_offset(log)
         if wanted.fetch_offset >= end_offset or replica.throttles(follower_id):
             return 0
         return log.readable_bytes(wanted.fetch_offset, end_offset, wanted.partition_max_bytes)
@@ -170,20 +177,23 @@ class PartitionRead:
             return self._rejected(error.code, fetcher)
         log = replica.log
         result = m.PartitionData(
-            wanted.partition, 0, log.high_watermark, log.high_watermark, log.start_offset, aborted_transactions=None,
-            preferred_read_replica=self._preferred, records=b"",
+            wanted.partition, 0, log.high_watermark, log.last_stable_offset, log.start_offset,
+            aborted_transactions=None, preferred_read_replica=self._preferred, records=b"",
         )  # fmt: skip
         if divergence is not None:
             result.diverging_epoch = divergence
         elif self._preferred < 0:
             if fetcher.is_read_committed:
                 result.aborted_transactions = []
-            end_offset = log.high_watermark if follower_id < 0 else log.end_offset
+            end_offset = fetcher.end_offset(log)
             if wanted.fetch_offset < end_offset and not replica.throttles(follower_id):
                 if wanted.partition_max_bytes < 0:
                     return self._rejected(ErrorCode.UNKNOWN_SERVER_ERROR, fetcher)
                 bytes_max = min(bytes_max, wanted.partition_max_bytes)
                 result.records = log.read(wanted.fetch_offset, end_offset, bytes_max, has_one_batch=is_first)
+                if fetcher.is_read_committed and follower_id < 0:
+                    aborted = log.aborted_transactions(wanted.fetch_offset, len(result.records))
+                    result.aborted_transactions = [m.AbortedTransaction(t.producer_id, t.first_offset) for t in aborted]
         return result
 
     def _rejected(self, code: ErrorCode, fetcher: Fetcher) -> m.PartitionData:
@@ -218,4 +228,4 @@ class PartitionRead:
             return False
         if follower_id >= 0:
             return self.wanted.fetch_offset >= replica.log.end_offset and follower_id in replica.state.isr
-        return self.wanted.fetch_offset >= replica.log.high_watermark and not (fetcher.rack and replica.is_leader)
+        return self.wanted.fetch_offset >= fetcher.end_offset(replica.log) and not (fetcher.rack and replica.is_leader)

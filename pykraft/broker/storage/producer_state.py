@@ -1,22 +1,26 @@
-"""The latest batches of each idempotent producer in a log; no IO.
+"""What a log knows of each idempotent or transactional producer, and what it therefore accepts next; no IO.
 
-Sources: ProducerStateEntry.java, ProducerAppendInfo.java.
+Sources: ProducerStateEntry.java, ProducerAppendInfo.java, VerificationStateEntry.java.
 """
 
 from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterable
+from dataclasses import dataclass, field
 from typing import Final
 
+from pykraft.broker.storage.record_batch import Marker, read_marker
+from pykraft.broker.storage.transaction_index import TransactionIndex
 from pykraft.controller.errors import ApiError
-from pykraft.log.batch import BatchHeader
+from pykraft.log.batch import CONTROL_ATTRIBUTE, TRANSACTIONAL_ATTRIBUTE, BatchHeader, read_header
 from pykraft.protocol.errors import ErrorCode
 
 BATCHES_KEPT: Final = 5
 """For each producer: that many requests may be in flight."""
 PRODUCERS_KEPT_MAX: Final = 100_000
 """For each log; the producer that has been idle longest is forgotten, as after producer.id.expiration.ms."""
+EPOCH_MAX: Final = 2**15 - 1
 _SEQUENCES: Final = 2**31
 
 
@@ -25,60 +29,164 @@ def last_sequence(batch: BatchHeader) -> int:
     return (batch.base_sequence + batch.last_offset_delta) % _SEQUENCES
 
 
-class ProducerStates:
-    """Detects duplicates and gaps. Followers keep the same state, so a retry at a new leader is detected too."""
+@dataclass(slots=True)
+class ProducerState:
+    """A producer. `batches` are its latest ones with data in this `epoch`; `last` is its last batch or marker."""
 
-    def __init__(self) -> None:
-        self._batches: dict[int, deque[BatchHeader]] = {}
+    epoch: int
+    last: BatchHeader
+    batches: deque[BatchHeader] = field(default_factory=lambda: deque(maxlen=BATCHES_KEPT))
+    coordinator_epoch: int = -1
 
     @property
-    def latest(self) -> list[BatchHeader]:
-        """The last batch of each producer."""
-        return [batches[-1] for batches in self._batches.values()]
+    def last_sequence(self) -> int:
+        """The sequence number of the last record in this epoch, -1 for none."""
+        return last_sequence(self.batches[-1]) if self.batches else -1
+
+
+@dataclass(slots=True, eq=False)
+class Verification:
+    """A producer's wait for its coordinator to confirm a transaction (KIP-890). The next marker makes it void.
+
+    `sequence` is the lowest that has waited in this `epoch`, which later batches must not overtake. `bumps_epoch` is
+    true in version 2 of the protocol.
+    """
+
+    epoch: int
+    sequence: int
+    bumps_epoch: bool
+
+
+class ProducerStates:
+    """Detects duplicates, gaps and fenced writers. Followers keep the same state, so a new leader detects them too."""
+
+    def __init__(self) -> None:
+        self.by_id: dict[int, ProducerState] = {}
+        """From the producer that has been idle longest to the latest."""
+        self.transactions = TransactionIndex()
+        self._verifications: dict[int, Verification] = {}
+
+    # -- what the leader accepts ---------------------------------------------------------------------------------
 
     def check(self, batch: BatchHeader, partition: str) -> BatchHeader | None:
-        """Return the stored batch that `batch` repeats, or None if it is the next one. Raises ApiError."""
-        known = self._batches.get(batch.producer_id)
-        if known is None:
-            return None  # As in Kafka, an unknown producer may begin with any sequence number.
-        last = known[-1]
-        if batch.producer_epoch < last.producer_epoch:
-            raise ApiError(
-                ErrorCode.INVALID_PRODUCER_EPOCH,
-                f"Epoch of producer {batch.producer_id} in {partition} is {batch.producer_epoch}, which is smaller than"
-                f" the last seen epoch {last.producer_epoch}",
-            )
-        expected = 0
-        if batch.producer_epoch == last.producer_epoch:
-            for each in known:
-                if (each.base_sequence, each.record_count) == (batch.base_sequence, batch.record_count):
-                    return each
-            expected = (last_sequence(last) + 1) % _SEQUENCES
-        if batch.base_sequence != expected:
+        """Return the stored batch that a client's `batch` repeats, or None if it is the next one. Raises ApiError."""
+        if batch.producer_id < 0:
+            return None
+        known, sequence = self.by_id.get(batch.producer_id), batch.base_sequence
+        expected = sequence  # As in Kafka, an unknown producer may begin with any sequence number.
+        if known is not None:
+            self.check_epoch(batch.producer_id, batch.producer_epoch, partition)
+            expected = 0
+            if batch.producer_epoch == known.epoch:
+                for each in known.batches:
+                    if each.base_sequence == sequence and each.last_offset_delta == batch.last_offset_delta:
+                        return each
+                expected = (known.last_sequence + 1) % _SEQUENCES
+        if (waiting := self._verifications.get(batch.producer_id)) is not None:
+            is_first = waiting.bumps_epoch and not (known and known.batches)
+            expected = 0 if is_first else waiting.sequence if sequence > waiting.sequence else expected
+        if sequence != expected:
             raise ApiError(
                 ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER,
                 f"Out of order sequence number for producer {batch.producer_id} in partition {partition}:"
-                f" {batch.base_sequence} (incoming seq. number), {expected} (expected seq. number)",
+                f" {sequence} (incoming seq. number), {expected} (expected seq. number)",
+            )
+        if batch.producer_id in self.transactions.open and not batch.attributes & TRANSACTIONAL_ATTRIBUTE:
+            raise ApiError(
+                ErrorCode.INVALID_TXN_STATE,
+                f"Expected transactional write from producer {batch.producer_id} in partition {partition}",
             )
         return None
 
-    def add(self, batch: BatchHeader) -> None:
-        """Remember a batch that was appended."""
-        if batch.producer_id < 0:
-            return
-        known = self._batches.pop(batch.producer_id, None)
-        if known is None or known[-1].producer_epoch != batch.producer_epoch:
-            known = deque(maxlen=BATCHES_KEPT)
-        known.append(batch)
-        self._batches[batch.producer_id] = known
-        if len(self._batches) > PRODUCERS_KEPT_MAX:
-            del self._batches[next(iter(self._batches))]
+    def check_epoch(self, producer_id: int, epoch: int, partition: str) -> None:
+        """Raise ApiError INVALID_PRODUCER_EPOCH if the log has a later epoch of the producer."""
+        if (known := self.by_id.get(producer_id)) is not None and epoch < known.epoch:
+            raise ApiError(
+                ErrorCode.INVALID_PRODUCER_EPOCH,
+                f"Epoch of producer {producer_id} in {partition} is {epoch}, which is smaller than the last seen epoch"
+                f" {known.epoch}",
+            )
 
-    def truncate(self, end_offset: int, remaining: Iterable[BatchHeader]) -> None:
+    def check_marker(self, marker: Marker, partition: str, *, bumps_epoch: bool) -> None:
+        """Raise ApiError for a late marker. If its coordinator `bumps_epoch`, it has a later epoch than its records."""
+        producer_id, epoch, _, coordinator_epoch = marker
+        self.check_epoch(producer_id, epoch, partition)
+        if (known := self.by_id.get(producer_id)) is None:
+            return
+        if bumps_epoch and epoch < EPOCH_MAX and self.is_in_transaction(producer_id, epoch):
+            raise ApiError(
+                ErrorCode.INVALID_PRODUCER_EPOCH,
+                f"The marker of producer {producer_id} in {partition} is from before the transaction of epoch {epoch}.",
+            )
+        if coordinator_epoch < known.coordinator_epoch:
+            raise ApiError(
+                ErrorCode.TRANSACTION_COORDINATOR_FENCED,
+                f"Invalid coordinator epoch for producerId {producer_id} in partition {partition}:"
+                f" {coordinator_epoch} (zombie), {known.coordinator_epoch} (current)",
+            )
+
+    def is_in_transaction(self, producer_id: int, epoch: int | None = None) -> bool:
+        """Return whether the producer has an open transaction, in `epoch` if that is given."""
+        known = self.by_id.get(producer_id)
+        return producer_id in self.transactions.open and (epoch is None or (known is not None and known.epoch == epoch))
+
+    def begin_verification(self, producer_id: int, epoch: int, sequence: int, *, bumps_epoch: bool) -> Verification:
+        """Note that the first batch of a transaction waits for the coordinator."""
+        waiting = self._verifications.setdefault(producer_id, Verification(epoch, sequence, bumps_epoch))
+        if epoch > waiting.epoch or (epoch == waiting.epoch and sequence < waiting.sequence):
+            waiting.epoch, waiting.sequence = epoch, sequence
+        if len(self._verifications) > PRODUCERS_KEPT_MAX:
+            del self._verifications[next(iter(self._verifications))]
+        return waiting
+
+    def is_current(self, producer_id: int, verification: Verification) -> bool:
+        """Return whether the producer has had no marker and no transactional batch since a verification began."""
+        return self._verifications.get(producer_id) is verification
+
+    # -- following the log ---------------------------------------------------------------------------------------
+
+    def add(self, header: BatchHeader, batch: bytes) -> None:
+        """Remember a batch that was appended."""
+        if (producer_id := header.producer_id) < 0:
+            return
+        marker = self._remember(header, batch)
+        if marker is not None:
+            self.transactions.end(producer_id, header.base_offset, is_aborted=not marker.is_commit)
+            waiting = self._verifications.get(producer_id)
+            if waiting is not None and not (waiting.bumps_epoch and waiting.epoch == marker.producer_epoch):
+                del self._verifications[producer_id]  # Otherwise it is for the transaction after this marker.
+        elif header.attributes & (TRANSACTIONAL_ATTRIBUTE | CONTROL_ATTRIBUTE) == TRANSACTIONAL_ATTRIBUTE:
+            self.transactions.open.setdefault(producer_id, header.base_offset)
+            self._verifications.pop(producer_id, None)
+
+    def _remember(self, header: BatchHeader, batch: bytes) -> Marker | None:
+        known = self.by_id.pop(header.producer_id, None) or ProducerState(header.producer_epoch, header)
+        if known.epoch != header.producer_epoch:
+            known.batches.clear()
+        known.epoch, known.last, self.by_id[header.producer_id] = header.producer_epoch, header, known
+        if len(self.by_id) > PRODUCERS_KEPT_MAX:
+            del self.by_id[next(iter(self.by_id))]
+        if not header.attributes & CONTROL_ATTRIBUTE:
+            known.batches.append(header)
+            return None
+        if (marker := read_marker(batch)) is not None:
+            known.coordinator_epoch = marker.coordinator_epoch
+        return marker
+
+    def truncate(self, end_offset: int, remaining: Iterable[bytes]) -> None:
         """Rebuild the state of the producers that have lost batches from the `remaining` batches of the log."""
-        affected = {each.producer_id for each in self.latest if each.next_offset > end_offset}
+        self.transactions.truncate(end_offset)
+        self._verifications.clear()
+        affected = {producer_id for producer_id, each in self.by_id.items() if each.last.next_offset > end_offset}
         for producer_id in affected:
-            del self._batches[producer_id]
+            del self.by_id[producer_id]
         for batch in remaining if affected else ():
-            if batch.producer_id in affected:
-                self.add(batch)
+            if (header := read_header(batch)).producer_id in affected:
+                self._remember(header, batch)
+
+    def expire(self, before_ms: int) -> None:
+        """Forget the producers without an open transaction whose last timestamp is at most `before_ms`."""
+        for producer_id, each in list(self.by_id.items()):
+            if each.last.max_timestamp_ms <= before_ms and producer_id not in self.transactions.open:
+                del self.by_id[producer_id]
+                self._verifications.pop(producer_id, None)

@@ -5,6 +5,7 @@ Unlike the batches of the metadata log in `pykraft.log.batch`, they have keys, t
 
 from __future__ import annotations
 
+import struct
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
@@ -14,12 +15,16 @@ from pykraft.broker.storage.compression import Compression, decompress
 from pykraft.controller.errors import ApiError
 from pykraft.log.batch import (
     COMPRESSION_MASK,
+    CONTROL_ATTRIBUTE,
     CRC_START,
     HEADER,
     HEADER_SIZE,
     LENGTH_OVERHEAD,
+    LOG_APPEND_TIME_ATTRIBUTE,
     MAGIC,
+    TRANSACTIONAL_ATTRIBUTE,
     BatchHeader,
+    ControlRecordType,
     read_header,
 )
 from pykraft.log_tools import batch_walk
@@ -30,6 +35,8 @@ RECORDS_READ_MAX: Final = 1_000_000
 """The number of records in a batch: the most that librdkafka can be told to send."""
 _TIMESTAMP_SPAN_MS: Final = 2**31
 """More than any delta that `summarize` reads."""
+_MARKER_KEY, _MARKER_VALUE = struct.Struct(">hh"), struct.Struct(">hi")
+"""A version, and then the type of the control record or the coordinator epoch."""
 
 
 class Record(NamedTuple):
@@ -41,15 +48,53 @@ class Record(NamedTuple):
     value: bytes | None
 
 
-def encode_batch(records: Sequence[tuple[bytes | None, bytes | None]], timestamp_ms: int) -> bytes:
-    """Build an uncompressed batch of (key, value) pairs, as a producer without idempotence does."""
+class Marker(NamedTuple):
+    """The control record that ends a producer's transaction in a partition. Source: EndTransactionMarker.java."""
+
+    producer_id: int
+    producer_epoch: int
+    is_commit: bool
+    coordinator_epoch: int
+
+
+def encode_batch(
+    records: Sequence[tuple[bytes | None, bytes | None]],
+    timestamp_ms: int,
+    producer: tuple[int, int] | None = None,
+    sequence: int = 0,
+) -> bytes:
+    """Build an uncompressed batch of (key, value) pairs; with a producer's id and epoch, a transactional one."""
+    if producer is None:
+        return _encode(records, timestamp_ms, 0, (-1, -1, -1))
+    return _encode(records, timestamp_ms, TRANSACTIONAL_ATTRIBUTE, (*producer, sequence))
+
+
+def encode_marker(marker: Marker, timestamp_ms: int, *, is_append_time: bool = False) -> bytes:
+    """Build the control batch of a marker."""
+    key = _MARKER_KEY.pack(0, ControlRecordType.COMMIT if marker.is_commit else ControlRecordType.ABORT)
+    record = key, _MARKER_VALUE.pack(0, marker.coordinator_epoch)
+    attributes = TRANSACTIONAL_ATTRIBUTE | CONTROL_ATTRIBUTE | (LOG_APPEND_TIME_ATTRIBUTE if is_append_time else 0)
+    return _encode([record], timestamp_ms, attributes, (marker.producer_id, marker.producer_epoch, -1))
+
+
+def read_marker(batch: bytes) -> Marker | None:
+    """Return the marker in a control batch that a broker has written; None if compaction has removed it."""
+    header = read_header(batch)
+    for _, _, key, value in read_records(header, batch[HEADER_SIZE:]):
+        is_commit = _MARKER_KEY.unpack_from(key or b"")[1] == ControlRecordType.COMMIT
+        return Marker(header.producer_id, header.producer_epoch, is_commit, _MARKER_VALUE.unpack_from(value or b"")[1])
+    return None
+
+
+def _encode(
+    records: Sequence[tuple[bytes | None, bytes | None]], time_ms: int, attributes: int, producer: tuple[int, int, int]
+) -> bytes:
     bodies = [
         b"\0\0" + varint(2 * delta) + _encode_bytes(key) + _encode_bytes(value) + b"\0"
         for delta, (key, value) in enumerate(records)
     ]
-    body = b"".join(map(_encode_bytes, bodies))
-    count = len(records)
-    return with_crc(BatchHeader(0, 0, -1, MAGIC, 0, 0, count - 1, timestamp_ms, timestamp_ms, -1, -1, -1, count), body)
+    header = BatchHeader(0, 0, -1, MAGIC, 0, attributes, len(records) - 1, time_ms, time_ms, *producer, len(records))
+    return with_crc(header, b"".join(map(_encode_bytes, bodies)))
 
 
 def _encode_bytes(data: bytes | None) -> bytes:

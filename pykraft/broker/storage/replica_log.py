@@ -11,13 +11,18 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import accumulate
+from typing import Final
 
 import msgspec
 
 from pykraft.broker.storage.producer_state import ProducerStates
 from pykraft.broker.storage.record_batch import Record, decode_records
 from pykraft.broker.storage.segments import Segment, Segments
+from pykraft.broker.storage.transaction_index import EndedTransaction
 from pykraft.log.batch import BatchHeader, read_header
+
+_INDEX_INTERVAL_BYTES: Final = 4096
+"""Kafka's default of index.interval.bytes."""
 
 
 class EpochStart(msgspec.Struct, frozen=True, gc=False):
@@ -63,6 +68,21 @@ class SimulatedLog:
         the start of the epoch before it.
         """
         return self._epochs[-1].epoch if self._epochs else -1
+
+    @property
+    def last_stable_offset(self) -> int:
+        """The offset before which every transaction has a committed marker."""
+        return max(self.start_offset, self.producers.transactions.stable_offset(self.high_watermark))
+
+    def aborted_transactions(self, offset: int, size: int) -> Iterator[EndedTransaction]:
+        """Yield the aborted transactions in `size` bytes from an offset on.
+
+        Like Kafka with its sparse index, this also yields those that begin a little later.
+        """
+        limit = self._positions[self._index(offset)] + size + _INDEX_INTERVAL_BYTES
+        last = bisect_left(self._positions, limit) - 1
+        end_offset = self._next_offsets[last] if last < len(self._batches) else self.end_offset
+        return self.producers.transactions.aborted(offset, end_offset)
 
     def batches(self, offset: int, end_offset: int) -> Iterator[bytes]:
         """Yield the batches from the one that contains `offset` to the last one that ends by `end_offset`."""
@@ -151,7 +171,7 @@ class SimulatedLog:
         header = header or read_header(batch)
         self.begin_epoch(header.leader_epoch, header.base_offset)
         self.segments.add(header, len(batch))
-        self.producers.add(header)
+        self.producers.add(header, batch)
         self.end_offset = header.next_offset
         self._batches.append(batch)
         self._next_offsets.append(self.end_offset)
@@ -167,7 +187,7 @@ class SimulatedLog:
         self.end_offset = self._next_offsets[-1] if self._batches else self.start_offset
         self.high_watermark = min(self.high_watermark, self.end_offset)
         self._epochs = [each for each in self._epochs if each.offset < self.end_offset]
-        self.producers.truncate(self.end_offset, map(read_header, self._batches))
+        self.producers.truncate(self.end_offset, self._batches)
         self._truncate_segments()
 
     def _truncate_segments(self) -> None:
@@ -193,6 +213,7 @@ class SimulatedLog:
             self._grow(self._positions[0] - self._positions[removed])
             del self._batches[:removed], self._next_offsets[:removed], self._positions[:removed]
             self.segments.replace(0, self.segments.index(offset) if self._batches else len(self.segments.all))
+            self.producers.transactions.delete_before(offset)
             if epoch >= 0:
                 self._epochs = [EpochStart(epoch, offset), *(each for each in self._epochs if each.epoch > epoch)]
 
