@@ -87,7 +87,8 @@ def part(*, settings: Iterable[str] = ()) -> Callable[[ClassT], ClassT]:
 
 @cache
 def registry() -> Registry:
-    """Return everything that the modules in `apis` register."""
+    """Return everything that the modules in `apis` and the log cleaner register."""
+    import_module(f"{__package__}.log_cleaner")
     for module in pkgutil.iter_modules([str(Path(__file__).with_name("apis"))]):
         import_module(f"{__package__}.apis.{module.name}")
     return _registry

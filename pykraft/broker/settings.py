@@ -41,12 +41,18 @@ OBEYED: Final = frozenset({
 })  # fmt: skip
 """The settings of the broker's core. The controller obeys its own, and handlers and parts register theirs."""
 
+CLEANING_INTERVALS: Final = ("log.cleaner.backoff.ms", "log.retention.check.interval.ms")
+"""Unless one of these is set, users' topics are cleaned only on request."""
+CLEANING_RULES: Final = (
+    "log.retention.bytes", "log.retention.hours", "log.retention.minutes", "log.retention.ms", "log.roll.hours",
+    "log.roll.ms", "log.cleaner.delete.retention.ms", "log.cleaner.max.compaction.lag.ms",
+    "log.cleaner.min.compaction.lag.ms", "log.cleaner.min.cleanable.ratio",
+)  # fmt: skip
+
 WITHOUT_EFFECT: Final[Mapping[str, tuple[str, ...]]] = {
-    "records stay until they are deleted or their topic is": (
-        "log.retention.*", "log.local.retention.*", "log.cleaner.*", "producer.id.expiration.*",
-    ),
+    "there is no tiered storage": ("log.local.retention.*",),
     "records are kept in memory, not in segment files": (
-        "log.segment.*", "log.roll.*", "log.index.*", "log.flush.*", "log.preallocate", "offsets.topic.segment.bytes",
+        "log.segment.delete.delay.ms", "log.roll.jitter.*", "log.index.*", "log.flush.*", "log.preallocate",
         "replica.high.watermark.checkpoint.interval.ms",
     ),
     "the brokers compress at their codecs' default levels, and never their own records": (
@@ -56,7 +62,8 @@ WITHOUT_EFFECT: Final[Mapping[str, tuple[str, ...]]] = {
     "there are no transactions": ("transaction.*", "transactional.*"),
     "the brokers have no thread pools and no buffers to tune": (
         "num.*.threads*", "num.replica.fetchers", "background.threads", "queued.max.*", "*socket.*.buffer.bytes",
-        "*.purgatory.purge.interval.requests", "offsets.load.buffer.size",
+        "*.purgatory.purge.interval.requests", "offsets.load.buffer.size", "log.cleaner.threads", "log.cleaner.io.*",
+        "log.cleaner.dedupe.buffer.size",
     ),
     "no client authenticates": (
         "connections.max.reauth.ms", "connection.failed.authentication.delay.ms", "delegation.token.*",
@@ -89,6 +96,12 @@ def check_settings(properties: Mapping[str, str], release: Release = DEFAULT_REL
         if (reason := reason_without_effect(key)) is not None:
             if warn:
                 log.warning("%s has no effect on the brokers: %s", key, reason)
+        elif key in CLEANING_RULES:
+            if warn and not any(each in config for each in CLEANING_INTERVALS):
+                log.warning(
+                    "%s has no effect on the brokers: they clean users' topics only on request, unless %s is set",
+                    key, " or ".join(CLEANING_INTERVALS),
+                )  # fmt: skip
         elif key in BROKER_CONFIGS and key not in obeyed:
             raise ConfigError(f"pykraft's brokers do not support the setting {key}: remove it")
         elif key not in obeyed and not key.startswith("config.providers."):

@@ -65,6 +65,8 @@ class AsyncCluster(AsyncQuorum):
     sync: Cluster
     bootstrap_servers = Attribute[str]()
     faults = Attribute["list[InjectedFault]"]()
+    compact = awaitable(Cluster.compact)
+    apply_retention = awaitable(Cluster.apply_retention)
     end_faults = awaitable(Cluster.end_faults)
     run_schedule = awaitable(Cluster.run_schedule)
 

@@ -28,6 +28,7 @@ from pykraft.controller.known_keys import check_keys
 from pykraft.faults.errors import FaultError
 from pykraft.faults.requests import RequestRule
 from pykraft.faults.rule import Frequency
+from pykraft.image.model import TopicPartition
 from pykraft.journal.journal import Journal
 from pykraft.protocol.api import ApiKey, release_apis
 from pykraft.server.events import Emit
@@ -170,6 +171,43 @@ class Cluster(Quorum):
     def broker(self, broker_id: int) -> SimulatedBroker:
         """Return a broker, to `kill`, `shut_down`, `start`, `pause_replication` or `cut_off` it. Raises FaultError."""
         return self._brokers[broker_id]
+
+    def compact(self, topic: str, *, after_ms: int = 0) -> int:
+        """Compact a topic on all running brokers, and return the number of records that it has lost.
+
+        The call waits neither for a new segment nor for the dirty ratio. Records from an open transaction on stay, and
+        so do those within `min.compaction.lag.ms`. `after_ms` compacts once more as if that time had passed, which
+        removes tombstones after `delete.retention.ms`. Raises FaultError for a topic that is unknown, is not compacted,
+        or has a partition without a running leader.
+
+        >>> c.compact("prices", after_ms=86_400_000)
+        """
+        from pykraft.testing.cluster_cleaning import compact
+
+        return compact(self._brokers, self._topic_to_clean(topic), after_ms)
+
+    def apply_retention(self, topic: str, *, after_ms: int = 0) -> int:
+        """Delete what is past `retention.ms` or `retention.bytes`, and return the number of deleted records.
+
+        The call deletes batch by batch, as if `after_ms` had passed. It also expires the topic's producer ids, and for
+        `__consumer_offsets` the committed offsets. Raises FaultError for a topic that is unknown, or has a partition
+        without a running leader.
+
+        >>> c.apply_retention("orders", after_ms=8 * 86_400_000)
+        """
+        from pykraft.testing.cluster_cleaning import apply_retention
+
+        return apply_retention(self._brokers, self._topic_to_clean(topic), after_ms)
+
+    def _topic_to_clean(self, name: str) -> list[TopicPartition]:
+        def partitions(image: MetadataImage) -> list[TopicPartition]:
+            topic = image.topics_by_name.get(name)
+            return [] if topic is None else [TopicPartition(topic.id, index) for index in topic.partitions]
+
+        if not (found := self.read(partitions)):
+            raise FaultError(f"the cluster has no topic {name!r}")
+        self._after_change()
+        return found
 
     def inject(self, fault: str, /, **options: object) -> InjectedFault:
         """Begin a fault by its name, such as `freeze` or `move_leader`, and return when it has taken effect.

@@ -18,12 +18,18 @@ LONG_MS = 50_000
 
 def batch(*values, producer=(-1, -1, -1), codec=0, key=None, timestamps_ms=None):
     """Build a batch; `producer` has the producer id, its epoch and the first sequence number."""
+    records = [(key, value, timestamps_ms and timestamps_ms[offset], []) for offset, value in enumerate(values)]
+    return keyed_batch(records, producer=producer, codec=codec)
+
+
+def keyed_batch(records, *, producer=(-1, -1, -1), codec=0, is_transactional=False):
+    """Like `batch`, for records that are tuples of key, value, timestamp and headers."""
     with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
         from kafka.record.default_records import DefaultRecordBatchBuilder
 
-    builder = DefaultRecordBatchBuilder(2, codec, False, *producer, 1 << 30)
-    for offset, value in enumerate(values):
-        builder.append(offset, timestamps_ms and timestamps_ms[offset], key, value, [])
+    builder = DefaultRecordBatchBuilder(2, codec, is_transactional, *producer, 1 << 30)
+    for offset, (key, value, timestamp_ms, headers) in enumerate(records):
+        builder.append(offset, timestamp_ms, key, value, headers)
     return bytes(builder.build())
 
 

@@ -1,4 +1,4 @@
-"""The routes of `pykraft cluster` for its brokers, and for its faults by name."""
+"""The routes of `pykraft cluster` for its brokers, their records, and its faults by name."""
 
 from __future__ import annotations
 
@@ -115,6 +115,29 @@ def reconnect_broker(cluster: Cluster, arguments: OneBroker) -> BrokerProcess:
     broker = _numbered(cluster, arguments)
     broker.reconnect()
     return _state(broker)
+
+
+class Cleaning(Arguments):
+    topic: Annotated[str, about("the topic")]
+    after_ms: Annotated[int, msgspec.Meta(ge=0), about("act as if this much time had passed")] = 0
+
+
+class Cleaned(TypedDict):
+    """The result of compaction or retention."""
+
+    removed: Annotated[int, about("the number of records that the topic has lost", 12)]
+
+
+@BROKERS.add("POST /compact", example={"topic": "prices"})
+def compact(cluster: Cluster, arguments: Cleaning) -> Cleaned:
+    """Compact a topic now."""
+    return {"removed": cluster.compact(arguments.topic, after_ms=arguments.after_ms)}
+
+
+@BROKERS.add("POST /apply_retention", example={"topic": "orders", "after_ms": 86_400_000})
+def apply_retention(cluster: Cluster, arguments: Cleaning) -> Cleaned:
+    """Delete a topic's records that are past its retention."""
+    return {"removed": cluster.apply_retention(arguments.topic, after_ms=arguments.after_ms)}
 
 
 class FaultState(TypedDict):

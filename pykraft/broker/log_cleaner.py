@@ -1,0 +1,140 @@
+"""Decides when a broker compacts its logs, applies retention and expires producer ids.
+
+Sources: LogManager.scala, LogCleaner.scala.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterator
+from functools import partial
+from typing import Final
+
+import trio
+
+from pykraft.broker.context import BrokerServices
+from pykraft.broker.network.peers import neighbours
+from pykraft.broker.registry import part
+from pykraft.broker.replication.partition import SimulatedPartition
+from pykraft.broker.settings import CLEANING_INTERVALS, CLEANING_RULES
+from pykraft.broker.storage.replica_log import SimulatedLog
+from pykraft.controller.configs.effective import broker_configs
+from pykraft.controller.topic_names import INTERNAL_TOPICS
+from pykraft.image.delta import MetadataDelta
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.image.model import ResourceType, TopicPartition
+
+INTERVAL_MS_MIN: Final = 10
+"""The shortest time between two checks of all logs; Kafka's cleaner accepts 0."""
+_BACKOFF, _RETENTION_INTERVAL = CLEANING_INTERVALS
+_EXPIRATION: Final = "producer.id.expiration.ms"
+_EXPIRATION_INTERVAL: Final = "producer.id.expiration.check.interval.ms"
+_OTHER_SETTINGS: Final = ("log.cleaner.enable", "log.segment.bytes", "offsets.topic.segment.bytes")
+
+
+@part(settings=(*CLEANING_INTERVALS, *CLEANING_RULES, _EXPIRATION, _EXPIRATION_INTERVAL, *_OTHER_SETTINGS))
+class LogCleaner:
+    """Cleans the log of an internal topic whenever it has a new segment, and all logs at intervals once one is set.
+
+    Every replica compacts its own log. Only the leader applies retention, and its followers take over the start offset.
+    """
+
+    def __init__(self, services: BrokerServices) -> None:
+        self._services, self._replicas = services, services.replicas
+        self._rolled: dict[TopicPartition, None] = {}
+        """The internal partitions that wait for a task that is running."""
+        self._timers: dict[str, tuple[int, trio.CancelScope]] = {}
+        """By the setting of its interval, the interval and the scope of each periodic task."""
+        self._watch_internal_logs()
+        services.subscribe(self._on_metadata)
+
+    def expire_producers(self, replica: SimulatedPartition, now_ms: int) -> None:
+        """Forget the producers without an open transaction whose last write is producer.id.expiration.ms ago."""
+        replica.log.producers.expire(now_ms - self._number(_EXPIRATION))
+
+    def _number(self, key: str) -> int:
+        return int(self._services.setting(key) or 0)
+
+    # -- when ----------------------------------------------------------------------------------------------------
+
+    def _on_metadata(self, image: MetadataImage, delta: MetadataDelta | None) -> None:
+        if delta is None or any(each.name in INTERNAL_TOPICS for each in delta.topics.values()):
+            self._watch_internal_logs()
+        if delta is None or any(each.type == ResourceType.BROKER for each in delta.configs):
+            given = broker_configs(image, self._services.config).merged()
+            is_timed = _BACKOFF in given or _RETENTION_INTERVAL in given
+            expires = is_timed or _EXPIRATION in given or _EXPIRATION_INTERVAL in given
+            self._repeat(_BACKOFF, self._clean_compacted, is_on=is_timed)
+            self._repeat(_RETENTION_INTERVAL, self._clean_uncompacted, is_on=is_timed)
+            self._repeat(_EXPIRATION_INTERVAL, self._expire_all_producers, is_on=expires)
+
+    def _repeat(self, key: str, check: Callable[[], Awaitable[None]], *, is_on: bool) -> None:
+        """Start, restart or end the task that calls `check` after each interval of a setting."""
+
+        async def run(scope: trio.CancelScope) -> None:
+            with scope:
+                while True:
+                    await trio.sleep(interval_ms / 1000)
+                    await check()
+
+        interval_ms = max(INTERVAL_MS_MIN, self._number(key)) if is_on else 0
+        if key in self._timers and self._timers[key][0] != interval_ms:
+            self._timers.pop(key)[1].cancel()
+        if is_on and key not in self._timers:
+            self._timers[key] = interval_ms, trio.CancelScope()
+            self._services.nursery.start_soon(run, self._timers[key][1])
+
+    def _watch_internal_logs(self) -> None:
+        for key, replica in self._replicas.partitions.items():
+            if replica.topic in INTERNAL_TOPICS:
+                replica.log.segments.on_roll = partial(self._on_roll, key)
+
+    def _on_roll(self, key: TopicPartition) -> None:
+        if not self._rolled:
+            self._services.nursery.start_soon(self._clean_rolled)
+        self._rolled[key] = None
+
+    # -- what ----------------------------------------------------------------------------------------------------
+
+    async def _clean_rolled(self) -> None:
+        while self._rolled:
+            key = next(iter(self._rolled))
+            if (replica := self._replicas.partitions.get(key)) is not None:
+                self.expire_producers(replica, self._replicas.wall_time_ms())
+                await self._clean(key, replica)
+            del self._rolled[key]
+
+    async def _clean_compacted(self) -> None:
+        if (self._services.setting("log.cleaner.enable") or "").lower() == "true":
+            for key, replica in self._written(is_compacted=True):
+                await self._clean(key, replica)
+
+    async def _clean_uncompacted(self) -> None:
+        for key, replica in self._written(is_compacted=False):
+            await self._clean(key, replica)
+
+    async def _expire_all_producers(self) -> None:
+        before_ms = self._replicas.wall_time_ms() - self._number(_EXPIRATION)
+        for replica in self._replicas.partitions.values():
+            replica.log.producers.expire(before_ms)
+
+    def _written(self, *, is_compacted: bool) -> list[tuple[TopicPartition, SimulatedPartition]]:
+        replicas = self._replicas.partitions.items()
+        return [
+            (key, each) for key, each in replicas if each.log.size_bytes and each.config.is_compacted == is_compacted
+        ]
+
+    async def _clean(self, key: TopicPartition, replica: SimulatedPartition) -> None:
+        from pykraft.broker.storage.compaction import compact, due_offset  # Most clusters never clean.
+        from pykraft.broker.storage.retention import retained_offset
+
+        log, config, now_ms = replica.log, replica.config, self._replicas.wall_time_ms()
+        if config.is_compacted and (end_offset := due_offset(log, config, now_ms)) is not None:
+            for _ in compact(log, config, end_offset, now_ms, list(self._other_logs(key))):
+                await trio.lowlevel.checkpoint()
+        if replica.is_leader and (offset := retained_offset(log, config, now_ms)) > log.start_offset:
+            replica.delete_before(offset)
+
+    def _other_logs(self, key: TopicPartition) -> Iterator[SimulatedLog]:
+        for _, replicas in neighbours().values():
+            if replicas is not self._replicas and key in replicas.partitions:
+                yield replicas.partitions[key].log

@@ -1,0 +1,41 @@
+"""How much of a log retention.ms and retention.bytes delete; no IO. Source: UnifiedLog.deleteOldSegments."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from pykraft.broker.storage.log_validator import LogConfig
+from pykraft.broker.storage.replica_log import SimulatedLog
+from pykraft.broker.storage.segments import Segment
+
+
+def retained_offset(log: SimulatedLog, config: LogConfig, now_ms: int) -> int:
+    """Return the start offset that retention gives a log now."""
+    return _retained_offset(log, log.segments.all, config, now_ms)
+
+
+def retained_offset_by_batch(log: SimulatedLog, config: LogConfig, now_ms: int) -> int:
+    """Like `retained_offset`, if each batch were a segment: as much as Kafka could ever delete at that time."""
+    return _retained_offset(log, list(batch_segments(log, log.start_offset, log.end_offset)), config, now_ms)
+
+
+def batch_segments(log: SimulatedLog, offset: int, end_offset: int) -> Iterator[Segment]:
+    """Yield a segment for each batch between two offsets."""
+    for each in log.headers(offset, end_offset):
+        yield Segment.of(each.base_offset, [each], log.segments.all[log.segments.index(each.base_offset)])
+
+
+def _retained_offset(log: SimulatedLog, segments: Sequence[Segment], config: LogConfig, now_ms: int) -> int:
+    """Only whole segments go, the active one included, and only those whose records are committed."""
+    ends = [*(each.base_offset for each in segments[1:]), log.end_offset]
+    committed = sum(end <= log.high_watermark for end in ends) if segments else 0
+    deleted = 0
+    if config.retention_bytes >= 0:
+        excess_bytes = sum(each.size_bytes for each in segments) - config.retention_bytes
+        while deleted < committed and segments[deleted].size_bytes <= excess_bytes:
+            excess_bytes -= segments[deleted].size_bytes
+            deleted += 1
+    if config.retention_ms >= 0:
+        while deleted < committed and now_ms - segments[deleted].latest_ms > config.retention_ms:
+            deleted += 1
+    return max(log.start_offset, ends[deleted - 1]) if deleted else log.start_offset
