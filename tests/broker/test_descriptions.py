@@ -29,7 +29,7 @@ def test_a_broker_describes_the_settings_of_its_release(broker):
     assert "zookeeper.connect" not in configs
     assert configs["group.share.max.size"].value == "200"
     assert configs["advertised.listeners"].read_only
-    assert "no effect" in configs["log.retention.ms"].documentation
+    assert "no effect" in configs["log.flush.interval.ms"].documentation
     assert "obeys" in configs["compression.type"].documentation
 
 

@@ -90,6 +90,20 @@ def test_the_options_reach_the_clients():
             until(lambda: "plain" not in admin.list_topics(timeout=WAIT_S).topics, "the ACL holds", deadline_s=WAIT_S)
 
 
+def test_a_topic_is_cleaned_over_http():
+    with started("--json", "--control", "127.0.0.1:0", "--brokers", "1") as process:
+        ready = json.loads(process.stdout.readline())
+        call(ready, "POST", "/topics", {"name": "t", "configs": {"cleanup.policy": "compact,delete"}})
+        with closing(Clients(ready["bootstrap_servers"], "group")) as clients:
+            producer = clients.confluent_producer()
+            for _ in range(3):
+                producer.produce("t", b"x", b"key")
+            assert producer.flush(WAIT_S) == 0
+        assert call(ready, "POST", "/compact", {"topic": "t"}) == (200, {"removed": 2})
+        assert call(ready, "POST", "/apply_retention", {"topic": "t", "after_ms": 10**10}) == (200, {"removed": 1})
+        assert call(ready, "POST", "/compact", {"topic": "other"})[0] == 400
+
+
 def test_brokers_are_hurt_over_http():
     settings = ["--override=replica.lag.time.max.ms=1000", "--override=broker.heartbeat.interval.ms=100"]
     with started("--json", "--control", "127.0.0.1:0", *settings) as process:
