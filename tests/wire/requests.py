@@ -32,6 +32,8 @@ _BROKER_CONFIGS = [
     ("log.cleaner.backoff.ms", "20000"), ("log.cleaner.backoff.ms", "soon"), ("broker.rack", "a"),
     ("compression.type", "rar"), ("log.cleaner.backoff.ms", None),
 ]  # fmt: skip
+_CONFIG_RESOURCES = (2, 4, 8, 16)
+"""The types that every release knows."""
 _LOGGERS = [
     ("kafka.server.KafkaApis", "WARN"), ("kafka.server.KafkaApis", "LOUD"), ("kafka.server.KafkaApis", "warn"),
     ("kafka.server.KafkaApis", None), ("unknown", "INFO"), ("root", "INFO"),
@@ -113,7 +115,10 @@ class Requests:
                 size = size or 1  # Kafka does not respond otherwise.
             entries = [self._struct(field.struct, given) for _ in range(size or 0)]
             distinct = {tuple(getattr(each, name, None) for name in KEYS): each for each in entries}
-            may_repeat = self.key is not K.ALTER_CONFIGS and self.rng.random() < 0.15  # Nor to such an AlterConfigs.
+            if self.key is K.ALTER_CONFIGS and field.attr == "resources":  # Nor to two that it cannot tell apart.
+                kinds = [each.resource_type if each.resource_type in _CONFIG_RESOURCES else 0 for each in entries]
+                distinct = {(kind, each.resource_name): each for kind, each in zip(kinds, entries, strict=True)}
+            may_repeat = self.key is not K.ALTER_CONFIGS and self.rng.random() < 0.15
             return None if size is None else entries if may_repeat else list(distinct.values())
         return self.rng.random() < 0.3 if field.kind == "bool" else NotImplemented
 

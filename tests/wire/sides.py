@@ -63,7 +63,7 @@ class Connection:
         if self._socket is None:
             self._socket = socket.create_connection(HostPort.parse(self._address), DEADLINE_S)
             self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self._sent = request.API_KEY, version
+        self._request, self._sent = request, (request.API_KEY, version)
         frame = encode_request(RequestHeaderData(*self._sent, next(self._ids), "wire"), request)
         self._socket.sendall(len(frame).to_bytes(4) + frame)
 
@@ -85,6 +85,10 @@ class Connection:
         except ConnectionError:
             self.close()
             return CLOSED
+        except TimeoutError as error:
+            self.close()
+            error.add_note(f"There is no response to {self._request}.")
+            raise
 
     def exchange(self, request, version):
         """Return the response, CLOSED, or SILENT for a Produce without acknowledgement that the broker has handled."""
