@@ -2,38 +2,48 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
-from collections.abc import Container, Iterable, Iterator, Mapping
+from collections import Counter, defaultdict
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final, NamedTuple, TypeAlias
 
 from pykraft.chaos.evidence import Evidence
+from pykraft.chaos.markers import transaction_of
 from pykraft.chaos.ranges import Ranges
+from pykraft.log.batch import BatchHeader
 from pykraft.protocol.errors import ErrorCode
 
 PartitionName: TypeAlias = tuple[str, int]
 _KEEP_POLLING: Final = "keep polling after errors; if the application does, try a later version of the client"
+_RESTORE_CONSUMER: Final = "-restore-consumer"
+"""The end of the client id with which Kafka Streams reads a changelog until a store is restored, and no further."""
 
 
 class Bounds(NamedTuple):
-    """A partition's topic id, its log start offset and its high watermark."""
+    """A partition's topic id, its log start offset, its high watermark and its last stable offset."""
 
     topic_id: bytes
     start: int
     end: int
+    stable: int
+
+    def readable(self, *, is_read_committed: bool) -> int:
+        """Return the offset up to which a consumer can read."""
+        return self.stable if is_read_committed else self.end
 
 
 class Fetched(NamedTuple):
-    """A partition in a consumer's Fetch. `offset` is None if the fetch session has it; `sent` are the offsets of the
+    """A partition in a consumer's Fetch. `offset` is None if the fetch session has it; `sent` are the headers of the
     whole batches in the response; `error` is None if no response has the partition."""
 
     client: str
     broker: int
     time_s: float
     offset: int | None
-    sent: range = range(0)
+    sent: Sequence[BatchHeader] = ()
     error: int | None = None
     arrived_s: float = 0.0
+    is_read_committed: bool = False
 
 
 @dataclass(slots=True)
@@ -47,11 +57,12 @@ class _Position:
     fetched_s: float
     arrived_s: float = 0.0
     was_at_end: bool = False
+    is_read_committed: bool = False
     out_of_range_s: float | None = None
 
 
 class _Joined(NamedTuple):
-    """A group's first JoinGroup, and the topics of all."""
+    """A group's first request to join, and the topics of all."""
 
     client: str
     topics: set[str]
@@ -82,6 +93,8 @@ class Consumers:
         self._positions = defaultdict[PartitionName, dict[str, _Position]](dict)
         self._sent = defaultdict[tuple[bytes, int], Ranges](Ranges)
         self._sent_to = defaultdict[tuple[bytes, int, str | None], Ranges](Ranges)
+        self._sent_uncommitted = defaultdict[tuple[str, PartitionName, bytes], Ranges](Ranges)
+        """By client, partition and topic id, the transactional records that were sent with read_uncommitted."""
         self._committed = defaultdict[tuple[bytes, int], dict[str, int]](dict)
         self._reported = defaultdict[tuple[bytes, int], Ranges](Ranges)
         self._passed: list[tuple[bytes, Evidence]] = []
@@ -128,12 +141,7 @@ class Consumers:
         if known is None or known.topic_id != bounds.topic_id:
             known = self._positions[name][client] = _Position(bounds.topic_id, -1, fetched.broker, now_s, now_s)
         if fetched.sent:
-            start, end = fetched.sent.start if fetched.offset is None else fetched.offset, fetched.sent.stop
-            own = self._sent_to[(*key, self._group_of(client))]
-            self.records_sent += end - start
-            self.records_redelivered += end - start - sum(after - first for first, after in own.missing(start, end))
-            own.add(start, end)
-            self._sent[key].add(start, end)
+            self._on_sent(name, bounds.topic_id, fetched)
         if fetched.arrived_s < known.arrived_s:
             return  # A broker has held this request, and a fetch session would not state the later position again.
         offset = known.offset if fetched.offset is None else fetched.offset
@@ -145,11 +153,34 @@ class Consumers:
             known.out_of_range_s = None
         if fetched.error == ErrorCode.OFFSET_OUT_OF_RANGE:
             known.out_of_range_s = known.out_of_range_s or now_s
-        offset = fetched.sent.stop if fetched.sent else offset
+        offset = fetched.sent[-1].next_offset if fetched.sent else offset
         if offset != known.offset:
             known.offset, known.moved_s = offset, now_s
-        known.broker, known.was_at_end = fetched.broker, offset >= bounds.end
+        known.broker, known.is_read_committed = fetched.broker, fetched.is_read_committed
+        known.was_at_end = offset >= bounds.readable(is_read_committed=fetched.is_read_committed)
         known.arrived_s, known.fetched_s = fetched.arrived_s, now_s
+
+    def _on_sent(self, name: PartitionName, topic_id: bytes, fetched: Fetched) -> None:
+        start = fetched.sent[0].base_offset if fetched.offset is None else fetched.offset
+        own = self._sent_to[topic_id, name[1], self._group_of(fetched.client)]
+        for each in fetched.sent:
+            if each.is_control:
+                continue
+            offsets = max(start, each.base_offset), each.next_offset
+            self.records_sent += min(each.record_count, offsets[1] - offsets[0])
+            self.records_redelivered += min(each.record_count, sum(b - a for a, b in own.within(*offsets)))
+            if not fetched.is_read_committed and transaction_of(each) is not None:
+                self._sent_uncommitted[fetched.client, name, topic_id].add(*offsets)
+        own.add(start, fetched.sent[-1].next_offset)
+        self._sent[topic_id, name[1]].add(start, fetched.sent[-1].next_offset)
+
+    def sent_aborted(self, aborted: Callable[[bytes, int], Ranges]) -> Counter[str]:
+        """Count by client the records of aborted transactions that it was sent with read_uncommitted. `aborted`
+        returns their offsets for a topic id and a partition."""
+        counts = Counter[str]()
+        for (client, name, topic_id), sent in self._sent_uncommitted.items():
+            counts[client] += sum(b - a for each in sent for a, b in aborted(topic_id, name[1]).within(*each))
+        return +counts
 
     def on_commit(
         self, name: PartitionName, bounds: Bounds, client: str, group: str, offset: int, now_s: float
@@ -178,11 +209,12 @@ class Consumers:
                 self._reported[key].add(first, after)
                 self._passed.append((bounds.topic_id, found._replace(start=first, records=after - first)))
 
-    def skipped(self, ends: Mapping[tuple[bytes, int], int]) -> Iterator[Evidence]:
-        """Yield the records that a commit or a reset has passed. `ends` has each partition's last high watermark."""
+    def skipped(self, ends: Mapping[tuple[bytes, int], int]) -> Iterator[tuple[bytes, Evidence]]:
+        """Yield the offsets that a commit or a reset has passed, with their topic id. `ends` has each partition's last
+        high watermark."""
         for topic_id, found in self._passed:
             if (records := min(found.records, ends.get((topic_id, found.partition or 0), 0) - found.start)) > 0:
-                yield found._replace(records=records)
+                yield topic_id, found._replace(records=records)
 
     def behind(self, wanted: Mapping[PartitionName, Bounds], since_s: float) -> Iterator[Behind]:
         """Yield who has not reached the `wanted` ends. A client that read to the end before `since_s` and has not
@@ -190,13 +222,14 @@ class Consumers:
         for name, bounds in wanted.items():
             best: dict[str | None, Behind] = {}
             for client, each in self._positions.get(name, {}).items():
-                if each.fetched_s < since_s and each.was_at_end:
+                if (each.fetched_s < since_s and each.was_at_end) or client.endswith(_RESTORE_CONSUMER):
                     continue
                 is_valid = each.topic_id == bounds.topic_id and each.out_of_range_s is None
                 offset, group = each.offset if is_valid else -1, self._group_of(client)
                 if group not in best or offset > best[group].offset:
-                    best[group] = Behind(name, group, client, offset, bounds.end, each.broker, each.moved_s)
-            yield from (each for each in best.values() if max(each.offset, bounds.start) < bounds.end)
+                    end = bounds.readable(is_read_committed=each.is_read_committed)
+                    best[group] = Behind(name, group, client, offset, end, each.broker, each.moved_s)
+            yield from (each for each in best.values() if max(each.offset, bounds.start) < each.wanted)
 
     def sample(self, current: Mapping[PartitionName, Bounds], since_s: float, now_s: float) -> None:
         """Measure how long consumers stay where they are while records wait for them."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final, Literal, NamedTuple, TypeAlias, get_args
 
-Kind: TypeAlias = Literal["lost", "duplicated", "reordered", "skipped", "stalled", "crashed"]
+Kind: TypeAlias = Literal["lost", "duplicated", "reordered", "skipped", "stalled", "crashed", "left_open"]
 KINDS: Final[tuple[Kind, ...]] = get_args(Kind)
 
 

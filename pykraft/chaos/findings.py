@@ -36,10 +36,10 @@ class Cause(Protocol):
 class Finding(msgspec.Struct, frozen=True, kw_only=True):
     """Harm that an application has come to in a chaos run. `message` says it all in one line.
 
-    `kind` is `lost`, `duplicated`, `reordered`, `skipped`, `stalled` or `crashed`. `client` is a client id. `offsets`
-    has the first and last offset of each run of the `records`, for at most 1,000 runs. `fault` describes the fault that
-    most likely led to it, and `fault_number` is its number. `advice` is the setting or habit that prevents it. `at_s`
-    counts from the schedule's start.
+    `kind` is `lost`, `duplicated`, `reordered`, `skipped`, `stalled`, `crashed` or `left_open`. `client` is a client
+    id. `offsets` has the first and last offset of each run of the `records`, for at most 1,000 runs. `fault` describes
+    the fault that most likely led to it, and `fault_number` is its number. `advice` is the setting or habit that
+    prevents it. `at_s` counts from the schedule's start.
     """
 
     kind: Kind
@@ -110,7 +110,7 @@ def _finding(group: Sequence[Evidence], cause: Cause | None, begun_s: float) -> 
     what = first.what.format_map(words)
     parts = [what]
     if first.client is not None:
-        role = "producer" if first.api == "Produce" else "consumer"
+        role = "producer" if first.api in ("Produce", "EndTxn") else "consumer"
         what = f"{role} {first.client!r}{'' if first.group is None else f' of group {first.group!r}'}: {what}"
         parts = [what]
     if cause is not None:

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import time
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
+from functools import cache
 from typing import Any, Final
 
 from pykraft.broker.network.conditions import follower_of
@@ -14,7 +15,10 @@ from pykraft.broker.replication.partition import SimulatedPartition
 from pykraft.broker.storage.record_batch import split_batches
 from pykraft.chaos.consumers import Bounds, Consumers, Fetched, PartitionName
 from pykraft.chaos.evidence import Evidence
+from pykraft.chaos.markers import Contents, contents_of, transaction_of
 from pykraft.chaos.producers import Producers
+from pykraft.chaos.ranges import Ranges
+from pykraft.chaos.transactions import Transactions
 from pykraft.chaos.writes import Attempt, PartitionWrites
 from pykraft.controller.errors import ApiError
 from pykraft.controller.topic_names import INTERNAL_TOPICS
@@ -29,6 +33,8 @@ ATTEMPTS_MAX: Final = 2_000_000
 """A batch in a Produce request takes about 600 bytes here, and each of its records 16."""
 NO_RESPONSE: Final = "no response"
 _GROUP_KEY: Final = 0
+_READ_COMMITTED: Final = 1
+_OFFSET_MAX: Final = 2**63 - 1
 
 
 class Ledger:
@@ -39,7 +45,7 @@ class Ledger:
     """
 
     def __init__(self, leader_of: Callable[[TopicPartition], SimulatedPartition | None]) -> None:
-        self.producers, self.consumers = Producers(), Consumers()
+        self.producers, self.consumers, self.transactions = Producers(), Consumers(), Transactions()
         self.attempts = 0
         self.expects_consumer = False
         self.first_use_s: float | None = None
@@ -56,6 +62,10 @@ class Ledger:
             ApiKey.FIND_COORDINATOR: self._on_find_coordinator,
             ApiKey.JOIN_GROUP: self._on_join,
             ApiKey.HEARTBEAT: self._on_group,
+            ApiKey.CONSUMER_GROUP_HEARTBEAT: self._on_consumer_heartbeat,
+            ApiKey.TXN_OFFSET_COMMIT: self._on_transactional_commit,
+            ApiKey.END_TXN: self._on_end_transaction,
+            ApiKey.INIT_PRODUCER_ID: self._on_init_producer,
         }
 
     def now_s(self) -> float:
@@ -93,8 +103,9 @@ class Ledger:
     def bounds(self, key: TopicPartition) -> Bounds:
         """Return a partition's offsets; while it has no leader, the last known ones."""
         if (leader := self._leader_of(key)) is not None:
-            self._bounds[key] = Bounds(key.topic_id, leader.log.start_offset, leader.log.high_watermark)
-        return self._bounds.get(key) or Bounds(key.topic_id, 0, 0)
+            log = leader.log
+            self._bounds[key] = Bounds(key.topic_id, log.start_offset, log.high_watermark, log.last_stable_offset)
+        return self._bounds.get(key) or Bounds(key.topic_id, 0, 0, 0)
 
     def _on_produce(self, exchange: Exchange, client: str, request: Any, response: Any) -> None:
         results = {
@@ -116,10 +127,12 @@ class Ledger:
                     records = writes.fingerprints(bytes(data.records))
                 except (ApiError, ValueError):  # The latter is for an unknown codec.
                     continue
+                header = read_header(data.records)
                 attempt = Attempt(
                     client, exchange.peer, exchange.broker.broker_id, self._epoch_s + exchange.arrived_s, now_s,
-                    request.acks, read_header(data.records).producer_id >= 0, records, None,
+                    request.acks, header.producer_id >= 0, records, None,
                     was_abandoned=exchange.was_abandoned and request.acks != 0,
+                    producer_id=transaction_of(header), transactional_id=request.transactional_id,
                 )  # fmt: skip
                 if (result := results.get((topic.name, topic.topic_id, data.index))) is None:
                     attempt.error = NO_RESPONSE if request.acks else None
@@ -128,14 +141,19 @@ class Ledger:
                 else:
                     attempt.base_offset = result.base_offset
                 if records.contents:
-                    self._add(writes, attempt)
+                    self._add(key, attempt)
 
-    def _add(self, writes: PartitionWrites, attempt: Attempt) -> None:
+    def _add(self, key: TopicPartition, attempt: Attempt) -> None:
+        writes = self._writes[key]
         self.attempts += 1
         writes.attempts.append(attempt)
         self.producers.add(writes.topic, writes.partition, attempt)
         if attempt.error is None:
             self.acknowledged[int(attempt.ended_s)] += len(attempt.records.contents)
+            if attempt.producer_id is not None and (name := attempt.transactional_id) is not None:
+                self.transactions.on_records(
+                    name, attempt.client, attempt.arrived_s, writes.topic, key, attempt.base_offset
+                )
         else:
             self.failed[int(attempt.ended_s)] += 1
 
@@ -153,11 +171,11 @@ class Ledger:
             if (named := self._topic(exchange, *place[:2])) is None:
                 continue
             fetched = Fetched(
-                client, exchange.broker.broker_id, now_s, offsets.get(place), arrived_s=exchange.arrived_s
-            )
+                client, exchange.broker.broker_id, now_s, offsets.get(place), arrived_s=exchange.arrived_s,
+                is_read_committed=request.isolation_level == _READ_COMMITTED,
+            )  # fmt: skip
             if (result := results.get(place)) is not None:
-                headers = [read_header(each) for each in split_batches(result.records or b"")]
-                sent = range(headers[0].base_offset, headers[-1].next_offset) if headers else range(0)
+                sent = [read_header(each) for each in split_batches(result.records or b"")]
                 fetched = fetched._replace(sent=sent, error=result.error_code)
             self.consumers.on_fetch((named[0], place[2]), self.bounds(TopicPartition(named[1], place[2])), fetched)
         self.delivered[int(now_s)] += self.consumers.records_sent - before
@@ -175,7 +193,12 @@ class Ledger:
     def _on_group(self, exchange: Exchange, client: str, request: Any, response: Any) -> None:
         self.consumers.on_group(client, request.group_id)
 
-    def _on_commit(self, exchange: Exchange, client: str, request: Any, response: Any) -> None:
+    def _on_consumer_heartbeat(self, exchange: Exchange, client: str, request: Any, response: Any) -> None:
+        topics = request.subscribed_topic_names or ()
+        self.consumers.on_join(client, request.group_id, topics, exchange.broker.broker_id, self.now_s())
+
+    def _accepted(self, exchange: Exchange, request: Any, response: Any) -> Iterator[tuple[str, TopicPartition, int]]:
+        """Yield the topic, partition and offset of each success in an OffsetCommit or TxnOffsetCommit."""
         topics = () if response is None else response.topics
         done = {
             (t.name, t.topic_id, each.partition_index) for t in topics for each in t.partitions if not each.error_code
@@ -185,8 +208,32 @@ class Ledger:
             for each in topic.partitions:
                 index, offset = each.partition_index, each.committed_offset
                 if named is not None and offset >= 0 and (topic.name, topic.topic_id, index) in done:
-                    bounds = self.bounds(TopicPartition(named[1], index))
-                    self.consumers.on_commit((named[0], index), bounds, client, request.group_id, offset, self.now_s())
+                    yield named[0], TopicPartition(named[1], index), offset
+
+    def _commit(self, client: str, group: str, topic: str, key: TopicPartition, offset: int) -> None:
+        self.consumers.on_commit((topic, key.partition), self.bounds(key), client, group, offset, self.now_s())
+
+    def _on_commit(self, exchange: Exchange, client: str, request: Any, response: Any) -> None:
+        for each in self._accepted(exchange, request, response):
+            self._commit(client, request.group_id, *each)
+
+    def _on_transactional_commit(self, exchange: Exchange, client: str, request: Any, response: Any) -> None:
+        for topic, key, offset in self._accepted(exchange, request, response):
+            arrived_s, place = self._epoch_s + exchange.arrived_s, (request.group_id, topic, key)
+            self.transactions.on_offset(request.transactional_id, client, arrived_s, place, offset)
+
+    def _on_end_transaction(self, exchange: Exchange, client: str, request: Any, response: Any) -> None:
+        if response is None or response.error_code:
+            self.transactions.on_end_failed(request.transactional_id)
+            return
+        offsets = self.transactions.on_end(request.transactional_id, self.now_s())
+        if request.committed:
+            for place, offset in offsets.items():
+                self._commit(client, *place, offset)
+
+    def _on_init_producer(self, exchange: Exchange, client: str, request: Any, response: Any) -> None:
+        if request.transactional_id is not None and response is not None and not response.error_code:
+            self.transactions.on_end(request.transactional_id, self.now_s())
 
     def follow_logs(self) -> None:
         """Read what the leaders have appended to the partitions that producers write, and note truncations."""
@@ -207,7 +254,38 @@ class Ledger:
         return {each.topic for each, log in logs.items() if log.high_watermark > log.start_offset}
 
     def evidence(self) -> Iterator[Evidence]:
-        """Yield the records that are lost, duplicated, reordered or skipped. Call `follow_logs` first."""
+        """Yield the records that are lost, duplicated or reordered. Call `follow_logs` first; any thread will do."""
         for writes in self._writes.values():
             yield from writes.evidence()
-        yield from self.consumers.skipped({key: each.end for key, each in self._bounds.items()})
+
+    def skipped(self) -> list[Evidence]:
+        """Return the records that a commit or a reset has passed."""
+        return self.of_records(self.consumers.skipped({key: each.end for key, each in self._bounds.items()}))
+
+    def left_open(self, since_s: float) -> list[Evidence]:
+        """Return the transactions from before `since_s` that their producers have not ended."""
+        return list(self.transactions.left_open(since_s, lambda key: self.bounds(key).stable))
+
+    def _contents(self, topic_id: bytes, partition: int) -> Contents:
+        """Return what a partition holds. Whatever is deleted, or has no leader to tell, counts as due."""
+        if (leader := self._leader_of(TopicPartition(topic_id, partition))) is None:
+            contents, known_from = Contents(Ranges(), Ranges()), _OFFSET_MAX
+        else:
+            log = leader.log
+            contents, known_from = contents_of(log.batches(log.start_offset, log.end_offset)), log.start_offset
+        contents.due.add(0, known_from)
+        return contents
+
+    def of_records(self, found: Iterable[tuple[bytes, Evidence]]) -> list[Evidence]:
+        """Narrow evidence about offsets, each with its topic id, to the records that a consumer has to read."""
+        contents = cache(self._contents)
+        return [
+            each._replace(start=start, records=end - start)
+            for topic_id, each in found
+            for start, end in contents(topic_id, each.partition or 0).due.within(each.start, each.start + each.records)
+        ]
+
+    def sent_aborted(self) -> Counter[str]:
+        """Count by client the records of aborted transactions that it was sent with read_uncommitted."""
+        contents = cache(self._contents)
+        return self.consumers.sent_aborted(lambda *key: contents(*key).aborted)

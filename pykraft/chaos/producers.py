@@ -32,6 +32,7 @@ class Producers:
     def __init__(self) -> None:
         self.last_success_s: dict[str, float] = {}
         self.longest_pause_s = 0.0
+        self._transaction_success_s: dict[str | None, float] = {}
         self._progress: dict[tuple[str, str, int], _Progress] = {}
 
     @property
@@ -47,6 +48,8 @@ class Producers:
         before = progress.success
         if attempt.error is None:
             self.last_success_s[attempt.client] = attempt.ended_s
+            if attempt.transactional_id is not None:
+                self._transaction_success_s[attempt.transactional_id] = attempt.ended_s
             if before is not None:
                 self.longest_pause_s = max(self.longest_pause_s, attempt.ended_s - before.ended_s)
             progress.success, progress.failures = attempt, []
@@ -60,10 +63,11 @@ class Producers:
             if not progress.failures or topic not in topics:
                 continue
             first, last = progress.failures[0], progress.failures[-1]
+            successor_s = self._transaction_success_s.get(last.transactional_id, 0)  # It has fenced this producer.
             if sum(each.arrived_s > healed_s for each in progress.failures) >= FAILURES_MIN:
                 what = f"its writes to {{partition}} still get {last.error} from broker {last.broker}"
                 advice = "check that the client refreshes its metadata; a later version may do so"
-            elif self.last_success_s.get(client, 0) < last.arrived_s:
+            elif max(self.last_success_s.get(client, 0), successor_s) < last.arrived_s:
                 what = f"its write to {{partition}} got {last.error}, and none has succeeded since"
                 advice = "retry until delivery.timeout.ms, and replace a producer after a fatal error"
             else:

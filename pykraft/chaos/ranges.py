@@ -33,3 +33,8 @@ class Ranges:
         low, high = bisect_right(self._bounds, start), bisect_left(self._bounds, end)
         bounds = [start] * (low % 2 == 0) + self._bounds[low:high] + [end] * (high % 2 == 0)
         return list(zip(bounds[::2], bounds[1::2], strict=True))
+
+    def within(self, start: int, end: int) -> list[tuple[int, int]]:
+        """Return the parts of a range that this set has."""
+        bounds = [start, *(bound for gap in self.missing(start, end) for bound in gap), end]
+        return [(first, after) for first, after in zip(bounds[::2], bounds[1::2], strict=True) if first < after]

@@ -1,7 +1,8 @@
 """Compares what producers have sent to a partition with what the partition holds; no IO.
 
 A record is known by a hash of its key and value, and by its timestamp. Records that are equal in these are counted, so
-that an application which sends the same record twice has neither a duplicate nor a loss.
+that an application which sends the same record twice has neither a duplicate nor a loss. The records of a transaction
+count only once it has committed.
 """
 
 from __future__ import annotations
@@ -15,13 +16,14 @@ from typing import Final, NamedTuple, Protocol, Self, TypeAlias
 
 from pykraft.broker.storage.record_batch import decode_records
 from pykraft.chaos.evidence import Evidence, Kind
+from pykraft.chaos.markers import Markers, is_whole, transaction_of
 from pykraft.chaos.ranges import Ranges
 from pykraft.controller.errors import ApiError
-from pykraft.log.batch import LOG_APPEND_TIME_ATTRIBUTE, read_header
+from pykraft.log.batch import DELETE_HORIZON_ATTRIBUTE, LOG_APPEND_TIME_ATTRIBUTE, read_header
 
 ACKS_ALL: Final = -1
 IDEMPOTENCE: Final = "use enable.idempotence=true"
-_DROP_RECORDS: Final = ("power_off", "kill", "shut_down", "restart", "start")
+_DROP_RECORDS: Final = ("power_off", "kill", "kill_in_commit", "shut_down", "restart", "start")
 _END_LEADERS: Final = (
     "cut_off",
     "isolate",
@@ -60,7 +62,8 @@ class Fingerprints(NamedTuple):
 @dataclass(slots=True, eq=False)
 class Attempt:
     """A batch in a Produce request. `error` is None if it was acknowledged, or received with acks=0; `base_offset` is
-    -1 unless it was acknowledged. `was_abandoned`: the client had given it up before the broker read it."""
+    -1 unless it was acknowledged. `was_abandoned`: the client had given it up before the broker read it.
+    `producer_id` and `transactional_id` are None outside a transaction."""
 
     client: str
     peer: str
@@ -73,6 +76,8 @@ class Attempt:
     error: str | None
     base_offset: int = -1
     was_abandoned: bool = False
+    producer_id: int | None = None
+    transactional_id: str | None = None
 
 
 class _Sequence(NamedTuple):
@@ -84,12 +89,18 @@ class _Sequence(NamedTuple):
 
 
 class _Stored(NamedTuple):
+    """A batch in the log. A marker has no `records`; `producer_id` is None outside a transaction."""
+
     base_offset: int
     next_offset: int
     leader_epoch: int
     crc: int
     records: Fingerprints
     first: _Sequence
+    producer_id: int | None
+
+
+_NO_RECORDS: Final = Fingerprints(array("q"), array("q"))
 
 
 class _Send(NamedTuple):
@@ -109,7 +120,7 @@ _Sends: TypeAlias = dict[Hashable, list[_Send]]
 class PartitionWrites:
     """The attempts to write to one partition, and its log from `start_offset` on as `follow` has seen it.
 
-    The copy outlasts the deletion of records, and follows truncations. `replicas` is the size of the assignment.
+    The copy outlasts deletion and compaction, and follows truncations. `replicas` is the size of the assignment.
     """
 
     def __init__(self, topic: str, partition: int, start_offset: int = 0) -> None:
@@ -117,10 +128,11 @@ class PartitionWrites:
         self.attempts: list[Attempt] = []
         self.replicas = self.min_isr = 0
         self._stored: list[_Stored] = []
+        self._markers = Markers()
         self._end_offset = start_offset
         self._followed_s = 0.0
         self._unseen, self._unseen_times = Ranges(), list[tuple[float, float]]()
-        """The offsets that were deleted before `follow` saw them, and the times in which they were written."""
+        """The offsets that were deleted or compacted before `follow` saw them, and the times when they were written."""
         self._has_append_time = False
         self._decoded: dict[int, Fingerprints] = {}
         """By CRC, the batches that producers have sent since the last `follow`."""
@@ -136,24 +148,39 @@ class PartitionWrites:
     def follow(self, log: Log, now_s: float) -> None:
         """Bring the copy up to date with the log of the current leader."""
         stored = self._stored
-        while stored and stored[-1].next_offset > log.start_offset and not _has(log, stored[-1]):
+        while stored and stored[-1].next_offset > log.start_offset and _is_truncated(log, stored[-1]):
             self._end_offset = stored.pop().base_offset
+            self._markers.truncate(self._end_offset)
         self._end_offset = min(self._end_offset, log.end_offset)
-        if self._end_offset < log.start_offset:
-            self._unseen.add(self._end_offset, log.start_offset)
-            self._unseen_times.append((self._followed_s, now_s))
-        for batch in log.batches(max(self._end_offset, log.start_offset), log.end_offset):
+        self._pass_unseen(log.start_offset, now_s)
+        for batch in log.batches(self._end_offset, log.end_offset):
             header = read_header(batch)
-            self._has_append_time |= bool(header.attributes & LOG_APPEND_TIME_ATTRIBUTE)
-            try:
-                records = self.fingerprints(batch)
-            except ApiError:
-                continue  # Its attempt was left out, too.
+            if not is_whole(header):
+                continue
+            self._pass_unseen(header.base_offset, now_s)
+            self._end_offset = header.next_offset
+            if header.is_control:
+                self._markers.add(header, batch)
+                records = _NO_RECORDS
+            else:
+                self._has_append_time |= bool(header.attributes & LOG_APPEND_TIME_ATTRIBUTE)
+                try:
+                    records = self.fingerprints(batch)
+                except ApiError:
+                    continue  # Its attempt was left out, too.
+            place = header.base_offset, header.next_offset, header.leader_epoch, header.crc
             first = _Sequence(header.producer_id, header.producer_epoch, header.base_sequence)
-            offsets = header.base_offset, header.next_offset
-            stored.append(_Stored(*offsets, header.leader_epoch, header.crc, records, first))
-        self._end_offset, self._followed_s = log.end_offset, now_s
+            stored.append(_Stored(*place, records, first, transaction_of(header)))
+        self._pass_unseen(log.end_offset, now_s)
+        self._followed_s = now_s
         self._decoded.clear()
+
+    def _pass_unseen(self, offset: int, now_s: float) -> None:
+        if self._end_offset < offset:
+            self._unseen.add(self._end_offset, offset)
+            self._end_offset = offset
+            if self._unseen_times[-1:] != [(self._followed_s, now_s)]:
+                self._unseen_times.append((self._followed_s, now_s))
 
     # -- the comparison ----------------------------------------------------------------------------------------------
 
@@ -168,8 +195,9 @@ class PartitionWrites:
             found = by_offset.get(attempt.base_offset)
             return found is not None and [*self._keys(found)] == [*self._keys(attempt.records)]
 
-        attempts = sorted(self.attempts, key=lambda each: each.arrived_s)
-        in_place = {each for each in attempts if is_in_place(each)}
+        in_place = {each for each in self.attempts if is_in_place(each)}
+        attempts = [each for each in self.attempts if self._counts(each, is_in_place=each in in_place)]
+        attempts.sort(key=lambda each: each.arrived_s)
         sends: _Sends = {key: [] for each in attempts if each not in in_place for key in self._keys(each.records)}
         if not sends:
             return
@@ -179,6 +207,8 @@ class PartitionWrites:
                 if key in sends:
                     sends[key].append(_Send(attempt, position))
         for batch in self._stored:
+            if batch.producer_id is not None and not self._markers.outcome(batch.producer_id, batch.base_offset):
+                continue
             for offset, key in enumerate(self._keys(batch.records), batch.base_offset):
                 if key in sends:
                     copies[key].append(offset)
@@ -186,6 +216,14 @@ class PartitionWrites:
         for key, each in sends.items():
             yield from self._lost(each, copies[key], in_place)
             yield from self._retried(each, copies[key], order)
+
+    def _counts(self, attempt: Attempt, *, is_in_place: bool) -> bool:
+        """Return whether an attempt is outside a transaction, or in one that has committed."""
+        if attempt.producer_id is None:
+            return True
+        if is_in_place:
+            return bool(self._markers.outcome(attempt.producer_id, attempt.base_offset))
+        return bool(self._markers.outcome_at(attempt.producer_id, attempt.arrived_s))
 
     def _lost(self, sends: list[_Send], copies: list[int], in_place: set[Attempt]) -> Iterator[Evidence]:
         kept = {each.offset for each in sends if each.attempt in in_place}
@@ -248,9 +286,16 @@ class PartitionWrites:
         )  # fmt: skip
 
 
-def _has(log: Log, stored: _Stored) -> bool:
-    header = next(map(read_header, log.batches(stored.base_offset, stored.next_offset)), None)
-    return header is not None and (header.base_offset, header.leader_epoch, header.crc) == (stored[0], *stored[2:4])
+def _is_truncated(log: Log, stored: _Stored) -> bool:
+    """Return whether a log ends before a batch's end, or has another batch in its place. Compaction leaves a gap, or
+    a batch with the same offsets and leader epoch and fewer records."""
+    if stored.next_offset > log.end_offset:
+        return True
+    header = next(map(read_header, log.batches(stored.base_offset, log.end_offset)), None)
+    if header is None or header.base_offset >= stored.next_offset:
+        return False
+    is_same = header.crc == stored.crc or not is_whole(header) or bool(header.attributes & DELETE_HORIZON_ATTRIBUTE)
+    return not is_same or (header.base_offset, header.next_offset, header.leader_epoch) != stored[:3]
 
 
 def _explain_duplicate(first: _Sequence, again: _Sequence) -> tuple[str, str | None]:

@@ -21,7 +21,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.description = (
         "Start a cluster, run COMMAND against it, and put the cluster through a schedule of faults. Then heal the"
         " cluster, let the application catch up, end it with SIGTERM, and report records that were lost, duplicated,"
-        " reordered or skipped, and clients that stalled.\n"
+        " reordered or skipped, clients that stalled, and transactions that were left open.\n"
         "COMMAND finds the cluster in KAFKA_BOOTSTRAP_SERVERS, or as {bootstrap_servers} in its arguments. Topics"
         " default to three replicas and min.insync.replicas=2. A seed fixes the faults, not the application's timing.\n"
         "Exit code: 0 no finding, 1 a finding, 2 the application never produced or consumed, or an error."

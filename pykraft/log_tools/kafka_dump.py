@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from pykraft.log.batch import (
+    DELETE_HORIZON_ATTRIBUTE,
     HEADER_SIZE,
     LENGTH_OVERHEAD,
     LOG_APPEND_TIME_ATTRIBUTE,
@@ -32,7 +33,6 @@ from pykraft.log_tools.record_text import minor_of, payload, type_name
 from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.jsonconv import to_json
 
-_DELETE_HORIZON: Final = 0x40
 _NO_HEADERS: Final = " sequence: -1 headerKeys: []"
 _NO_PRODUCER: Final = " baseSequence: -1 lastSequence: -1 producerId: -1 producerEpoch: -1 partitionLeaderEpoch: "
 _NO_ATTRIBUTES: Final = " isTransactional: false isControl: false deleteHorizonMs: OptionalLong.empty position: "
@@ -158,7 +158,8 @@ def batch_line(header: BatchHeader, position: int, batch: bytes) -> str:
     last_sequence = -1
     if header.base_sequence != -1:
         last_sequence = _incremented(header.base_sequence, header.last_offset_delta)
-    horizon = f"OptionalLong[{header.base_timestamp_ms}]" if attributes & _DELETE_HORIZON else "OptionalLong.empty"
+    has_horizon = attributes & DELETE_HORIZON_ATTRIBUTE
+    horizon = f"OptionalLong[{header.base_timestamp_ms}]" if has_horizon else "OptionalLong.empty"
     time_type = "LogAppendTime" if attributes & LOG_APPEND_TIME_ATTRIBUTE else "CreateTime"
     is_valid = header.size >= HEADER_SIZE and batch_crc(batch, 0, header.size) == header.crc
     return (

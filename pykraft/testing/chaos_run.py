@@ -202,7 +202,8 @@ class ChaosRun:
         return self._begun_s + steps[0].at_s - POLL_S_MAX if steps else -math.inf
 
     def _catch_up(self) -> None:
-        """Wait until producers succeed again, and then until consumers have what the partitions hold by then."""
+        """Wait until producers succeed again and end their transactions, and then until consumers have what the
+        partitions hold by then."""
         ledger, healed_s = self._ledger, self._ledger.now_s()
         if self._runner.interrupted.is_set():
             return
@@ -213,7 +214,7 @@ class ChaosRun:
 
         def failing() -> list[Evidence]:
             groups = ledger.consumers.never_fetched(ledger.filled_topics())
-            return [*ledger.producers.stalled(healed_s, self._topic_ids()), *groups]
+            return [*ledger.producers.stalled(healed_s, self._topic_ids()), *groups, *ledger.left_open(healed_s)]
 
         def behind() -> list[Behind]:
             return list(ledger.consumers.behind(wanted, self._first_fault_s()))
@@ -230,7 +231,9 @@ class ChaosRun:
         if self._runner.interrupted.is_set():
             return
         failed, slow, late, quiet = self._brokers.call(lambda: (failing(), advancing(), behind(), silent()))
-        self._stalled = failed + [consumers.stalled(each, wanted[each.name].start) for each in late if each not in slow]
+        stuck = [(wanted[each.name], each) for each in late if each not in slow]
+        unread = [(bounds.topic_id, consumers.stalled(each, bounds.start)) for bounds, each in stuck]
+        self._stalled = failed + self._brokers.call(ledger.of_records, unread)
         for client in sorted({each.client for each in slow}):
             self._notes.append(f"Consumer {client!r} advanced, but had not caught up when the run ended.")
         for client in set(quiet).difference(each.client for each in failed):
@@ -245,9 +248,10 @@ class ChaosRun:
         self._runner.interrupted.set()
         self._threads[0].join()
 
-    def _finish(self, crash: str | None = None, crashed_s: float = 0.0, directory: Path | None = None) -> ChaosReport:
-        """End the run. `crash` says how the application has failed. The schedule of a run with a finding is saved in
-        `directory`, by default a temporary one. Raises the error that has ended the run, if any."""
+    def _finish(self, crash: str | None = None, ended_s: float = 0.0, directory: Path | None = None) -> ChaosReport:
+        """End the run. `ended_s` is the time at which the application has ended by itself, and `crash` says how it has
+        failed. The schedule of a run with a finding is saved in `directory`, by default a temporary one. Raises the
+        error that has ended the run, if any."""
         self._interrupt()
         self._closed.set()
         self._threads[1].join()
@@ -256,10 +260,14 @@ class ChaosRun:
         self._brokers.call(self._close_ledger)
         if self._failure is not None:
             raise self._failure
-        evidence = [*self._ledger.evidence(), *self._stalled]
+        evidence = [*self._ledger.evidence(), *self._brokers.call(self._ledger.skipped), *self._stalled]
         if crash is not None:
             advice = "retry after errors that pass; the application's output has the error"
-            evidence.append(Evidence("crashed", crash, advice, crashed_s, crashed_s))
+            evidence.append(Evidence("crashed", crash, advice, ended_s, ended_s))
+        elif ended_s and not self._is_complete:
+            left = self._brokers.call(self._ledger.left_open, math.inf)
+            evidence += [each._replace(suspects=None) for each in left]
+        self._note_transactions(evidence)
         report = self._report(evidence)
         if report.ended_early and report.was_used:
             report.notes.append("The application ended before the run did, so it was not checked for a stall.")
@@ -269,6 +277,17 @@ class ChaosRun:
             report = msgspec.structs.replace(report, schedule_file=self._save_schedule(directory, report.notes))
         self.report = report
         return report
+
+    def _note_transactions(self, evidence: list[Evidence]) -> None:
+        left, aborted = self._brokers.call(lambda: (self._ledger.left_open(math.inf), self._ledger.sent_aborted()))
+        reported = {each.client for each in evidence if each.kind == "left_open"}
+        for client in sorted({each.client or "" for each in left if each.client not in reported}):
+            self._notes.append(f"Producer {client!r} was in a transaction when the run ended.")
+        for client, records in sorted(aborted.items()):
+            self._notes.append(
+                f"Consumer {client!r} was sent {records:,} record(s) of aborted transactions: to skip them, use"
+                " isolation.level=read_committed."
+            )
 
     def _close_ledger(self) -> None:
         self._brokers.observe(None)

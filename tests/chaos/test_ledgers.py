@@ -4,15 +4,25 @@ from random import Random
 
 import pytest
 
-from pykraft.broker.storage.record_batch import encode_batch, stamped, with_crc
+from pykraft.broker.storage.record_batch import Marker, decode_records, encode_batch, encode_marker, stamped, with_crc
 from pykraft.chaos.consumers import Bounds, Consumers, Fetched
+from pykraft.chaos.markers import contents_of
 from pykraft.chaos.producers import Producers
 from pykraft.chaos.ranges import Ranges
+from pykraft.chaos.transactions import Transactions
 from pykraft.chaos.writes import Attempt, Fingerprints, PartitionWrites
-from pykraft.log.batch import HEADER_SIZE, LOG_APPEND_TIME_ATTRIBUTE, read_header
+from pykraft.image.model import TopicPartition
+from pykraft.log.batch import (
+    HEADER_SIZE,
+    LOG_APPEND_TIME_ATTRIBUTE,
+    TRANSACTIONAL_ATTRIBUTE,
+    ControlRecordType,
+    read_header,
+)
 from pykraft.protocol.errors import ErrorCode
 
 NAME, ID = ("t", 0), b"id"
+ABORT, COMMIT = ControlRecordType.ABORT, ControlRecordType.COMMIT
 
 
 def test_ranges_agree_with_a_set():
@@ -25,6 +35,9 @@ def test_ranges_agree_with_a_set():
                 {*range(start, end)} - model
             )
             assert all(a < b for a, b in ranges.missing(start, end))
+            assert [n for a, b in ranges.within(start, end) for n in range(a, b)] == sorted(
+                {*range(start, end)} & model
+            )
             ranges.add(start, end)
             model.update(range(start, end))
             assert {n for n in range(20) if n in ranges} == model
@@ -38,6 +51,8 @@ class History:
         self.writes, self.producers = PartitionWrites("t", 0), Producers()
         self.start_offset = self.epoch = self.now_s = 0
         self.stored, self.append_time = [], append_time
+        self.producer_id = None
+        """Set it for transactions."""
 
     @property
     def end_offset(self):
@@ -53,15 +68,30 @@ class History:
         self.now_s += 1
         if (error is None and at is None) if stores is None else stores:
             header = read_header(batch)
+            if self.producer_id is not None:
+                header = header._replace(attributes=TRANSACTIONAL_ATTRIBUTE, producer_id=self.producer_id)
             if self.append_time:
-                header = header._replace(attributes=LOG_APPEND_TIME_ATTRIBUTE, max_timestamp_ms=self.now_s)
+                attributes = header.attributes | LOG_APPEND_TIME_ATTRIBUTE
+                header = header._replace(attributes=attributes, max_timestamp_ms=self.now_s)
             self.stored.append(stamped(with_crc(header, batch[HEADER_SIZE:]), offset, self.epoch))
         offset = -1 if error or acks == 0 else offset
         attempt = Attempt(
             "p", peer, 1, self.now_s, self.now_s, acks, idempotent, Fingerprints.of(batch), error, offset, abandoned
         )
+        attempt.producer_id = self.producer_id
         self.writes.attempts.append(attempt)
         self.producers.add("t", 0, attempt)
+
+    def end(self, kind):
+        self.now_s += 1
+        batch = encode_marker(Marker(self.producer_id, 0, kind is COMMIT, 0), self.now_s * 1000)
+        self.stored.append(stamped(batch, self.end_offset, self.epoch))
+
+    def keep_first_record(self, index):
+        """Compact a batch."""
+        header = read_header(self.stored[index])
+        body = encode_batch([(None, decode_records(self.stored[index])[0].value)], 0)[HEADER_SIZE:]
+        self.stored[index] = with_crc(header._replace(record_count=1), body)
 
     def follow(self):
         self.now_s += 1
@@ -126,6 +156,73 @@ def test_a_loss_outlasts_a_deletion(h):
     assert h.found() == [("lost", 0)]
 
 
+@pytest.mark.parametrize("acks", [0, -1])
+@pytest.mark.parametrize("was_followed", [False, True])
+def test_compacted_records_are_not_lost(h, was_followed, acks):
+    for each in ("a", "bc", "d", "ef"):
+        h.send(each, acks=acks)
+    if was_followed:
+        h.follow()
+    h.keep_first_record(3)
+    del h.stored[1]
+    assert h.found() == []
+    h.send("g")
+    h.truncate(1)
+    h.send("h")
+    assert h.found() == [("lost", 6)]
+
+
+@pytest.mark.parametrize(("end", "found"), [(COMMIT, [("lost", 1)]), (ABORT, []), (None, [])])
+def test_only_a_committed_transaction_can_lose_a_record(h, end, found):
+    h.producer_id = 7
+    h.send("a")
+    h.send("b")
+    h.truncate(1)
+    if end is not None:
+        h.end(end)
+    assert h.found() == found
+
+
+@pytest.mark.parametrize(("end", "found"), [(COMMIT, [("duplicated", 2)]), (ABORT, [])])
+def test_a_record_may_be_sent_again_after_an_abort(h, end, found):
+    h.producer_id = 7
+    h.send("a", "no response", stores=True)
+    h.end(COMMIT if end is ABORT else ABORT)
+    h.follow()
+    h.truncate(1)  # The marker that counts is the one in the last leader's log.
+    h.end(end)
+    h.send("a")
+    h.end(COMMIT)
+    assert h.found() == found
+
+
+def test_consumers_have_to_read_only_committed_records_that_still_exist():
+    h = History()
+    h.send("abc")
+    h.keep_first_record(0)
+    for h.producer_id, letters in [(7, "de"), (8, "f"), (9, "g")]:
+        h.send(letters)
+    for h.producer_id, end in [(8, COMMIT), (7, ABORT)]:
+        h.end(end)
+    assert [[*each] for each in contents_of(h.stored)] == [[(0, 1), (5, 6)], [(3, 5)]]
+
+
+def test_a_transaction_is_open_until_its_producer_ends_it():
+    transactions, key = Transactions(), TopicPartition(ID, 0)
+
+    def left_open(since_s=10, stable=0):
+        return [(each.client, each.partition) for each in transactions.left_open(since_s, lambda _: stable)]
+
+    transactions.on_records("x", "p", 1, "t", key, 4)
+    transactions.on_offset("x", "p", 2, ("g", "t", key), 9)
+    assert [left_open(), left_open(stable=6), left_open(since_s=1)] == [[("p", 0)], [("p", 0)], []]
+    transactions.on_end_failed("x")
+    assert [left_open(stable=4), left_open(stable=6)] == [[("p", 0)], []]
+    assert transactions.on_end("x", 4) == {("g", "t", key): 9}
+    transactions.on_records("x", "p", 3, "t", key, 5)  # The abort has overtaken this response.
+    assert left_open() == []
+
+
 def test_a_retry_duplicates_even_in_other_batches(h):
     h.send("aa", "no response", stores=True)
     h.send("a", peer="b")
@@ -175,16 +272,16 @@ def test_a_producer_stalls_until_it_succeeds():
 
 
 def fetch(consumers, offset, end=None, *, client="c", bounds=(0, 100), **options):
-    sent = range(0) if end is None else range(offset, end)
-    consumers.on_fetch(NAME, Bounds(ID, *bounds), Fetched(client, 1, 10.0, offset, sent, **options))
+    sent = [] if end is None else [read_header(stamped(encode_batch([(None, b"")] * (end - offset), 0), offset, 0))]
+    consumers.on_fetch(NAME, Bounds(ID, *bounds, bounds[1]), Fetched(client, 1, 10.0, offset, sent, **options))
 
 
 def commit(consumers, offset, start=0):
-    consumers.on_commit(NAME, Bounds(ID, start, 100), "c", "g", offset, 10.0)
+    consumers.on_commit(NAME, Bounds(ID, start, 100, 100), "c", "g", offset, 10.0)
 
 
 def skipped(consumers, end=100):
-    return [(each.start, each.records, each.advice.split()[0]) for each in consumers.skipped({(ID, 0): end})]
+    return [(each.start, each.records, each.advice.split()[0]) for _, each in consumers.skipped({(ID, 0): end})]
 
 
 def test_a_commit_skips_what_exists_and_no_consumer_was_sent():
@@ -209,7 +306,7 @@ def test_a_reset_skips_once(reset_to, found):
 
 
 def test_a_late_fetch_and_an_error_that_passed_leave_no_consumer_behind():
-    consumers, wanted = Consumers(), {NAME: Bounds(ID, 0, 100)}
+    consumers, wanted = Consumers(), {NAME: Bounds(ID, 0, 100, 100)}
     fetch(consumers, 10, error=ErrorCode.OFFSET_OUT_OF_RANGE, arrived_s=2)
     assert [each.offset for each in consumers.behind(wanted, 0)] == [-1]
     fetch(consumers, 10, 100, error=ErrorCode.NONE, arrived_s=3)
@@ -217,8 +314,16 @@ def test_a_late_fetch_and_an_error_that_passed_leave_no_consumer_behind():
     assert [*consumers.behind(wanted, 0)] == []
 
 
+def test_a_read_committed_consumer_is_not_behind_at_an_open_transaction():
+    consumers, wanted = Consumers(), {NAME: Bounds(ID, 0, 100, 40)}
+    fetch(consumers, 0, 40, is_read_committed=True)
+    assert [*consumers.behind(wanted, 0)] == []
+    fetch(consumers, 40)
+    assert [each.wanted for each in consumers.behind(wanted, 0)] == [100]
+
+
 def test_a_group_is_behind_until_any_member_arrives():
-    consumers, wanted = Consumers(), {NAME: Bounds(ID, 0, 100)}
+    consumers, wanted = Consumers(), {NAME: Bounds(ID, 0, 100, 100)}
     for client, group in [("old", "g"), ("new", "g"), ("idle", "h")]:
         consumers.on_join(client, group, ["t"], 1, 0.0)
     assert [[each.group for each in consumers.never_fetched(filled)] for filled in (["t"], [])] == [["g", "h"], []]

@@ -75,6 +75,20 @@ def test_a_consumer_that_stays_behind_has_stalled(c, monkeypatch, tmp_path):
     assert (run.report.findings, run.report.ended_early, run.report.figures.records_delivered) == ([], False, 1)
 
 
+@pytest.mark.filterwarnings("ignore:the block ended")
+def test_compacted_and_expired_records_are_neither_lost_nor_skipped(c):
+    c.create_topic("prices", assignments=[[1, 2, 3]], configs={"cleanup.policy": "compact"})
+    group = c.broker(coordinator(c.broker(1)))
+    with c.chaos(schedule=endless(), allow=["skipped"]) as run:
+        assert produce(c.broker(1), b"old") == "NONE"
+        assert c.apply_retention("t") == 1
+        for values in ([b"1"], [b"2", b"3"]):
+            assert produce(c.broker(1), *values, topic="prices", key=b"tea") == "NONE"
+        assert c.compact("prices") == 2
+        assert [commit(group, each, topic="prices") for each in (0, 3)] == ["NONE", "NONE"]
+    assert [(each.kind, each.offsets) for each in run.report.allowed] == [("skipped", [(2, 2)])]
+
+
 def test_a_block_without_clients_or_that_ends_early_does_not_pass_in_silence(c):
     with pytest.raises(ChaosError) as raised, c.chaos(seed=1):
         pass

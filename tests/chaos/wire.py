@@ -26,8 +26,8 @@ def send(address, request, version, client_id="test"):
         return connection.ask(request, version, response_class(request.API_KEY))
 
 
-def produce_request_of(values, topic="t", partition=0, acks=-1, timestamp_ms=1, timeout_ms=30_000):
-    data = produce_request.PartitionProduceData(partition, encode_batch([(None, v) for v in values], timestamp_ms))
+def produce_request_of(values, topic="t", partition=0, acks=-1, timestamp_ms=1, timeout_ms=30_000, key=None):
+    data = produce_request.PartitionProduceData(partition, encode_batch([(key, v) for v in values], timestamp_ms))
     topics = [produce_request.TopicProduceData(name=topic, partition_data=[data])]
     return produce_request.ProduceRequestData(acks=acks, timeout_ms=timeout_ms, topic_data=topics)
 

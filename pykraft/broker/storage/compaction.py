@@ -15,12 +15,17 @@ from pykraft.broker.storage.record_batch import records_of, with_crc
 from pykraft.broker.storage.replica_log import SimulatedLog
 from pykraft.broker.storage.retention import batch_segments
 from pykraft.broker.storage.segments import Segment
-from pykraft.log.batch import COMPRESSION_MASK, TRANSACTIONAL_ATTRIBUTE, BatchHeader, read_header
+from pykraft.log.batch import (
+    COMPRESSION_MASK,
+    DELETE_HORIZON_ATTRIBUTE,
+    TRANSACTIONAL_ATTRIBUTE,
+    BatchHeader,
+    read_header,
+)
 from pykraft.log_tools import batch_walk
 
 STEP_BYTES: Final = 16 * 1024
 """A compaction pauses after it has read this much, so that its broker goes on serving."""
-_DELETE_HORIZON_ATTRIBUTE: Final = 0x40
 """The batch's base timestamp is the time from which its tombstones or its marker may be removed."""
 _INT64_MAX: Final = 2**63 - 1
 _NO_TIME: Final = -1
@@ -151,7 +156,7 @@ class _Round:
     def cleaned(self, batch: bytes) -> bytes | None:
         """Return what stays of a batch: the same object, another batch with its offsets, or nothing."""
         header = read_header(batch)
-        has_horizon = bool(header.attributes & _DELETE_HORIZON_ATTRIBUTE)
+        has_horizon = bool(header.attributes & DELETE_HORIZON_ATTRIBUTE)
         is_past_horizon = has_horizon and header.base_timestamp_ms <= self._now_ms
         records, kept, needs_horizon = records_of(header, batch), [], False
         if header.is_control:
@@ -213,7 +218,7 @@ def _walk(header: BatchHeader, records: bytes) -> Iterator[tuple[batch_walk.RawR
 def _emptied(header: BatchHeader, batch: bytes) -> bytes:
     if not header.record_count:
         return batch
-    attributes = header.attributes & ~(COMPRESSION_MASK | _DELETE_HORIZON_ATTRIBUTE)
+    attributes = header.attributes & ~(COMPRESSION_MASK | DELETE_HORIZON_ATTRIBUTE)
     return with_crc(header._replace(attributes=attributes, base_timestamp_ms=_NO_TIME, record_count=0), b"")
 
 
@@ -229,7 +234,7 @@ def _rebuilt(
         body = b"\0" + _zigzag(record.timestamp_ms - base_ms) + records[position : place.stop]
         parts += _zigzag(len(body)), body
     header = header._replace(
-        attributes=header.attributes | (0 if horizon_ms is None else _DELETE_HORIZON_ATTRIBUTE),
+        attributes=header.attributes | (0 if horizon_ms is None else DELETE_HORIZON_ATTRIBUTE),
         base_timestamp_ms=base_ms,
         max_timestamp_ms=max(record.timestamp_ms for record, _ in kept),
         record_count=len(kept),

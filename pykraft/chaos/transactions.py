@@ -1,0 +1,87 @@
+"""Follows which transactions their producers have not ended, and the offsets that those would commit; no IO."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field
+from typing import Final
+
+from pykraft.chaos.evidence import Evidence
+from pykraft.image.model import TopicPartition
+
+_ADVICE: Final = (
+    "commit or abort after every error and before closing a producer, and give its successor the same transactional.id"
+)
+
+
+@dataclass(slots=True)
+class _Open:
+    """A transaction that has written records or offsets. `first` is the topic, partition and offset of its first
+    record. `was_told_to_end`: its producer has sent an EndTxn that got no final response."""
+
+    client: str
+    began_s: float
+    used_s: float
+    first: tuple[str, TopicPartition, int] | None = None
+    offsets: dict[tuple[str, str, TopicPartition], int] = field(default_factory=dict)
+    """By group, topic and partition."""
+    was_told_to_end: bool = False
+
+
+class Transactions:
+    """The transactions by transactional id, as far as requests and their responses show them."""
+
+    def __init__(self) -> None:
+        self._open: dict[str, _Open] = {}
+        self._ended_s: dict[str, float] = {}
+
+    def _use(self, transactional_id: str, client: str, arrived_s: float) -> _Open | None:
+        """Return the transaction of a successful write; None if that has ended before the response was sent."""
+        if arrived_s < self._ended_s.get(transactional_id, -math.inf):
+            return None
+        found = self._open.setdefault(transactional_id, _Open(client, arrived_s, arrived_s))
+        found.used_s = arrived_s
+        return found
+
+    def on_records(
+        self, transactional_id: str, client: str, arrived_s: float, topic: str, key: TopicPartition, offset: int
+    ) -> None:
+        """Note an acknowledged batch."""
+        if (found := self._use(transactional_id, client, arrived_s)) is not None:
+            found.first = found.first or (topic, key, offset)
+
+    def on_offset(
+        self, transactional_id: str, client: str, arrived_s: float, place: tuple[str, str, TopicPartition], offset: int
+    ) -> None:
+        """Note an offset of a group, topic and partition that the group's coordinator has accepted."""
+        if (found := self._use(transactional_id, client, arrived_s)) is not None:
+            found.offsets[place] = offset
+
+    def on_end_failed(self, transactional_id: str) -> None:
+        """Note an EndTxn that may or may not have taken effect."""
+        if (found := self._open.get(transactional_id)) is not None:
+            found.was_told_to_end = True
+
+    def on_end(self, transactional_id: str, now_s: float) -> dict[tuple[str, str, TopicPartition], int]:
+        """Note a successful EndTxn or InitProducerId, and return the offsets of the transaction that it has ended."""
+        self._ended_s[transactional_id] = now_s
+        found = self._open.pop(transactional_id, None)
+        return {} if found is None else found.offsets
+
+    def left_open(self, since_s: float, stable_offset: Callable[[TopicPartition], int]) -> Iterator[Evidence]:
+        """Yield the transactions from before `since_s` that their producers have not ended. Those that the coordinator
+        has aborted after their timeout are among them."""
+        for transactional_id, each in self._open.items():
+            is_blocking = each.first is not None and stable_offset(each.first[1]) <= each.first[2]
+            if each.began_s >= since_s or (each.was_told_to_end and not is_blocking):
+                continue
+            what = f"transaction {transactional_id!r} was left open".replace("{", "{{").replace("}", "}}")
+            found = Evidence("left_open", what, _ADVICE, each.used_s, each.used_s + 1, each.client, api="EndTxn")
+            if each.first is None:
+                what += ", and its group cannot fetch stable offsets until it times out"
+            else:
+                topic, key, offset = each.first
+                what += f", and read_committed consumers of {{partition}} wait at offset {offset} until it times out"
+                found = found._replace(topic=topic, partition=key.partition)
+            yield found._replace(what=what)
