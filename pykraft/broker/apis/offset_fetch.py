@@ -1,5 +1,6 @@
 """OffsetFetch (9): committed offsets, -1 where there is none. Needs DESCRIBE on the group and on the topic.
 
+With `require_stable`, an offset that is about to change gets UNSTABLE_OFFSET_COMMIT (KIP-447).
 Version 0 read them from ZooKeeper. The versions before 8 have one group, in fields of their own.
 """
 
@@ -77,12 +78,17 @@ def _place_error(
 async def handle(context: ClientContext, request: OffsetFetchRequestData) -> r.OffsetFetchResponseData:
     if context.injected is not None and context.injected.topic is None and context.injected.code not in _OF_PARTITIONS:
         raise context.injected.as_error()
-    return _response(context, [_fetch(context, group) for group in _groups(context, request)])
+    return _response(
+        context, [await _fetch(context, group, request.require_stable) for group in _groups(context, request)]
+    )
 
 
-def _fetch(context: ClientContext, group: OffsetFetchRequestGroup) -> r.OffsetFetchResponseGroup:
+async def _fetch(
+    context: ClientContext, group: OffsetFetchRequestGroup, require_stable: bool
+) -> r.OffsetFetchResponseGroup:
     try:
         shard = authorized_shard(context, AclOperation.DESCRIBE, group.group_id, needs_id=False)
+        unstable = await shard.unstable(group.group_id) if require_stable else set()
     except ApiError as failure:
         return _failed(context, group, failure.code)
     offsets, response = shard.offsets(group.group_id), r.OffsetFetchResponseGroup(group.group_id)
@@ -92,9 +98,12 @@ def _fetch(context: ClientContext, group: OffsetFetchRequestGroup) -> r.OffsetFe
         if not error or group.topics is not None:
             response.topics.append(_topic(topic, name or "", {} if error else offsets, error))
             partitions = response.topics[-1].partitions
-            for position, each in enumerate(partitions if context.injected else ()):
-                if injected := context.injected_error(name, each.partition_index):
-                    partitions[position] = r.OffsetFetchResponsePartitions(each.partition_index, -1, -1, "", injected)
+            for position, each in enumerate(partitions if context.injected or unstable else ()):
+                code = context.injected_error(name, each.partition_index)
+                if not code and not error and (name, each.partition_index) in unstable:
+                    code = ErrorCode.UNSTABLE_OFFSET_COMMIT
+                if code:
+                    partitions[position] = r.OffsetFetchResponsePartitions(each.partition_index, -1, -1, "", code)
     return response
 
 

@@ -16,8 +16,8 @@ class StatePartition:
 
     def __init__(self, services: BrokerServices, topic: str, index: int) -> None:
         self._replicas, self._nursery = services.replicas, services.nursery
-        self._replica = services.replicas.leader(topic, index)
-        self.index, self.log = index, self._replica.log
+        self.replica = services.replicas.leader(topic, index)
+        self.index, self.log = index, self.replica.log
         self.is_loaded = True
         self._tasks: set[trio.CancelScope] = set()
         self._timers: dict[Hashable, trio.CancelScope] = {}
@@ -26,7 +26,7 @@ class StatePartition:
     @property
     def coordinator_epoch(self) -> int:
         """The partition's leader epoch, which fences the markers of earlier coordinators."""
-        return self._replica.state.leader_epoch
+        return self.replica.state.leader_epoch
 
     def unload(self) -> None:
         """End the tasks, timers and watchers, because another broker leads the partition now."""
@@ -34,7 +34,7 @@ class StatePartition:
         for task in self._tasks:
             task.cancel()
         for watcher in self._watchers:
-            self._replica.watchers.pop(watcher, None)
+            self.replica.watchers.pop(watcher, None)
 
     # -- the log -------------------------------------------------------------------------------------------------
 
@@ -48,21 +48,24 @@ class StatePartition:
 
         def read() -> None:
             nonlocal seen
-            if seen < self.log.end_offset and self._replica.is_leader:
+            if seen < self.log.end_offset and self.replica.is_leader:
                 offset, seen = seen, self.log.end_offset
                 for batch in self.log.batches(offset, seen):
                     on_batch(batch)
 
         self._watchers.append(read)
-        self._replica.watchers[read] = None
+        self.replica.watchers[read] = None
 
-    def append(self, records: Sequence[KeyAndValue]) -> int:
-        """Append records as one batch, and return its end offset. Raises the partition's ApiError."""
-        return self._replicas.append_records(self._replica, records)
+    def append(self, records: Sequence[KeyAndValue], producer: tuple[int, int] | None = None) -> int:
+        """Append records as one batch, and return its end offset. Raises the partition's ApiError.
+
+        With a producer's id and epoch, the batch is part of that producer's transaction.
+        """
+        return self._replicas.append_records(self.replica, records, producer)
 
     async def wait_replicated(self, end_offset: int, timeout_s: float) -> None:
         """Wait until the ISR has the records before an offset. Raises the partition's ApiError."""
-        await self._replicas.wait_committed(self._replica, end_offset, timeout_s)
+        await self._replicas.wait_committed(self.replica, end_offset, timeout_s)
 
     # -- tasks and timers ----------------------------------------------------------------------------------------
 

@@ -242,6 +242,12 @@ class Group:
         self.heartbeat(member_id, instance_id, generation, now_s)
         return ErrorCode.NONE
 
+    def check_transactional_commit(self, member_id: str, instance_id: str | None, generation: int) -> ErrorCode:
+        """Return the error of a TxnOffsetCommit, in any state. A producer need not name a member (before KIP-447)."""
+        if generation < 0 and (self.state is EMPTY or (not member_id and instance_id is None)):
+            return ErrorCode.NONE
+        return self._generation_error(member_id, instance_id, generation)
+
     def leave(self, member_id: str, instance_id: str | None, now_s: float) -> ErrorCode:
         """Handle one member of LeaveGroup; a static member can be named by its instance id alone."""
         if not member_id and (static := self._static_member(instance_id)) is not None:

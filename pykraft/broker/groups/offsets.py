@@ -98,6 +98,10 @@ class Offsets:
         """Return the partitions with an offset of a group that is not replicated yet, or in an open transaction."""
         return {each.name for each in self._pending() if each.group_id == group_id}
 
+    def in_transactions(self, group_id: str) -> set[PartitionName]:
+        """Return the partitions with an offset of a group whose transaction has not ended."""
+        return {each.name for each in self._pending() if each.group_id == group_id and each.producer_id != NO_PRODUCER}
+
     def names(self, group_id: str) -> set[PartitionName]:
         """Return the partitions with a committed or a pending offset of a group."""
         return {*self._committed.get(group_id, ()), *self.pending(group_id)}

@@ -18,7 +18,7 @@ from pykraft.broker.groups.members import CONSUMER_PROTOCOL_TYPE
 from pykraft.broker.groups.offsets import NO_PRODUCER, Commit, Marker, Offsets, PartitionName
 from pykraft.broker.groups.offsets_topic import GroupRecord, OffsetRecord, Record, decode_record, encode_record
 from pykraft.broker.settings import number
-from pykraft.broker.storage.record_batch import decode_records
+from pykraft.broker.storage.record_batch import decode_records, read_marker
 from pykraft.controller.errors import ApiError
 from pykraft.log.batch import read_header
 from pykraft.protocol.errors import EncodeError, ErrorCode
@@ -37,6 +37,7 @@ _WRITE_ERRORS: Final = {
     ErrorCode.NOT_ENOUGH_REPLICAS: ErrorCode.COORDINATOR_NOT_AVAILABLE,
     ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND: ErrorCode.COORDINATOR_NOT_AVAILABLE,
     ErrorCode.NOT_LEADER_OR_FOLLOWER: ErrorCode.NOT_COORDINATOR,
+    ErrorCode.NETWORK_EXCEPTION: ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
     ErrorCode.MESSAGE_TOO_LARGE: ErrorCode.INVALID_COMMIT_OFFSET_SIZE,
 }
 """The errors that clients get for those of the partition."""
@@ -61,14 +62,14 @@ class Shard:
 
     def __init__(self, services: BrokerServices, partition: StatePartition) -> None:
         config = services.config
-        self._partition, self._wall_time_ms = partition, services.replicas.wall_time_ms
+        self.partition, self._wall_time_ms = partition, services.replicas.wall_time_ms
         self._settings = GroupSettings(
             number(config, "group.max.size"), number(config, "group.initial.rebalance.delay.ms")
         )
         self._commit_timeout_s = number(config, "offsets.commit.timeout.ms") / 1000
         self._retention_ms = number(config, "offsets.retention.minutes") * 60_000
         self._retention_check_s = number(config, "offsets.retention.check.interval.ms") / 1000
-        self._keeps_empty_groups = config.release.has_new_group_coordinator
+        self._is_new_coordinator = config.release.has_new_group_coordinator
         self._groups: dict[str, Group] = {}
         """The groups, except those that were loaded with only offsets."""
         self._stored_ms: dict[str, int] = {}
@@ -80,7 +81,7 @@ class Shard:
 
     def _load(self) -> None:
         stored: dict[str, GroupMetadataValue | None] = {}
-        for batch in self._partition.batches():
+        for batch in self.partition.batches():
             self._on_batch(batch)
             header = read_header(batch)
             for each in () if header.is_control else decode_records(batch):
@@ -101,10 +102,8 @@ class Shard:
 
     def _on_batch(self, batch: bytes) -> None:
         """Note the markers, which the transaction coordinators write."""
-        if (header := read_header(batch)).is_control:
-            self._all_offsets.add(
-                Marker(header.base_offset, header.producer_id, decode_records(batch)[0].key == b"\0\0\0\1")
-            )
+        if (header := read_header(batch)).is_control and (marker := read_marker(batch)) is not None:
+            self._all_offsets.add(Marker(header.base_offset, marker.producer_id, marker.is_commit))
 
     def unload(self) -> None:
         """Send the waiting members to the next coordinator."""
@@ -160,10 +159,10 @@ class Shard:
         self._set_timer(group, group.deadline_s)
 
     def _is_current(self, group: Group) -> bool:
-        return self._partition.is_loaded and self._groups.get(group.id) is group
+        return self.partition.is_loaded and self._groups.get(group.id) is group
 
     def _set_timer(self, group: Group, deadline_s: float) -> None:
-        self._partition.set_timer(group, deadline_s, partial(self._expire, group))
+        self.partition.set_timer(group, deadline_s, partial(self._expire, group))
 
     def _expire(self, group: Group) -> None:
         if self._is_current(group):
@@ -188,7 +187,7 @@ class Shard:
         store.value.current_state_timestamp = self._stored_ms[group.id] = self._wall_time_ms()
         try:
             end_offset = self._append([GroupRecord(GroupMetadataKey(group.id), store.value)])
-            self._partition.start_soon(partial(wait, end_offset))
+            self.partition.start_soon(partial(wait, end_offset))
         except ApiError as failure:
             report(failure.code)
 
@@ -196,27 +195,35 @@ class Shard:
 
     @property
     def _offsets(self) -> Offsets:
-        self._all_offsets.advance(self._partition.log.high_watermark)
+        self._all_offsets.advance(self.partition.log.high_watermark)
         return self._all_offsets
 
     def offsets(self, group_id: str) -> Mapping[PartitionName, OffsetCommitValue]:
         """Return the committed offsets of a group."""
         return self._offsets.committed(group_id)
 
-    def unstable(self, group_id: str) -> set[PartitionName]:
-        """Return the partitions with an offset of a group that is not replicated yet, or in an open transaction."""
-        return self._offsets.pending(group_id)
+    async def unstable(self, group_id: str) -> set[PartitionName]:
+        """Return the partitions whose offsets of a group are about to change. Raises ApiError.
 
-    async def wait_written(self) -> None:
-        """Wait until the ISR has all that has been written so far. Raises ApiError."""
-        await self._wait_replicated(self._partition.log.end_offset)
+        The coordinator of Kafka 4 waits for the writes that are not replicated, and so names only transactions.
+        """
+        if not self._is_new_coordinator:
+            return self._offsets.pending(group_id)
+        if self._offsets.pending(group_id):
+            await self._wait_replicated(self.partition.log.end_offset)
+        return self._offsets.in_transactions(group_id)
 
-    async def commit(self, group_id: str, offsets: Mapping[PartitionName, OffsetCommitValue]) -> None:
-        """Write offsets, and wait until the ISR has them. Raises ApiError."""
+    async def commit(
+        self, group_id: str, offsets: Mapping[PartitionName, OffsetCommitValue], producer: tuple[int, int] | None
+    ) -> None:
+        """Write offsets, and wait until the ISR has them. Raises ApiError.
+
+        With a producer's id and epoch, they count only once that producer's transaction commits.
+        """
         records = [OffsetRecord(OffsetCommitKey(group_id, *name), value) for name, value in offsets.items()]
-        end_offset = self._append(records)
+        end_offset = self._append(records, producer)
         for position, (name, value) in enumerate(offsets.items(), end_offset - len(offsets)):
-            self._offsets.add(Commit(position, group_id, name, value, NO_PRODUCER))
+            self._offsets.add(Commit(position, group_id, name, value, producer[0] if producer else NO_PRODUCER))
         await self._wait_replicated(end_offset)
 
     async def delete(self, group_id: str, names: Collection[PartitionName] | None = None) -> None:
@@ -261,7 +268,7 @@ class Shard:
         group, known = self.group(group_id), self._offsets.names(group_id)
         names = known if wanted is None else known.intersection(wanted)
         records: list[Record] = [OffsetRecord(OffsetCommitKey(group_id, *name), None) for name in sorted(names)]
-        ends_group = group.state is EMPTY and names == known and (wanted is None or not self._keeps_empty_groups)
+        ends_group = group.state is EMPTY and names == known and (wanted is None or not self._is_new_coordinator)
         if not ends_group:
             self.create(group_id)
         if ends_group:
@@ -276,17 +283,18 @@ class Shard:
 
     # -- the partition -------------------------------------------------------------------------------------------
 
-    def _append(self, records: Sequence[Record]) -> int:
-        with _coordinator_errors():
-            return self._partition.append([encode_record(record) for record in records])
+    def _append(self, records: Sequence[Record], producer: tuple[int, int] | None = None) -> int:
+        with coordinator_errors():
+            return self.partition.append([encode_record(record) for record in records], producer)
 
     async def _wait_replicated(self, end_offset: int) -> None:
-        with _coordinator_errors():
-            await self._partition.wait_replicated(end_offset, self._commit_timeout_s)
+        with coordinator_errors():
+            await self.partition.wait_replicated(end_offset, self._commit_timeout_s)
 
 
 @contextmanager
-def _coordinator_errors() -> Iterator[None]:
+def coordinator_errors() -> Iterator[None]:
+    """Turn the errors of a write to `__consumer_offsets` into those that clients get."""
     try:
         yield
     except ApiError as error:

@@ -21,7 +21,7 @@ _WHILE_LOADING: Final = {
     ApiKey.SYNC_GROUP: ErrorCode.REBALANCE_IN_PROGRESS,
     **dict.fromkeys(
         (ApiKey.JOIN_GROUP, ApiKey.LEAVE_GROUP, ApiKey.OFFSET_COMMIT, ApiKey.OFFSET_FETCH, ApiKey.OFFSET_DELETE,
-         ApiKey.DESCRIBE_GROUPS, ApiKey.DELETE_GROUPS),
+         ApiKey.DESCRIBE_GROUPS, ApiKey.DELETE_GROUPS, ApiKey.TXN_OFFSET_COMMIT),
         ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
     ),
 }  # fmt: skip

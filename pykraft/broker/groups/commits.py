@@ -1,0 +1,92 @@
+"""What OffsetCommit and TxnOffsetCommit share: the checks of the topics and of the member, and the write."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import Any, Final, NamedTuple
+
+from pykraft.broker.context import ClientContext
+from pykraft.broker.groups.coordinator import GroupCoordinator
+from pykraft.broker.groups.offsets import PartitionName
+from pykraft.broker.groups.shard import Shard
+from pykraft.broker.groups.topics import partition_error, topic_name
+from pykraft.broker.settings import number
+from pykraft.controller.authorizer import AclOperation, AclResourceType
+from pykraft.controller.errors import ApiError, default_error
+from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.messages.offset_commit_value import OffsetCommitValue
+
+METADATA_BYTES: Final = "offset.metadata.max.bytes"
+
+
+class Transaction(NamedTuple):
+    """The producer's id and epoch of a commit in a transaction. `verify` raises ApiError unless it may write."""
+
+    producer: tuple[int, int]
+    verify: Callable[[Shard], Awaitable[None]]
+
+
+class Committer(NamedTuple):
+    """Who commits. A request with `new_errors` can get GROUP_ID_NOT_FOUND from the coordinator of Kafka 4."""
+
+    generation: int
+    new_errors: bool
+    transaction: Transaction | None = None
+
+
+async def commit_offsets(
+    context: ClientContext, request: Any, committer: Committer, value_of: Callable[[Any], OffsetCommitValue]
+) -> list[ErrorCode]:
+    """Return the result of each partition of the request, in its order. Raises ApiError GROUP_AUTHORIZATION_FAILED."""
+    if not context.authorize(AclOperation.READ, AclResourceType.GROUP, request.group_id):
+        raise default_error(ErrorCode.GROUP_AUTHORIZATION_FAILED)
+    entries: list[tuple[PartitionName, OffsetCommitValue]] = []
+    errors: list[ErrorCode] = []
+    for topic in request.topics:
+        name = topic_name(context, topic.name, topic.topic_id)
+        for each in topic.partitions:
+            errors.append(partition_error(context, name, each.partition_index))
+            if name is not None and not errors[-1]:
+                entries.append(((name, each.partition_index), value_of(each)))
+    if not context.services.config.release.has_new_group_coordinator:  # A repeated partition has its last offset.
+        last = dict(entries)
+        entries = [(name, last[name]) for name, _ in entries]
+    results = iter(await _commit(context, request, committer, entries) if entries else ())
+    return [each or next(results) for each in errors]
+
+
+async def _commit(
+    context: ClientContext, request: Any, committer: Committer, entries: list[tuple[PartitionName, OffsetCommitValue]]
+) -> list[ErrorCode]:
+    """Return the result of each entry."""
+    config, transaction = context.services.config, committer.transaction
+    errors = [ErrorCode.NONE] * len(entries)
+    try:
+        shard = context.part(GroupCoordinator).shard(request.group_id)
+        if transaction is not None:
+            if not config.release.has_new_group_coordinator:
+                shard.create(request.group_id)
+            await transaction.verify(shard)
+        if error := _member_error(context, shard, request, committer):
+            return [error] * len(entries)
+        limit = number(config, METADATA_BYTES)
+        errors = [
+            ErrorCode.OFFSET_METADATA_TOO_LARGE if len(each.metadata) > limit else ErrorCode.NONE for _, each in entries
+        ]
+        if valid := {name: value for (name, value), error in zip(entries, errors, strict=True) if not error}:
+            await shard.commit(request.group_id, valid, transaction and transaction.producer)
+    except ApiError as failure:
+        return [each or failure.code for each in errors]
+    return errors
+
+
+def _member_error(context: ClientContext, shard: Shard, request: Any, committer: Committer) -> ErrorCode:
+    if committer.generation >= 0 and not shard.has_group(request.group_id):
+        says_so = committer.new_errors and context.services.config.release.has_new_group_coordinator
+        return ErrorCode.GROUP_ID_NOT_FOUND if says_so else ErrorCode.ILLEGAL_GENERATION
+    shard.create(request.group_id)
+    member = request.member_id, request.group_instance_id, committer.generation
+    with shard.changing(request.group_id) as (group, now_s):
+        return (
+            group.check_transactional_commit(*member) if committer.transaction else group.check_commit(*member, now_s)
+        )
