@@ -188,7 +188,8 @@ class Recorder:
         if group_id in self.waiting:
             request, version, others = self.waiting[group_id]
             group = self.kafka.describe(group_id)
-            if group.group_state != "PreparingRebalance" or {each.member_id for each in group.members} <= others:
+            members = {each.member_id for each in group.members}
+            if not group.error_code and (group.group_state != "PreparingRebalance" or members <= others):
                 del self.waiting[group_id]
                 response = self.kafka.end_join(group_id)
                 self.steps.append(Step("end_join", request, version, response))

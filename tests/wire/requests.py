@@ -69,7 +69,11 @@ class Requests:
         self._current, self._is_plain = {}, self.rng.random() < 0.5
         if key is K.FETCH:
             self._choose_session()
-        return self._struct(request_class(key), given)
+        request = self._struct(request_class(key), given)
+        if key is K.ALTER_USER_SCRAM_CREDENTIALS:  # Kafka loses one that is set while its mechanism's last one goes.
+            deleted = {each.mechanism for each in request.deletions}
+            request.upsertions = [each for each in request.upsertions if each.mechanism not in deleted]
+        return request
 
     def fetched(self, request, session_id):
         """Keep track of the session that a Fetch has opened, continued or closed."""
