@@ -32,6 +32,8 @@ OFFSETS_TOPIC_RECORDS: Final = tuple(
     for name in ("GroupMetadataKey", "GroupMetadataValue", "OffsetCommitKey", "OffsetCommitValue")
 )
 """The records of classic groups in __consumer_offsets. Later releases describe the same bytes in another way."""
+TRANSACTION_LOG_RECORDS: Final = ("common/message/TransactionLogKey.json", "common/message/TransactionLogValue.json")
+"""The records of __transaction_state. Releases differ only in tagged fields, of which the newest has all."""
 # What a schema also says but the layout does not: documentation, hints for Kafka's Java generator, and what
 # goes into releases.json instead.
 DROPPED: Final = frozenset({
@@ -76,12 +78,16 @@ def raw_schemas(release: str) -> Iterator[dict[str, Any]]:
     wanted: dict[str, tuple[str, ...]] = dict.fromkeys(JARS, FOLDERS)
     if release == BASE:
         wanted["kafka-group-coordinator"] = OFFSETS_TOPIC_RECORDS
+    if release == LATER[-1]:
+        wanted["kafka-transaction-coordinator"] = TRANSACTION_LOG_RECORDS
     for jar, prefixes in wanted.items():
         with zipfile.ZipFile(jars.cache_folder() / release / "libs" / f"{jar}-{release}.jar") as archive:
             for entry in sorted(archive.namelist()):
                 if entry.endswith(".json") and entry.startswith(prefixes):
                     text = _COMMENT.sub(lambda match: match[1] or "", archive.read(entry).decode("utf-8"))
                     raw = json.loads(text)
+                    if raw["type"].startswith("coordinator-"):
+                        raw = {key: value for key, value in raw.items() if key != "apiKey"} | {"type": "data"}
                     if raw["validVersions"] != "none":
                         yield raw
 

@@ -450,6 +450,8 @@ MODULES: Final[dict[str, str]] = {
     "SyncGroupRequestData": "messages.sync_group_request",
     "SyncGroupResponseData": "messages.sync_group_response",
     "TopicRecord": "records.topic_record",
+    "TransactionLogKey": "messages.transaction_log_key",
+    "TransactionLogValue": "messages.transaction_log_value",
     "TxnOffsetCommitRequestData": "messages.txn_offset_commit_request",
     "TxnOffsetCommitResponseData": "messages.txn_offset_commit_response",
     "UnfenceBrokerRecord": "records.unfence_broker_record",

@@ -30,7 +30,7 @@ import org.apache.kafka.common.protocol.ObjectSerializationCache;
 public final class CodecOracle {
     private static final String[] PACKAGES = {
         "org.apache.kafka.common.message.", "org.apache.kafka.common.metadata.", "org.apache.kafka.raft.generated.",
-        "org.apache.kafka.coordinator.group.generated.",
+        "org.apache.kafka.coordinator.group.generated.", "org.apache.kafka.coordinator.transaction.generated.",
     };
     private static final ObjectMapper MAPPER = new ObjectMapper();
     private static final Map<String, Kind> KINDS = new HashMap<>();

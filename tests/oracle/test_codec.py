@@ -48,6 +48,8 @@ NEWER: Final = frozenset({
 })  # fmt: skip
 # The records of __consumer_offsets are those of 3.9. The schemas of 4.0 and later number the versions anew.
 ONLY_BEFORE_4: Final = frozenset({"GroupMetadataKey", "GroupMetadataValue", "OffsetCommitKey", "OffsetCommitValue"})
+# The records of __transaction_state are those of the newest release. Earlier ones have fewer tagged fields.
+ONLY_IN_NEWEST: Final = frozenset({"TransactionLogValue"})
 # Classes with another layout in a release, and the difference: they are not compared with it.
 OTHER_LAYOUT: Final[dict[str, dict[str, str]]] = {
     "3.4.1": {
@@ -227,6 +229,8 @@ def test_every_message_and_version_is_kafkas(release: str, capsys: pytest.Captur
     versions = {(cls.__name__, version) for cls, span in spans.items() for version in span}
     if not release.startswith("3."):
         versions = {key for key in versions if key[0] not in ONLY_BEFORE_4}
+    if release != EVERY_RELEASE[-1]:
+        versions = {key for key in versions if key[0] not in ONLY_IN_NEWEST}
     assert versions <= cases().keys()
     other_layout, other_names = OTHER_LAYOUT.get(release, {}), OTHER_NAMES.get(release, {})
     compared = sorted(key for key in versions if key[0] not in other_layout)
