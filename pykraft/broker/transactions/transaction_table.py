@@ -1,0 +1,104 @@
+"""The transactional ids of one partition of `__transaction_state`; no IO. Source: TransactionStateManager.scala.
+
+A change goes through three steps: `current` and an event of `Transaction` give the next state, `begin_write` returns
+its record, and once the ISR has that record `end_write` makes it the state. A prepared transaction then needs its
+`marker` in each of its partitions, and after that `Transaction.complete` is written in the same way.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+
+from msgspec.structs import replace
+
+from pykraft.broker.coordinator.records import KeyAndValue
+from pykraft.broker.storage.record_batch import Marker, Record
+from pykraft.broker.transactions.records import decode_record, encode_record
+from pykraft.broker.transactions.transaction import TRANSITIONS, Event, PartitionName, Producer, State, Transaction
+from pykraft.controller.errors import ApiError, default_error
+from pykraft.protocol.errors import ErrorCode
+
+
+class TransactionTable:
+    """`by_id` has the state of each transactional id.
+
+    The ids in `loading` have their last record above the high watermark. Nothing may follow from such a record, least
+    of all a marker, since the next coordinator may not have it; `end_loading` says that it is replicated.
+    """
+
+    def __init__(self, records: Iterable[Record], high_watermark: int) -> None:
+        self.by_id: dict[str, Transaction] = {}
+        self.loading: set[str] = set()
+        self._pending: dict[str, Transaction] = {}
+        for offset, _, key, value in {each.key: each for each in records}.values():
+            transactional_id, transaction = decode_record(key or b"", value)
+            if transaction is not None:
+                self.by_id[transactional_id] = transaction
+            if offset >= high_watermark:
+                self.loading.add(transactional_id)
+
+    def end_loading(self) -> set[str]:
+        """Note that all loaded records are replicated, and return the ids that have waited for that."""
+        loaded, self.loading = self.loading, set()
+        return loaded
+
+    def find(self, transactional_id: str) -> Transaction | None:
+        """Return the state that an event may change now, or None for an unknown id. Raises ApiError."""
+        if transactional_id in self.loading:
+            raise default_error(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
+        if transactional_id in self._pending:
+            raise ApiError(ErrorCode.CONCURRENT_TRANSACTIONS, f"{transactional_id!r} has a write in progress.")
+        return self.by_id.get(transactional_id)
+
+    def current(self, transactional_id: str) -> Transaction:
+        """Return the state of a known id, as `find` does. Raises ApiError."""
+        if (transaction := self.find(transactional_id)) is None:
+            raise default_error(ErrorCode.INVALID_PRODUCER_ID_MAPPING)
+        return transaction
+
+    def verified(self, transactional_id: str, producer: Producer) -> frozenset[PartitionName]:
+        """Return the partitions to which a producer may write, also while it adds others. Raises ApiError."""
+        pending, known = self._pending.get(transactional_id), self.by_id.get(transactional_id)
+        is_adding = pending is not None and known is not None and pending.state is known.state is State.Ongoing
+        return (known if known and is_adding else self.current(transactional_id)).verified(producer)
+
+    def is_at_rest(self, transactional_id: str) -> bool:
+        """Return whether the id's last record is replicated."""
+        return transactional_id not in self._pending and transactional_id not in self.loading
+
+    def expired(self, before_ms: int) -> list[str]:
+        """Return the ids without a transaction whose last change was at `before_ms` or earlier."""
+        return [
+            name
+            for name, each in self.by_id.items()
+            if each.update_ms <= before_ms and Event.EXPIRE in TRANSITIONS[each.state] and self.is_at_rest(name)
+        ]
+
+    # -- writing -------------------------------------------------------------------------------------------------
+
+    def begin_write(self, transactional_id: str, transaction: Transaction, feature_level: int) -> KeyAndValue:
+        """Return the record of an id's next state. Until `end_write` the id takes no other event."""
+        self.find(transactional_id)
+        record = encode_record(transactional_id, transaction, feature_level)
+        self._pending[transactional_id] = transaction
+        return record
+
+    def end_write(self, transactional_id: str, *, is_replicated: bool) -> None:
+        """Make the written state the id's. After a failure the old one stays, and the next record replaces both."""
+        transaction = self._pending.pop(transactional_id)
+        if is_replicated and transaction.state is State.Dead:
+            del self.by_id[transactional_id]
+        elif is_replicated:
+            self.by_id[transactional_id] = transaction
+
+    # -- markers -------------------------------------------------------------------------------------------------
+
+    def marker(self, transactional_id: str, coordinator_epoch: int) -> Marker:
+        """Return the marker that the partitions of a prepared transaction need."""
+        each = self.by_id[transactional_id]
+        return Marker(each.producer_id, each.epoch, each.state is State.PrepareCommit, coordinator_epoch)
+
+    def on_markers_written(self, transactional_id: str, partitions: Collection[PartitionName]) -> None:
+        """Remove the partitions that have their marker from a prepared transaction."""
+        each = self.by_id[transactional_id]
+        self.by_id[transactional_id] = replace(each, partitions=each.partitions.difference(partitions))
