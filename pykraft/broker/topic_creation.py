@@ -14,6 +14,7 @@ from pykraft.broker.groups.offsets_topic import OFFSETS_TOPIC
 from pykraft.broker.metadata_barrier import MetadataBarrier
 from pykraft.broker.registry import part
 from pykraft.broker.settings import number
+from pykraft.broker.transactions.coordinator import TRANSACTIONS_TOPIC
 from pykraft.controller.errors import ApiError
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.create_topics_request import (
@@ -24,6 +25,7 @@ from pykraft.protocol.messages.create_topics_request import (
 
 CREATION_WAIT_S: Final = 1.0
 """How long the request that causes a creation waits for it; without a controller the creation goes on after that."""
+_SETTING_PREFIXES: Final = {OFFSETS_TOPIC: "offsets.topic", TRANSACTIONS_TOPIC: "transaction.state.log"}
 
 log = logging.getLogger(__name__)
 
@@ -31,7 +33,8 @@ log = logging.getLogger(__name__)
 @part(
     settings=(
         "default.replication.factor", "num.partitions", "offsets.topic.num.partitions",
-        "offsets.topic.replication.factor", "request.timeout.ms",
+        "offsets.topic.replication.factor", "request.timeout.ms", "transaction.state.log.min.isr",
+        "transaction.state.log.num.partitions", "transaction.state.log.replication.factor",
     )
 )  # fmt: skip
 class TopicCreator:
@@ -74,16 +77,20 @@ class TopicCreator:
 
     def _topic(self, name: str) -> CreatableTopic:
         setting = partial(number, self._services.config)
-        if name != OFFSETS_TOPIC:
+        if name not in _SETTING_PREFIXES:
             return CreatableTopic(name, setting("num.partitions"), setting("default.replication.factor"))
+        prefix = _SETTING_PREFIXES[name]
         configs = {
             "cleanup.policy": "compact",
             "compression.type": "producer",
-            "segment.bytes": str(setting("offsets.topic.segment.bytes")),
+            "segment.bytes": str(setting(f"{prefix}.segment.bytes")),
         }
+        if name == TRANSACTIONS_TOPIC:
+            configs["compression.type"], configs["unclean.leader.election.enable"] = "uncompressed", "false"
+            configs["min.insync.replicas"] = str(setting(f"{prefix}.min.isr"))
         return CreatableTopic(
             name,
-            setting("offsets.topic.num.partitions"),
-            setting("offsets.topic.replication.factor"),
+            setting(f"{prefix}.num.partitions"),
+            setting(f"{prefix}.replication.factor"),
             configs=[CreatableTopicConfig(*each) for each in configs.items()],
         )

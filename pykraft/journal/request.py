@@ -173,7 +173,7 @@ def error_names(value: object) -> list[str]:
     found = []
     for name in value.__struct_fields__:
         inner = getattr(value, name)
-        if name == "error_code":
+        if name in ("error_code", "partition_error_code"):
             if inner:
                 found.append(error_name(inner))
         elif isinstance(inner, list | Struct):

@@ -33,6 +33,8 @@ DEFAULTS: Final = {
     "replica.lag.time.max.ms": "3000",
     "group.initial.rebalance.delay.ms": "0",
     "offsets.topic.num.partitions": "5",
+    "transaction.state.log.num.partitions": "5",
+    "transaction.abort.timed.out.transaction.cleanup.interval.ms": "1000",
     "metadata.max.idle.interval.ms": "0",
 }
 """Unlike Kafka's defaults, these let a test see a fault's effect soon, and an idle cluster rest."""
@@ -173,5 +175,7 @@ def cluster_properties(
         "broker.session.timeout.ms": str(session_ms),
         "broker.heartbeat.interval.ms": str(max(1, min(session_ms, SESSION_TIMEOUT_MS) // HEARTBEATS_IN_SESSION)),
         "offsets.topic.replication.factor": str(min(3, len(places))),
+        "transaction.state.log.replication.factor": str(min(3, len(places))),
+        "transaction.state.log.min.isr": "2" if len(places) >= 3 else "1",
     }
     return {**DEFAULTS, **derived, **(AUTHORIZER if authorizer else {}), **settings}

@@ -74,21 +74,6 @@ def test_an_offset_is_visible_once_it_is_replicated(target, name):
     eventually(group.offsets, {(topic, 0): 1})
 
 
-def test_transactions_fail_at_once(clients, caplog):
-    import aiokafka.errors
-    import confluent_kafka
-    import kafka.errors
-
-    producer = confluent_kafka.Producer(clients._confluent({"transactional.id": "x", "log_level": 0}))
-    with pytest.raises(confluent_kafka.KafkaException, match=r"FATAL.*do not support transactions"):
-        producer.init_transactions(DEADLINE_S)
-    with pytest.raises(kafka.errors.KafkaError, match=r"coordinator.*UnsupportedVersionError"):
-        clients.kafka_python_producer(transactional_id="x").init_transactions()
-    with pytest.raises(aiokafka.errors.KafkaError, match="UnsupportedVersionError"):
-        clients.aiokafka_producer(transactional_id="x", client_id="mine")
-    assert any("'mine': pykraft's brokers do not support transactions" in each for each in caplog.messages)
-
-
 def test_the_new_group_protocols_fail_at_once(target, clients, name):
     from confluent_kafka import KafkaException, ShareConsumer
 

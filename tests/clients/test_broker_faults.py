@@ -165,13 +165,3 @@ def test_fault_rules_and_the_journal_cover_the_requests_of_clients(target, clien
     write(clients, topic, b"once")
     assert [each.errors for each in target.handle.requests("Produce")] == [["NOT_ENOUGH_REPLICAS"]] * 2 + [[]] * 2
     assert (client.offsets(topic), read(client, topic, 1)) == ((0, 1), [b"once"])
-
-
-@pytest.mark.pykraft_only
-def test_a_transactional_producer_fails_with_a_clear_error(clients):
-    from confluent_kafka import KafkaException
-
-    producer = clients.confluent_producer({"transactional.id": "t"})
-    with pytest.raises(KafkaException, match="do not support transactions") as raised:
-        producer.init_transactions(DEADLINE_S)
-    assert raised.value.args[0].fatal()

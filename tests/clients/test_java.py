@@ -14,6 +14,7 @@ pytestmark = [pytest.mark.oracle, pytest.mark.parametrize("version", ["3.9.1", "
 
 TOOLS = "org.apache.kafka.tools"
 GROUPS = f"{TOOLS}.consumer.group.ConsumerGroupCommand"
+TRANSACTIONS = f"{TOOLS}.TransactionsCommand"
 REASSIGN = f"{TOOLS}.reassign.ReassignPartitionsCommand"
 
 
@@ -169,15 +170,31 @@ def test_a_producer_and_a_consumer_survive_the_leaders_death(target, name, versi
     assert accounts.is_whole, accounts
 
 
-@pytest.mark.pykraft_only
-def test_a_transactional_producer_fails_with_the_reason(target, shell, name):
+def test_transactions_are_listed_described_and_aborted(target, clients, shell, tool, name):
     topic = target.create_topic()
     done = shell.run_tool(
-        f"{TOOLS}.ProducerPerformance", "--topic", topic, "--num-records", "1", "--record-size", "1",
-        "--throughput", "-1", "--transactional-id", name, "--transaction-duration-ms", "100",
+        f"{TOOLS}.ProducerPerformance", "--topic", topic, "--num-records", "3", "--record-size", "1",
+        "--throughput", "-1", "--transactional-id", f"{name}-java", "--transaction-duration-ms", "60000",
         "--producer-props", f"bootstrap.servers={target.bootstrap_servers}",
     )  # fmt: skip
-    assert "not support transactions" in done.stderr
+    assert "3 records sent" in done.stdout, done.stderr
+    eventually(lambda: tool(TRANSACTIONS, "describe", "--transactional-id", f"{name}-java"), " CompleteCommit ")
+    producer = clients.confluent_producer({"transactional.id": name, "transaction.timeout.ms": 600_000})
+    producer.init_transactions(60)
+    producer.begin_transaction()
+    producer.produce(topic, b"open")
+    assert producer.flush(60) == 0
+
+    def row(*arguments, containing):
+        return next(each.split() for each in tool(TRANSACTIONS, *arguments).splitlines() if containing in each + " ")
+
+    assert row("list", containing=f"{name} ")[-1] == "Ongoing"
+    assert row("describe", "--transactional-id", name, containing=name)[-1] == f"{topic}-0"
+    partition = "--topic", topic, "--partition", 0
+    assert tool(TRANSACTIONS, "describe-producers", *partition).count(" None") == 1
+    assert len(tool(TRANSACTIONS, "find-hanging", *partition, "--max-transaction-timeout", 0).splitlines()) == 1
+    tool(TRANSACTIONS, "abort", *partition, "--start-offset", 4)
+    assert tool(TRANSACTIONS, "describe-producers", *partition).count(" None") == 2
 
 
 @pytest.mark.pykraft_only

@@ -26,6 +26,7 @@ SETTINGS_OF_THE_LAB = {
     "advertised.listeners", "listeners", "listener.security.protocol.map", "inter.broker.listener.name", "log.dirs",
     "controller.listener.names", "controller.quorum.voters", "controller.quorum.append.linger.ms", "broker.rack",
     "log.cleaner.dedupe.buffer.size", "transaction.state.log.min.isr", "transaction.state.log.replication.factor",
+    "transaction.state.log.num.partitions", "transaction.abort.timed.out.transaction.cleanup.interval.ms",
 }  # fmt: skip
 """The lab gives these to Kafka's broker; pykraft's has other addresses, and no need of the rest."""
 CHANGE_STATE = CHANGE_METADATA | {

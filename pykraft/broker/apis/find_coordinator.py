@@ -1,14 +1,13 @@
-"""FindCoordinator (10): the leader of a group's partition of `__consumer_offsets`. Needs DESCRIBE on the group.
+"""FindCoordinator (10): the leader of the partition that has a group or a transactional id. Needs DESCRIBE on it.
 
-- The first request creates the topic and waits for it; Kafka responds with COORDINATOR_NOT_AVAILABLE meanwhile.
-- There are no transaction or share coordinators. Their errors are ones that clients do not retry.
+- The first request creates the coordinator's topic and waits for it; Kafka responds with COORDINATOR_NOT_AVAILABLE
+  meanwhile.
+- There is no share coordinator. Its error is one that clients do not retry.
 """
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Sequence
-from enum import IntEnum
 from typing import Final
 
 from pykraft.broker.context import ClientContext
@@ -17,8 +16,9 @@ from pykraft.broker.groups.offsets_topic import OFFSETS_TOPIC
 from pykraft.broker.metadata.metadata_cache import nodes
 from pykraft.broker.registry import handles
 from pykraft.broker.topic_creation import TopicCreator
+from pykraft.broker.transactions.coordinator import TRANSACTIONS_TOPIC
 from pykraft.controller.authorizer import AclOperation, AclResourceType
-from pykraft.controller.errors import ApiError
+from pykraft.controller.errors import ApiError, default_error
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.find_coordinator_request import FindCoordinatorRequestData
@@ -26,17 +26,11 @@ from pykraft.protocol.messages.find_coordinator_response import Coordinator, Fin
 from pykraft.server.services import RequestError
 
 BATCHES_SINCE: Final = 4
-NO_TRANSACTIONS: Final = "pykraft's brokers do not support transactions: remove transactional.id"
-LIBRDKAFKA_VERSION: Final = 2
-"""librdkafka retries all errors but those of authorization, for which the other clients hide the message. aiokafka
-sends version 1, and kafka-python and Java's clients send later versions."""
-
-log = logging.getLogger(__name__)
-
-
-class KeyType(IntEnum):
-    GROUP = 0
-    TRANSACTION = 1
+_KEY_TYPES: Final = {
+    0: (OFFSETS_TOPIC, AclResourceType.GROUP, ErrorCode.GROUP_AUTHORIZATION_FAILED),
+    1: (TRANSACTIONS_TOPIC, AclResourceType.TRANSACTIONAL_ID, ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED),
+}
+"""For each type of key: the coordinator's topic, the resource type, and the error without permission."""
 
 
 def _keys(context: ClientContext, request: FindCoordinatorRequestData) -> Sequence[str]:
@@ -62,22 +56,17 @@ def _place_error(
 
 @handles(ApiKey.FIND_COORDINATOR, place_error=_place_error)
 async def handle(context: ClientContext, request: FindCoordinatorRequestData) -> FindCoordinatorResponseData:
-    if request.key_type == KeyType.TRANSACTION:
-        log.warning("Rejected the transactional producer %r: %s", context.requester.client_id, NO_TRANSACTIONS)
-        if context.api_version == LIBRDKAFKA_VERSION:
-            raise ApiError(ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED, NO_TRANSACTIONS)
-        raise ApiError(ErrorCode.UNSUPPORTED_VERSION, NO_TRANSACTIONS)
-    if request.key_type != KeyType.GROUP:
+    if request.key_type not in _KEY_TYPES:
         raise ApiError(ErrorCode.INVALID_REQUEST, f"pykraft's brokers have no coordinator of type {request.key_type}")
-    keys = _keys(context, request)
-    allowed = {key for key in keys if context.authorize(AclOperation.DESCRIBE, AclResourceType.GROUP, key)}
-    if allowed and OFFSETS_TOPIC not in context.image.topics_by_name:
-        await context.part(TopicCreator).create(context, [OFFSETS_TOPIC])
-    topic, alive = context.image.topics_by_name.get(OFFSETS_TOPIC), nodes(context.image, context.requester.listener)
+    keys, (name, resource_type, denied) = _keys(context, request), _KEY_TYPES[request.key_type]
+    allowed = {key for key in keys if context.authorize(AclOperation.DESCRIBE, resource_type, key)}
+    if allowed and name not in context.image.topics_by_name:
+        await context.part(TopicCreator).create(context, [name])
+    topic, alive = context.image.topics_by_name.get(name), nodes(context.image, context.requester.listener)
 
     def find(key: str) -> Coordinator:
         if key not in allowed:
-            return _failed(key, ErrorCode.GROUP_AUTHORIZATION_FAILED, "Group authorization failed.")
+            return _failed(key, denied, default_error(denied).message)
         node = None if topic is None else alive.get(topic.partitions[partition_for(key, len(topic.partitions))].leader)
         if node is None:
             return _failed(key, ErrorCode.COORDINATOR_NOT_AVAILABLE, "The coordinator is not available.")

@@ -1,24 +1,29 @@
 """Produce (0), from v3: appends one batch to each partition, after it has checked every record.
 
 - acks=all waits for the high watermark. acks=0 gets no response, and any error closes the connection.
+- A transaction's first batch in a partition is verified with the coordinator, which from v12 on adds the partition.
 Sources: KafkaApis.handleProduceRequest, ReplicaManager.appendRecords.
 """
 
 from __future__ import annotations
 
 import logging
+from collections.abc import Iterable
+from contextlib import suppress
 from typing import Final, NamedTuple
 
 from pykraft.broker.context import ClientContext
 from pykraft.broker.leader_hints import LeaderHints
 from pykraft.broker.registry import handles
 from pykraft.broker.replication.partition import SimulatedPartition
-from pykraft.broker.replication.replica_manager import wait_for_commits
-from pykraft.broker.storage.log_validator import NO_TRANSACTIONS, InvalidRecordsError, is_transactional, only_batch
+from pykraft.broker.replication.replica_manager import AFTER_APPEND, wait_for_commits
+from pykraft.broker.storage.log_validator import InvalidRecordsError, is_transactional, only_batch
+from pykraft.broker.transactions.coordinator import authorize_transactional_id
 from pykraft.controller.authorizer import AclOperation
 from pykraft.controller.errors import ApiError, default_error
 from pykraft.controller.topic_names import INTERNAL_TOPICS
 from pykraft.gate import NoResponseError, OneWayRequestError
+from pykraft.log.batch import read_header
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import produce_response as m
@@ -29,8 +34,13 @@ from pykraft.server.services import RequestError
 _ACKS_ALL: Final = -1
 _LEADER_HINTS_SINCE: Final = 10
 _TOPIC_IDS_SINCE: Final = 13
-_AFTER_APPEND: Final = (ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND, ErrorCode.REQUEST_TIMED_OUT)
-"""The errors that Kafka returns for a batch that the leader has stored."""
+_ABORTABLE_SINCE: Final = 11
+_ADDS_PARTITIONS_SINCE: Final = 12
+_COORDINATOR_ERRORS: Final = (
+    ErrorCode.NETWORK_EXCEPTION, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, ErrorCode.COORDINATOR_NOT_AVAILABLE,
+    ErrorCode.NOT_COORDINATOR,
+)  # fmt: skip
+"""A verification that fails with one of these becomes NOT_ENOUGH_REPLICAS, which all producers retry."""
 _WITHOUT_START_OFFSET: Final = (
     ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.MESSAGE_TOO_LARGE, ErrorCode.RECORD_LIST_TOO_LARGE,
     ErrorCode.CORRUPT_MESSAGE, ErrorCode.KAFKA_STORAGE_ERROR,
@@ -76,13 +86,18 @@ def _place_error(context: ClientContext, request: ProduceRequestData, error: Req
 
 @handles(ApiKey.PRODUCE, place_error=_place_error, min_version=3, injects=True)
 async def handle(context: ClientContext, request: ProduceRequestData) -> m.ProduceResponseData:
-    if any(is_transactional(each.records or b"") for topic in request.topic_data for each in topic.partition_data):
-        raise ApiError(ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED, NO_TRANSACTIONS)
+    has_transaction = any(
+        is_transactional(each.records or b"") for topic in request.topic_data for each in topic.partition_data
+    )
+    if has_transaction:
+        authorize_transactional_id(context, AclOperation.WRITE, request.transactional_id)
     topics: dict[tuple[str, Uuid], dict[int, list[PartitionProduceData]]] = {}
     for topic in request.topic_data:
         for data in topic.partition_data:
             topics.setdefault((topic.name, topic.topic_id), {}).setdefault(data.index, []).append(data)
     checked = {key: [_check(context, *key, each) for each in partitions.values()] for key, partitions in topics.items()}
+    if has_transaction:
+        await _verify(context, request.transactional_id or "", checked.values())
     response, writes = m.ProduceResponseData(), list[_Write]()
     for key, entries in checked.items():
         own = [_write(context, each, request.acks) for each in entries]
@@ -125,6 +140,38 @@ def _check(context: ClientContext, topic: str, topic_id: Uuid, entries: list[Par
     return _Checked(topic, index, batch, failure)
 
 
+async def _verify(context: ClientContext, transactional_id: str, topics: Iterable[list[_Checked]]) -> None:
+    """Replace each transactional batch that must not be appended with its error. Raises ApiError."""
+    from pykraft.broker.transactions.verifier import Verifier  # Most clusters see no transaction.
+
+    places, sequences, producers = {}, {}, set()
+    for entries in topics:
+        for position, (topic, index, batch, _) in enumerate(entries):
+            if batch is not None and is_transactional(batch) and (header := read_header(batch)).producer_id >= 0:
+                producers.add((header.producer_id, header.producer_epoch))
+                with suppress(ApiError):  # The append reports it.
+                    replica = context.services.replicas.find(topic, index)
+                    places[replica], sequences[replica] = (entries, position), header.base_sequence
+    if len(producers) > 1:
+        raise ApiError(
+            ErrorCode.INVALID_PRODUCER_ID_MAPPING, "Transactional records contained more than one producer ID"
+        )
+    if not producers:
+        return
+    adds, knows_abortable = (context.api_version >= each for each in (_ADDS_PARTITIONS_SINCE, _ABORTABLE_SINCE))
+    errors = await context.part(Verifier).verify(
+        transactional_id, producers.pop(), sequences, adds=adds, knows_abortable=knows_abortable
+    )
+    for replica, error in errors.items():
+        if error.code in _COORDINATOR_ERRORS or (error.code is ErrorCode.CONCURRENT_TRANSACTIONS and not adds):
+            reason = (
+                f"Unable to verify the partition has been added to the transaction. Underlying error: {error.code.name}"
+            )
+            error = ApiError(ErrorCode.NOT_ENOUGH_REPLICAS, reason)
+        entries, position = places[replica]
+        entries[position] = entries[position]._replace(batch=None, error=error)
+
+
 def _write(context: ClientContext, checked: _Checked, acks: int) -> _Write:
     topic, index, batch, error = checked
     written = None if batch is None else _append(context, topic, index, batch, acks)
@@ -136,7 +183,7 @@ def _write(context: ClientContext, checked: _Checked, acks: int) -> _Write:
 
 def _check_partition(context: ClientContext, topic: str, index: int) -> None:
     services = context.services
-    if context.injected_error(topic, index) not in _AFTER_APPEND:
+    if context.injected_error(topic, index) not in AFTER_APPEND:
         context.check_injected(topic, index)
     context.check_topic_operation(AclOperation.WRITE, topic)
     if not services.broker.is_zk_broker and services.replicas.state_of(topic, index) is None:

@@ -81,6 +81,10 @@ class StatePartition:
             self._tasks.add(scope := trio.CancelScope())
             self._nursery.start_soon(run_until_unloaded)
 
+    async def sleep(self, duration_s: float) -> None:
+        """Pause a task."""
+        await trio.sleep(duration_s)
+
     def set_timer(self, key: Hashable, deadline_s: float, on_deadline: Callable[[], object]) -> None:
         """Call `on_deadline` once at a time of trio's clock; an infinite one cancels the key's timer.
 

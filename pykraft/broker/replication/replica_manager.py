@@ -33,6 +33,8 @@ from pykraft.protocol.uuids import Uuid
 
 RESERVED_BYTES: Final = 64 * 1024 * 1024
 """The broker's own records may exceed the limit by this much, so that consumers still commit when it is reached."""
+AFTER_APPEND: Final = (ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND, ErrorCode.REQUEST_TIMED_OUT)
+"""The errors that Kafka returns for a batch that the leader has stored."""
 
 LeadershipWatcher: TypeAlias = Callable[[str, int, int | None], None]
 """Called with a topic, a partition, and the epoch in which the broker now leads it, or None if it no longer does."""

@@ -25,7 +25,6 @@ from pykraft.log.batch import (
 )
 from pykraft.protocol.errors import ErrorCode
 
-NO_TRANSACTIONS: Final = "pykraft's brokers do not support transactions: remove transactional.id from the producer."
 _UNLIMITED_MS: Final = 2**63 - 1
 _ZSTD_SINCE: Final = 7
 """The version of Produce. Source: ProduceRequest.json."""

@@ -1,0 +1,48 @@
+"""DescribeTransactions (65). Needs DESCRIBE on the transactional id, and shows the topics with DESCRIBE.
+
+Source: KafkaApis.handleDescribeTransactionsRequest.
+"""
+
+from __future__ import annotations
+
+from pykraft.broker.context import ClientContext
+from pykraft.broker.transactions.coordinator import TransactionCoordinator, authorize_transactional_id
+from pykraft.broker.transactions.records import by_topic
+from pykraft.controller.authorizer import AclOperation, AclResourceType
+from pykraft.controller.errors import ApiError
+from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.messages import describe_transactions_response as m
+from pykraft.protocol.messages.describe_transactions_request import DescribeTransactionsRequestData
+from pykraft.server.services import RequestError
+
+
+def place_error(
+    context: ClientContext, request: DescribeTransactionsRequestData, error: RequestError
+) -> m.DescribeTransactionsResponseData:
+    states = [m.TransactionState(error.code, each) for each in request.transactional_ids]
+    return m.DescribeTransactionsResponseData(transaction_states=states)
+
+
+async def handle(
+    context: ClientContext, request: DescribeTransactionsRequestData
+) -> m.DescribeTransactionsResponseData:
+    states = [_describe(context, each) for each in request.transactional_ids]
+    return m.DescribeTransactionsResponseData(transaction_states=states)
+
+
+def _describe(context: ClientContext, transactional_id: str) -> m.TransactionState:
+    try:
+        authorize_transactional_id(context, AclOperation.DESCRIBE, transactional_id)
+        known = context.part(TransactionCoordinator).shard(transactional_id).table.by_id.get(transactional_id)
+    except ApiError as error:
+        return m.TransactionState(error.code, transactional_id)
+    if known is None:
+        return m.TransactionState(ErrorCode.TRANSACTIONAL_ID_NOT_FOUND, transactional_id)
+    topics = [
+        m.TopicData(topic, indexes)
+        for topic, indexes in by_topic(known.partitions).items()
+        if context.authorize(AclOperation.DESCRIBE, AclResourceType.TOPIC, topic)
+    ]
+    return m.TransactionState(
+        0, transactional_id, known.state.name, known.timeout_ms, known.start_ms, known.producer_id, known.epoch, topics
+    )

@@ -1,0 +1,45 @@
+"""ListTransactions (66): this coordinator's transactional ids on which the client has DESCRIBE.
+
+Source: TransactionStateManager.listTransactionStates.
+"""
+
+from __future__ import annotations
+
+import re
+
+from pykraft.broker.context import ClientContext
+from pykraft.broker.transactions.coordinator import TransactionCoordinator
+from pykraft.broker.transactions.transaction import State
+from pykraft.controller.authorizer import AclOperation, AclResourceType
+from pykraft.controller.errors import ApiError
+from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.messages import list_transactions_response as m
+from pykraft.protocol.messages.list_transactions_request import ListTransactionsRequestData
+from pykraft.server.services import RequestError
+
+
+def place_error(
+    context: ClientContext, request: ListTransactionsRequestData, error: RequestError
+) -> m.ListTransactionsResponseData:
+    return m.ListTransactionsResponseData(error_code=error.code)
+
+
+async def handle(context: ClientContext, request: ListTransactionsRequestData) -> m.ListTransactionsResponseData:
+    states, producer_ids = dict.fromkeys(request.state_filters), set(request.producer_id_filters)
+    begun_before_ms = context.services.replicas.wall_time_ms() - request.duration_filter
+    try:
+        pattern = re.compile(request.transactional_id_pattern) if request.transactional_id_pattern else None
+    except re.error as error:
+        raise ApiError(ErrorCode.INVALID_REGULAR_EXPRESSION, str(error)) from None
+    return m.ListTransactionsResponseData(
+        unknown_state_filters=[each for each in states if each not in State.__members__],
+        transaction_states=[
+            m.TransactionState(transactional_id, each.producer_id, each.state.name)
+            for transactional_id, each in context.part(TransactionCoordinator).transactions()
+            if (not states or each.state.name in states)
+            and (not producer_ids or each.producer_id in producer_ids)
+            and (request.duration_filter < 0 or each.start_ms < begun_before_ms)
+            and (pattern is None or pattern.fullmatch(transactional_id))
+            and context.authorize(AclOperation.DESCRIBE, AclResourceType.TRANSACTIONAL_ID, transactional_id)
+        ],
+    )

@@ -1,0 +1,190 @@
+"""The transactions of one partition of `__transaction_state`: their writes, their markers and their timers."""
+
+from __future__ import annotations
+
+import logging
+import math
+from collections.abc import Collection
+from contextlib import suppress
+from functools import partial
+from typing import Final
+
+from pykraft.broker.context import BrokerServices
+from pykraft.broker.coordinator.state_partition import StatePartition
+from pykraft.broker.settings import number
+from pykraft.broker.transactions.markers import MarkerSender
+from pykraft.broker.transactions.producer_ids import ProducerIds
+from pykraft.broker.transactions.transaction import PartitionName, Producer, State, Transaction
+from pykraft.broker.transactions.transaction_table import TransactionTable
+from pykraft.controller.errors import ApiError, default_error
+from pykraft.image.metadata_version import TRANSACTION_VERSION
+from pykraft.protocol.errors import ErrorCode
+
+RETRY_S: Final = 0.1
+"""The pause before the coordinator repeats a write of its own."""
+_WRITE_ERRORS: Final = {
+    ErrorCode.NOT_ENOUGH_REPLICAS: ErrorCode.COORDINATOR_NOT_AVAILABLE,
+    ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND: ErrorCode.COORDINATOR_NOT_AVAILABLE,
+    ErrorCode.REQUEST_TIMED_OUT: ErrorCode.COORDINATOR_NOT_AVAILABLE,
+    ErrorCode.NOT_LEADER_OR_FOLLOWER: ErrorCode.NOT_COORDINATOR,
+    ErrorCode.MESSAGE_TOO_LARGE: ErrorCode.UNKNOWN_SERVER_ERROR,
+    ErrorCode.RECORD_LIST_TOO_LARGE: ErrorCode.UNKNOWN_SERVER_ERROR,
+}
+"""The errors that clients get for those of the partition."""
+
+log = logging.getLogger(__name__)
+
+
+class Shard:
+    """Loads a partition that this broker leads, finishes its prepared transactions, and serves its ids."""
+
+    def __init__(self, services: BrokerServices, partition: StatePartition) -> None:
+        self._services, self._partition = services, partition
+        self._producer_ids, self._markers = services.part(ProducerIds), services.part(MarkerSender)
+        self._now_ms, self._now_s = services.replicas.wall_time_ms, services.replicas.now_s
+        self._setting = partial(number, services.config)
+        self._timeout_check_s = self._setting("transaction.abort.timed.out.transaction.cleanup.interval.ms") / 1000
+        self._deadlines_s: dict[str, float] = {}
+        """When each ongoing transaction times out, on the clock that stands still while the cluster cannot run."""
+        self._checks_timeouts = self._checks_expiry = False
+        self.table = TransactionTable(partition.log.records(), partition.log.high_watermark)
+        for transactional_id in sorted(self.table.by_id.keys() - self.table.loading):
+            self._follow(transactional_id)
+        if self.table.loading:
+            partition.start_soon(partial(self._end_loading, partition.log.end_offset))
+
+    def unload(self) -> None:
+        """Nothing is left to do: the requests that wait for a write have got NOT_COORDINATOR from it."""
+
+    async def _end_loading(self, end_offset: int) -> None:
+        while self.table.loading:
+            try:
+                await self._partition.wait_replicated(end_offset, math.inf)
+            except ApiError:
+                await self._partition.sleep(RETRY_S)
+            else:
+                for transactional_id in sorted(self.table.end_loading()):
+                    self._follow(transactional_id)
+
+    @property
+    def _feature_level(self) -> int:
+        return self._services.image.features.get(TRANSACTION_VERSION, 0)
+
+    # -- requests, which raise ApiError --------------------------------------------------------------------------
+
+    async def init_producer(self, transactional_id: str, timeout_ms: int, producer_id: int, epoch: int) -> Producer:
+        """Fence the id's earlier producers, and return the new one. One that recovers from an error gives its own."""
+        expected = None if producer_id == -1 else Producer(producer_id, epoch)
+        take_id, known = self._producer_ids.take, self.table.by_id.get(transactional_id)
+        if known is None or known.is_exhausted:
+            await self._producer_ids.refill()
+        known = self.table.find(transactional_id) or Transaction(take_id())
+        changed = known.init(expected, timeout_ms, self._feature_level, self._now_ms(), take_id)
+        await self._write(transactional_id, changed)
+        if changed.is_prepared:
+            raise ApiError(ErrorCode.CONCURRENT_TRANSACTIONS, "The previous transaction is being aborted.")
+        return changed.next_producer
+
+    async def add_partitions(
+        self, transactional_id: str, producer: Producer, partitions: Collection[PartitionName], version: int
+    ) -> None:
+        """Add partitions to the producer's transaction, in a version of the protocol."""
+        known = self.table.current(transactional_id)
+        if (changed := known.add(producer, partitions, version, self._now_ms())) is not known:
+            await self._write(transactional_id, changed)
+
+    async def end(self, transactional_id: str, producer: Producer, version: int, *, commits: bool) -> Producer:
+        """Decide the transaction's outcome, and return the producer of the next one. The markers follow later."""
+        if self.table.current(transactional_id).is_exhausted:
+            await self._producer_ids.refill()
+        known = self.table.current(transactional_id)
+        changed = known.end(producer, version, self._now_ms(), self._producer_ids.take, commits=commits)
+        if changed is not known:
+            await self._write(transactional_id, changed)
+        return changed.next_producer
+
+    async def _write(self, transactional_id: str, transaction: Transaction) -> None:
+        if not self._partition.is_loaded:
+            raise default_error(ErrorCode.NOT_COORDINATOR)
+        record, is_replicated = self.table.begin_write(transactional_id, transaction, self._feature_level), False
+        try:
+            await self._partition.wait_replicated(self._partition.append([record]), transaction.timeout_ms / 1000)
+            is_replicated = True
+        except ApiError as error:
+            raise ApiError(_WRITE_ERRORS.get(error.code, error.code), error.message) from error
+        finally:
+            self.table.end_write(transactional_id, is_replicated=is_replicated)
+        self._follow(transactional_id)
+
+    # -- what the coordinator does by itself ---------------------------------------------------------------------
+
+    def _follow(self, transactional_id: str) -> None:
+        """Start what a replicated state calls for."""
+        if (transaction := self.table.by_id.get(transactional_id)) is None:
+            return
+        if transaction.state is State.Ongoing:
+            left_ms = transaction.start_ms + transaction.timeout_ms - self._now_ms()
+            self._deadlines_s.setdefault(transactional_id, self._now_s() + left_ms / 1000)
+            if not self._checks_timeouts:
+                self._checks_timeouts = True
+                self._partition.start_soon(self._check_timeouts)
+        else:
+            self._deadlines_s.pop(transactional_id, None)
+        if transaction.is_prepared:
+            self._partition.start_soon(partial(self._finish, transactional_id))
+        if not self._checks_expiry:
+            self._checks_expiry = True
+            self._partition.start_soon(self._check_expiry)
+
+    async def _finish(self, transactional_id: str) -> None:
+        """Write the markers of a prepared transaction, and then that it is complete."""
+        table, prepared = self.table, self.table.by_id[transactional_id]
+        await self._markers.write(
+            lambda: table.marker(transactional_id, self._partition.coordinator_epoch),
+            prepared.version,
+            prepared.partitions,
+            partial(table.on_markers_written, transactional_id),
+        )
+        while True:
+            with suppress(ApiError):
+                return await self._write(transactional_id, prepared.complete(self._now_ms()))
+            await self._partition.sleep(RETRY_S)
+
+    async def _check_timeouts(self) -> None:
+        while self._deadlines_s:
+            await self._partition.sleep(self._timeout_check_s)
+            for transactional_id, deadline_s in self._deadlines_s.items():
+                if deadline_s < self._now_s() and self.table.is_at_rest(transactional_id):
+                    self._partition.start_soon(partial(self._time_out, transactional_id))
+        self._checks_timeouts = False
+
+    async def _time_out(self, transactional_id: str) -> None:
+        with suppress(ApiError):  # The next check tries again.
+            if self.table.current(transactional_id).is_exhausted:
+                await self._producer_ids.refill()
+            if self._deadlines_s.get(transactional_id, math.inf) < self._now_s():
+                ongoing = self.table.current(transactional_id)
+                aborted = ongoing.time_out(self._feature_level, self._now_ms(), self._producer_ids.take)
+                await self._write(transactional_id, aborted)
+                log.info(
+                    "Aborted the transaction of %r after its timeout of %d ms", transactional_id, ongoing.timeout_ms
+                )
+
+    async def _check_expiry(self) -> None:
+        while self.table.by_id:
+            await self._partition.sleep(
+                self._setting("transaction.remove.expired.transaction.cleanup.interval.ms") / 1000
+            )
+            self.expire_ids(self._now_ms())
+        self._checks_expiry = False
+
+    def expire_ids(self, now_ms: int) -> None:
+        """Delete the ids that are past transactional.id.expiration.ms at that time."""
+
+        async def delete(transactional_id: str, idle: Transaction) -> None:
+            with suppress(ApiError):  # The next check tries again.
+                if self.table.find(transactional_id) is idle:
+                    await self._write(transactional_id, idle.expire())
+
+        for each in self.table.expired(now_ms - self._setting("transactional.id.expiration.ms")):
+            self._partition.start_soon(partial(delete, each, self.table.by_id[each]))
