@@ -4,6 +4,7 @@ import static pykraft.suite.Answers.part;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import java.io.File;
+import java.util.HashMap;
 import java.util.Map;
 import java.util.Optional;
 import java.util.Properties;
@@ -29,6 +30,8 @@ import org.apache.kafka.server.authorizer.Authorizer;
 import org.apache.kafka.server.common.KRaftVersion;
 import org.apache.kafka.server.common.MetadataVersion;
 import org.apache.kafka.server.config.ServerLogConfigs;
+import org.apache.kafka.storage.internals.log.ProducerStateEntry;
+import org.apache.kafka.storage.internals.log.ProducerStateManager;
 import scala.Option;
 
 /** A broker of nodes.py, and the parts of Kafka's broker as far as its metadata and offsets can stand in for them. */
@@ -147,8 +150,17 @@ public final class PykraftBroker {
         Function<String, Function<Object[], Object>> offset = name -> arguments -> replica(partition).get().get(name).asLong();
         return Option.apply(replica(partition).map(found -> part(UnifiedLog.class, Map.of(
             "logStartOffset", offset.apply("start"), "logEndOffset", offset.apply("end"),
-            "highWatermark", offset.apply("highWatermark"),
+            "highWatermark", offset.apply("highWatermark"), "producerStateManager", arguments -> producers(partition),
             "dir", arguments -> new File(ServerLogConfigs.LOG_DIR_DEFAULT, partition[0].toString())))).orElse(null));
+    }
+
+    private ProducerStateManager producers(Object[] partition) {
+        Map<Long, ProducerStateEntry> active = new HashMap<>();
+        for (JsonNode each : replica(partition).get().get("producers")) {
+            active.put(each.get(0).asLong(), part(ProducerStateEntry.class, Map.of(
+                "producerId", arguments -> each.get(0).asLong(), "producerEpoch", arguments -> (short) each.get(1).asInt())));
+        }
+        return part(ProducerStateManager.class, Map.of("activeProducers", arguments -> active));
     }
 
     private Option<Partition> partition(Object[] partition) {
