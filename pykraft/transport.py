@@ -326,17 +326,25 @@ async def secured(stream: trio.SocketStream, host: str, security: ClientSecurity
 
         inside = await connect_tls(stream, security.context, host)
     if security is not None and security.log_in is not None:
-        try:
-            messages = security.log_in(host, stream.socket.getpeername()[0])
-            await _log_in(Connection(inside, host, LOGIN_CLIENT_ID), security, messages)
-        except (FrameError, ProtocolError, trio.BrokenResourceError) as error:
-            raise HandshakeError(
-                f"{security.mechanism} authentication was cut off ({error}): does the listener use SASL?"
-            ) from error
+        await log_in(Connection(inside, host, LOGIN_CLIENT_ID), security, host, stream.socket.getpeername()[0])
     return inside
 
 
-async def _log_in(connection: Connection, security: ClientSecurity, messages: Messages) -> None:
+async def log_in(connection: Connection, security: ClientSecurity, host: str, address: str) -> int:
+    """Authenticate with SASL at `host`, which has the IP `address`; also once more, for a new session (KIP-368).
+
+    Returns the session's lifetime in ms, or 0 if it does not expire. Raises OSError.
+    """
+    assert security.log_in is not None
+    try:
+        return await _log_in(connection, security, security.log_in(host, address))
+    except (FrameError, ProtocolError, trio.BrokenResourceError) as error:
+        raise HandshakeError(
+            f"{security.mechanism} authentication was cut off ({error}): does the listener use SASL?"
+        ) from error
+
+
+async def _log_in(connection: Connection, security: ClientSecurity, messages: Messages) -> int:
     """Raises HandshakeError when the other side refuses, and what `Connection.ask` raises."""
     # Only where there is SASL.
     from pykraft.protocol.messages.sasl_authenticate_request import SaslAuthenticateRequestData
@@ -362,10 +370,11 @@ async def _log_in(connection: Connection, security: ClientSecurity, messages: Me
             return await trio.to_thread.run_sync(step, challenge, abandon_on_cancel=True)
         return step(challenge)
 
-    message = await next_message(None)
+    message, session_ms = await next_message(None), 0
     while message is not None:
         response = await connection.ask(SaslAuthenticateRequestData(message), 1, SaslAuthenticateResponseData)
         if response.error_code:
             # The mechanism raises the error again, with its advice if it has any.
             messages.throw(HandshakeError(f"{mechanism} authentication failed: {response.error_message}"))
-        message = await next_message(response.auth_bytes)
+        message, session_ms = await next_message(response.auth_bytes), response.session_lifetime_ms
+    return session_ms

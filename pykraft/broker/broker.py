@@ -45,7 +45,6 @@ from pykraft.protocol.messages.create_topics_request import (
     CreatableTopicConfig,
     CreateTopicsRequestData,
 )
-from pykraft.server.network.accept import serve_connections
 from pykraft.server.running_clock import Stalls
 from pykraft.transport import BlockingConnection
 
@@ -143,14 +142,11 @@ class SimulatedBroker(BrokerState):
         self.failure, self.running, self._scope = None, True, trio.CancelScope()
         try:
             with self._scope, ExitStack() as sockets:
-                listeners = await trio.open_tcp_listeners(self.port, host=self.host)
-                for listener in listeners:
-                    sockets.enter_context(listener.socket)
-                self.port = listeners[0].socket.getsockname()[1]
+                await self._listener.bind(sockets)
                 async with trio.open_nursery() as nursery:
                     if self._clients is not None:
                         self._clients.start(nursery)
-                    nursery.start_soon(serve_connections, self._listener.serve_connection, listeners)
+                    nursery.start_soon(self._listener.serve)
                     task_status.started()
                     if self.fetches:
                         nursery.start_soon(self._fetcher.run)
@@ -169,7 +165,7 @@ class SimulatedBroker(BrokerState):
 
         The stopped broker keeps its port bound, without listening, so that no other socket gets it before a restart.
         """
-        if self.port:  # Otherwise it holds on, so that the free port is another one.
+        if self.port or self._listener_setup.additional:  # Otherwise it holds on, so that the free port is another.
             self._port_holder.close()
         try:
             await self.serve(task_status=task_status)
@@ -180,12 +176,13 @@ class SimulatedBroker(BrokerState):
             log.error("%s", self.failure)
             self.notify()
         self._port_holder.close()
-        with suppress(OSError):
-            holder = self._port_holder.enter_context(
-                socket.socket(socket.AF_INET6 if ":" in self.host else socket.AF_INET)
-            )
-            holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            holder.bind((self.host, self.port))
+        for each in self._listener_addresses():
+            with suppress(OSError):
+                holder = self._port_holder.enter_context(
+                    socket.socket(socket.AF_INET6 if ":" in each.host else socket.AF_INET)
+                )
+                holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+                holder.bind((each.host, each.port))
 
     # -- from any thread -----------------------------------------------------------------------------------------
 

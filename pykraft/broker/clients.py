@@ -53,7 +53,7 @@ class ClientService:
         listener: BrokerListener,
         properties: Mapping[str, str],
     ) -> None:
-        """Raises ConfigError."""
+        """Raises ConfigError, SecurityError."""
         self.channel, self.lifecycle, self.listener = channel, lifecycle, listener
         self.metadata_fetcher = metadata_fetcher
         self.config = config = broker_config(broker, properties)
@@ -73,7 +73,11 @@ class ClientService:
         metadata_fetcher.voters = {}
         if config.metadata_max_idle_interval_ms == 0:
             metadata_fetcher.extra_wait_ms = IDLE_METADATA_WAIT_MS
-        listener.request_bytes_max = config.socket_request_max_bytes
+        listener.network.request_bytes_max = config.socket_request_max_bytes
+        if "listeners" in config.properties:
+            from pykraft.broker.network.listener_settings import set_up_listeners
+
+            listener.securities = set_up_listeners(broker, config)
         if (idle_ms := config.properties.integer("connections.max.idle.ms", -1)) > 0:
             listener.idle_s_max = idle_ms / 1000
         if not broker.is_zk_broker:
@@ -92,12 +96,13 @@ class ClientService:
         )
         for part in registry().parts:
             services.part(part)
+        for security in self.listener.securities.values():
+            services.subscribe(security.update)
         broker.metadata_log.subscriber = services.publish
         self.lifecycle.on_registered = broker.metadata_log.publish
         self.listener.dispatcher = Dispatcher(services)
         nursery.start_soon(self.replica_fetcher.run)
         nursery.start_soon(self.channel.keep_connected, partial(alter_isrs, broker, self.channel, replicas))
-        nursery.start_soon(self.listener.close_connections)
         if self.log_dirs.needs_assignments:
             nursery.start_soon(self.channel.keep_connected, self.log_dirs.assign)
 

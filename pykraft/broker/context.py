@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import Any, NamedTuple, TypeVar, cast
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, cast
 
 import trio
 
@@ -27,6 +27,9 @@ from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.frame import decode_request_header, decode_response, encode_request
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages.request_header import RequestHeaderData
+
+if TYPE_CHECKING:
+    from pykraft.security.login import Login
 
 PartT = TypeVar("PartT")
 
@@ -116,6 +119,8 @@ class ClientContext:
     frame: bytes
     wait_disconnected: Callable[[], Awaitable[None]] = trio.sleep_forever
     injected: InjectedError | None = None
+    login: Login | None = None
+    """The connection's SASL exchange, if the listener has SASL."""
 
     @property
     def image(self) -> MetadataImage:

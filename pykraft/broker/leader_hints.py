@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from pykraft.broker.context import BrokerServices
+from pykraft.broker.context import ClientContext
 from pykraft.protocol.errors import ErrorCode
 
 _LEADER_ERRORS: Final = (ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.FENCED_LEADER_EPOCH)
@@ -13,9 +13,9 @@ _LEADER_ERRORS: Final = (ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.FENCED_LEAD
 class LeaderHints:
     """Collects the leaders for one response. `endpoints` has the id, host, port and rack of each."""
 
-    def __init__(self, services: BrokerServices) -> None:
+    def __init__(self, context: ClientContext) -> None:
         self.endpoints: set[tuple[int, str, int, str | None]] = set()
-        self._services = services
+        self._services, self._listener = context.services, context.requester.listener
 
     def leader(self, topic: str, index: int, error: int) -> tuple[int, int]:
         """Return the id and epoch of a partition's leader if the error calls for them, and otherwise (-1, -1)."""
@@ -24,6 +24,6 @@ class LeaderHints:
         if state is None:
             return -1, -1
         leader = services.image.brokers.get(state.leader)
-        if leader and not leader.fenced and (endpoint := leader.listener(services.broker.listener_name)):
+        if leader and not leader.fenced and (endpoint := leader.listener(self._listener)):
             self.endpoints.add((leader.id, endpoint.host, endpoint.port, leader.rack))
         return state.leader, state.leader_epoch

@@ -12,9 +12,9 @@ from typing import Final
 import trio
 
 from pykraft.broker.context import BrokerServices
-from pykraft.broker.network.peers import neighbours
 from pykraft.broker.registry import part
 from pykraft.broker.replication.partition import SimulatedPartition
+from pykraft.broker.replication.peers import neighbours
 from pykraft.broker.settings import CLEANING_INTERVALS, CLEANING_RULES
 from pykraft.broker.storage.replica_log import SimulatedLog
 from pykraft.controller.configs.effective import broker_configs

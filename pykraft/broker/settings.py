@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import re
 from collections.abc import Mapping
 from fnmatch import fnmatchcase
 from typing import Final
@@ -14,11 +15,13 @@ from pykraft.broker.state import BrokerState
 from pykraft.common.address import HostPort
 from pykraft.common.spelling import nearest
 from pykraft.config.errors import ConfigError
-from pykraft.config.kafka_config import KafkaConfig
+from pykraft.config.kafka_config import PROTOCOL_MAP, KafkaConfig
 from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS
 from pykraft.controller.configs.controller_config import SETTINGS, ControllerConfig
 from pykraft.controller.configs.kafka_checks import invalid_values
 from pykraft.controller.releases import DEFAULT_RELEASE, Release
+from pykraft.security import support
+from pykraft.security.settings import LOGIN_FILE
 
 STORED_BYTES_MAX: Final = 512 * 1024 * 1024
 """The default limit of the record batches on one broker."""
@@ -35,9 +38,17 @@ _CHOICES: Final = {
     "log.cleanup.policy": {"compact", "delete"},
     "replica.selector.class": {"org.apache.kafka.common.replica.RackAwareReplicaSelector"},
 }
+SECURITY_SETTINGS: Final = frozenset(
+    name
+    for name in support.ALL - support.WITHOUT_EFFECT - {"sasl.mechanism.controller.protocol"}
+    if name.startswith(("ssl.", "sasl.", "security.", "principal.", LOGIN_FILE)) and ".kerberos." not in name
+)
+"""The settings of TLS and SASL on the brokers' listeners."""
+_PER_LISTENER: Final = re.compile(r"listener\.name\.[^.A-Z]+\.(?:(?:plain|scram-sha-256|scram-sha-512|oauthbearer)\.)?")
 OBEYED: Final = frozenset({
     *_POSITIVE, *_CHOICES, "broker.rack", "log.message.timestamp.after.max.ms", "log.message.timestamp.before.max.ms",
-    "log.message.timestamp.difference.max.ms", "connections.max.idle.ms",
+    "log.message.timestamp.difference.max.ms", "connections.max.idle.ms", "listeners", "advertised.listeners",
+    *SECURITY_SETTINGS,
 })  # fmt: skip
 """The settings of the broker's core. The controller obeys its own, and handlers and parts register theirs."""
 
@@ -65,9 +76,6 @@ WITHOUT_EFFECT: Final[Mapping[str, tuple[str, ...]]] = {
         "*.purgatory.purge.interval.requests", "offsets.load.buffer.size", "log.cleaner.threads", "log.cleaner.io.*",
         "log.cleaner.dedupe.buffer.size",
     ),
-    "no client authenticates": (
-        "connections.max.reauth.ms", "connection.failed.authentication.delay.ms", "delegation.token.*",
-    ),
     "only the controller limits its connections": ("max.connections*",),
 }  # fmt: skip
 """Patterns of the settings that are accepted with a warning, by its reason."""
@@ -88,6 +96,11 @@ def is_obeyed(key: str) -> bool:
     return (key in OBEYED or key in SETTINGS or key in registry().settings) and reason_without_effect(key) is None
 
 
+def without_listener_prefix(key: str) -> str:
+    """Return a setting's name without `listener.name.LISTENER.` and without the mechanism after that."""
+    return key if (found := _PER_LISTENER.match(key)) is None else key[found.end() :]
+
+
 def check_settings(properties: Mapping[str, str], release: Release = DEFAULT_RELEASE, *, warn: bool = True) -> None:
     """Raise ConfigError for an invalid value, and for a setting that neither the brokers nor the controller obey."""
     config = KafkaConfig.of(properties)
@@ -96,6 +109,11 @@ def check_settings(properties: Mapping[str, str], release: Release = DEFAULT_REL
         if (reason := reason_without_effect(key)) is not None:
             if warn:
                 log.warning("%s has no effect on the brokers: %s", key, reason)
+        elif (name := without_listener_prefix(key)) != key:
+            if name not in SECURITY_SETTINGS and name != "connections.max.reauth.ms":
+                meant = nearest(name, SECURITY_SETTINGS)
+                hint = f"did you mean {key.removesuffix(name)}{meant}?" if meant else "remove it"
+                raise ConfigError(f"{key} is not a setting of TLS or SASL that pykraft's listeners have: {hint}")
         elif key in CLEANING_RULES:
             if warn and not any(each in config for each in CLEANING_INTERVALS):
                 log.warning(
@@ -125,16 +143,16 @@ def broker_config(broker: BrokerState, properties: Mapping[str, str]) -> Control
     rack = {} if broker.rack is None else {"broker.rack": broker.rack}
     given = rack | KafkaConfig.of(properties) | {"node.id": str(broker.broker_id)}
     version = {"inter.broker.protocol.version": release.metadata_versions[-1].text}
-    config = ControllerConfig.from_properties(version | given, str(release))
+    controller = {PROTOCOL_MAP: f"CONTROLLER:PLAINTEXT,{given[PROTOCOL_MAP]}"} if PROTOCOL_MAP in given else {}
+    config = ControllerConfig.from_properties(version | given | controller, str(release))
     return replace(config, properties=given | ({} if broker.is_zk_broker else {"process.roles": "broker"}))
 
 
 def with_listener(config: ControllerConfig, broker: BrokerState) -> ControllerConfig:
-    """Return the configuration with the addresses of a broker that has bound its port."""
-    listeners = {
-        "listeners": f"{broker.listener_name}://{HostPort(broker.host, broker.port)}",
-        "advertised.listeners": f"{broker.listener_name}://{broker.address}",
-    }
+    """Return the configuration with the addresses of a broker that has bound its ports."""
+    bound = (f"{each.listener_name}://{HostPort(each.host, each.port)}" for each in broker._listener_addresses())
+    advertised = (f"{each.name}://{HostPort(each.host, each.port)}" for each in broker._endpoints())
+    listeners = {"listeners": ",".join(bound), "advertised.listeners": ",".join(advertised)}
     return replace(config, properties=config.properties | listeners)
 
 

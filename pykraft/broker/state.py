@@ -8,6 +8,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field
 from typing import Any, Final, TypeAlias, TypeVar
 
+from pykraft.broker.endpoints import ListenerAddress, ListenerSetup
 from pykraft.broker.metadata.followed_log import FollowedLog
 from pykraft.broker.metadata.zk_replicas import SimulatedReplicas
 from pykraft.broker.mode import BrokerMode, is_zookeeper_mode
@@ -17,7 +18,7 @@ from pykraft.errors import PykraftError
 from pykraft.faults.requests import api_key
 from pykraft.image.detached import detached
 from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import PartitionRegistration
+from pykraft.image.model import Endpoint, PartitionRegistration
 from pykraft.protocol.api import ApiKey, releases
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages.leader_and_isr_request import LeaderAndIsrPartitionState
@@ -98,6 +99,7 @@ class BrokerState:
     is_metadata_stale: bool = field(init=False, default=False)
     metadata_log: FollowedLog = field(init=False, default_factory=FollowedLog, repr=False)
     zk_replicas: SimulatedReplicas = field(init=False, default_factory=SimulatedReplicas, repr=False)
+    _listener_setup: ListenerSetup = field(init=False, default_factory=ListenerSetup, repr=False)
 
     @property
     def is_zk_broker(self) -> bool:
@@ -108,6 +110,19 @@ class BrokerState:
     def address(self) -> str:
         """The advertised listener as `host:port`."""
         return str(HostPort(self.advertised_host or self.host, self.advertised_port or self.port))
+
+    def _listener_addresses(self) -> list[ListenerAddress]:
+        return [self, *self._listener_setup.additional]
+
+    def _endpoints(self) -> list[Endpoint]:
+        """Return the listeners as the broker registers them."""
+        return [
+            Endpoint(
+                each.listener_name, each.advertised_host or each.host, each.advertised_port or each.port,
+                self._listener_setup.protocol_of(each.listener_name),
+            )
+            for each in self._listener_addresses()
+        ]  # fmt: skip
 
     def read(self, fn: Callable[[MetadataImage], T]) -> T:
         """Call `fn` with the metadata image that this broker has replayed from the log, and return its result.

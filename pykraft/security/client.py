@@ -28,10 +28,18 @@ LogIn: TypeAlias = Callable[[str, str], Messages]
 class ClientSecurity:
     """The TLS context and SASL mechanism of connections to a listener.
 
-    `mechanism_key` is the setting that names the mechanism. Raises SecurityError and ConfigError.
+    `mechanism_key` is the setting that names the mechanism, which is one of MECHANISMS or of `more_mechanisms`. Raises
+    SecurityError and ConfigError.
     """
 
-    def __init__(self, protocol: SecurityProtocol, settings: SecuritySettings, mechanism_key: str) -> None:
+    def __init__(
+        self,
+        protocol: SecurityProtocol,
+        settings: SecuritySettings,
+        mechanism_key: str,
+        more_mechanisms: Mapping[str, Callable[[SecuritySettings], LogIn]] | None = None,
+    ) -> None:
+        mechanisms = {**MECHANISMS, **(more_mechanisms or {})}
         self.protocol = protocol
         self.context: ssl.SSLContext | None = client_context(settings) if protocol.has_tls else None
         self.mechanism = ""
@@ -40,9 +48,9 @@ class ClientSecurity:
         if protocol.has_sasl:
             config = settings.config
             self.mechanism = config.get(mechanism_key) or "GSSAPI"
-            if self.mechanism not in MECHANISMS:
+            if self.mechanism not in mechanisms:
                 raise SecurityError(
-                    f"{config.shown(mechanism_key)} is not supported: use one of {', '.join(MECHANISMS)}"
+                    f"{config.shown(mechanism_key)} is not supported: use one of {', '.join(mechanisms)}"
                 )
             settings = settings.of_mechanism(self.mechanism)
             if not config.is_set(mechanism_key) and not _has_kerberos(settings):
@@ -51,7 +59,7 @@ class ClientSecurity:
                     f" {settings.key('sasl.jaas.config')} or in the JAAS file that the setting {LOGIN_FILE} names"
                 )
             refuse_unsupported(settings, Scope.SASL, Scope.SASL_CLIENT)
-            self.log_in = MECHANISMS[self.mechanism](settings)
+            self.log_in = mechanisms[self.mechanism](settings)
 
     @property
     def blocks(self) -> bool:

@@ -5,6 +5,7 @@ Source: clients/.../security/authenticator/SaslServerAuthenticator.java (KIP-43,
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Mapping
 from typing import NamedTuple, TypeAlias
 
@@ -38,6 +39,10 @@ class Login:
         """How long the login that has just ended holds; 0 for ever, or while it goes on."""
         self.failure: str | None = None
         """Why the login failed: nothing more is answered."""
+        self.has_bare_messages = False
+        """Whether the next frame is a message of the mechanism without a header, as after SaslHandshake v0."""
+        self.session_ms_max = math.inf
+        """A further limit of the sessions that begin from now on."""
         self._mechanism = ""
         self._server: SaslServer | None = None
 
@@ -46,7 +51,22 @@ class Login:
         """Whether a login may begin or go on; otherwise SASL's requests are out of place."""
         return self.identity is None or self.expires_ms is not None
 
-    def choose(self, mechanism: str) -> bool:
+    @property
+    def is_under_way(self) -> bool:
+        """Whether the peer has chosen a mechanism, and has not finished with it."""
+        return self._server is not None
+
+    @property
+    def rejection(self) -> str:
+        """Kafka's message for a peer whose login has failed. Whether there is such a user is only for the log."""
+        if self._mechanism == "PLAIN":
+            return "Authentication failed: Invalid username or password"
+        return (
+            f"Authentication failed during {'' if self.identity is None else 're-'}authentication due to invalid"
+            f" credentials with SASL mechanism {self._mechanism}"
+        )
+
+    def choose(self, mechanism: str, *, has_bare_messages: bool = False) -> bool:
         """Begin with a mechanism; False if it is not enabled, or another one than before."""
         if mechanism not in self.mechanisms:
             self.failure = (
@@ -57,6 +77,7 @@ class Login:
             self.failure = f"re-authentication cannot change the mechanism from {self._mechanism} to {mechanism}"
         else:
             self._mechanism, self._server = mechanism, self.mechanisms[mechanism].new_server()
+            self.has_bare_messages = has_bare_messages
         return self.failure is None
 
     def answer(self, message: bytes, now_ms: int) -> bytes | None:
@@ -82,7 +103,9 @@ class Login:
         ends_ms = [] if identity.expires_ms is None else [identity.expires_ms]
         if (session_ms_max := self.mechanisms[self._mechanism].session_ms_max) > 0:
             ends_ms.append(now_ms + session_ms_max)
-        self.identity, self._server = identity, None
+        if self.session_ms_max < math.inf:
+            ends_ms.append(now_ms + math.ceil(self.session_ms_max))
+        self.identity, self._server, self.has_bare_messages = identity, None, False
         self.expires_ms = min(ends_ms, default=None)
         if self.expires_ms is not None:
             if self.expires_ms <= now_ms:

@@ -26,6 +26,9 @@ log = logging.getLogger(__name__)
 
 _SUPPORTED: Final = ("PLAIN", *HASHES, "OAUTHBEARER")
 _ENABLED: Final = "sasl.enabled.mechanisms"
+_UNSECURED_VALIDATOR: Final = (
+    "org.apache.kafka.common.security.oauthbearer.internals.unsecured.OAuthBearerUnsecuredValidatorCallbackHandler"
+)
 
 
 class ListenerMechanisms:
@@ -34,10 +37,12 @@ class ListenerMechanisms:
     Raises SecurityError and ConfigError.
     """
 
-    def __init__(self, settings: SecuritySettings, credentials: Credentials) -> None:
+    def __init__(
+        self, settings: SecuritySettings, credentials: Credentials, *, allows_unsigned_tokens: bool = False
+    ) -> None:
         self.provider_keys: ProviderKeys | None = None
         self.enabled: dict[str, Mechanism] = {}
-        self._credentials = credentials
+        self._credentials, self._allows_unsigned_tokens = credentials, allows_unsigned_tokens
         for name in ("sasl.jaas.config", HANDLER):
             if settings.is_set(name):
                 log.warning("%s has no effect without the prefixes of listener and mechanism", settings.key(name))
@@ -66,6 +71,8 @@ class ListenerMechanisms:
 
     def _bearer_servers(self, settings: SecuritySettings) -> Callable[[], SaslServer]:
         wanted = f"{settings.key(HANDLER)}={OAUTH_VALIDATORS[0]}"
+        if self._allows_unsigned_tokens and settings.get(HANDLER) in ("", _UNSECURED_VALIDATOR):
+            return _unsigned_bearer_servers(settings)
         if not settings.is_set(HANDLER):
             raise SecurityError(f"OAUTHBEARER without a validator accepts unsigned tokens: set {wanted}")
         if settings.get(HANDLER) not in OAUTH_VALIDATORS:
@@ -78,3 +85,14 @@ class ListenerMechanisms:
         context = find_context(settings)
         self.provider_keys = ProviderKeys(settings, {} if context is None else context.options(OAUTH_MODULE))
         return partial(BearerServer, TokenValidator(settings, self.provider_keys))
+
+
+def _unsigned_bearer_servers(settings: SecuritySettings) -> Callable[[], SaslServer]:
+    if settings.is_set(keys := "sasl.oauthbearer.jwks.endpoint.url"):
+        raise SecurityError(f"{settings.key(keys)} needs {settings.key(HANDLER)}={OAUTH_VALIDATORS[0]}")
+    require_extra("jwt", "tls", f"{_ENABLED}=OAUTHBEARER")
+    from pykraft.security.oauth import BearerServer
+    from pykraft.security.unsigned_tokens import UnsignedTokenValidator
+
+    context = find_context(settings)
+    return partial(BearerServer, UnsignedTokenValidator({} if context is None else context.options(OAUTH_MODULE)))

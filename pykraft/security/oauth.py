@@ -12,7 +12,7 @@ import json
 import math
 import re
 import time
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 import jwt
 
@@ -121,10 +121,17 @@ def _seconds(claims: dict[str, Any], name: str) -> int | None:
     return math.trunc(value)  # type: ignore[no-any-return]  # the type is checked above
 
 
+class Validator(Protocol):
+    """Checks the tokens of a listener."""
+
+    def validate(self, token: str, now_s: float) -> Identity:
+        """Return the principal of a token, and when the token expires. Raises LoginError."""
+
+
 class BearerServer:
     """The server's side of one authentication."""
 
-    def __init__(self, validator: TokenValidator) -> None:
+    def __init__(self, validator: Validator) -> None:
         self.identity: Identity | None = None
         self._validator = validator
 

@@ -8,20 +8,19 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar, cast
+from typing import Any, Final, NamedTuple, TypeVar, cast
 
-import msgspec
+from msgspec.structs import replace
 
 from pykraft.controller.errors import ApiError
 from pykraft.controller.result import Requester
-from pykraft.errors import PykraftError
 from pykraft.gate import NoResponseError
 from pykraft.protocol.api import ApiKey, request_class
 from pykraft.protocol.errors import DecodeError, EncodeError, ErrorCode, ProtocolError, UnsupportedVersionError
 from pykraft.protocol.frame import decode_request_header, encode_response
 from pykraft.protocol.message import Struct
 from pykraft.protocol.messages.request_header import RequestHeaderData
-from pykraft.security.settings import ANONYMOUS
+from pykraft.server.network.connection import BadRequestError, Connection
 from pykraft.server.registry import handler
 from pykraft.server.scheduler import SMALL_REQUEST_BYTES_MAX, is_large_request
 from pykraft.server.services import RequestContext, RequestError, Services
@@ -29,44 +28,10 @@ from pykraft.server.shortened import shortened
 from pykraft.server.worker_threads import LARGE_REQUESTS
 from pykraft.transport import KafkaRequest
 
-if TYPE_CHECKING:
-    from pykraft.security.login import Login
-
 log = logging.getLogger(__name__)
 T = TypeVar("T")
 
 ERROR_MESSAGE_MAX: Final = 1_000
-_BEFORE_AUTHENTICATION: Final = (ApiKey.API_VERSIONS, ApiKey.SASL_HANDSHAKE, ApiKey.SASL_AUTHENTICATE)
-
-
-class BadRequestError(PykraftError):
-    """A request for which Kafka closes the connection. The message names the request and says what to do."""
-
-
-class Connection(msgspec.Struct):
-    """One accepted connection: the peer as `host:port`, the listener's name, the principal of the peer's certificate,
-    and the SASL exchange if the listener has SASL."""
-
-    peer: str
-    host: str
-    listener: str
-    certified: str = ANONYMOUS
-    login: Login | None = None
-
-    @property
-    def principal(self) -> str:
-        """The authenticated principal."""
-        return self.certified if self.login is None or self.login.identity is None else self.login.identity.principal
-
-    @property
-    def has_token(self) -> bool:
-        """Whether the peer authenticated with a delegation token."""
-        return self.login is not None and self.login.identity is not None and self.login.identity.by_token
-
-    @property
-    def must_authenticate(self) -> bool:
-        """Whether the peer still has to authenticate."""
-        return self.login is not None and self.login.identity is None
 
 
 class EncodedResponse(NamedTuple):
@@ -88,15 +53,9 @@ async def handle_request(services: Services, request: KafkaRequest, connection: 
     is_large_request.set(len(frame) > SMALL_REQUEST_BYTES_MAX)
     header, position = request_header(frame)
     key, version = ApiKey(header.request_api_key), header.request_api_version
-    requester = Requester(
-        principal=connection.principal,
-        client_host=connection.host,
-        client_id=header.client_id,
-        token_authenticated=connection.has_token,
-        listener=connection.listener,
-    )
-    if connection.login is not None and key not in _BEFORE_AUTHENTICATION:
-        _check_authenticated(connection.login, key, services.now_ms())
+    requester = connection.requester(header.client_id)
+    if connection.login is not None and (error := connection.check_authenticated(key, services.now_ms())):
+        request = replace(request, error=error)
     versions = services.apis.get(key)
     if versions is None:
         raise BadRequestError(f"{key.name} is not offered on a controller listener; send it to a broker")
@@ -117,20 +76,6 @@ async def handle_request(services: Services, request: KafkaRequest, connection: 
     handling = handle_decoded(context, header.correlation_id, body, request)
     del body  # It can be large, and nobody needs it when the response is encoded.
     return await handling
-
-
-def _check_authenticated(login: Login, key: ApiKey, now_ms: int) -> None:
-    """Raises BadRequestError for a peer that has not authenticated, or not re-authenticated in time."""
-    if login.identity is None:
-        raise BadRequestError(
-            f"{key.name} before authentication, which this listener requires: give the client"
-            " security.protocol=SASL_PLAINTEXT, or SASL_SSL where the listener has TLS"
-        )
-    if login.expires_ms is not None and login.expires_ms < now_ms:
-        raise BadRequestError(
-            f"{login.identity.principal} has not re-authenticated in time (connections.max.reauth.ms, or when its token"
-            " expires)"
-        )
 
 
 async def decode_body(services: Services, frame: bytes, position: int, key: ApiKey, version: int) -> Any:

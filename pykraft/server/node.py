@@ -40,13 +40,14 @@ from pykraft.server.events import Emit, with_ready
 from pykraft.server.gated_disk import gated_disk
 from pykraft.server.maintenance import run_maintenance
 from pykraft.server.network.connection_limits import ConnectionLimits, ListenError
-from pykraft.server.network.listener import BoundListener, Listener, bind
+from pykraft.server.network.listener import BoundListener, bind
 from pykraft.server.quorum.driver import QuorumDriver
 from pykraft.server.quorum.formation import Membership, Origin, open_membership
 from pykraft.server.quorum.leadership import FollowsImage, LeadershipTask
 from pykraft.server.quorum.statistics import QuorumStatistics
 from pykraft.server.refusals import Refusals
 from pykraft.server.registry import handler
+from pykraft.server.responder import controller_listener
 from pykraft.server.services import Services
 from pykraft.server.settings import WILDCARD_HOSTS, AdditionalListener, NodeSettings
 from pykraft.server.snapshots import Snapshots
@@ -270,6 +271,7 @@ async def run_node(
             if metrics_sockets and settings.metrics is not None:
                 settings = replace(settings, metrics=HostPort(settings.metrics[0], _port(metrics_sockets)))
                 emit = with_ready(emit, metrics=str(settings.metrics))
+            bound[0] = bound[0]._replace(principal=settings.plaintext_principal)
             endpoints = [each.endpoint for each in bound]
             config = replace(config, properties=_own_properties(config, settings, endpoints))
             now_ms, unsent = wall_clock(), UnsentResponses()
@@ -315,7 +317,7 @@ async def _serve(
     node.add_followers(limits, *(each.security for each in bound if each.security is not None))
     metrics = _metrics(node, quorum) if metrics_sockets else None
     on_response = None if metrics is None else diagnostic("the metrics", metrics.record_request)
-    listener = Listener(node.services, bound, limits, on_response)
+    listener = controller_listener(node.services, limits, on_response)
     async with trio.open_nursery() as base:
         try:
             await base.start(quorum.run)
@@ -325,10 +327,10 @@ async def _serve(
                 nursery.start_soon(run_diagnostic, "the report of a missing leader", watch_leader)
                 is_alone = not quorum.has_others
                 if not is_alone:
-                    nursery.start_soon(listener.serve)  # An election needs the listener.
+                    nursery.start_soon(listener.serve, bound)  # An election needs the listener.
                 await nursery.start(node.run, nursery, leader_changes)
                 if is_alone:
-                    nursery.start_soon(listener.serve)
+                    nursery.start_soon(listener.serve, bound)
                 nursery.start_soon(
                     run_diagnostic,
                     "the report of rejected brokers",

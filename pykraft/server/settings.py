@@ -20,6 +20,7 @@ from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.log.errors import LogStateError
 from pykraft.log.meta_properties import FILE_NAME, read_meta_properties
 from pykraft.protocol.uuids import ZERO_UUID, Uuid, uuid_from_text
+from pykraft.security.settings import ANONYMOUS
 
 if TYPE_CHECKING:
     from pykraft.server.migration.session import ZooKeeperClient
@@ -89,6 +90,8 @@ class NodeSettings(msgspec.Struct, frozen=True):
     """Gets what the node's start waits for in ZooKeeper, and None when that wait is over."""
     stand_in: Callable[..., Awaitable[None]] | None = None
     """Runs behind the gate in place of `run_node`, with its arguments: the server of a replay."""
+    plaintext_principal: str = ANONYMOUS
+    """The principal of all peers of the first listener, if that is PLAINTEXT."""
 
 
 def parse_initial_controllers(text: str) -> tuple[InitialController, ...]:

@@ -1,10 +1,7 @@
 """What a broker says of its release, its settings and its directory, and checks that only some versions make."""
 
-import logging
-
 import pytest
 
-from pykraft.broker.settings import check_settings
 from pykraft.config.errors import ConfigError
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode as E
@@ -49,12 +46,6 @@ def test_requests_that_kafka_rejects(broker):
     change = [{"resource_type": 4, "resource_name": "", "configs": [{"name": "compression.type", "value": "rar"}]}]
     [result] = broker.send(1, message(ApiKey.INCREMENTAL_ALTER_CONFIGS, resources=change), 1).responses
     assert result.error_code == E.INVALID_REQUEST
-
-
-def test_a_setting_for_authentication_gets_a_warning(caplog):
-    with caplog.at_level(logging.WARNING):
-        check_settings({"connections.max.reauth.ms": "5"})
-    assert len(caplog.messages) == 1
 
 
 def test_a_release_that_is_no_text_is_refused():

@@ -100,10 +100,10 @@ async def test_each_mechanism_gives_its_users_their_rights(
     [
         (
             login("PLAIN", "admin", "guessed"),
-            "invalid credentials",
+            "Invalid username or password",
             "the password of admin does not match the listener",
         ),
-        (login("PLAIN", "bob", "guessed"), "invalid credentials", "there is no user bob: add user_bob"),
+        (login("PLAIN", "bob", "guessed"), "Invalid username or password", "there is no user bob: add user_bob"),
         (login("SCRAM-SHA-256", "alice", "guessed"), "invalid credentials", "the password of alice is wrong"),
         (login("SCRAM-SHA-512", "bob", "guessed"), "invalid credentials", "bob has no credential for SCRAM-SHA-512"),
     ],

@@ -92,7 +92,7 @@ async def test_only_some_fetches_are_read_in_one_turn_of_the_loop(node: Node, mo
         asked += 1
         return await handle_request(*args)
 
-    monkeypatch.setattr("pykraft.server.network.listener.handle_request", counted)
+    monkeypatch.setattr("pykraft.server.responder.handle_request", counted)
     request = fetch(node, 0)
     async with AsyncExitStack() as stack:
         replicas = [await stack.enter_async_context(connected(node)) for _ in range(5 * ARRIVALS_AT_ONCE)]

@@ -1,15 +1,20 @@
-"""The four APIs of delegation tokens, which Kafka rejects on a listener without authentication, as this one is."""
+"""The four APIs of delegation tokens, for clients that have authenticated without one. Source: KafkaApis.scala."""
 
 from __future__ import annotations
 
 from typing import Any, Final, cast
 
 from pykraft.broker.context import ClientContext
+from pykraft.broker.endpoints import NODE_PRINCIPAL
+from pykraft.broker.metadata_barrier import MetadataBarrier
 from pykraft.broker.registry import handles
+from pykraft.controller.authorizer import AclOperation, AclResourceType
 from pykraft.controller.errors import ApiError
+from pykraft.image.model import DelegationToken
 from pykraft.protocol.api import ApiKey, response_class
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.message import Message
+from pykraft.security.settings import ANONYMOUS
 from pykraft.server.services import RequestError
 
 _REQUESTER_SINCE: Final = 3
@@ -22,7 +27,7 @@ def _place_error(context: ClientContext, request: Message, error: RequestError) 
         if hasattr(response, name):
             setattr(response, name, -1)
     if context.api_key is ApiKey.CREATE_DELEGATION_TOKEN:
-        kind, _, name = context.requester.principal.partition(":")
+        kind, name = _parts(context.requester.principal)
         owner = getattr(request, "owner_principal_name", None)
         response.principal_type = getattr(request, "owner_principal_type", None) or kind if owner else kind
         response.principal_name = owner or name
@@ -31,12 +36,62 @@ def _place_error(context: ClientContext, request: Message, error: RequestError) 
     return cast("Message", response)
 
 
+def _check_authenticated(context: ClientContext) -> None:
+    requester = context.requester
+    if requester.token_authenticated or requester.principal in (ANONYMOUS, NODE_PRINCIPAL):
+        raise ApiError(
+            ErrorCode.DELEGATION_TOKEN_REQUEST_NOT_ALLOWED, "The client has no password or certificate of its own."
+        )
+
+
 @handles(
     ApiKey.CREATE_DELEGATION_TOKEN,
     ApiKey.RENEW_DELEGATION_TOKEN,
     ApiKey.EXPIRE_DELEGATION_TOKEN,
-    ApiKey.DESCRIBE_DELEGATION_TOKEN,
     place_error=_place_error,
+    settings=["delegation.token.master.key"],
 )
-async def handle(context: ClientContext, request: Message) -> Message:
-    raise ApiError(ErrorCode.DELEGATION_TOKEN_REQUEST_NOT_ALLOWED, "The listener has no authentication.")
+async def handle_change(context: ClientContext, request: Message) -> Any:
+    _check_authenticated(context)
+    response = await context.forward()
+    await context.part(MetadataBarrier).wait()
+    return response
+
+
+@handles(ApiKey.DESCRIBE_DELEGATION_TOKEN, place_error=_place_error)
+async def handle_describe(context: ClientContext, request: Any) -> Message:
+    from pykraft.controller.tokens import token_hmac  # Few clusters have tokens.
+    from pykraft.protocol.messages import describe_delegation_token_response as m
+
+    _check_authenticated(context)
+    if not (secret_key := context.services.config.delegation_token_secret_key):
+        raise ApiError(ErrorCode.DELEGATION_TOKEN_AUTH_DISABLED, "Set delegation.token.secret.key.")
+    owners = None if request.owners is None else {f"{e.principal_type}:{e.principal_name}" for e in request.owners}
+    tokens = [
+        m.DescribedDelegationToken(
+            *_parts(each.owner), *(_parts(each.requester) if context.api_version >= _REQUESTER_SINCE else ("", "")),
+            each.issue_timestamp_ms, each.expiration_timestamp_ms, each.max_timestamp_ms, each.token_id,
+            token_hmac(secret_key, each.token_id),
+            [m.DescribedDelegationTokenRenewer(*_parts(renewer)) for renewer in each.renewers],
+        )
+        for each in context.image.delegation_tokens.values()
+        if _is_described(context, each, owners)
+    ]  # fmt: skip
+    return m.DescribeDelegationTokenResponseData(tokens=tokens)
+
+
+def _is_described(context: ClientContext, token: DelegationToken, owners: set[str] | None) -> bool:
+    """Return whether a token concerns one of the requested owners, and the client may see it."""
+    parties = {token.owner, token.requester, *token.renewers}
+    if owners is not None and owners.isdisjoint(parties):
+        return False
+    return (
+        context.requester.principal in parties
+        or context.authorize(AclOperation.DESCRIBE, AclResourceType.DELEGATION_TOKEN, token.token_id)
+        or context.authorize(AclOperation.DESCRIBE_TOKENS, AclResourceType.USER, token.owner)
+    )
+
+
+def _parts(principal: str) -> tuple[str, str]:
+    kind, _, name = principal.partition(":")
+    return kind, name

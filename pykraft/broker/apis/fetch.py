@@ -182,7 +182,7 @@ def _with_leader_hints(
 ) -> m.FetchResponseData:
     failed = [(read, result) for read, result in results if result.error_code]
     if failed and context.api_version >= _LEADER_HINTS_SINCE:
-        hints = LeaderHints(context.services)
+        hints = LeaderHints(context)
         for read, result in failed:
             result.current_leader = m.LeaderIdAndEpoch(
                 *hints.leader(read.name, result.partition_index, result.error_code)

@@ -114,7 +114,7 @@ async def handle(context: ClientContext, request: ProduceRequestData) -> m.Produ
     if request.acks == 0:
         raise NoResponseError(closes=True) if failed else OneWayRequestError("acks=0")
     if failed and context.api_version >= _LEADER_HINTS_SINCE:
-        hints = LeaderHints(context.services)
+        hints = LeaderHints(context)
         for name, result, _ in failed:
             result.current_leader = m.LeaderIdAndEpoch(*hints.leader(name, result.index, result.error_code))
         response.node_endpoints = [m.NodeEndpoint(*each) for each in hints.endpoints]

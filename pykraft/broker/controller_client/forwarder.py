@@ -53,7 +53,7 @@ class Forwarder:
     async def forward(self, frame: bytes, requester: Requester) -> bytes:
         """Return the frame of the controller's response to a client's request. Raises ApiError, NoResponseError."""
         kind, _, name = requester.principal.partition(":")
-        principal = b"\0\0" + DefaultPrincipalData(type=kind, name=name).encode(0)
+        principal = b"\0\0" + DefaultPrincipalData(kind, name, requester.token_authenticated).encode(0)
         try:
             response = await self.send(EnvelopeRequestData(frame, principal, ip_address(requester.client_host).packed))
         except trio.TooSlowError:

@@ -30,7 +30,6 @@ class BrokerIdentity:
     rack: str | None = None
     is_migrating_zk_broker: bool = False
     epoch: int = -1
-    listener_name: str = "PLAINTEXT"
 
     def registration(self, **fields: Any) -> BrokerRegistrationRequestData:
         """Build the broker's registration; `fields` override fields of the request."""
@@ -38,7 +37,7 @@ class BrokerIdentity:
             broker_id=self.id,
             cluster_id=self.cluster_id,
             incarnation_id=self.incarnation,
-            listeners=[Listener(self.listener_name, *self.address)],
+            listeners=[Listener("PLAINTEXT", *self.address)],
             features=list(self.features),
             rack=self.rack,
             is_migrating_zk_broker=self.is_migrating_zk_broker,

@@ -16,7 +16,7 @@ from pykraft.controller.releases import Release
 from pykraft.image.metadata_version import FEATURE_NAME
 from pykraft.protocol.errors import ErrorCode, error_name
 from pykraft.protocol.messages.broker_heartbeat_response import BrokerHeartbeatResponseData
-from pykraft.protocol.messages.broker_registration_request import Feature
+from pykraft.protocol.messages.broker_registration_request import Feature, Listener
 from pykraft.protocol.uuids import Uuid, random_uuid
 from pykraft.transport import Connection
 
@@ -85,7 +85,7 @@ class BrokerLifecycle:
         self._identity = BrokerIdentity(
             broker.broker_id, broker.cluster_id, features, random_uuid(self._random), self.directory,
             (broker.advertised_host or broker.host, broker.advertised_port or broker.port), broker.rack,
-            broker.is_zk_broker, listener_name=broker.listener_name,
+            broker.is_zk_broker,
         )  # fmt: skip
         await self._channel.keep_connected(self._register_and_heartbeat)
 
@@ -132,7 +132,10 @@ class BrokerLifecycle:
 
     async def _register(self, connection: Connection) -> bool:
         broker, directories = self._broker, [self.directory, *self.more_directories]
-        request = self._identity.registration(log_dirs=directories, previous_broker_epoch=self._previous_epoch)
+        listeners = [Listener(each.name, each.host, each.port, each.security_protocol) for each in broker._endpoints()]
+        request = self._identity.registration(
+            listeners=listeners, log_dirs=directories, previous_broker_epoch=self._previous_epoch
+        )
         response = await self._channel.send(connection, request)
         self._channel.require_leader(response.error_code)
         error = response.error_code

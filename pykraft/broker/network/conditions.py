@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import re
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -36,11 +37,15 @@ def follower_of(client_id: str | None) -> int | None:
 
 @dataclass(frozen=True, slots=True)
 class Conditions:
-    """A listener's faults. `unreachable` are brokers; `loading` are partitions of `__consumer_offsets`."""
+    """A listener's faults. `unreachable` are brokers; `loading` are partitions of `__consumer_offsets`.
+
+    `session_s` limits new SASL sessions, as connections.max.reauth.ms does.
+    """
 
     is_frozen: bool = False
     delay_s: float = 0.0
     idle_s: float = math.inf
+    session_s: float = math.inf
     holds_fetches: bool = False
     has_empty_metadata: bool = False
     unreachable: frozenset[int] = frozenset()
@@ -53,15 +58,16 @@ HEALTHY: Final = Conditions()
 class ListenerFaults:
     """Applies the `current` conditions. A listener calls the methods only while these are not HEALTHY."""
 
-    def __init__(self, broker: BrokerState) -> None:
+    def __init__(self, broker: BrokerState, on_change: Callable[[], None]) -> None:
         self.current = HEALTHY
         self.changed = Wakeup()
-        self._broker = broker
+        self._broker, self._on_change = broker, on_change
 
     def set(self, conditions: Conditions) -> None:
         """Change the conditions, also for the requests that are being held."""
         self.current = HEALTHY if conditions == HEALTHY else conditions
         self.changed.notify()
+        self._on_change()
 
     async def admit(self, frame: bytes) -> None:
         """Return when a request may be handled."""

@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Mapping
 from typing import Any
 
 from pykraft.broker.apis.fetch import Fetches
 from pykraft.broker.client_quotas import ClientQuotas
 from pykraft.broker.context import BrokerServices, ClientContext, InjectedError
 from pykraft.broker.registry import registry
-from pykraft.common.address import HostPort
 from pykraft.controller.errors import ApiError
-from pykraft.controller.result import Requester
 from pykraft.gate import NoResponseError, OneWayRequestError
 from pykraft.protocol.api import ApiKey, ApiSpec, api_name, response_class
 from pykraft.protocol.errors import ErrorCode
@@ -20,6 +18,7 @@ from pykraft.protocol.frame import Frame
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages.request_header import RequestHeaderData
 from pykraft.server import registry as controller_registry
+from pykraft.server.network.connection import Connection
 from pykraft.server.services import PlaceError, RequestError
 from pykraft.transport import KafkaRequest
 
@@ -56,18 +55,23 @@ class Dispatcher:
             highest = -1 if forwarded is None else min(highest, forwarded)
         return range(lowest, highest + 1)
 
+    async def admit(self, connection: Connection) -> bool:
+        """Return whether a new connection is within the quota of its address; otherwise after the throttle time."""
+        if not self._quotas.is_active:
+            return True
+        from pykraft.broker.network.connection_quota import ConnectionQuota
+
+        return await self._services.part(ConnectionQuota).admit(connection)
+
     async def respond(
-        self, request: KafkaRequest, decoded: Frame[RequestHeaderData], wait_disconnected: Callable[[], Awaitable[None]]
+        self, request: KafkaRequest, decoded: Frame[RequestHeaderData], connection: Connection
     ) -> Message | bytes:
         """Return the response, or the controller's frame. Raises NoResponseError, OneWayRequestError."""
         header, _, body = decoded
-        services, key = self._services, ApiKey(header.request_api_key)
-        requester = Requester(
-            client_host=HostPort.parse(request.peer).host,
-            client_id=header.client_id,
-            listener=services.broker.listener_name,
-        )
-        context = ClientContext(services, key, header.request_api_version, requester, request.frame, wait_disconnected)
+        context = ClientContext(
+            self._services, ApiKey(header.request_api_key), header.request_api_version,
+            connection.requester(header.client_id), request.frame, connection.wait_closed, None, connection.login,
+        )  # fmt: skip
         if request.error:
             context.injected = InjectedError(request.error, request.error_topic, request.error_partition)
         if self._quotas.is_active:

@@ -1,40 +1,42 @@
-"""A fake broker's listener: reads requests, and passes each to the handler of its API. Source: SocketServer.scala."""
+"""A fake broker behind its listeners: each request passes the faults and the gate, and goes to its API's handler."""
 
 from __future__ import annotations
 
 import logging
 import math
 import time
+from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping
-from contextlib import suppress
+from contextlib import ExitStack
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, TypeAlias
 
 import trio
 from msgspec.structs import replace
 
+from pykraft.broker.endpoints import NODE_LISTENER, NODE_PRINCIPAL
 from pykraft.broker.metadata.zk_replicas import CONTROL_APIS
 from pykraft.broker.network.conditions import HEALTHY, ListenerFaults
-from pykraft.broker.network.connection import ClientConnection, Exchange, Observer
+from pykraft.broker.network.connection import Exchange, Observer
 from pykraft.broker.socket_stream import LeanSocketStream
 from pykraft.broker.state import BrokerState
-from pykraft.common.address import HostPort
-from pykraft.gate import Gate, NoResponseError, OneWayRequestError
+from pykraft.gate import Gate
 from pykraft.protocol.api import ApiKey, api_name, release_apis, response_class
 from pykraft.protocol.errors import EncodeError, ErrorCode, ProtocolError
 from pykraft.protocol.frame import decode_request, decode_request_header, encode_response
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages.api_versions_response import ApiVersion, ApiVersionsResponseData
-from pykraft.transport import FRAME_BYTES_MAX, FrameError, FrameStream, KafkaRequest
+from pykraft.security.settings import ANONYMOUS, HandshakeError
+from pykraft.server.network.connection import BadRequestError, Connection, SessionExpiredError
+from pykraft.server.network.listener import BoundListener, Listener
+from pykraft.transport import FrameError, KafkaRequest
 
 if TYPE_CHECKING:
     from pykraft.broker.network.dispatch import Dispatcher
+    from pykraft.server.network.listener_security import ListenerSecurity
 
 Handler: TypeAlias = Callable[[Any, int], Awaitable[Message]]
 """Called with a request and its version; returns the response."""
-
-_IDLE_CHECKS: Final = 10
-"""How often connections are checked within the time for which they may be idle."""
 
 log = logging.getLogger(__name__)
 
@@ -58,68 +60,80 @@ class BrokerListener:
         self.handlers[ApiKey.API_VERSIONS] = self.api_versions
         self.dispatcher: Dispatcher | None = None
         self.gate = Gate()
-        self.request_bytes_max = FRAME_BYTES_MAX
         self.wait_ready: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint
         self.idle_s_max = math.inf
         self.versions_max: Mapping[ApiKey, int] = {}
-        self.faults = ListenerFaults(broker)
+        self.securities: Mapping[str, ListenerSecurity] = {}
+        """The TLS and SASL of the listeners that have any, by name."""
+        self.faults = ListenerFaults(broker, self._limit_idle_time)
         self.observer: Observer | None = None
+        self.expired_sessions = Counter[str]()
+        """The number of connections that were closed for an expired SASL session, by client id."""
+        self.network = Listener(self, plain_stream=LeanSocketStream)
         self._broker = broker
-        self._connections: set[ClientConnection] = set()
+        self._bound: list[BoundListener] = []
+
+    async def bind(self, stack: ExitStack) -> None:
+        """Open the sockets of all listeners until the end of `stack`, and note their ports. Raises OSError."""
+        sockets = []
+        for each in self._broker._listener_addresses():
+            sockets.append(await trio.open_tcp_listeners(each.port, host=each.host))
+            for listener in sockets[-1]:
+                stack.enter_context(listener.socket)
+            each.port = sockets[-1][0].socket.getsockname()[1]
+        self._bound = [
+            BoundListener(
+                own, each, self.securities.get(each.name), NODE_PRINCIPAL if each.name == NODE_LISTENER else ANONYMOUS
+            )
+            for own, each in zip(sockets, self._broker._endpoints(), strict=True)
+        ]
+
+    async def serve(self) -> None:
+        """Serve the bound listeners until cancelled."""
+        self._limit_idle_time()
+        await self.network.serve(self._bound)
 
     async def serve_connection(self, stream: trio.SocketStream) -> None:
-        """Respond to the requests on one connection, in order."""
-        try:
-            peer = str(HostPort(*stream.socket.getpeername()[:2]))
-        except OSError:
-            return  # The client has reset the connection already.
-        connection = ClientConnection(stream)
-        self._connections.add(connection)
-        try:
-            with connection.scope, suppress(trio.BrokenResourceError):
-                await self.wait_ready()
-                await self._serve(FrameStream(LeanSocketStream(stream), self.request_bytes_max), connection, peer)
-        finally:
-            self._connections.discard(connection)
+        """Serve a connection that was accepted elsewhere, as one of the first listener."""
+        await self.network.serve_connection(self._bound[0], stream)
 
-    async def close_connections(self) -> None:
-        """Close the connections that are idle for too long; and all, when this task ends with the broker."""
-        try:
-            while True:
-                idle_s = min(self.idle_s_max, self.faults.current.idle_s)
-                now_s = trio.current_time()
-                for each in self._connections:
-                    if each.idle_since_s + idle_s <= now_s:
-                        each.scope.cancel()
-                with trio.move_on_after(idle_s / _IDLE_CHECKS):
-                    await self.faults.changed.wait()
-        finally:
-            for each in self._connections:
-                each.scope.cancel()
+    def expire_sessions(self) -> int:
+        """End all SASL sessions now, and return their number. Call this in the broker's thread.
 
-    async def _serve(self, frames: FrameStream, connection: ClientConnection, peer: str) -> None:
-        broker, respond = self._broker, partial(self._respond, connection.wait_closed)
-        try:
-            connection.idle_since_s = trio.current_time()
-            while (frame := await frames.read()) is not None:
-                connection.idle_since_s = math.inf
-                with suppress(OneWayRequestError):
-                    await frames.write(await self._exchange(frame, connection, peer, respond))
-                connection.idle_since_s = trio.current_time()
-                broker.notify()
-        except NoResponseError as fault:
-            await frames.break_off(fault)
-        except (FrameError, ProtocolError) as error:
-            level = logging.ERROR if isinstance(error, EncodeError) else logging.INFO
-            if isinstance(error, _UnsupportedRequestError) and self.dispatcher is not None:
-                level = logging.WARNING  # The client sees only that its connection is closed.
-            log.log(level, "Broker %d closes the connection of %s: %s", broker.broker_id, peer, error)
+        The next request on such a connection closes it, unless the client authenticates again first.
+        """
+        logins = [each.login for each in self.network.connections if each.login and each.login.identity]
+        for each in logins:
+            each.expires_ms = 0
+        return len(logins)
 
-    async def _exchange(
-        self, frame: bytes, connection: ClientConnection, peer: str, respond: Callable[[KafkaRequest], Awaitable[bytes]]
-    ) -> bytes:
+    def _limit_idle_time(self) -> None:
+        self.network.limit_idle_time(min(self.idle_s_max, self.faults.current.idle_s))
+
+    # -- for the network -----------------------------------------------------------------------------------------
+
+    def now_ms(self) -> int:
+        """Return the time in ms since 1970."""
+        return int(time.time() * 1000)
+
+    async def admit(self, connection: Connection) -> bool:
+        """Wait until the broker is ready, and apply the quota of new connections."""
+        await self.wait_ready()
+        return self.dispatcher is None or await self.dispatcher.admit(connection)
+
+    def report(self, connection: Connection, error: Exception) -> None:
+        """Log why a connection is closed. An unexpected error is raised, and fails the broker."""
+        if not isinstance(error, FrameError | ProtocolError | BadRequestError | HandshakeError):
+            raise error
+        level = logging.ERROR if isinstance(error, EncodeError) else logging.INFO
+        is_refused = isinstance(error, _UnsupportedRequestError | BadRequestError | HandshakeError)
+        if is_refused and self.dispatcher is not None:
+            level = logging.WARNING  # The client sees only that its connection is closed.
+        log.log(level, "Broker %d closes the connection of %s: %s", self._broker.broker_id, connection.peer, error)
+
+    async def respond(self, connection: Connection, frame: bytes) -> bytes:
         """Return the response to a request once the listener's faults and the gate let it pass."""
-        broker, faults, arrived_s, sent = self._broker, self.faults, time.monotonic(), None
+        broker, faults, peer, arrived_s, sent = self._broker, self.faults, connection.peer, time.monotonic(), None
         was_abandoned = self.observer is not None and connection.is_closed
         try:
             if faults.current is not HEALTHY:
@@ -129,7 +143,7 @@ class BrokerListener:
             else:
                 topic_ids, complete = dispatcher.topic_ids, dispatcher.session_completion(frame)
                 request = KafkaRequest(frame, peer, True, broker.broker_id, topic_ids=topic_ids, complete=complete)
-            response = await self.gate.pass_on(request, respond, is_incoming=True)
+            response = await self.gate.pass_on(request, partial(self._handle, connection), is_incoming=True)
             if faults.current is not HEALTHY:
                 await faults.release(frame)
             sent = None if self.observer is None or connection.is_closed else response
@@ -137,12 +151,20 @@ class BrokerListener:
         finally:
             if self.observer is not None:
                 self.observer(Exchange(broker, peer, arrived_s, frame, sent, was_abandoned))
+            broker.notify()
 
-    async def _respond(self, wait_disconnected: Callable[[], Awaitable[None]], request: KafkaRequest) -> bytes:
+    async def _handle(self, connection: Connection, request: KafkaRequest) -> bytes:
         broker, arrived_s = self._broker, time.monotonic()
         header = decode_request_header(request.frame)[0]
         key, version = ApiKey(header.request_api_key), header.request_api_version
         broker.requests[api_name(key)] += 1
+        if connection.login is not None:
+            connection.login.session_ms_max = self.faults.current.session_s * 1000
+            try:
+                request = replace(request, error=connection.check_authenticated(key, self.now_ms()) or request.error)
+            except SessionExpiredError:
+                self.expired_sessions[header.client_id or ""] += 1
+                raise
         if broker.tap is not None and key is not ApiKey.API_VERSIONS:
             broker.tap(broker.broker_id, arrived_s, key, request.frame)
             return encode_response(key, version, header.correlation_id, response_class(key)())
@@ -158,7 +180,7 @@ class BrokerListener:
                 return encode_response(key, version, header.correlation_id, empty)
             request = replace(request, error=self.faults.error(key, decoded.body))
         if self.dispatcher is not None and (request.error or key not in self.handlers):
-            response = await self.dispatcher.respond(request, decoded, wait_disconnected)
+            response = await self.dispatcher.respond(request, decoded, connection)
         else:
             response = await self.handlers[key](decoded.body, version)
         if isinstance(response, bytes):

@@ -9,9 +9,9 @@ from typing import Final
 import trio
 
 from pykraft.broker.controller_client.channel import CONNECTION_ERRORS, REQUEST_TIMEOUT_S
-from pykraft.broker.network.peers import Neighbour, PeerConnection, connect_to_broker, neighbours, peer_address
 from pykraft.broker.replication.follower_session import FollowerSession
 from pykraft.broker.replication.partition import SimulatedPartition
+from pykraft.broker.replication.peers import Neighbour, PeerConnection, connect_to_broker, neighbours, peer_address
 from pykraft.broker.replication.replica_manager import ReplicaManager
 from pykraft.broker.state import BrokerState
 from pykraft.client.api_versions import NodeApiVersions

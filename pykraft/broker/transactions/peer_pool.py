@@ -11,7 +11,7 @@ import trio
 
 from pykraft.broker.context import BrokerServices
 from pykraft.broker.controller_client.channel import CONNECTION_ERRORS, REQUEST_TIMEOUT_S
-from pykraft.broker.network.peers import PeerConnection, connect_to_broker
+from pykraft.broker.replication.peers import PeerConnection, connect_to_broker
 from pykraft.controller.errors import ApiError
 from pykraft.image.delta import MetadataDelta
 from pykraft.image.metadata_image import MetadataImage

@@ -26,7 +26,8 @@ from pykraft.protocol.messages.describe_quorum_response import DescribeQuorumRes
 from pykraft.protocol.messages.envelope_request import EnvelopeRequestData
 from pykraft.protocol.messages.envelope_response import EnvelopeResponseData
 from pykraft.protocol.messages.request_header import RequestHeaderData
-from pykraft.server.dispatch import BadRequestError, decode_body, handle_decoded, request_header
+from pykraft.server.dispatch import decode_body, handle_decoded, request_header
+from pykraft.server.network.connection import BadRequestError
 from pykraft.server.registry import handles
 from pykraft.server.services import RequestContext, Services
 from pykraft.transport import KafkaRequest, broker_of

@@ -1,4 +1,4 @@
-"""A listener: accepts connections and handles their requests, each connection's in order, one at a time.
+"""The listener of controllers and brokers: accepts connections, and passes their requests on, one at a time for each.
 
 As in Kafka, a connection's next request is read once the last one has its response. So at most one response waits for a
 peer that does not read. A throttled connection is not read until its throttle time is over. A bad frame closes only
@@ -6,7 +6,7 @@ its own connection.
 
 When there are too many connections, a new one takes the place of the one that has been open the longest without ever
 sending a request, or else of the one whose last request is the longest ago. If all are in use, it is closed. So is a
-connection of an address that has as many as `max.connections.per.ip` allows.
+connection of an address that has as many as `max.connections.per.ip` allows. Source: SocketServer.scala.
 """
 
 from __future__ import annotations
@@ -15,23 +15,23 @@ import errno
 import logging
 from collections import Counter, OrderedDict
 from collections.abc import Callable, Sequence
-from contextlib import closing
+from contextlib import ExitStack, closing
 from functools import partial
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
+from math import inf
+from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
 import trio
 
-from pykraft.gate import KilledError, NoResponseError
+from pykraft.gate import KilledError, NoResponseError, OneWayRequestError
 from pykraft.image.model import Endpoint
 from pykraft.protocol.api import ApiKey
-from pykraft.security.settings import HandshakeError
-from pykraft.server.diagnostics import diagnostic
-from pykraft.server.dispatch import BadRequestError, Connection, handle_request
+from pykraft.security.settings import ANONYMOUS, HandshakeError
 from pykraft.server.network.accept import serve_connections
 from pykraft.server.network.arrivals import ARRIVALS_AT_ONCE, HANDSHAKES_AT_ONCE, Arrivals
+from pykraft.server.network.connection import Connection
 from pykraft.server.network.connection_limits import ConnectionLimits, ListenError
-from pykraft.server.services import Services
-from pykraft.transport import FrameError, FrameStream, KafkaRequest
+from pykraft.server.unsent import UnsentResponses
+from pykraft.transport import FRAME_BYTES_MAX, FrameStream
 
 if TYPE_CHECKING:
     from pykraft.security.login import Login
@@ -46,108 +46,140 @@ LOGIN_S_MAX: Final = 10.0
 """How long a peer that has not authenticated may take for its next request."""
 _FETCH: Final = ApiKey.FETCH.to_bytes(2)
 """How a Fetch begins. The connection on which a replica sends one has nothing but Fetches."""
-_REGISTRATION: Final = ApiKey.BROKER_REGISTRATION.to_bytes(2)
-
-
-_Waiting: TypeAlias = OrderedDict[trio.CancelScope, tuple[str, float]]
-"""Connections that wait for their peers, and since when, in seconds of trio's clock; the first one first."""
 
 
 class BoundListener(NamedTuple):
-    """One of Kafka's listeners: its sockets, its advertised endpoint, and its TLS and SASL, if any."""
+    """One of Kafka's listeners: its sockets, its advertised endpoint, its TLS and SASL if any, and the principal of
+    the peers that prove none."""
 
     sockets: list[trio.SocketListener]
     endpoint: Endpoint
     security: ListenerSecurity | None = None
+    principal: str = ANONYMOUS
+
+
+class Responder(Protocol):
+    """The controller or the broker behind a listener."""
+
+    def now_ms(self) -> int:
+        """Return the time by which SASL sessions expire, in ms since 1970."""
+
+    async def admit(self, connection: Connection) -> bool:
+        """Return when a new connection may be read; False if it is to be closed."""
+
+    async def respond(self, connection: Connection, frame: bytes) -> bytes:
+        """Return the response to a request. Raises NoResponseError, OneWayRequestError, or why the connection ends."""
+
+    def report(self, connection: Connection, error: Exception) -> None:
+        """Log the error that has ended a connection, or raise it."""
 
 
 class Listener:
-    """All bound addresses, which share the limits of connections. `serve` runs until cancelled."""
+    """All bound addresses of a node. With `limits` they share the limits of connections, and new ones take turns.
+
+    `plain_stream` wraps the sockets without TLS. `unsent` counts the responses that are being sent.
+    """
 
     def __init__(
         self,
-        services: Services,
-        bound: Sequence[BoundListener],
-        limits: ConnectionLimits,
-        on_response: Callable[[bytes, float], None] | None = None,
+        responder: Responder,
+        limits: ConnectionLimits | None = None,
+        unsent: UnsentResponses | None = None,
+        plain_stream: Callable[[trio.SocketStream], trio.abc.Stream] = lambda stream: stream,
     ) -> None:
-        """`on_response` is called with each handled request and the time until its response, in seconds."""
-        self._services = services
-        self._config = services.config
-        self._bound = bound
-        self._connections = 0
+        self.request_bytes_max = FRAME_BYTES_MAX
+        self.connections: set[Connection] = set()
+        self._responder, self._limits, self._plain_stream = responder, limits, plain_stream
+        self._unsent = unsent or UnsentResponses()
+        self._idle_s_max = inf
         self._by_host: Counter[str] = Counter()
-        self._limits = limits
-        self._on_response = on_response
-        self._note_registration = None
-        if services.refusals is not None:
-            self._note_registration = diagnostic("the report of rejected brokers", services.refusals.note_registration)
-        self._arrivals = Arrivals(HANDSHAKES_AT_ONCE) if any(listener.security for listener in bound) else Arrivals()
-        self._silent: _Waiting = OrderedDict()
-        """Connections that have not sent a request yet."""
-        self._idle: _Waiting = OrderedDict()
+        self._arrivals: Arrivals | None = None
+        self._silent: OrderedDict[Connection, None] = OrderedDict()
+        """Connections that have not sent a request yet, the oldest first."""
+        self._idle: OrderedDict[Connection, None] = OrderedDict()
         """Connections whose last request is handled, or that do not read the response."""
 
-    async def serve(self) -> None:
-        """Accept connections and handle their requests."""
-        with closing(self._arrivals):
+    def limit_idle_time(self, idle_s_max: float) -> None:
+        """Set how long a peer may leave a frame unfinished, send nothing or not read a response; also on open ones."""
+        self._idle_s_max = idle_s_max
+        for each in self.connections:
+            if not each.must_authenticate:
+                each.scope.deadline = each.idle_since_s + idle_s_max
+
+    async def serve(self, bound: Sequence[BoundListener]) -> None:
+        """Accept connections and handle their requests until cancelled."""
+        with ExitStack() as stack:
+            stack.callback(self._close_connections)
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(self._arrivals.run)
-                nursery.start_soon(self._limits.run)
-                for listener in self._bound:
+                if self._limits is not None:
+                    at_once = HANDSHAKES_AT_ONCE if any(each.security for each in bound) else ARRIVALS_AT_ONCE
+                    self._arrivals = stack.enter_context(closing(Arrivals(at_once)))
+                    nursery.start_soon(self._arrivals.run)
+                    nursery.start_soon(self._limits.run)
+                for listener in bound:
                     if listener.security is not None:
                         nursery.start_soon(listener.security.run)
-                    connect = partial(self._connect, listener)
+                    connect = partial(self.serve_connection, listener)
                     nursery.start_soon(serve_connections, connect, listener.sockets, self._make_room)
 
-    async def _connect(self, listener: BoundListener, stream: trio.SocketStream) -> None:
-        async with stream:
-            try:
-                host, port = stream.socket.getpeername()[:2]
-            except OSError:
-                return
-            connection = Connection(f"{host}:{port}", host, listener.endpoint.name)
-            host_max = self._limits.of_host(host)
-            if self._by_host[host] >= host_max:
-                log.warning(
-                    "Rejected connection from %s, address already has the configured maximum of %d connections"
-                    " (max.connections.per.ip).",
-                    connection.peer,
-                    host_max,
-                )
-                return
-            if self._connections >= self._limits.total and not self._make_room(connection.peer, "max.connections"):
-                return
-            self._connections += 1
-            self._by_host[host] += 1
-            try:
-                await self._serve(stream, connection, listener.security)
-            except (BadRequestError, FrameError, HandshakeError) as error:
-                log.warning("%s: connection closed: %s", connection.peer, error)
-            except (OSError, trio.BrokenResourceError) as error:
+    def _close_connections(self) -> None:
+        for each in self.connections:
+            each.scope.cancel()
+
+    async def serve_connection(self, listener: BoundListener, stream: trio.SocketStream) -> None:
+        """Handle the requests of one connection, until that ends or `serve` does. The caller closes the socket."""
+        try:
+            connection = Connection(stream, listener.endpoint.name, listener.principal)
+        except OSError:
+            return
+        if self._limits is not None and not self._has_room(connection, self._limits):
+            return
+        self.connections.add(connection)
+        self._by_host[connection.host] += 1
+        try:
+            with connection.scope:
+                if await self._responder.admit(connection):
+                    await self._serve(connection, await self._open(stream, connection, listener.security), listener)
+            if trio.current_time() >= connection.scope.deadline:
+                if connection.must_authenticate:
+                    raise HandshakeError(f"the client has not authenticated within {LOGIN_S_MAX:.0f} s")
+                idle_ms = self._idle_s_max * 1000
+                log.info("%s: connection closed: idle for %.0f ms (connections.max.idle.ms)", connection.peer, idle_ms)
+        except Exception as error:
+            if isinstance(error, OSError | trio.BrokenResourceError) and not isinstance(error, HandshakeError):
                 log.debug("%s: connection lost: %s", connection.peer, error)
-            except Exception:
-                log.exception("%s: connection closed: unexpected error", connection.peer)
-            finally:
-                self._connections -= 1
-                self._by_host[host] -= 1
-                if not self._by_host[host]:
-                    del self._by_host[host]
+            else:
+                self._responder.report(connection, error)
+        finally:
+            self.connections.discard(connection)
+            self._silent.pop(connection, None)
+            self._idle.pop(connection, None)
+            self._by_host[connection.host] -= 1
+            if not self._by_host[connection.host]:
+                del self._by_host[connection.host]
+
+    def _has_room(self, connection: Connection, limits: ConnectionLimits) -> bool:
+        host_max = limits.of_host(connection.host)
+        if self._by_host[connection.host] >= host_max:
+            log.warning(
+                "Rejected connection from %s, address already has the configured maximum of %d connections"
+                " (max.connections.per.ip).",
+                connection.peer,
+                host_max,
+            )
+            return False
+        return len(self.connections) < limits.total or self._make_room(connection.peer, "max.connections")
 
     def _make_room(self, peer: str, limit: str) -> bool:
         """Close the connection that is needed the least; False if all are in use."""
         for waiting, idle_s_min in ((self._silent, 0.0), (self._idle, IDLE_S_MIN)):
             first = next(iter(waiting), None)
-            if first is None:
-                continue
-            idle_peer, since = waiting[first]
-            idle_s = trio.current_time() - since
-            if idle_s >= idle_s_min:
+            if first is not None and (idle_s := trio.current_time() - first.idle_since_s) >= idle_s_min:
                 del waiting[first]
-                first.cancel()
+                first.scope.cancel()
                 log.warning(
                     "%s: connection closed: no request for %d s, and a new connection needs the slot (%s)",
-                    idle_peer,
+                    first.peer,
                     idle_s,
                     limit,
                 )
@@ -155,104 +187,87 @@ class Listener:
         log.warning(
             "%s: connection rejected: %d connections are open already (%s); close some or raise the limit",
             peer,
-            self._connections,
+            len(self.connections),
             limit,
         )
         return False
 
-    async def _serve(
-        self, stream: trio.SocketStream, connection: Connection, security: ListenerSecurity | None
-    ) -> None:
-        unsent = self._services.unsent
-        throttle_time_ms = 0
-
-        async def respond(request: KafkaRequest) -> bytes:
-            nonlocal throttle_time_ms
-            begun_s = trio.current_time()
-            handled = await handle_request(self._services, request, connection)
-            if self._on_response is not None:
-                self._on_response(request.frame, trio.current_time() - begun_s)
-            throttle_time_ms = handled.throttle_time_ms
-            return handled.frame
-
-        # How long a peer may leave a frame unfinished, send nothing or not read a response; negative for no limit.
-        idle_ms_max = self._config.connections_max_idle_ms
-        idle_s_max = idle_ms_max / 1000 if idle_ms_max >= 0 else float("inf")
-        with trio.CancelScope() as idle:
-            waiting = self._silent
-            waiting[idle] = connection.peer, trio.current_time()
-            idle.deadline = trio.current_time() + idle_s_max
-            can_wait = False
-            try:
-                await self._arrivals.wait_readable(stream.socket)
-                frames = await self._open(stream, connection, security)
-                while True:
-                    idle.deadline = trio.current_time() + (LOGIN_S_MAX if connection.must_authenticate else idle_s_max)
-                    if can_wait and self._connections > ARRIVALS_AT_ONCE and not frames.has_more:
-                        await self._arrivals.wait_readable(stream.socket)
-                    frame = await frames.read()
-                    waiting.pop(idle, None)
-                    waiting = self._idle
-                    if frame is None or idle.cancel_called:
-                        return
-                    idle.deadline = float("inf")
-                    can_wait = security is None and frame.startswith(_FETCH)  # TLS may have read it already
-                    if self._note_registration is not None and frame.startswith(_REGISTRATION):
-                        self._note_registration(frame)
-                    request = KafkaRequest(frame, connection.peer, is_incoming=True)
-                    try:
-                        response = await self._services.gate.pass_on(request, respond, is_incoming=True)
-                    except NoResponseError as fault:
-                        idle.deadline = trio.current_time() + idle_s_max
-                        await frames.break_off(fault)
-                        return
-                    except KilledError as end:
-                        if end.response is not None:
-                            await frames.write(end.response)
-                        raise
-                    now = trio.current_time()
-                    idle.deadline = now + idle_s_max
-                    waiting[idle] = connection.peer, now
-                    unsent.size += len(response)
-                    try:
-                        await frames.write(response)
-                    finally:
-                        unsent.size -= len(response)
-                    if connection.login is not None:
-                        self._check(connection.login, frames)
-                    # They can be large, and the next request may take minutes.
-                    del frame, request, response
-                    if throttle_time_ms > 0:
-                        idle.deadline = float("inf")
-                        await trio.sleep(throttle_time_ms / 1000)
-            finally:
-                waiting.pop(idle, None)
-        if trio.current_time() >= idle.deadline:
-            if connection.must_authenticate:
-                raise HandshakeError(f"the client has not authenticated within {LOGIN_S_MAX:.0f} s")
-            log.info("%s: connection closed: idle for %d ms (connections.max.idle.ms)", connection.peer, idle_ms_max)
-
     async def _open(
         self, stream: trio.SocketStream, connection: Connection, security: ListenerSecurity | None
     ) -> FrameStream:
-        """The frames of a peer that has sent something, inside of TLS where the listener has that.
-
-        Raises HandshakeError, OSError.
-        """
+        """Return the frames of a new connection, inside of TLS if there is TLS. Raises HandshakeError, OSError."""
+        self._silent[connection] = None
+        connection.idle_since_s = trio.current_time()
+        connection.scope.deadline = connection.idle_since_s + self._idle_s_max
+        if self._arrivals is not None:
+            await self._arrivals.wait_readable(stream.socket)
         if security is None:
-            return FrameStream(stream, self._config.socket_request_max_bytes)
-        inside, connection.certified, connection.login = await security.accept(stream)
-        return FrameStream(
-            inside,
-            security.sasl_bytes_max if connection.must_authenticate else self._config.socket_request_max_bytes,
-        )
+            return FrameStream(self._plain_stream(stream), self.request_bytes_max)
+        with_tls, connection.principal, connection.login = await security.accept(stream)
+        bytes_max = security.sasl_bytes_max if connection.must_authenticate else self.request_bytes_max
+        return FrameStream(with_tls or self._plain_stream(stream), bytes_max)
 
-    def _check(self, login: Login, frames: FrameStream) -> None:
+    async def _serve(self, connection: Connection, frames: FrameStream, listener: BoundListener) -> None:
+        """Every request of a broker passes this loop, which therefore touches the deadline only if there is one."""
+        respond, scope, login, unsent = self._responder.respond, connection.scope, connection.login, self._unsent
+        arrivals = self._arrivals if listener.security is None else None  # TLS may have read the next request already.
+        waiting, can_wait = self._silent, False
+        while True:
+            if connection.must_authenticate:
+                scope.deadline = trio.current_time() + LOGIN_S_MAX
+            elif self._idle_s_max < inf or login is not None:
+                scope.deadline = trio.current_time() + self._idle_s_max
+            if arrivals and can_wait and len(self.connections) > ARRIVALS_AT_ONCE and not frames.has_more:
+                await arrivals.wait_readable(connection.socket)
+            frame = await frames.read()
+            waiting.pop(connection, None)
+            waiting, connection.idle_since_s = self._idle, inf
+            if frame is None or scope.cancel_called:
+                return
+            if self._idle_s_max < inf or login is not None:
+                scope.deadline = inf
+            can_wait = arrivals is not None and frame.startswith(_FETCH)
+            try:
+                if login is not None and login.has_bare_messages:
+                    response = login.answer(frame, self._responder.now_ms())
+                else:
+                    response = await respond(connection, frame)
+            except OneWayRequestError:
+                response = None
+            except NoResponseError as fault:
+                self._begin_idle_time(connection)
+                await frames.break_off(fault)
+                return
+            except KilledError as end:
+                if end.response is not None:
+                    await frames.write(end.response)
+                raise
+            self._begin_idle_time(connection)
+            waiting[connection] = None
+            if response is not None:
+                unsent.size += len(response)
+                try:
+                    await frames.write(response)
+                finally:
+                    unsent.size -= len(response)
+            if login is not None:
+                self._follow(login, frames)
+            del frame, response  # They can be large, and the next request may take minutes.
+            if connection.throttle_s > 0:
+                scope.deadline = inf
+                await trio.sleep(connection.throttle_s)
+
+    def _follow(self, login: Login, frames: FrameStream) -> None:
         """Follow the SASL exchange after each response. Raises HandshakeError when authentication has failed."""
         if login.failure is not None:
             raise HandshakeError(login.failure)
         if login.identity is not None:
-            frames.bytes_max = self._config.socket_request_max_bytes
+            frames.bytes_max = self.request_bytes_max
+
+    def _begin_idle_time(self, connection: Connection) -> None:
+        connection.idle_since_s = now_s = trio.current_time()
+        if self._idle_s_max < inf:
+            connection.scope.deadline = now_s + self._idle_s_max
 
 
 async def bind(host: str, port: int) -> list[trio.SocketListener]:

@@ -1,4 +1,4 @@
-"""Authentication on a controller listener: TLS, client certificates and SASL."""
+"""Authentication on a listener of a controller or a broker: TLS, client certificates and SASL."""
 
 from __future__ import annotations
 
@@ -43,12 +43,13 @@ def _versions(settings: SecuritySettings) -> list[int]:
 
 
 class ListenerSecurity:
-    """The security of one of the controller's listeners. It follows the image, which has the credentials for SCRAM.
+    """The security of one of a node's listeners. It follows the image, which has the credentials for SCRAM.
 
-    Raises SecurityError for settings that cannot be used.
+    A listener that `is_for_tests` accepts unsigned OAUTHBEARER tokens where Kafka does. Raises SecurityError for
+    settings that cannot be used.
     """
 
-    def __init__(self, config: ControllerConfig, listener: str) -> None:
+    def __init__(self, config: ControllerConfig, listener: str, *, is_for_tests: bool = False) -> None:
         self._protocol = protocol = config.protocol_of(listener)
         self._config = config
         self._static = KafkaConfig.of(config.properties)
@@ -62,7 +63,10 @@ class ListenerSecurity:
         # With SASL a certificate does not name the client.
         self._rules = None if protocol.has_sasl else principal_rules(settings.get(RULES_KEY, "DEFAULT"))
         self._credentials = ClusterCredentials(config)
-        self._sasl = ListenerMechanisms(settings, self._credentials) if protocol.has_sasl else None
+        self._sasl = None
+        if protocol.has_sasl:
+            self._sasl = ListenerMechanisms(settings, self._credentials, allows_unsigned_tokens=is_for_tests)
+        self.mechanisms = () if self._sasl is None else tuple(self._sasl.enabled)
         self.sasl_bytes_max = settings.integer("sasl.server.max.receive.size", config.sasl_server_max_receive_size)
         """The size limit of requests before authentication."""
 
@@ -71,8 +75,11 @@ class ListenerSecurity:
         self._credentials.load(image)
         self._take_settings(image)
 
-    def update(self, image: MetadataImage, delta: MetadataDelta) -> None:
-        """Apply what a commit changed (a publisher of the writer)."""
+    def update(self, image: MetadataImage, delta: MetadataDelta | None) -> None:
+        """Apply what a commit changed (a publisher of the writer); without a delta, all of the image."""
+        if delta is None:
+            self.load(image)
+            return
         self._credentials.update(image, delta)
         if any(resource.type == ResourceType.BROKER for resource in delta.configs):
             self._take_settings(image)
@@ -115,15 +122,12 @@ class ListenerSecurity:
             except Exception as error:  # Not only SecurityError: who may alter configs can have anything read here.
                 log.warning("New connections keep the previous certificate: %s", error)
 
-    async def accept(self, stream: trio.SocketStream) -> tuple[trio.abc.Stream, str, Login | None]:
-        """The stream that requests come in on, the principal of the peer's certificate, and its login, if it needs one.
-
-        Raises HandshakeError, OSError.
-        """
-        inside: trio.abc.Stream = stream
-        principal = ANONYMOUS
+    async def accept(self, stream: trio.SocketStream) -> tuple[trio.abc.Stream | None, str, Login | None]:
+        """Return the stream inside of TLS if there is one, the principal of the peer's certificate, and the peer's
+        login if it needs one. Raises HandshakeError, OSError."""
+        inside, principal = None, ANONYMOUS
         if self._tls is not None:
-            inside = with_tls = await accept_tls(stream, self._tls.context)
+            inside = await accept_tls(stream, self._tls.context)
             if self._rules is not None:
-                principal = principal_of(with_tls.getpeercert(binary_form=True), self._rules)
+                principal = principal_of(inside.getpeercert(binary_form=True), self._rules)
         return inside, principal, None if self._sasl is None else Login(self._sasl.enabled)

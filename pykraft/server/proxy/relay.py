@@ -23,8 +23,9 @@ from pykraft.protocol.frame import (
 from pykraft.protocol.messages.envelope_request import EnvelopeRequestData
 from pykraft.protocol.messages.envelope_response import EnvelopeResponseData
 from pykraft.security.client import ClientSecurity
-from pykraft.server.dispatch import BadRequestError, error_response
+from pykraft.server.dispatch import error_response
 from pykraft.server.network.accept import serve_connections
+from pykraft.server.network.connection import BadRequestError
 from pykraft.server.network.listener import bind
 from pykraft.server.proxy.controller_addresses import Address, ControllerAddresses
 from pykraft.server.settings import WILDCARD_HOSTS

@@ -44,12 +44,13 @@ from pykraft.security.settings import SecurityProtocol
 from pykraft.server.clock import wall_clock
 from pykraft.server.events import Emit
 from pykraft.server.network.connection_limits import ConnectionLimits
-from pykraft.server.network.listener import BoundListener, Listener, bind
+from pykraft.server.network.listener import BoundListener, bind
 from pykraft.server.registry import handler, top_level_code
 from pykraft.server.replay.addresses import Addresses
 from pykraft.server.replay.cursor import Cursor
 from pykraft.server.replay.followers import Followers
 from pykraft.server.replay.served_log import ServedLog
+from pykraft.server.responder import controller_listener
 from pykraft.server.scheduler import Scheduling
 from pykraft.server.services import Handler, MetadataWriter, Operation, ReadImage, RequestContext, Services
 from pykraft.server.settings import NodeSettings
@@ -261,11 +262,9 @@ class ReplayServer:
             self._quorum = ServedQuorum(self.cursor.log, leader, self.cluster_id, self.followers)
             self.writer = RecordedMetadata(self.cursor.image)
             self.services = self._services(config, Endpoint(LISTENER_NAME, *own, SecurityProtocol.PLAINTEXT), gate)
-            listener = Listener(
-                self.services, [BoundListener(sockets, self.services.endpoint)], ConnectionLimits(config)
-            )
+            listener = controller_listener(self.services, ConnectionLimits(config))
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(listener.serve)
+                nursery.start_soon(listener.serve, [BoundListener(sockets, self.services.endpoint)])
                 emit(
                     "ready", node_id=leader.id, cluster_id=self.cluster_id, listener=self.address, epoch=leader.epoch,
                     end_offset=self.cursor.last_offset + 1,

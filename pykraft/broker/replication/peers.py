@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
+from math import inf
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import trio
@@ -12,12 +13,20 @@ from pykraft.broker.controller_client.channel import REQUEST_TIMEOUT_S, NoCommon
 from pykraft.broker.socket_stream import LeanSocketStream
 from pykraft.broker.state import BrokerState
 from pykraft.client.api_versions import NodeApiVersions, request_api_versions
+from pykraft.common.address import HostPort
 from pykraft.protocol.api import ApiKey, api_name, release_apis, response_class
 from pykraft.protocol.message import Message
-from pykraft.transport import Connection, open_stream
+from pykraft.transport import Connection, ResponseT, log_in, open_stream
 
 if TYPE_CHECKING:
+    import ssl
+
     from pykraft.broker.replication.replica_manager import ReplicaManager
+
+SESSION_PART_USED: Final = 0.85
+"""A broker authenticates again after this part of its SASL session, as Kafka's clients do."""
+OWN_CONNECTIONS: Final[set[str]] = set()
+"""The local `host:port` of each open connection from a broker of this process to another."""
 
 
 class Neighbour(NamedTuple):
@@ -42,20 +51,33 @@ def peer_address(broker: BrokerState, peer_id: int) -> tuple[str, int] | None:
     known = broker.metadata_log.image.brokers.get(peer_id)
     if known is None or not known.listeners:
         return None
-    endpoint = known.listener(broker.listener_name) or known.listeners[0]
+    name = broker._listener_setup.inter_broker_name or broker.listener_name
+    endpoint = known.listener(name) or known.listeners[0]
     neighbour = neighbours().get((broker.cluster_id, peer_id))
-    port = neighbour.broker.port if neighbour and neighbour.broker.advertised_port else endpoint.port
+    bound = neighbour.broker._listener_addresses() if neighbour else ()
+    port = next((e.port for e in bound if e.listener_name == endpoint.name and e.advertised_port), endpoint.port)
     return broker.peer_host or endpoint.host, port
 
 
 class PeerConnection:
     """A connection to another broker, for one request at a time. `versions` are those of the other broker."""
 
-    def __init__(self, broker: BrokerState, connection: Connection, stream: trio.SocketStream) -> None:
+    def __init__(self, broker: BrokerState, connection: Connection, stream: trio.SocketStream, host: str) -> None:
         self.versions = NodeApiVersions()
-        self.ask = connection.ask
+        self._broker, self._connection, self._stream, self._host = broker, connection, stream, host
+        security = broker._listener_setup.peer_security
+        self._sasl = security if security is not None and security.protocol.has_sasl else None
+        self._log_in_at_s = -inf
+        self.ask = connection.ask if self._sasl is None else self._ask_in_session
         """Sends a request without a timeout."""
-        self._broker, self._stream = broker, stream
+
+    async def _ask_in_session(self, request: Message, version: int, response: type[ResponseT]) -> ResponseT:
+        """Authenticate before the first request, and again before the session expires."""
+        assert self._sasl is not None
+        if (now_s := trio.current_time()) >= self._log_in_at_s:
+            session_ms = await log_in(self._connection, self._sasl, self._host, self._stream.socket.getpeername()[0])
+            self._log_in_at_s = now_s + SESSION_PART_USED * session_ms / 1000 if session_ms else inf
+        return await self._connection.ask(request, version, response)
 
     def version(self, key: ApiKey) -> int:
         """Return the highest version of an API that both brokers support. Raises NoCommonVersionError."""
@@ -87,9 +109,29 @@ async def connect_to_broker(
     address = peer_address(broker, peer_id)
     if address is None:
         raise ConnectionError(f"broker {peer_id} is not registered")
+    host, security = address[0], broker._listener_setup.peer_security
     async with await open_stream(*address) as stream:
         assert isinstance(stream, trio.SocketStream)
-        client_id = f"broker-{broker.broker_id}-{purpose}"
-        peer = PeerConnection(broker, Connection(LeanSocketStream(stream), "{}:{}".format(*address), client_id), stream)
-        peer.versions = versions or NodeApiVersions.of(await request_api_versions(peer.send, 0))
-        yield peer
+        own = str(HostPort(*stream.socket.getsockname()[:2]))
+        OWN_CONNECTIONS.add(own)
+        try:
+            inside: trio.abc.Stream = LeanSocketStream(stream)
+            if security is not None and security.context is not None:
+                inside = await _with_tls(broker, peer_id, stream, security.context, host)
+            connection = Connection(inside, "{}:{}".format(*address), f"broker-{broker.broker_id}-{purpose}")
+            peer = PeerConnection(broker, connection, stream, host)
+            peer.versions = versions or NodeApiVersions.of(await request_api_versions(peer.send, 0))
+            yield peer
+        finally:
+            OWN_CONNECTIONS.discard(own)
+
+
+async def _with_tls(
+    broker: BrokerState, peer_id: int, stream: trio.SocketStream, context: ssl.SSLContext, host: str
+) -> trio.abc.Stream:
+    """The certificate has to name the advertised host, even if the connection goes to the bound address."""
+    from pykraft.security.tls import connect_tls
+
+    known = broker.metadata_log.image.brokers.get(peer_id)
+    endpoint = known and known.listener(broker._listener_setup.inter_broker_name or broker.listener_name)
+    return await connect_tls(stream, context, endpoint.host if endpoint else host)

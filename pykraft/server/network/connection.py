@@ -1,0 +1,106 @@
+"""A connection that a listener has accepted, and the principal that its peer has proved."""
+
+from __future__ import annotations
+
+import math
+import select
+import socket
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from pykraft.common.address import HostPort
+from pykraft.controller.result import Requester
+from pykraft.errors import PykraftError
+from pykraft.protocol.api import ApiKey
+from pykraft.protocol.errors import ErrorCode
+
+if TYPE_CHECKING:
+    from pykraft.security.login import Login
+
+_PEER_HAS_CLOSED: Final = getattr(select, "POLLRDHUP", 0) | select.POLLHUP | select.POLLERR
+"""With Linux's POLLRDHUP, the end of a connection also shows behind requests that are not read yet."""
+
+
+class BadRequestError(PykraftError):
+    """A request for which Kafka closes the connection. The message names the request and says what to do."""
+
+
+class SessionExpiredError(BadRequestError):
+    """A request after the end of the connection's SASL session (KIP-368)."""
+
+
+class Connection:
+    """`peer` is `host:port`, and `listener` the listener's name. Cancelling `scope` closes the connection.
+
+    Raises OSError if the peer has reset the connection already.
+    """
+
+    def __init__(self, stream: trio.SocketStream, listener: str, principal: str) -> None:
+        self.socket, self.listener = stream.socket, listener
+        self.host, port = stream.socket.getpeername()[:2]
+        self.peer = str(HostPort(self.host, port))
+        self.principal = principal
+        """The principal without SASL: that of the peer's certificate, or of every peer of the listener."""
+        self.login: Login | None = None
+        """The SASL exchange, if the listener has SASL."""
+        self.scope = trio.CancelScope()
+        self.idle_since_s = math.inf
+        """Infinite during a request."""
+        self.throttle_s = 0.0
+        """How long the connection is not read after the current response."""
+
+    def requester(self, client_id: str | None) -> Requester:
+        """Return the sender of a request with this client id."""
+        if self.login is None or (identity := self.login.identity) is None:
+            return Requester(self.principal, self.host, client_id, listener=self.listener)
+        return Requester(
+            identity.principal, self.host, client_id, token_authenticated=identity.by_token, listener=self.listener
+        )
+
+    @property
+    def must_authenticate(self) -> bool:
+        """Whether the peer still has to authenticate."""
+        return self.login is not None and self.login.identity is None
+
+    def check_authenticated(self, key: ApiKey, now_ms: int) -> ErrorCode:
+        """Return the error for a request that is out of place in the SASL exchange, or NONE.
+
+        Raises BadRequestError for a peer that has not authenticated, or not re-authenticated in time.
+        """
+        login = self.login
+        if login is None or key in (ApiKey.SASL_HANDSHAKE, ApiKey.SASL_AUTHENTICATE):
+            return ErrorCode.NONE
+        if login.is_under_way:
+            login.failure = f"the client sent {key.name} between SaslHandshake and the end of its authentication"
+            if key is ApiKey.API_VERSIONS:
+                return ErrorCode.ILLEGAL_SASL_STATE
+        if login.identity is None:
+            if key is not ApiKey.API_VERSIONS:
+                raise BadRequestError(
+                    f"{key.name} before authentication, which this listener requires: give the client"
+                    " security.protocol=SASL_PLAINTEXT, or SASL_SSL where the listener has TLS"
+                )
+        elif login.failure is not None:
+            raise BadRequestError(login.failure)
+        elif login.expires_ms is not None and login.expires_ms < now_ms:
+            raise SessionExpiredError(
+                f"{login.identity.principal} has not re-authenticated in time (connections.max.reauth.ms, or when its"
+                " token expires)"
+            )
+        return ErrorCode.NONE
+
+    @property
+    def is_closed(self) -> bool:
+        """Whether the peer has closed the connection."""
+        polled = select.poll()
+        polled.register(self.socket.fileno(), _PEER_HAS_CLOSED)
+        return bool(polled.poll(0))
+
+    async def wait_closed(self) -> None:
+        """Return when the peer closes the connection; never, if it sends another request first."""
+        with suppress(OSError):
+            await trio.lowlevel.wait_readable(self.socket)
+            if await self.socket.recv(1, socket.MSG_PEEK):
+                await trio.sleep_forever()
