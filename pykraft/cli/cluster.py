@@ -30,12 +30,13 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.description = (
         "Run a Kafka cluster for tests in one process, without Java, until SIGTERM or SIGINT. Real clients produce,"
         " consume in groups and administer it. Without arguments it has three brokers, from 127.0.0.1:9092 on.\n"
-        "Records are kept in memory and are gone at the end. There are no transactions, no TLS and no SASL."
+        "Records are kept in memory and are gone at the end. There are no transactions."
         " The log goes to stderr; PYKRAFT_LOG=INFO logs more."
     )
     parser.epilog = (
         "example: pykraft cluster --brokers 3 --topic orders:6:3\n"
         "example: pykraft cluster --port 0 --control 127.0.0.1:0 --override min.insync.replicas=2 --json\n"
+        "example: pykraft cluster --security sasl_ssl --authorizer\n"
         "example: pykraft cluster --from-log /var/kafka/metadata --until 03:15:00"
     )
     cluster_options(parser, port=9092)
@@ -60,13 +61,14 @@ def cluster_options(parser: argparse.ArgumentParser, port: int) -> None:
     )  # fmt: skip
     option("--cluster-id", metavar="ID", help="the cluster id (default: random)")
     option(
-        "--port", "--ports", type=_numbers, default=[port], metavar="PORT,…",
+        "--port", "--ports", type=_numbers, metavar="PORT,…",
         help="the first of the brokers' consecutive ports, or one for each broker; 0 takes free ports"
-        f" (default: {port})",
+        f" (default: {port}, or as in the setting listeners)",
     )  # fmt: skip
+    parser.set_defaults(default_port=port)
     option(
         "--host", default="127.0.0.1", metavar="HOST",
-        help="the address that the brokers listen on; they authenticate nobody (default: 127.0.0.1)",
+        help="the address that the brokers listen on; without --security they authenticate nobody (default: 127.0.0.1)",
     )  # fmt: skip
     option(
         "--advertised-host", metavar="HOST",
@@ -92,8 +94,13 @@ def cluster_options(parser: argparse.ArgumentParser, port: int) -> None:
         help="create a topic; can be repeated (defaults: num.partitions and default.replication.factor)",
     )  # fmt: skip
     option(
+        "--security", type=str.lower, choices=("sasl_ssl", "ssl", "sasl_plaintext"),
+        help="require TLS, SASL or both: make certificates and the user `test`, and print the settings for clients."
+        " Kafka's own listeners, ssl.* and sasl.* work with --override",
+    )  # fmt: skip
+    option(
         "--authorizer", action="store_true",
-        help="enforce ACLs on the resources that have any. Clients and brokers are User:ANONYMOUS",
+        help="enforce ACLs on the resources that have any. Without TLS or SASL, clients and brokers are User:ANONYMOUS",
     )  # fmt: skip
     option(
         "--override", action="append", default=[], metavar="KEY=VALUE", type=key_value,
@@ -148,6 +155,8 @@ def prepare(options: argparse.Namespace) -> None:
     """Check the options of a cluster, read its log if it has one, and set the process up for it."""
     if options.control_token is not None and options.control is None:
         raise UsageError("--control-token is for --control: give that, too")
+    if options.port is None:
+        options.port = [0 if "listeners" in dict(options.override) else options.default_port]
     favour_event_loop()
     with importing():
         import_module("pykraft.cli.cluster_process")

@@ -10,6 +10,11 @@ from pykraft.common.terminal import one_line
 from pykraft.server.events import EVENTS_QUEUED_MAX, EventWriter, LineWriter
 
 _LABELS: Final = {"control": "control interface", "control_token": "control token", "ui": "web page"}
+_HEADINGS: Final = {
+    "java": "Java, also in {}:",
+    "librdkafka": "librdkafka, confluent-kafka and kcat, also in {}:",
+    "kafka-python": "kafka-python; aiokafka takes the ssl_ files as an ssl_context:",
+}
 
 
 class Output:
@@ -34,6 +39,7 @@ class Output:
 def _how_to_connect(ready: Mapping[str, Any]) -> str:
     rows = [
         ("bootstrap.servers", ready["bootstrap_servers"]),
+        *((f"listener {one_line(name)}", servers) for name, servers in list(ready["listeners"].items())[1:]),
         ("broker ids", ", ".join(str(each["id"]) for each in ready["brokers"])),
         *([("down, as in the log", ", ".join(map(str, ready["down"])))] if ready["down"] else []),
         ("controllers", ready["voters"]),
@@ -42,5 +48,9 @@ def _how_to_connect(ready: Mapping[str, Any]) -> str:
         *((label, ready[name]) for name, label in _LABELS.items() if name in ready),
     ]
     text = f"The cluster is ready. Ctrl-C ends it and discards its records.\n{table(rows)}"
+    for client, settings in ready.get("client_settings", {}).items():
+        text += f"\n{_HEADINGS[client].format(ready['client_files'].get(client))}"
+        line = "\n  {}={!r}," if client == "kafka-python" else "\n  {}={}"
+        text += "".join(line.format(key, value) for key, value in settings.items())
     differences = "".join(f"\n  {one_line(each)}" for each in ready["left_out"])
     return f"{text}\nUnlike the recorded cluster:{differences}" if differences else text

@@ -8,12 +8,13 @@ from collections.abc import Awaitable, Callable
 from contextlib import ExitStack, closing
 from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import trio
 
 from pykraft.cli.controller import read_token
 from pykraft.cli.signals import until_signal
+from pykraft.config.properties import properties_text
 from pykraft.faults.plan import check_plan, planned_rules
 from pykraft.journal.journal import REQUESTS_KEPT_MAX, Journal
 from pykraft.server.events import Emit
@@ -92,6 +93,8 @@ async def _run(
                     nursery.start_soon(partial(control.serve, cluster, BROKERS, started=started))
                     reported = control.reported
                 await trio.to_thread.run_sync(_start, cluster, options)
+                if options.security:
+                    reported = {**_for_clients(cluster, directory), **reported}
                 emit("ready", **_description(cluster), topics=[each.name for each in options.topic], **reported)
                 is_ready = True
                 started.set()
@@ -127,6 +130,7 @@ def _assemble(
         racks=options.racks,
         bootstrap_port=options.bootstrap_port,
         authorizer=options.authorizer,
+        security=options.security,
         journal=journal,
         emit=emit,
         on_start=on_start,
@@ -144,9 +148,20 @@ def _start(cluster: Cluster, options: argparse.Namespace) -> None:
         cluster.create_topic(*topic)
 
 
+def _for_clients(cluster: Cluster, directory: Path) -> dict[str, Any]:
+    """Return the settings of each kind of client, and write the files that Kafka's tools and kcat read."""
+    settings = {client: cluster.client_settings(client) for client in ("java", "librdkafka", "kafka-python")}
+    files = {client: directory / f"{client}.properties" for client in ("java", "librdkafka")}
+    files["java"].write_text(properties_text(settings["java"]), encoding="ascii")
+    lines = (f"{key}={value}\n" for key, value in settings["librdkafka"].items())
+    files["librdkafka"].write_text("".join(lines), encoding="utf-8")
+    return {"client_settings": settings, "client_files": {client: str(path) for client, path in files.items()}}
+
+
 def _description(cluster: Cluster) -> dict[str, object]:
     return {
         "bootstrap_servers": cluster.bootstrap_servers,
+        "listeners": cluster.listeners,
         "cluster_id": cluster.cluster_id,
         "brokers": [{"id": key, "address": each.address, "rack": each.rack} for key, each in cluster.brokers.items()],
         "voters": cluster.voters,

@@ -101,6 +101,26 @@ def elect_leader(topic: str, partition: int, *, unclean: bool) -> Message:
     return api.ElectLeadersRequestData(int(unclean), [api.TopicPartitions(topic, [partition])], TIMEOUT_MS)
 
 
+def set_scram_passwords(passwords: Mapping[str, str]) -> list[Message]:
+    """Return the requests that give users their passwords, one for each SCRAM mechanism."""
+    import hashlib
+    import os
+
+    from pykraft.controller.scram import ITERATIONS_MIN, ScramMechanism
+    from pykraft.protocol.messages import alter_user_scram_credentials_request as api
+    from pykraft.security.scram import SALT_BYTES
+
+    def upsertion(mechanism: ScramMechanism, user: str) -> api.ScramCredentialUpsertion:
+        salt = os.urandom(SALT_BYTES)
+        salted = hashlib.pbkdf2_hmac(mechanism.digest, passwords[user].encode(errors="replace"), salt, ITERATIONS_MIN)
+        return api.ScramCredentialUpsertion(user, mechanism, ITERATIONS_MIN, salt, salted)
+
+    return [
+        api.AlterUserScramCredentialsRequestData(upsertions=[upsertion(mechanism, user) for user in passwords])
+        for mechanism in ScramMechanism
+    ]
+
+
 async def execute(node: Node, request: Message) -> None:
     """Handle a request as a super user's, past the gate. Raises ApiError for any error in the response, FaultError."""
     key = ApiKey(request.API_KEY)

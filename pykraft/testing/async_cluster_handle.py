@@ -64,6 +64,7 @@ class AsyncCluster(AsyncQuorum):
 
     sync: Cluster
     bootstrap_servers = Attribute[str]()
+    listeners = Attribute["Mapping[str, str]"]()
     faults = Attribute["list[InjectedFault]"]()
     compact = awaitable(Cluster.compact)
     apply_retention = awaitable(Cluster.apply_retention)
@@ -73,6 +74,10 @@ class AsyncCluster(AsyncQuorum):
     def __init__(self, *arguments: Any, **options: Any) -> None:
         super().__init__(*arguments, **options)
         self._fronts: dict[SimulatedBroker, AsyncBroker] = {}
+
+    def client_settings(self, client: str) -> dict[str, Any]:
+        """Return all that a client needs to connect, as in `AIOKafkaProducer(**c.client_settings("aiokafka"))`."""
+        return self.sync.client_settings(client)
 
     def inject(self, fault: str, /, **options: object) -> Coroutine[Any, Any, AsyncFault]:
         """Begin a fault by its name, as in `async with await c.inject("freeze", broker=2)`."""

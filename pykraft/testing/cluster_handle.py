@@ -14,16 +14,19 @@ import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import trio
+from msgspec.structs import replace
 
 from pykraft.broker import broker as fake_broker
 from pykraft.broker.broker import SimulatedBroker, SimulatedBrokerError
+from pykraft.broker.endpoints import NODE_LISTENER, NODE_PRINCIPAL
 from pykraft.broker.network.bootstrap import BootstrapAddress
 from pykraft.broker.settings import STORED_BYTES_MAX
 from pykraft.common.address import PORT_MAX, HostPort
 from pykraft.config.errors import ConfigError
+from pykraft.config.listeners import SecurityProtocol
 from pykraft.controller.known_keys import check_keys
 from pykraft.faults.errors import FaultError
 from pykraft.faults.requests import RequestRule
@@ -46,6 +49,7 @@ if TYPE_CHECKING:
     from pykraft.image.metadata_image import MetadataImage
     from pykraft.log_tools.recorded import Point
     from pykraft.testing.chaos_run import ChaosRun
+    from pykraft.testing.client_settings import ClientCredentials
     from pykraft.testing.fault_injector import FaultInjector, InjectedFault
     from pykraft.testing.from_log.shape import Shape
     from pykraft.testing.from_log.source import LogSource
@@ -90,6 +94,7 @@ class Cluster(Quorum):
         shape: Shape | None = None,
         log_dirs: int = 1,
         bootstrap_port: int | None = None,
+        security: str | None = None,
     ) -> None:
         """Assemble a cluster without starting it, for commands; `on_start` gets the first controller's node at each of
         its starts, and a `shape` replaces `brokers`, `racks` and `release`. Raises ConfigError. Not a stable API: tests
@@ -104,12 +109,29 @@ class Cluster(Quorum):
         layout.check_number("the number of log directories", log_dirs, 1, layout.LOG_DIRS_MAX)
         layout.check_hosts(host, advertised_host)
         layout.check_number("the limit of stored bytes", stored_bytes_max, 1, sys.maxsize)
+        self._credentials: ClientCredentials | None = None
+        if security is not None:
+            from pykraft.testing.cluster_security import secured_settings
+
+            hosts = host, advertised_host
+            settings, self._credentials = secured_settings(security, settings, directory / "security", hosts)
         properties = layout.cluster_properties(settings, places, kafka, authorizer=authorizer)
+        listeners = None
+        if "listeners" in settings:
+            from pykraft.testing.cluster_listeners import ClusterListeners
+
+            listeners = ClusterListeners(settings, places, host, advertised_host)
+            properties |= listeners.shared
+        layout.check_needed_protocols(settings, None if listeners is None else listeners.protocols.values())
+        self._listeners = listeners
+        of_controllers = {key: value for key, value in properties.items() if not layout.is_of_listeners(key)}
         first_id = layout.first_controller_id(each.broker_id for each in places)
         named = {} if cluster_id is None else {"cluster_id": cluster_id}
         nodes = quorum_nodes(
-            directory, controllers, node_id=first_id, seed=seed, release=release, **named, **properties
+            directory, controllers, node_id=first_id, seed=seed, release=release, **named, **of_controllers
         )
+        if listeners is not None and listeners.is_secured:
+            nodes = [(replace(each, plaintext_principal=NODE_PRINCIPAL), config) for each, config in nodes]
 
         def on_any_start(node: Node) -> None:
             if on_start is not None and node.services.config.node_id == first_id:
@@ -123,10 +145,12 @@ class Cluster(Quorum):
             broker = SimulatedBroker(
                 place.broker_id, nodes[0][0].cluster_id or "", addresses[0], controllers=addresses, release=release,
                 rack=place.rack, port=place.port, host=host, advertised_host=advertised_host, seed=seed or 0,
-                peer_host=layout.local_host(host), advertised_port=place.advertised_port,
+                peer_host=listeners.peer_host if listeners else layout.local_host(host),
+                advertised_port=place.advertised_port,
             )  # fmt: skip
             apis = [key for key, api in release_apis(broker.release).items() if "broker" in api.listeners]
             own = properties if broker.rack is None else {**properties, "broker.rack": broker.rack}
+            own = own if listeners is None else own | listeners.settings_of(place)
             gate = self.broker_gate(place.broker_id, apis)
             clients = broker.serve_clients(own, gate=gate, stored_bytes_max=stored_bytes_max)
             if log_dirs > 1:
@@ -136,10 +160,11 @@ class Cluster(Quorum):
 
         self._brokers = ClusterBrokers(build, places, str(kafka))
         self._bootstrap: BootstrapAddress | None = None
+        first = next(iter(self._brokers))
         if bootstrap_port is not None:
             layout.check_number("the bootstrap port", bootstrap_port, 0, PORT_MAX)
-            self._bootstrap = BootstrapAddress(host, bootstrap_port, self._brokers.serving)
-        self._advertised_host = advertised_host or host
+            self._bootstrap = BootstrapAddress(first.host, bootstrap_port, self._brokers.serving)
+        self._advertised_host = first.advertised_host or first.host
         self._fault_injector: FaultInjector | None = None
         self._latest_run: ChaosRun | None = None
         self._started_s = time.time()
@@ -167,6 +192,34 @@ class Cluster(Quorum):
         if self._bootstrap is not None:
             return str(HostPort(self._advertised_host, self._bootstrap.port))
         return ",".join(each.address for each in self.brokers.values())
+
+    @property
+    def listeners(self) -> Mapping[str, str]:
+        """The `bootstrap.servers` of each of the brokers' listeners, by name. The first is `bootstrap_servers`."""
+        found: dict[str, list[str]] = {}
+        for each in (each for broker in self.brokers.values() for each in broker._endpoints()):
+            if each.name != NODE_LISTENER:
+                found.setdefault(each.name, []).append(str(HostPort(each.host, each.port)))
+        return {name: ",".join(each) for name, each in found.items()} | {next(iter(found)): self.bootstrap_servers}
+
+    def client_settings(self, client: str) -> dict[str, Any]:
+        """Return all that a client needs to connect to `bootstrap_servers`, with the certificates and the user of
+        `security`.
+
+        `client` is `java`, `librdkafka` (also `confluent-kafka`), `kafka-python` or `aiokafka`. Raises FaultError for
+        another one, and for a listener whose TLS or SASL comes from the test's own settings.
+
+        >>> producer = confluent_kafka.Producer(c.client_settings("confluent-kafka"))
+        """
+        from pykraft.testing.client_settings import ClientCredentials, client_settings
+
+        protocol = next(iter(self._listeners.protocols.values())) if self._listeners else SecurityProtocol.PLAINTEXT
+        if self._credentials is None and protocol is not SecurityProtocol.PLAINTEXT:
+            raise FaultError(
+                f"the cluster has made no credentials for its {protocol.name} listener: use your own, or start it with"
+                f" security={protocol.name.lower()!r}"
+            )
+        return client_settings(client, self.bootstrap_servers, self._credentials or ClientCredentials(protocol))
 
     def broker(self, broker_id: int) -> SimulatedBroker:
         """Return a broker, to `kill`, `shut_down`, `start`, `pause_replication` or `cut_off` it. Raises FaultError."""
@@ -339,7 +392,8 @@ class Cluster(Quorum):
         until they are unfenced and know each other."""
         if self._broker_thread is None:
             for each in self.brokers.values():
-                _check_address(f"broker {each.broker_id}", each.host, each.port)
+                for listener in each._listener_addresses():
+                    _check_address(f"broker {each.broker_id}", listener.host, listener.port)
             if self._bootstrap is not None:
                 _check_address("the bootstrap address", self._bootstrap.host, self._bootstrap.port)
         super().start(timeout_s)
@@ -354,6 +408,7 @@ class Cluster(Quorum):
             self._wait_for_brokers(START_TIMEOUT_S if timeout_s is None else timeout_s)
             if shape is not None:
                 self._load(shape)
+            self._create_users()
             self._started_s = time.time()
 
     def stop(self) -> None:
@@ -400,6 +455,17 @@ class Cluster(Quorum):
             self.brokers[each].shut_down(START_TIMEOUT_S)
         self._call(lambda node: node.writer.write(lambda ctx: load_shape(ctx, shape), name="load"))
         self._after_change(METADATA_TIMEOUT_S + shape.load_timeout_s)
+
+    def _create_users(self) -> None:
+        """Give the user of `security` and that of the brokers their SCRAM credentials, as `--add-scram` would."""
+        users = {} if self._listeners is None else dict(self._listeners.scram_users)
+        if self._credentials is not None and self._credentials.user:
+            users[self._credentials.user] = self._credentials.password
+        if users and self.read(lambda image: image.metadata_version).is_scram_supported:
+            from pykraft.testing.admin import set_scram_passwords
+
+            for request in set_scram_passwords(users):
+                self._set_up("the SCRAM users", request)
 
     def _wait_for_brokers(self, timeout_s: float) -> None:
         wanted = self.brokers.keys()
@@ -464,6 +530,7 @@ def cluster(
     until: Point | None = None,
     log_dirs: int = 1,
     bootstrap_port: int | None = None,
+    security: str | None = None,
     **overrides: object,
 ) -> Iterator[Cluster]:
     """Run a cluster for real Kafka clients until the end of the block, which begins when all brokers serve.
@@ -478,6 +545,9 @@ def cluster(
     Each broker has `log_dirs` log directories. With a `bootstrap_port`, 0 for a free one, `bootstrap_servers` is one
     address that leads to any running broker, and stays when brokers move to other ports.
 
+    `security` is `sasl_ssl`, `ssl` or `sasl_plaintext`: the cluster makes certificates and the user `test`, and
+    `client_settings` has what a client needs. Kafka's own `listeners`, `ssl.*` and `sasl.*` work as overrides.
+
     With `from_log` the cluster has the release, brokers, topics, leaders, ISRs, configs, ACLs and quotas of a recorded
     one, and empty partitions. It is a path as for `pykraft.open_log`, the `HOST:PORT` of a running controller, a raw
     ZooKeeper dump or an image; `until` is an offset or a time in the log. Fenced brokers are down until their `start`,
@@ -490,11 +560,9 @@ def cluster(
     ...     producer = confluent_kafka.Producer({"bootstrap.servers": c.bootstrap_servers})
     ...     c.broker(1).kill()
     """
-    check_keys(overrides, others=inspect.signature(cluster).parameters, separator="_")
-    settings = {
-        name.replace("_", "."): str(value).lower() if isinstance(value, bool) else str(value)
-        for name, value in overrides.items()
-    }
+    general = [name for name in overrides if not name.replace("_", ".").startswith("listener.name.")]
+    check_keys(general, others=inspect.signature(cluster).parameters, separator="_")
+    settings = layout.dotted_settings(overrides, security and str(security))
     shape = None
     if from_log is not None:
         from pykraft.testing.from_log.shape import Shape
@@ -512,7 +580,7 @@ def cluster(
             Path(directory), settings, brokers=brokers, controllers=controllers, release=release, cluster_id=cluster_id,
             host=host, advertised_host=advertised_host, port=port, racks=racks, authorizer=authorizer,
             stored_bytes_max=stored_bytes_max, seed=seed, shape=shape, log_dirs=log_dirs,
-            bootstrap_port=bootstrap_port, advertised_port=advertised_port,
+            bootstrap_port=bootstrap_port, advertised_port=advertised_port, security=security,
         )  # fmt: skip
         with running(handle, *handle.controllers.values()):
             yield handle

@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
+import logging
 import re
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from fnmatch import fnmatchcase
 from typing import Final, NamedTuple
 
-from pykraft.broker.settings import check_settings
+from pykraft.broker.settings import SECURITY_SETTINGS, check_settings, without_listener_prefix
 from pykraft.common.address import PORT_MAX
 from pykraft.config.errors import ConfigError
-from pykraft.config.kafka_config import KafkaConfig
+from pykraft.config.kafka_config import KafkaConfig, listener_prefix
+from pykraft.config.listeners import SecurityProtocol
 from pykraft.controller.configs.controller_config import STANDARD_AUTHORIZER
 from pykraft.controller.releases import Release
 from pykraft.image.metadata_version import UnknownMetadataVersionError
@@ -42,17 +44,21 @@ AUTHORIZER: Final = {"authorizer.class.name": STANDARD_AUTHORIZER, "allow.everyo
 
 _OWN_SETTINGS: Final[Mapping[str, tuple[str, ...]]] = {
     "choose the broker ids instead": ("node.id", "broker.id"),
-    "choose the host, the advertised host and the ports instead": ("listeners", "advertised.listeners"),
     "choose the number of controllers instead": (
         "process.roles", "controller.quorum.voters", "controller.quorum.bootstrap.servers", "*.auto.join.enable",
     ),
-    "each node has one PLAINTEXT listener, without TLS or SASL": (
-        "*.listener.name", "*.listener.names", "listener.*", "security.*", "ssl.*", "sasl.*",
+    "the controllers have one PLAINTEXT listener, on the loopback address": (
+        "controller.listener.names", "control.plane.listener.name", "sasl.mechanism.controller.protocol",
+        "listener.name.controller.*",
     ),
     "the cluster has no ZooKeeper": ("zookeeper.*", "password.encoder.*"),
     "the cluster keeps no data after it ends": ("log.dir", "log.dirs", "metadata.log.dir"),
 }  # fmt: skip
 """Patterns of the settings that a cluster refuses, by the reason."""
+_OF_LISTENERS: Final = ("listener.", "listeners", "advertised.listeners", "inter.broker.listener.name")
+_MECHANISM_WITH_DOTS: Final = re.compile(r"\.scram\.sha\.(256|512)\.")
+
+log = logging.getLogger(__name__)
 
 
 class BrokerPlace(NamedTuple):
@@ -146,6 +152,43 @@ def release_named(text: str) -> Release:
         return Release.from_text(text)
     except UnknownMetadataVersionError as error:
         raise ConfigError(f"release {text}: {error}") from error
+
+
+def dotted_settings(overrides: Mapping[str, object], listener: str | None = None) -> dict[str, str]:
+    """Return Kafka's settings for arguments with `_` for `.`.
+
+    The names of mechanisms and of listeners, those in `listeners` and `listener`, keep their own spelling.
+    """
+    names = [listener or "", *re.findall(r"(\w+)://", str(overrides.get("listeners", "")))]
+    prefixes = sorted((listener_prefix(each) for each in names if "_" in each), key=len, reverse=True)
+
+    def key(name: str) -> str:
+        dotted = _MECHANISM_WITH_DOTS.sub(r".scram-sha-\1.", name.replace("_", "."))
+        own = next((each for each in prefixes if dotted.startswith(each.replace("_", "."))), "")
+        return own + dotted[len(own) :]
+
+    return {key(name): str(each).lower() if isinstance(each, bool) else str(each) for name, each in overrides.items()}
+
+
+def is_of_listeners(key: str) -> bool:
+    """Return whether a setting concerns the brokers' listeners, and so is not for the controllers."""
+    return key in SECURITY_SETTINGS or key.startswith(_OF_LISTENERS)
+
+
+def check_needed_protocols(settings: Iterable[str], protocols: Collection[SecurityProtocol] | None) -> None:
+    """Raise ConfigError for a setting that none of the listeners reads. `protocols` is None without `listeners`."""
+    has_tls, has_sasl = (any(getattr(each, kind) for each in protocols or ()) for kind in ("has_tls", "has_sasl"))
+    for key in settings:
+        name = without_listener_prefix(key)
+        if not has_sasl and key.startswith(("connections.max.reauth.ms", "connection.failed.authentication.")):
+            log.warning("%s has no effect on the brokers: no listener has SASL", key)
+        elif not (has_tls or has_sasl) and key.startswith("delegation.token."):
+            log.warning("%s has no effect on the brokers: no listener has TLS or SASL", key)
+        elif (name.startswith("ssl.") and not has_tls) or (name.startswith(("sasl.", "java.")) and not has_sasl):
+            kind = "TLS" if name.startswith("ssl.") else "SASL"
+            raise ConfigError(f"{key} needs a listener with {kind}: choose the security, or set listeners")
+        elif protocols is None and is_of_listeners(key):
+            raise ConfigError(f"{key} needs the setting listeners: give that too, such as PLAINTEXT://:0")
 
 
 def cluster_properties(

@@ -1,0 +1,113 @@
+"""Turns the one `listeners` setting of a cluster into the listeners of each broker; no IO.
+
+The ports in the settings are those of the first broker. The others keep the distance that their own ports have from
+the first one's, or else count up.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+from pykraft.broker.endpoints import NODE_LISTENER, NODE_PRINCIPAL
+from pykraft.broker.network.listener_settings import listener_protocols
+from pykraft.broker.state import HOST
+from pykraft.common.address import PORT_MAX, HostPort
+from pykraft.config.errors import ConfigError
+from pykraft.config.kafka_config import PROTOCOL_MAP, KafkaConfig
+from pykraft.config.listeners import SecurityProtocol
+from pykraft.security.login_contexts import require_context
+from pykraft.security.settings import SecuritySettings
+from pykraft.testing.cluster_layout import BrokerPlace, check_hosts, check_number, local_host
+
+_OWN_NAMES: Final = ("CONTROLLER", NODE_LISTENER)
+_INTER_BROKER_KEYS: Final = ("inter.broker.listener.name", "security.inter.broker.protocol")
+
+
+class ClusterListeners:
+    """The listeners of settings that have `listeners`. Raises ConfigError, SecurityError.
+
+    `protocols` are those for clients, by name. `shared` are settings that all nodes need besides the given ones, and
+    `peer_host` is the host at which brokers reach each other. If they do that with SCRAM, `scram_users` has their user
+    and its password.
+    """
+
+    def __init__(
+        self, settings: Mapping[str, str], places: Sequence[BrokerPlace], host: str, advertised_host: str | None
+    ) -> None:
+        config = KafkaConfig.of(settings)
+        self._bound, self._advertised = config.listeners, config.advertised_listeners
+        if taken := [name for name in self._bound if name in _OWN_NAMES]:
+            raise ConfigError(f"listeners has {taken[0]}, which the cluster sets up itself: remove it")
+        self.protocols = listener_protocols(config)
+        self.is_secured = any(each is not SecurityProtocol.PLAINTEXT for each in self.protocols.values())
+        self._places = list(places)
+        for name, address in self._bound.items():
+            check_hosts(address.host or host, self._advertised.get(name, HostPort("", 0)).host or advertised_host)
+        self._check_ports()
+        self.shared: dict[str, str] = {}
+        name, is_named = config.inter_broker_listener_name, any(map(config.is_set, _INTER_BROKER_KEYS))
+        self._own: dict[str, str] = {}
+        if is_named or (name in self._bound and not self.is_secured):
+            self.peer_host = local_host(self._bound[name].host or host)
+        else:
+            self.peer_host = HOST
+            mapped = [f"{key}:{each.name}" for key, each in self.protocols.items()]
+            self._own = {
+                PROTOCOL_MAP: ",".join([*mapped, f"{NODE_LISTENER}:PLAINTEXT"]),
+                "inter.broker.listener.name": NODE_LISTENER,
+            }
+        self.scram_users: dict[str, str] = {}
+        mechanism = config.get("sasl.mechanism.inter.broker.protocol", "")
+        if is_named and self.protocols[name].has_sasl and mechanism.startswith("SCRAM-"):
+            options = require_context(SecuritySettings(config, name, mechanism)).password_options()
+            self.scram_users[options["username"]] = options["password"]
+        if self._own or self.is_secured:
+            self.shared["super.users"] = ";".join(filter(None, [config.get("super.users"), NODE_PRINCIPAL]))
+
+    def settings_of(self, place: BrokerPlace) -> dict[str, str]:
+        """Return one broker's listeners. A broker that is added later has only the port of its place, and free ones."""
+        settings = dict(self._own)
+        for key, addresses in zip(("listeners", "advertised.listeners"), self._addresses(place), strict=True):
+            if self._own:
+                addresses[NODE_LISTENER] = HostPort(HOST, 0)
+            settings[key] = ",".join(f"{name}://{address}" for name, address in addresses.items())
+        return settings
+
+    def _addresses(self, place: BrokerPlace) -> tuple[dict[str, HostPort], dict[str, HostPort]]:
+        """Return a broker's bound and advertised addresses. Port 0 stands for the place's, or for a free one."""
+        first, distance, advertised_distance = self._places[0], None, None
+        if place in self._places:
+            distance = place.port - first.port if place.port and first.port else self._places.index(place)
+            advertised_distance = (place.advertised_port or 0) - (first.advertised_port or 0) or distance
+        return _moved(self._bound, distance), _moved(self._advertised, advertised_distance)
+
+    def _check_ports(self) -> None:
+        first, name = self._places[0], next(iter(self._bound))
+        for key, given, port in (
+            ("listeners", self._bound, first.port),
+            ("advertised.listeners", self._advertised, first.advertised_port),
+        ):
+            if port and name in given and given[name].port not in (0, port):
+                raise ConfigError(
+                    f"{key} has the port {given[name].port} for {name}, which contradicts the port {port}"
+                )
+        ports = Counter[int]()
+        for place in self._places:
+            bound = [each.port for each in self._addresses(place)[0].values()]
+            ports.update(filter(None, [bound[0] or place.port, *bound[1:]]))
+        if clashes := [port for port, count in ports.items() if count > 1]:
+            raise ConfigError(
+                f"two listeners would have the port {clashes[0]}, since the ports count up from broker to broker: give"
+                " the listeners ports that are further apart, or 0 for free ones"
+            )
+
+
+def _moved(addresses: Mapping[str, HostPort], distance: int | None) -> dict[str, HostPort]:
+    def port(name: str, given: int) -> int:
+        if not given or distance is None:
+            return 0
+        return check_number(f"a port of the listener {name}", given + distance, 1, PORT_MAX)
+
+    return {name: HostPort(each.host, port(name, each.port)) for name, each in addresses.items()}
