@@ -70,10 +70,9 @@ WITHOUT_EFFECT: Final[Mapping[str, tuple[str, ...]]] = {
         "compression.*.level", "offsets.topic.compression.codec",
     ),
     "no client from before Kafka 0.11 is served": ("log.message.downconversion.enable",),
-    "there are no transactions": ("transaction.*", "transactional.*"),
     "the brokers have no thread pools and no buffers to tune": (
         "num.*.threads*", "num.replica.fetchers", "background.threads", "queued.max.*", "*socket.*.buffer.bytes",
-        "*.purgatory.purge.interval.requests", "offsets.load.buffer.size", "log.cleaner.threads", "log.cleaner.io.*",
+        "*.purgatory.purge.interval.requests", "*.load.buffer.size", "log.cleaner.threads", "log.cleaner.io.*",
         "log.cleaner.dedupe.buffer.size",
     ),
     "only the controller limits its connections": ("max.connections*",),

@@ -35,6 +35,7 @@ log = logging.getLogger(__name__)
         "default.replication.factor", "num.partitions", "offsets.topic.num.partitions",
         "offsets.topic.replication.factor", "request.timeout.ms", "transaction.state.log.min.isr",
         "transaction.state.log.num.partitions", "transaction.state.log.replication.factor",
+        "transaction.state.log.segment.bytes",
     )
 )  # fmt: skip
 class TopicCreator:

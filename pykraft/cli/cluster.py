@@ -30,7 +30,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.description = (
         "Run a Kafka cluster for tests in one process, without Java, until SIGTERM or SIGINT. Real clients produce,"
         " consume in groups and administer it. Without arguments it has three brokers, from 127.0.0.1:9092 on.\n"
-        "Records are kept in memory and are gone at the end. There are no transactions."
+        "Records are kept in memory and are gone at the end."
         " The log goes to stderr; PYKRAFT_LOG=INFO logs more."
     )
     parser.epilog = (

@@ -12,7 +12,7 @@ from pykraft.protocol.api import ApiKey, api_name
 WITH_PARTITIONS: Final = frozenset({
     ApiKey.PRODUCE, ApiKey.FETCH, ApiKey.LIST_OFFSETS, ApiKey.METADATA, ApiKey.OFFSET_COMMIT, ApiKey.OFFSET_FETCH,
     ApiKey.OFFSET_DELETE, ApiKey.DELETE_RECORDS, ApiKey.OFFSET_FOR_LEADER_EPOCH, ApiKey.DESCRIBE_PRODUCERS,
-    ApiKey.DESCRIBE_TOPIC_PARTITIONS,
+    ApiKey.DESCRIBE_TOPIC_PARTITIONS, ApiKey.ADD_PARTITIONS_TO_TXN, ApiKey.WRITE_TXN_MARKERS, ApiKey.TXN_OFFSET_COMMIT,
 })  # fmt: skip
 """The APIs whose responses have an error for each partition."""
 WITH_TOPICS: Final = WITH_PARTITIONS | {ApiKey.CREATE_TOPICS, ApiKey.DELETE_TOPICS, ApiKey.CREATE_PARTITIONS}
@@ -57,6 +57,10 @@ def _topics(request: Request) -> Iterator[Any]:
         yield from message.topic_data
     elif key == ApiKey.DELETE_TOPICS:
         yield from (*message.topics, *message.topic_names)
+    elif key == ApiKey.ADD_PARTITIONS_TO_TXN:
+        yield from (*message.v3_and_below_topics, *(topic for each in message.transactions for topic in each.topics))
+    elif key == ApiKey.WRITE_TXN_MARKERS:
+        yield from (topic for each in message.markers for topic in each.topics)
     elif key == ApiKey.DESCRIBE_TOPIC_PARTITIONS or (key == ApiKey.METADATA and request.version == 0):
         yield from message.topics or [None]
     else:
@@ -70,5 +74,5 @@ def _indexes(entry: Any) -> list[int] | None:
     if hasattr(entry, "partition_data"):
         return [each.index for each in entry.partition_data]
     if hasattr(entry, "partitions"):
-        return [each.partition if hasattr(each, "partition") else each.partition_index for each in entry.partitions]
+        return [getattr(each, "partition", getattr(each, "partition_index", each)) for each in entry.partitions]
     return getattr(entry, "partition_indexes", None)

@@ -171,8 +171,7 @@ def validate(batch: bytes, config: LogConfig, partition: str, now_ms: int) -> by
             ErrorCode.UNKNOWN_SERVER_ERROR, "The offsets of the compressed records are not 0, 1, 2 and so on."
         )
     if target != codec:
-        if header.producer_id != -1 and header.producer_epoch == -1:
-            raise ApiError(ErrorCode.UNKNOWN_SERVER_ERROR, "Invalid negative producer epoch")
+        _check_producer(header)
         if header.attributes & LOG_APPEND_TIME_ATTRIBUTE:  # Then all records have the header's largest timestamp.
             records, stored = renumbered(records, keeps_times=False), stored._replace(base_timestamp_ms=latest_ms)
         elif not are_consecutive:
@@ -194,6 +193,16 @@ def _codec(header: BatchHeader) -> Compression:
     if (number := header.attributes & COMPRESSION_MASK) > Compression.ZSTD:
         raise ApiError(ErrorCode.UNKNOWN_SERVER_ERROR, f"Unknown compression type id: {number}")
     return Compression(number)
+
+
+def _check_producer(header: BatchHeader) -> None:
+    """Kafka makes these checks only when it builds a batch anew. Source: MemoryRecordsBuilder.validateProducerState."""
+    if header.producer_id == -1 and header.attributes & TRANSACTIONAL_ATTRIBUTE:
+        raise ApiError(
+            ErrorCode.UNKNOWN_SERVER_ERROR, "Cannot write transactional messages without a valid producer ID"
+        )
+    if header.producer_id != -1 and header.producer_epoch == -1:
+        raise ApiError(ErrorCode.UNKNOWN_SERVER_ERROR, "Invalid negative producer epoch")
 
 
 def _check_size(batch: bytes, config: LogConfig, partition: str) -> None:

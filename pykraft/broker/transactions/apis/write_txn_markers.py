@@ -59,6 +59,8 @@ async def handle(context: ClientContext, request: WriteTxnMarkersRequestData) ->
             try:
                 appended[each.producer_id, name] = _append(context, each, *name)
             except ApiError as error:
+                if error.code is ErrorCode.UNKNOWN_SERVER_ERROR and context.injected is None:
+                    raise  # Kafka fails the whole request.
                 results.setdefault(each.producer_id, {})[name] = context.injected_error(*name) or error.code
     timeout_s = number(context.services.config, "request.timeout.ms") / 1000
     codes = await wait_for_commits(list(appended.values()), timeout_s)
