@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import threading
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field
 from typing import Any, Final, TypeAlias, TypeVar
 
@@ -100,6 +100,8 @@ class BrokerState:
     metadata_log: FollowedLog = field(init=False, default_factory=FollowedLog, repr=False)
     zk_replicas: SimulatedReplicas = field(init=False, default_factory=SimulatedReplicas, repr=False)
     _listener_setup: ListenerSetup = field(init=False, default_factory=ListenerSetup, repr=False)
+    _before_markers: list[Callable[[str], Awaitable[None]]] = field(init=False, default_factory=list, repr=False)
+    """Awaited with the transactional id between a coordinator's decision to commit and its markers."""
 
     @property
     def is_zk_broker(self) -> bool:

@@ -23,12 +23,12 @@ from pykraft.faults.rule import Rules
 from pykraft.image.metadata_version import UnknownMetadataVersionError
 
 SECONDS_MAX: Final = 86_400.0
-TEXT_OPTIONS: Final = ("topic", "group", "release", "rack")
+TEXT_OPTIONS: Final = ("topic", "group", "release", "rack", "transactional_id")
 """The options that a command line gives as texts, even if they look like numbers."""
 
 Seconds: TypeAlias = Annotated[float, Meta(ge=0, le=SECONDS_MAX)]
 Number: TypeAlias = Annotated[int, Meta(ge=0, le=2**31 - 1)]
-Aim: TypeAlias = Number | Literal["leader", "follower", "coordinator", "all"]
+Aim: TypeAlias = Number | Literal["leader", "follower", "coordinator", "all", "transaction_coordinator"]
 
 
 def _about(description: str) -> Meta:
@@ -76,16 +76,23 @@ class Lasting(Fault, frozen=True, kw_only=True):
 class OfBroker(Fault, frozen=True, kw_only=True):
     """A fault of the brokers that `broker` selects at the moment of the fault."""
 
-    broker: Annotated[Aim, _about('a broker id, "all", a partition\'s "leader" or "follower", or "coordinator"')]
+    broker: Annotated[
+        Aim, _about('an id, "all", a partition\'s "leader" or "follower", "coordinator" or "transaction_coordinator"')
+    ]
     topic: Annotated[str | None, _about("with leader and follower; default: that of the fullest partition")] = None
     partition: Annotated[Number | None, _about("with leader and follower; default: the fullest")] = None
     group: Annotated[str | None, _about("with coordinator; default: the group with the most members")] = None
+    transactional_id: Annotated[
+        str | None, _about("with transaction_coordinator; default: that of the latest transaction")
+    ] = None
 
     def __post_init__(self) -> None:
         if (self.topic, self.partition) != (None, None) and self.broker not in ("leader", "follower"):
             raise FaultError('topic and partition select a broker: give them with broker="leader" or "follower"')
         if self.group is not None and self.broker != "coordinator":
             raise FaultError('group selects a broker: give it with broker="coordinator"')
+        if self.transactional_id is not None and self.broker != "transaction_coordinator":
+            raise FaultError('transactional_id selects a broker: give it with broker="transaction_coordinator"')
 
 
 class Condition(OfBroker, frozen=True, kw_only=True):
@@ -152,6 +159,14 @@ class Kill(Outage, frozen=True):
     """The broker ends as by SIGKILL, and starts again at the fault's end."""
 
     sentence = "{subject} is killed"
+
+
+class KillInCommit(Lasting, frozen=True, kw_only=True):
+    """The next coordinator that has stored the decision to commit a transaction is killed before it sends the
+    markers. It starts again at the fault's end."""
+
+    sentence = "the coordinator of {subject} is killed in its next commit, before the markers"
+    transactional_id: Annotated[str | None, _about("the producer's transactional id; default: any")] = None
 
 
 class ShutDown(Outage, frozen=True):
@@ -264,6 +279,14 @@ class CloseIdleConnections(Condition, frozen=True, kw_only=True):
 
     sentence = "{subject} closes connections that are idle for {idle_s:g} s"
     idle_s: Annotated[Annotated[float, Meta(gt=0, le=SECONDS_MAX)], _about("the time without a request")] = 0.5
+
+
+class ExpireSessions(Condition, frozen=True, kw_only=True):
+    """SASL sessions expire, as with a short `connections.max.reauth.ms`. Open connections are closed once; later ones
+    at the first request after their session, unless the client has authenticated again (KIP-368)."""
+
+    sentence = "SASL sessions at {subject} expire after {session_s:g} s"
+    session_s: Annotated[Annotated[float, Meta(ge=0.001, le=SECONDS_MAX)], _about("the lifetime of a session")] = 2.0
 
 
 class HoldFetches(Condition, frozen=True):
@@ -434,6 +457,7 @@ FAULTS: Final[Mapping[str, type[Fault]]] = MappingProxyType({
         Freeze, Slow, StaleMetadata, EmptyMetadata, CloseIdleConnections, HoldFetches, PauseReplication, CutOff,
         SeparateBrokers, Isolate, MoveLeader, MoveCoordinator, Reassign, DeleteRecords, RecreateTopic, CreateTopic,
         CreatePartitions, DeleteTopic, AlterConfigs, ElectLeaders, HoldReplicas, ReleaseReplicas,
+        KillInCommit, ExpireSessions,
     )
 })  # fmt: skip
 

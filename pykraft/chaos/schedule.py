@@ -22,15 +22,22 @@ _KEYS: Final = ("format", "description", "duration_s", "step")
 
 
 class Step(NamedTuple):
-    """A fault, and its time in seconds after the schedule's start."""
+    """A fault, and its time in seconds after the schedule's start. `with_transactions` takes the fault's place if a
+    transactional producer has started by then."""
 
     at_s: float
     fault: Fault
+    with_transactions: Fault | None = None
+
+    @property
+    def faults(self) -> tuple[Fault, ...]:
+        """The faults that the step may inject."""
+        return (self.fault,) if self.with_transactions is None else (self.fault, self.with_transactions)
 
     @property
     def end_s(self) -> float:
         """The time of the fault's end if the schedule has one, else of its beginning."""
-        return self.at_s + (getattr(self.fault, "for_s", None) or 0.0)
+        return self.at_s + max(getattr(each, "for_s", None) or 0.0 for each in self.faults)
 
 
 class Schedule(NamedTuple):
@@ -42,9 +49,14 @@ class Schedule(NamedTuple):
     steps: tuple[Step, ...]
 
     @property
+    def faults(self) -> list[Fault]:
+        """The faults that the steps may inject."""
+        return [fault for each in self.steps for fault in each.faults]
+
+    @property
     def moves_ports(self) -> bool:
         """Whether brokers come back on other ports, so that clients need a bootstrap address that stays."""
-        return any(getattr(each.fault, "port", None) is not None for each in self.steps)
+        return any(getattr(each, "port", None) is not None for each in self.faults)
 
     def lasting(self, duration_s: float) -> Schedule:
         """Return the schedule with another duration, without the steps that begin after it."""
@@ -53,8 +65,9 @@ class Schedule(NamedTuple):
     def to_toml(self) -> str:
         """Return the text of the schedule's file."""
         tables = [_lines({"format": FORMAT, "description": self.description, "duration_s": self.duration_s})]
-        for at_s, fault in self.steps:
-            tables.append("[[step]]\n" + _lines({"at_s": at_s, "fault": fault.name, **fault.options}))
+        for at_s, fault, other in self.steps:
+            more = {} if other is None else {"with_transactions": _table(other)}
+            tables.append("[[step]]\n" + _lines({"at_s": at_s, **_table(fault), **more}))
         return "\n".join(tables)
 
 
@@ -108,9 +121,20 @@ def _step(number: int, table: Mapping[str, Any]) -> Step:
         for key in ("at_s", "fault"):
             if key not in options:
                 raise FaultError(f'{key} is missing: a step begins like at_s = 2.5, fault = "kill"')
-        return Step(converted("at_s", options.pop("at_s"), Seconds), fault_named(options.pop("fault"), options))
+        at_s, other = converted("at_s", options.pop("at_s"), Seconds), options.pop("with_transactions", None)
+        if other is not None and not (isinstance(other, dict) and "fault" in other):
+            raise FaultError('with_transactions is a fault with its options, such as { fault = "kill_in_commit" }')
+        return Step(at_s, _fault(options), None if other is None else _fault(other))
     except FaultError as error:
         raise FaultError(f"[[step]] number {number}: {error}") from None
+
+
+def _fault(table: Mapping[str, Any]) -> Fault:
+    return fault_named(table["fault"], {key: value for key, value in table.items() if key != "fault"})
+
+
+def _table(fault: Fault) -> dict[str, object]:
+    return {"fault": fault.name, **fault.options}
 
 
 def _lines(table: Mapping[str, object]) -> str:

@@ -3,12 +3,16 @@
 Three tracks overlap: one broker at a time is down or unreachable; leaders and coordinators move while brokers are
 slow or stale; and responses get lost. With three replicas and `min.insync.replicas=2`, Kafka promises to survive all
 of it. Records are dropped only from a broker that is in no ISR by then.
+
+Some steps have another fault for an application with transactions. Those draw no random number, so that they do not
+change what a seed means to other applications.
 """
 
 from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterator, Sequence
+from itertools import cycle
 from random import Random
 from typing import Final, TypeAlias
 
@@ -43,10 +47,11 @@ def seeded_schedule(
     if not DURATION_S_MIN <= f.converted("duration", duration_s, float) <= DURATION_S_MAX:
         raise FaultError(f"duration {duration_s:g}: give {DURATION_S_MIN:g} to {DURATION_S_MAX:g} seconds for a seed")
     random, ids = Random(seed), sorted(brokers)
+    outage_s = session_timeout_s + 1.0, session_timeout_s + 3.0
     tracks = [
-        (_outages(random, ids, log_dirs), (session_timeout_s + 1.0, session_timeout_s + 3.0), (1.0, 2.5)),
-        (_annoyances(random, ids, controllers), (1.0, 3.0), (0.5, 2.0)),
-        (_lost_responses(random), (1.0, 2.5), (1.5, 4.0)),
+        (_outages(random, ids, log_dirs), _transaction_outages(), outage_s, (1.0, 2.5)),
+        (_annoyances(random, ids, controllers), list[_Draw | None]([None]), (1.0, 3.0), (0.5, 2.0)),
+        (_lost_responses(random), _lost_transaction_responses(), (1.0, 2.5), (1.5, 4.0)),
     ]
     steps = [step for track in tracks for step in _track(random, duration_s, *track)]
     if recreate_topics:
@@ -56,14 +61,21 @@ def seeded_schedule(
 
 
 def _track(
-    random: Random, duration_s: float, draws: list[_Draw], lasts_s: tuple[float, float], pause_s: tuple[float, float]
+    random: Random,
+    duration_s: float,
+    draws: list[_Draw],
+    with_transactions: Sequence[_Draw | None],
+    lasts_s: tuple[float, float],
+    pause_s: tuple[float, float],
 ) -> Iterator[Step]:
-    """Yield faults one after the other. Each of `draws` comes once before any comes again."""
-    at_s, deck = random.uniform(0.5, min(2.0, duration_s / 2)), list[_Draw]()
+    """Yield faults one after the other. Each of `draws` comes once before any comes again; `with_transactions` come in
+    their order."""
+    at_s, deck, others = random.uniform(0.5, min(2.0, duration_s / 2)), list[_Draw](), cycle(with_transactions)
     while at_s < duration_s - 0.5:
         deck = deck or random.sample(draws, len(draws))
         for_s = min(random.uniform(*lasts_s), duration_s - at_s)
-        yield Step(round(at_s, 1), deck.pop()(round(for_s, 1)))
+        other = next(others)
+        yield Step(round(at_s, 1), deck.pop()(round(for_s, 1)), None if other is None else other(round(for_s, 1)))
         at_s += for_s + random.uniform(*pause_s)
 
 
@@ -89,6 +101,13 @@ def _outages(random: Random, brokers: Sequence[int], log_dirs: int) -> list[_Dra
     return draws
 
 
+def _transaction_outages() -> list[_Draw | None]:
+    return [
+        None, lambda s: f.KillInCommit(for_s=s), None, lambda s: f.Kill(broker="coordinator", for_s=s),
+        None, lambda s: f.Kill(broker="transaction_coordinator", for_s=s),
+    ]  # fmt: skip
+
+
 def _annoyances(random: Random, brokers: Sequence[int], controllers: int) -> list[_Draw]:
     draws: list[_Draw] = [
         lambda s: f.MoveLeader(),
@@ -104,14 +123,19 @@ def _annoyances(random: Random, brokers: Sequence[int], controllers: int) -> lis
 
 
 def _lost_responses(random: Random) -> list[_Draw]:
-    def rule(api: str, *, is_cut: bool) -> _Draw:
-        def draw(for_s: float) -> f.Fault:
-            action = {"truncate": random.randint(1, _CUT_BYTES_MAX)} if is_cut else {"lose_response": True}
-            return f.On(for_s=for_s, rule={"api": api, **action, "probability": 0.2, "times": math.inf})
+    def cut(api: str) -> _Draw:
+        return lambda s: _rule(api, s, truncate=random.randint(1, _CUT_BYTES_MAX))
 
-        return draw
+    return [_lost("Produce"), cut("Produce"), cut("Fetch"), _lost("OffsetCommit")]
 
-    return [
-        rule("Produce", is_cut=False), rule("Produce", is_cut=True), rule("Fetch", is_cut=True),
-        rule("OffsetCommit", is_cut=False),
-    ]  # fmt: skip
+
+def _lost_transaction_responses() -> list[_Draw | None]:
+    return [None, _lost("EndTxn"), None, None, _lost("TxnOffsetCommit")]
+
+
+def _lost(api: str) -> _Draw:
+    return lambda s: _rule(api, s, lose_response=True)
+
+
+def _rule(api: str, for_s: float, **action: object) -> f.Fault:
+    return f.On(for_s=for_s, rule={"api": api, **action, "probability": 0.2, "times": math.inf})

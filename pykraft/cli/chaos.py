@@ -13,6 +13,7 @@ from pykraft.cli.common import UsageError, json_option
 
 SHIPPED = Path(__file__).parents[1] / "chaos" / "schedules"
 RUNS_MAX = 1000
+_NEED_SECURITY = ("{java_properties}", "{librdkafka_properties}")
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -22,8 +23,10 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "Start a cluster, run COMMAND against it, and put the cluster through a schedule of faults. Then heal the"
         " cluster, let the application catch up, end it with SIGTERM, and report records that were lost, duplicated,"
         " reordered or skipped, clients that stalled, and transactions that were left open.\n"
-        "COMMAND finds the cluster in KAFKA_BOOTSTRAP_SERVERS, or as {bootstrap_servers} in its arguments. Topics"
-        " default to three replicas and min.insync.replicas=2. A seed fixes the faults, not the application's timing.\n"
+        "COMMAND finds the cluster in KAFKA_BOOTSTRAP_SERVERS, or as {bootstrap_servers} in its arguments. With"
+        " --security, the files with its settings are in KAFKA_JAVA_PROPERTIES and KAFKA_LIBRDKAFKA_PROPERTIES, or"
+        " {java_properties} and {librdkafka_properties}. Topics default to three replicas and min.insync.replicas=2. A"
+        " seed fixes the faults, not the application's timing.\n"
         "Exit code: 0 no finding, 1 a finding, 2 the application never produced or consumed, or an error."
     )
     parser.epilog = (
@@ -65,6 +68,8 @@ def run(options: argparse.Namespace) -> int:
         raise UsageError(f"--runs {options.runs}: give 1 to {RUNS_MAX}")
     if options.schedule is not None and options.recreate_topics:
         raise UsageError("--recreate-topics is for a seed: add a step `recreate_topic` to the schedule instead")
+    if not options.security and any(name in word for word in options.command for name in _NEED_SECURITY):
+        raise UsageError(f"{' and '.join(_NEED_SECURITY)} are the settings of --security: add that option")
     for path in filter(None, (options.junit, options.html)):
         if path.is_dir() or not path.parent.is_dir():
             raise UsageError(f"{path} cannot be written: give a file in a directory that exists")

@@ -8,11 +8,11 @@ import random
 import signal
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 import trio
@@ -29,7 +29,6 @@ from pykraft.common.terminal import one_line
 from pykraft.testing.chaos_run import ChaosRun
 from pykraft.testing.cluster_handle import SEEDS_DRAWN, Cluster
 
-PLACEHOLDER: Final = "{bootstrap_servers}"
 TERMINATION_S: Final = 10.0
 """The time between SIGTERM and SIGKILL."""
 CHECK_INTERVAL_S: Final = 0.1
@@ -58,6 +57,7 @@ class _Runs:
         self.reports: list[ChaosReport] = []
         self.is_concluded = False
         self._options = options
+        self._client_files: Mapping[str, str] = {}
         self._schedule = None if options.schedule is None else load_schedule(options.schedule)
         self._first_seed = random.randrange(SEEDS_DRAWN) if options.seed is None else options.seed
         _fit_cluster(options, self._schedule)
@@ -66,8 +66,9 @@ class _Runs:
         while not self.is_concluded:
             await run_cluster(self._options, self._on_event, self._use)
 
-    def _on_event(self, event: str, **fields: object) -> None:
+    def _on_event(self, event: str, **fields: Any) -> None:
         if event == "ready":
+            self._client_files = fields.get("client_files", {})
             labels = {"bootstrap_servers": "cluster", "ui": "web page", "control": "control", "control_token": "token"}
             say("; ".join(f"{label} {fields[name]}" for name, label in labels.items() if name in fields))
             for each in getattr(self._options.shape, "left_out", ()):
@@ -79,7 +80,9 @@ class _Runs:
             seed, self._schedule, options.duration, options.allow, options.recreate_topics, options.catch_up,
             options.start_timeout,
         )  # fmt: skip
-        report = await _run_application(run, options.command, cluster.bootstrap_servers, quiet=options.json)
+        values = {f"{client}_properties": path for client, path in self._client_files.items()}
+        values["bootstrap_servers"] = cluster.bootstrap_servers
+        report = await _run_application(run, options.command, values, quiet=options.json)
         if options.html and not any(each.findings for each in self.reports):
             from pykraft.ui.clients_page import exported_clients
 
@@ -123,21 +126,28 @@ def _fit_cluster(options: argparse.Namespace, schedule: Schedule | None) -> None
     if schedule is not None:
         if options.bootstrap_port is None and schedule.moves_ports:
             options.bootstrap_port = 0
-        if options.log_dirs is None and any(isinstance(each.fault, FailLogDir) for each in schedule.steps):
+        if options.log_dirs is None and any(isinstance(each, FailLogDir) for each in schedule.faults):
             options.log_dirs = 2
 
 
-async def _run_application(run: ChaosRun, words: Sequence[str], bootstrap_servers: str, *, quiet: bool) -> ChaosReport:
-    """Run a command in a session of its own, so that signals reach all its processes, until it or the run ends."""
-    command = [each.replace(PLACEHOLDER, bootstrap_servers) for each in words]
+async def _run_application(
+    run: ChaosRun, words: Sequence[str], values: Mapping[str, str], *, quiet: bool
+) -> ChaosReport:
+    """Run a command in a session of its own, so that signals reach all its processes, until it or the run ends.
+
+    It gets each of `values` as `{name}` in its words, and as `KAFKA_NAME` in its environment.
+    """
+    command, environment = list(words), dict(os.environ)
+    for name, value in values.items():
+        command = [each.replace(f"{{{name}}}", value) for each in command]
+        environment[f"KAFKA_{name.upper()}"] = value
     crash, ended_s, process = None, 0.0, None
     await trio.to_thread.run_sync(run._begin, lambda at_s, text: say(f"{at_s:6.1f} s  {one_line(text)}"))
     try:
         try:
             process = await trio.lowlevel.open_process(
-                command, env={**os.environ, "KAFKA_BOOTSTRAP_SERVERS": bootstrap_servers}, start_new_session=True,
-                stdout=sys.stderr.fileno() if quiet else None,
-            )  # fmt: skip
+                command, env=environment, start_new_session=True, stdout=sys.stderr.fileno() if quiet else None
+            )
         except OSError as error:
             raise UsageError(f"{command[0]} cannot be run: {error.strerror}") from None
         while run.is_running and process.poll() is None:  # noqa: ASYNC110 - the run has its own threads

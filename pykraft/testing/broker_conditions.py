@@ -21,6 +21,7 @@ class Impairment:
     is_frozen: bool = False
     delay_s: float = 0.0
     idle_s: float = math.inf
+    session_s: float = math.inf
     holds_fetches: bool = False
     has_empty_metadata: bool = False
     unreachable: frozenset[int] = frozenset()
@@ -48,6 +49,8 @@ def impairments(fault: f.Condition, ids: Sequence[int], all_ids: Sequence[int]) 
             own = Impairment(delay_s=delay_s)
         case f.CloseIdleConnections(idle_s=idle_s):
             own = Impairment(idle_s=idle_s)
+        case f.ExpireSessions(session_s=session_s):
+            own = Impairment(session_s=session_s)
         case _:
             own = Impairment(
                 holds_fetches=isinstance(fault, f.HoldFetches),
@@ -116,11 +119,14 @@ def _apply(broker: SimulatedBroker, old: Sequence[Impairment], new: Sequence[Imp
         is_frozen=any(each.is_frozen for each in new),
         delay_s=sum(each.delay_s for each in new),
         idle_s=min((each.idle_s for each in new), default=math.inf),
+        session_s=min((each.session_s for each in new), default=math.inf),
         holds_fetches=any(each.holds_fetches for each in new),
         has_empty_metadata=any(each.has_empty_metadata for each in new),
         unreachable=frozenset(peer for each in new for peer in each.unreachable),
         loading=frozenset(index for each in new for index in each.loading),
     )
+    if conditions.session_s < clients.listener.faults.current.session_s:
+        clients.listener.expire_sessions()
     clients.listener.faults.set(conditions)
     clients.metadata_fetcher.pause(is_paused=any(each.is_metadata_stale for each in new))
     if any(each.is_cut_off for each in new):

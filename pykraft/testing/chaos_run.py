@@ -8,6 +8,7 @@ import re
 import tempfile
 import threading
 import warnings
+from collections import Counter
 from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
 from itertools import count
@@ -95,6 +96,7 @@ class ChaosRun:
         self._progress: Progress = lambda *_: None
         self._begun_s = self._ledger.now_s()
         self._faults_before = max((each.number for each in injector.faults), default=0)
+        self._expired_before = Counter[str]()
         self._stalled: list[Evidence] = []
         self._notes: list[str] = []
         self._failure: BaseException | None = None
@@ -120,6 +122,7 @@ class ChaosRun:
     def _begin(self, progress: Progress | None = None) -> None:
         def observe() -> None:
             self._brokers.observe(self._ledger)
+            self._expired_before = self._expired_sessions()
             was_read = any(each.requests["OffsetFetch"] for each in self._brokers)
             for key, leader in self._brokers.leaders().items():
                 self._ledger.begin_at(key, leader.log.high_watermark, may_be_read=was_read)
@@ -268,6 +271,11 @@ class ChaosRun:
             left = self._brokers.call(self._ledger.left_open, math.inf)
             evidence += [each._replace(suspects=None) for each in left]
         self._note_transactions(evidence)
+        for client, closed in sorted((self._brokers.call(self._expired_sessions) - self._expired_before).items()):
+            self._notes.append(
+                f"Client {client!r} did not authenticate again before its SASL session expired (KIP-368), and brokers"
+                f" closed {closed:,} of its connections."
+            )
         report = self._report(evidence)
         if report.ended_early and report.was_used:
             report.notes.append("The application ended before the run did, so it was not checked for a stall.")
@@ -277,6 +285,9 @@ class ChaosRun:
             report = msgspec.structs.replace(report, schedule_file=self._save_schedule(directory, report.notes))
         self.report = report
         return report
+
+    def _expired_sessions(self) -> Counter[str]:
+        return sum((each.serve_clients().listener.expired_sessions for each in self._brokers), Counter())
 
     def _note_transactions(self, evidence: list[Evidence]) -> None:
         left, aborted = self._brokers.call(lambda: (self._ledger.left_open(math.inf), self._ledger.sent_aborted()))

@@ -25,6 +25,7 @@ from pykraft.protocol.messages.unregister_broker_request import UnregisterBroker
 from pykraft.testing import cluster_layout as layout
 from pykraft.testing.broker_conditions import BrokerConditions, Impairment, impairments
 from pykraft.testing.cluster_brokers import ClusterBrokers
+from pykraft.testing.commit_trap import CommitTrap
 from pykraft.testing.errors import ControllerError, RejectedError, WaitTimeoutError
 from pykraft.testing.fault_targets import Found, Targets, all_partitions
 from pykraft.testing.quorum_handle import Quorum
@@ -129,6 +130,8 @@ class FaultEffects:
         other = fault.other if isinstance(fault, f.SeparateBrokers) else None
         if other is not None and [self._brokers[other].broker_id] == ids:
             raise FaultError(f"other={other}: give another broker than the one that `broker` selects")
+        if isinstance(fault, f.ExpireSessions):
+            self.targets.check_sasl()
         impaired = impairments(fault, ids, list(self._brokers.by_id))
 
         def end() -> None:
@@ -180,6 +183,23 @@ class FaultEffects:
         if isinstance(fault, f.Outage):
             return Effect(_named(ids), tuple(ids), stop, start, waits_for_controller=True)
         return Effect(_named(ids), tuple(ids), restart if wants_running else start)
+
+    @plan.register
+    def _kill_in_commit(self, fault: f.KillInCommit) -> Effect:
+        trap = CommitTrap(self._brokers, fault.transactional_id)
+
+        def end() -> str:
+            self._brokers.call(trap.disarm)
+            if (broker := trap.victim) is None:
+                return "no transaction committed"
+            self._wait(lambda: trap.has_stopped, f"broker {broker.broker_id} has stopped")
+            if not broker.running and broker.broker_id in self._brokers.by_id:
+                broker.start()
+            self._wait_serving([broker])
+            return f"broker {broker.broker_id} was killed in a commit of {trap.transactional_id!r}"
+
+        subject = "a transaction" if fault.transactional_id is None else repr(fault.transactional_id)
+        return Effect(subject, (), partial(self._brokers.call, trap.arm), end, waits_for_controller=True)
 
     def _check_software(self, release: str, api_versions: dict[str, int] | None) -> None:
         newest = max(self._brokers, key=lambda each: each.fetched_offset)

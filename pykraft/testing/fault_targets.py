@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 from pykraft.broker.coordinator.records import partition_for
 from pykraft.broker.groups.offsets_topic import OFFSETS_TOPIC
+from pykraft.broker.transactions.coordinator import TRANSACTIONS_TOPIC, TransactionCoordinator
 from pykraft.chaos.faults import OfBroker
 from pykraft.controller.topic_names import INTERNAL_TOPICS
 from pykraft.faults.errors import FaultError, unknown
@@ -68,6 +69,34 @@ class Targets:
             raise FaultError("no client has used a consumer group yet, so there is no coordinator")
         return found if group is None else [found[partition_for(group, len(found))]]
 
+    def check_sasl(self) -> None:
+        """Raise FaultError unless a listener has SASL."""
+        listeners = (each for broker in self._brokers for each in broker.serve_clients().listener.securities.values())
+        if not any(each.mechanisms for each in listeners):
+            raise FaultError(
+                "expire_sessions needs a listener with SASL: start the cluster with the security sasl_plaintext or"
+                " sasl_ssl"
+            )
+
+    def has_transactions(self) -> bool:
+        """Return whether a producer has looked for a transaction coordinator."""
+        return any(each.topic == TRANSACTIONS_TOPIC for each in self.everything())
+
+    def _transaction_partition(self, transactional_id: str | None) -> Found:
+        """Return the partition of `__transaction_state` for an id, or for the latest one. Raises FaultError."""
+
+        def latest() -> str | None:
+            running = [
+                services for each in self._brokers if each.running and (services := each.serve_clients().services)
+            ]
+            known = (found for each in running for found in each.part(TransactionCoordinator).transactions())
+            return max(known, key=lambda each: each[1].update_ms, default=[None])[0]
+
+        found = [each for each in self.everything() if each.topic == TRANSACTIONS_TOPIC]
+        if not found or (transactional_id := transactional_id or self._brokers.call(latest)) is None:
+            raise FaultError("no running broker coordinates a transactional producer")
+        return found[partition_for(transactional_id, len(found))]
+
     def brokers(self, fault: OfBroker) -> list[int]:
         """Return the ids that the option `broker` selects. Raises FaultError."""
         if isinstance(fault.broker, int):
@@ -77,6 +106,8 @@ class Targets:
         if fault.broker == "coordinator":
             sizes = self._brokers.call(lambda: {each.id: len(each.members) for each, _ in self._brokers.groups()})
             found = self.group_partitions(fault.group or max(sizes, key=sizes.__getitem__, default=""))[0]
+        elif fault.broker == "transaction_coordinator":
+            found = self._transaction_partition(fault.transactional_id)
         else:
             found = self.fullest(self.partitions(fault.topic, fault.partition))
         state, role = found.state, "follower" if fault.broker == "follower" else "leader"

@@ -6,7 +6,7 @@ import threading
 import time
 
 from pykraft.chaos import faults as f
-from pykraft.chaos.schedule import Schedule, Step
+from pykraft.chaos.schedule import Schedule
 from pykraft.faults.errors import FaultError
 from pykraft.testing.fault_injector import FaultInjector, InjectedFault
 
@@ -30,7 +30,7 @@ class ScheduleRunner:
     """
 
     def __init__(self, injector: FaultInjector, schedule: Schedule) -> None:
-        """Raises FaultError if the schedule names a broker that the cluster will never have."""
+        """Raises FaultError if the schedule names a broker that the cluster will never have, or needs SASL in vain."""
         self.schedule = schedule
         self.interrupted = threading.Event()
         self._injector = injector
@@ -38,6 +38,8 @@ class ScheduleRunner:
         self._threads: list[threading.Thread] = []
         self._failures: list[Exception] = []
         _check_brokers(schedule, set(injector.effects.broker_ids))
+        if any(isinstance(each, f.ExpireSessions) for each in schedule.faults):
+            injector.effects.targets.check_sasl()
 
     @property
     def faults(self) -> list[InjectedFault]:
@@ -51,16 +53,19 @@ class ScheduleRunner:
             if self.interrupted.wait(begun_s + step.at_s - time.monotonic()):
                 return
             self._threads = [each for each in self._threads if each.is_alive()]
-            thread = threading.Thread(target=self._begin, args=(step,), name="pykraft fault", daemon=True)
+            fault = step.fault
+            if step.with_transactions is not None and self._injector.effects.targets.has_transactions():
+                fault = step.with_transactions
+            thread = threading.Thread(target=self._begin, args=(fault,), name="pykraft fault", daemon=True)
             thread.start()
             self._threads.append(thread)
-            if isinstance(step.fault, _IN_ORDER):
+            if isinstance(fault, _IN_ORDER):
                 thread.join()
         self.interrupted.wait(begun_s + self.schedule.duration_s - time.monotonic())
 
-    def _begin(self, step: Step) -> None:
+    def _begin(self, fault: f.Fault) -> None:
         try:
-            self._faults.append(self._injector.inject(step.fault, may_skip=True))
+            self._faults.append(self._injector.inject(fault, may_skip=True))
         except Exception as error:
             self._failures.append(error)
 
@@ -80,7 +85,7 @@ class ScheduleRunner:
 
 
 def _check_brokers(schedule: Schedule, known: set[int]) -> None:
-    for number, (_, fault) in enumerate(schedule.steps, 1):
+    for number, fault in ((number, each) for number, step in enumerate(schedule.steps, 1) for each in step.faults):
         if isinstance(fault, f.AddBroker):
             known.add(max(known) + 1 if fault.broker is None else fault.broker)
         options = fault.options

@@ -131,6 +131,17 @@ def test_a_session_that_is_not_renewed_ends():
         assert client.log_in().session_lifetime_ms == 50
         with pytest.raises(ConnectionError):
             until(lambda: not client.metadata(), "the end of the session", deadline_s=WAIT_S)
+        assert c.broker(1).serve_clients().listener.expired_sessions == {"case": 1}
+
+
+def test_a_fault_shortens_sessions_until_its_end(c):
+    with Client(c) as before, Client(c) as during, Client(c) as after:
+        before.log_in()
+        with c.inject("expire_sessions", broker=1, session_s=600):
+            assert during.log_in().session_lifetime_ms == 600_000
+            with pytest.raises(ConnectionError):
+                before.metadata()
+        assert after.log_in().session_lifetime_ms == 0
 
 
 def test_sessions_expire_on_demand_unless_the_client_authenticates_again(c):
@@ -142,7 +153,7 @@ def test_sessions_expire_on_demand_unless_the_client_authenticates_again(c):
         assert [len(each.metadata().brokers) for each in (punctual, plain)] == [2, 2]
         with pytest.raises(ConnectionError):
             late.metadata()
-        assert c.broker(2).serve_clients().listener.expired_sessions == {"case": 1}
+        assert c.broker(2).serve_clients().listener.expired_sessions == {}
 
 
 def test_a_delegation_token_stands_for_its_owner_until_it_expires(c):

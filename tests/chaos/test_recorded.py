@@ -61,8 +61,8 @@ def test_the_end_of_the_incident_step_by_step(first):
     steps = steps_of(INCIDENT, first)
     assert steps[0].fault.name == "release_replicas"
     with cluster(from_log=INCIDENT, until=first, **PATIENT) as c:
-        for _, fault in steps:
-            c.inject(fault.name, **fault.options)
+        for each in steps:
+            c.inject(each.fault.name, **each.fault.options)
         c.wait(lambda image: health(image) == health(open_log(INCIDENT).image()), WAIT_S)
 
 

@@ -102,6 +102,7 @@ def test_a_block_without_clients_or_that_ends_early_does_not_pass_in_silence(c):
         ({"seed": 1, "schedule": "backlog"}, "either"),
         ({"schedule": "backlogg"}, "did you mean 'backlog'"),
         ({"schedule": "new-addresses"}, "bootstrap_port"),
+        ({"schedule": "expired-sessions"}, "needs a listener with SASL"),
         ({"allow": ["duplicate"]}, "did you mean 'duplicated'"),
         ({"seed": 1, "duration_s": 0}, "seconds"),
     ]:
@@ -139,6 +140,33 @@ def test_the_command_reports_a_crash_in_all_forms(tmp_path):
     page = (tmp_path / "run.html").read_text()
     assert "exited with code 3" in page
     assert "&lt;b&gt;order" in page
+
+
+def test_the_command_gives_its_application_the_credentials(tmp_path):
+    code = """if True:
+        import confluent_kafka, pathlib
+        lines = pathlib.Path(os.environ["KAFKA_LIBRDKAFKA_PROPERTIES"]).read_text().splitlines()
+        producer = confluent_kafka.Producer(dict(each.split("=", 1) for each in lines))
+        producer.produce("t", b"a")
+        producer.flush()
+    """
+    result = chaos(tmp_path, code, "--security", "sasl_plaintext", "--json")
+    assert result.returncode == 0, result.stderr
+    assert json.loads(result.stdout)["runs"][0]["figures"]["records_acknowledged"] == 1
+
+
+def test_an_application_that_exits_in_a_transaction_has_left_it_open(tmp_path):
+    code = """if True:
+        import confluent_kafka
+        producer = confluent_kafka.Producer({"bootstrap.servers": a, "transactional.id": "shop"})
+        producer.list_topics("t")
+        producer.init_transactions()
+        producer.begin_transaction()
+        producer.produce("t", b"a")
+        producer.flush()
+    """
+    result = chaos(tmp_path, code, "--json")
+    assert [each["kind"] for each in json.loads(result.stdout)["findings"]] == ["left_open"], result.stderr
 
 
 def test_the_command_ends_its_application_and_tells_an_idle_one(tmp_path):

@@ -1,5 +1,6 @@
 """Schedules: their files, their seeds, and a cluster's way through one."""
 
+from hashlib import sha256
 from itertools import pairwise
 
 import pytest
@@ -35,13 +36,20 @@ def test_a_seed_fixes_its_schedule():
     assert seeded_schedule(1).steps != seeded_schedule(2).steps
 
 
+def test_a_seed_keeps_its_meaning_for_an_application_without_transactions():
+    schedules = [seeded_schedule(seed, controllers=3, log_dirs=2, recreate_topics=True) for seed in SEEDS]
+    plain = [each._replace(steps=tuple(Step(*step[:2]) for step in each.steps)).to_toml() for each in schedules]
+    assert sha256("".join(plain).encode()).hexdigest()[:16] == "8811509decf02d58"
+    assert all({"kill_in_commit"} < {fault.name for fault in each.faults} for each in schedules)
+
+
 def test_seeds_overlap_their_faults_and_stay_within_what_kafka_survives():
     for seed in SEEDS:
         steps = seeded_schedule(seed).steps
         assert any(later.at_s < step.end_s for step, later in pairwise(steps))
         outages = [each for each in steps if isinstance(each.fault, f.Outage | f.Freeze | f.Isolate | f.CutOff)]
         assert all(step.end_s < later.at_s for step, later in pairwise(outages))
-        for _, fault in steps:
+        for fault in (fault for each in steps for fault in each.faults):
             assert not isinstance(fault, f.RecreateTopic | f.DeleteRecords)
             if isinstance(fault, f.PowerOff) or fault.options.get("empty_disk"):
                 assert fault.only_if_replicated
@@ -60,6 +68,7 @@ def test_seeds_overlap_their_faults_and_stay_within_what_kafka_survives():
         ('[[step]]\nat_s = 1\nfault = "kil"', "did you mean 'kill'"),
         ('[[step]]\nat_s = 1\nfault = "on"\napi = "Produce"', "does nothing"),
         ('duration_s = 1\n[[step]]\nat_s = 2\nfault = "move_leader"', "raise the duration"),
+        ('[[step]]\nat_s = 1\nfault = "move_leader"\nwith_transactions = "kill"', "a fault with its options"),
         ("[[step", "is not a schedule"),
     ],
 )

@@ -38,10 +38,10 @@ def produce(address, *values, **options):
     return error_name(response.responses[0].partition_responses[0].error_code)
 
 
-def fetch(address, offset=0, topic="t", partition=0, client_id="test"):
+def fetch(address, offset=0, topic="t", partition=0, client_id="test", **options):
     """Return the values from an offset on, or the name of the error."""
     wanted = fetch_request.FetchPartition(partition, fetch_offset=offset, partition_max_bytes=1 << 20)
-    request = fetch_request.FetchRequestData(topics=[fetch_request.FetchTopic(topic, partitions=[wanted])])
+    request = fetch_request.FetchRequestData(topics=[fetch_request.FetchTopic(topic, partitions=[wanted])], **options)
     result = send(address, request, 12, client_id).responses[0].partitions[0]
     if result.error_code:
         return error_name(result.error_code)

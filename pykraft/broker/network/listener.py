@@ -68,7 +68,7 @@ class BrokerListener:
         self.faults = ListenerFaults(broker, self._limit_idle_time)
         self.observer: Observer | None = None
         self.expired_sessions = Counter[str]()
-        """The number of connections that were closed for an expired SASL session, by client id."""
+        """The number of connections that were closed because a SASL session had run out, by client id."""
         self.network = Listener(self, plain_stream=LeanSocketStream)
         self._broker = broker
         self._bound: list[BoundListener] = []
@@ -163,7 +163,8 @@ class BrokerListener:
             try:
                 request = replace(request, error=connection.check_authenticated(key, self.now_ms()) or request.error)
             except SessionExpiredError:
-                self.expired_sessions[header.client_id or ""] += 1
+                if connection.login.expires_ms:  # No client can foresee `expire_sessions`.
+                    self.expired_sessions[header.client_id or ""] += 1
                 raise
         if broker.tap is not None and key is not ApiKey.API_VERSIONS:
             broker.tap(broker.broker_id, arrived_s, key, request.frame)

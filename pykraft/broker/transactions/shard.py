@@ -139,6 +139,9 @@ class Shard:
     async def _finish(self, transactional_id: str) -> None:
         """Write the markers of a prepared transaction, and then that it is complete."""
         table, prepared = self.table, self.table.by_id[transactional_id]
+        if prepared.state is State.PrepareCommit:
+            for each in tuple(self._services.broker._before_markers):
+                await each(transactional_id)
         await self._markers.write(
             lambda: table.marker(transactional_id, self._partition.coordinator_epoch),
             prepared.version,

@@ -1,0 +1,44 @@
+"""Kills a transaction coordinator between its decision to commit and the markers."""
+
+from __future__ import annotations
+
+from functools import partial
+
+import trio
+
+from pykraft.broker.broker import SimulatedBroker
+from pykraft.broker.context import BrokerServices
+from pykraft.testing.cluster_brokers import ClusterBrokers
+
+
+class CommitTrap:
+    """Waits for one commit of a transactional id, or of any. `victim` is the broker that it has killed."""
+
+    def __init__(self, brokers: ClusterBrokers, transactional_id: str | None) -> None:
+        self.victim: SimulatedBroker | None = None
+        self.transactional_id = transactional_id
+        self._incarnation: BrokerServices | None = None
+        self._hooks = [(each, partial(self._spring, each)) for each in brokers]
+
+    def arm(self) -> None:
+        """Begin to wait; in the brokers' thread."""
+        for broker, hook in self._hooks:
+            broker._before_markers.append(hook)
+
+    def disarm(self) -> None:
+        """Stop waiting; in the brokers' thread."""
+        for broker, hook in self._hooks:
+            broker._before_markers.remove(hook)
+
+    @property
+    def has_stopped(self) -> bool:
+        """Whether the victim has ended, even if it runs again."""
+        victim = self.victim
+        return victim is not None and (not victim.running or victim.serve_clients().services is not self._incarnation)
+
+    async def _spring(self, broker: SimulatedBroker, transactional_id: str) -> None:
+        if self.victim is None and self.transactional_id in (None, transactional_id):
+            self.victim, self.transactional_id = broker, transactional_id
+            self._incarnation = broker.serve_clients().services
+            broker._scope.cancel()
+            await trio.sleep_forever()
