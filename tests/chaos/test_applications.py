@@ -25,13 +25,31 @@ def test_a_shipped_schedule_finds_a_flaw(tmp_path, flaw, schedule, kind, advice)
     assert any(each["kind"] == kind and advice in each["advice"] for each in found)
 
 
+@pytest.mark.parametrize(("flaw", "found"), [("abandons", {"left_open"}), ("commit-ahead", {"skipped"}), ("", set())])
+def test_a_flaw_of_a_transactional_application_is_found(tmp_path, flaw, found):
+    application = python_application("transactional", flaw)
+    assert kinds(findings(tmp_path, application, "--schedule", "transaction-failover", "--catch-up", 30)) == found
+
+
+@pytest.mark.parametrize(("flaw", "found"), [("gives-up", {"stalled"}), ("commit-ahead", {"skipped"}), ("", set())])
+def test_a_flaw_of_a_consumer_with_the_new_group_protocol_is_found(tmp_path, flaw, found):
+    options = ("--release", "4.1", "--schedule", "leader-changes", "--catch-up", 30)
+    result = findings(
+        tmp_path, python_application("confluent", flaw), *options, CONSUMER={"group.protocol": "consumer"}
+    )
+    assert kinds(result) == found
+    assert all(each["group"] == "billing" for each in result)
+
+
 @pytest.mark.parametrize(("flaw", "kind"), [("acks-1", "lost"), ("no-idempotence", "duplicated")])
 def test_five_seeds_find_a_flaw(tmp_path, flaw, kind):
     runs = (findings(tmp_path, python_application("confluent", flaw), "--seed", seed) for seed in range(1, 6))
     assert any(kind in kinds(each) for each in runs)
 
 
-@pytest.mark.parametrize("client", ["confluent", "kafka-python", pytest.param("java", marks=pytest.mark.oracle)])
+@pytest.mark.parametrize(
+    "client", ["confluent", "transactional", "kafka-python", pytest.param("java", marks=pytest.mark.oracle)]
+)
 def test_a_correct_application_has_no_finding_in_ten_seeds(tmp_path, client):
     application = java_application(tmp_path) if client == "java" else python_application(client)
     with ThreadPoolExecutor(AT_ONCE) as threads:

@@ -23,10 +23,10 @@ def releases(affected, fixed, *found):
     )
 
 
-def installed(directory, requirement):
+def installed(directory, *requirements):
     """Return a PYTHONPATH with one release of a client."""
     command = [sys.executable, "-m", "pip", "install", "--quiet", "--no-deps", "--no-compile", "--only-binary", ":all:"]
-    subprocess.run([*command, "--target", directory / "client", requirement], check=True)
+    subprocess.run([*command, "--target", directory / "client", *requirements], check=True)
     return str(directory / "client")
 
 
@@ -103,6 +103,24 @@ def test_librdkafka_4616_a_consumer_at_a_follower_asks_it_for_the_end_offset(tmp
         PYTHONPATH=installed(tmp_path, f"confluent-kafka=={release}"), CONSUMER={"client.rack": "b"},
     )  # fmt: skip
     assert kinds(found) == expected
+
+
+@pytest.mark.parametrize(("release", "expected"), [("0.12.0", True), ("0.13.0", False)])
+def test_aiokafka_1134_a_producer_keeps_asking_a_dead_transaction_coordinator(tmp_path, release, expected):
+    [run] = verdict_of(
+        tmp_path, python_application("aiokafka+confluent"), "--schedule", "transaction-failover", *PATIENCE,
+        PYTHONPATH=installed(tmp_path, f"aiokafka=={release}", "async-timeout"), PRODUCER={"transactional_id": "shop"},
+    )["runs"]  # fmt: skip
+    # The coordinator stays away for 15 s, and is replaced after 3 s. The affected release goes on once it is back.
+    assert (run["figures"]["longest_pause_s"] > 14) == expected
+
+
+@pytest.mark.parametrize(("client", "expected"), [("aiokafka", True), ("confluent", False)])
+def test_aiokafka_1080_a_client_lets_its_sasl_sessions_expire(tmp_path, client, expected):
+    options = ("--schedule", "expired-sessions", "--security", "sasl_plaintext", *PATIENCE)
+    path = installed(tmp_path, "aiokafka==0.15.0")
+    [run] = verdict_of(tmp_path, python_application(client), *options, PYTHONPATH=path)["runs"]
+    assert any("'shop' did not authenticate again" in each for each in run["notes"]) == expected
 
 
 @releases("1.11.0", "1.16.0", "crashed")
