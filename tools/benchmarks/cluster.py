@@ -10,6 +10,9 @@ processor time without clients. A further cluster is `pykraft.testing.cluster` i
 kfake: The same messages, and 500 writes of which each waits for its acknowledgement. franz-go's kfake does not
 replicate; it is built with Go. pykraft also does these writes beside idle partitions.
 
+coordinators: Beside Kafka 4.4.0, 1 000 transactions of one message, and 50 consumers (KIP-848) from their subscriptions
+until each has two of 100 partitions. One transaction and a group of one come first, to create the internal topics.
+
 size: The processor time for 10 000 partitions against that for 1 000, and the growth of VmRSS for 200 MB of messages.
 
 from-log: From the start of `pykraft cluster --from-log` with 30 brokers and 20 000 partitions to the first message.
@@ -26,11 +29,12 @@ import statistics
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager
 from functools import partial
 from itertools import product
 from pathlib import Path
+from types import MappingProxyType
 from typing import Final, NamedTuple
 
 from confluent_kafka import Consumer, Producer, TopicPartition
@@ -44,6 +48,7 @@ from pykraft.lab.errors import LabError
 from pykraft.log.meta_properties import MetaProperties, write_meta_properties
 from pykraft.testing import cluster
 from pykraft.testing.real_kafka import STARTED
+from tools.benchmarks import coordinators
 from tools.benchmarks.admin_cluster import HEAP_MB, JVM_OPTIONS
 from tools.benchmarks.cluster_sizes import costs, wait_for_rest
 from tools.benchmarks.compare import AS_INSTALLED, Figure, alternating_runs, parser, progress, report, work_folder
@@ -62,6 +67,7 @@ SETTLE_S: Final = 2.0
 FURTHER_CLUSTERS: Final = 5
 WRITES: Final = 500
 STORED_MB: Final = 200
+WITH_NEW_GROUPS: Final = "4.4.0"
 CLIENT: Final = {"retry.backoff.ms": 5, "reconnect.backoff.ms": 5, "log_level": 2}
 """Short backoffs, so that the time is the cluster's."""
 
@@ -91,10 +97,10 @@ def start_pykraft(*options: str) -> Iterator[Started]:
 
 
 @contextmanager
-def start_kafka(version: str) -> Iterator[Started]:
+def start_kafka(version: str, settings: Mapping[str, str] = MappingProxyType({})) -> Iterator[Started]:
     """Run Kafka's controller and brokers, all started at the same time."""
     cluster_id, options = new_cluster_id(), (*JVM_OPTIONS, *AS_INSTALLED)
-    extra = {"authorizer.class.name": None}
+    extra = {"authorizer.class.name": None, **settings}
     with work_folder() as folder, Lab(folder, version) as lab:
         for broker_id in BROKER_IDS:
             data = folder / f"broker-{broker_id}/data"
@@ -261,6 +267,26 @@ def beside_kfake(args: argparse.Namespace) -> list[Figure]:
     return [trip, single, *beside.values()]
 
 
+def with_coordinators(args: argparse.Namespace) -> list[Figure]:
+    """Measure the part `coordinators`."""
+    if args.only != "pykraft":
+        jars.ensure(WITH_NEW_GROUPS, progress)
+    members, settings = coordinators.MEMBERS, coordinators.SETTINGS
+    small = Figure(f"{coordinators.TRANSACTIONS} small transactions", "s", ratio_max=1)
+    group = Figure(f"a group of {members} members until it is stable", "s", ratio_max=1)
+    options = ["--release", WITH_NEW_GROUPS, *(f"--override={key}={value}" for key, value in settings.items())]
+    for run, impl in alternating_runs(args):
+        with start_pykraft(*options) if impl == "pykraft" else start_kafka(WITH_NEW_GROUPS, settings) as started:
+            client = {"bootstrap.servers": started.bootstrap_servers, **CLIENT}
+            first_message(started.bootstrap_servers)
+            small.values[impl].append(coordinators.transactions_s(client, TOPIC))
+            create_topics(started.bootstrap_servers, ["shared"], members * coordinators.PARTITIONS_PER_MEMBER)
+            coordinators.stable_group_s(client, "shared", "first", 1)
+            group.values[impl].append(coordinators.stable_group_s(client, "shared", "bench", members))
+        progress(f"run {run + 1} {impl:<8} {small.values[impl][-1]:8.3f} s  {group.values[impl][-1]:8.3f} s")
+    return [small, group]
+
+
 def by_size(args: argparse.Namespace) -> list[Figure]:
     """Measure the part `size`."""
     loads = ("creation", "a broker's return", "a Produce to all")
@@ -298,7 +324,14 @@ def from_log(args: argparse.Namespace) -> list[Figure]:
     return [elapsed, used]
 
 
-PARTS: Final = {"kafka": beside_kafka, "kfake": beside_kfake, "size": by_size, "from-log": from_log}
+PARTS: Final = {
+    "kafka": beside_kafka,
+    "kfake": beside_kfake,
+    "coordinators": with_coordinators,
+    "size": by_size,
+    "from-log": from_log,
+}
+WITH_KAFKA: Final = ("kafka", "coordinators")
 
 
 def main() -> int:
@@ -308,10 +341,10 @@ def main() -> int:
     options.add_argument("--messages", type=int, default=100_000, metavar="N", help="messages there and back (100000)")
     options.add_argument("--idle", type=float, default=10.0, metavar="S", help="seconds of idling to measure (10)")
     args = options.parse_args()
-    if args.only == "kafka" and set(args.part or ()) - {"kafka"}:
-        options.error("--only kafka: only the part kafka measures Kafka")
+    if args.only == "kafka" and set(args.part or ()) - {*WITH_KAFKA}:
+        options.error("--only kafka: only the parts kafka and coordinators measure Kafka")
     compileall.compile_dir(Path(pykraft.__file__).parent, quiet=1)
-    parts = args.part or (["kafka"] if args.only == "kafka" else PARTS)
+    parts = args.part or (WITH_KAFKA if args.only == "kafka" else PARTS)
     return report("pykraft cluster", [each for name in parts for each in PARTS[name](args)], as_json=args.json)
 
 
