@@ -21,7 +21,7 @@ SETTINGS: Final = {
     "transaction.state.log.replication.factor": "3",
     "transaction.state.log.min.isr": "2",
 }
-"""For both clusters. With Kafka's heartbeat interval of 5 s, a group's time would be a multiple of that on any broker."""
+"""For both clusters. With heartbeats every 5 s, as by default, a group takes a multiple of that on any broker."""
 TIMEOUT_S: Final = 120.0
 POLL_S: Final = 0.01
 
