@@ -116,10 +116,12 @@ class ClientQuotas:
 
 
 def _is_exempt(key: ApiKey, request: Any) -> bool:
-    """Return whether a request counts for no quota of request time: a follower's Fetch, SASL, or acks=0."""
+    """Return whether a request counts for no quota of request time: a follower's Fetch, markers, SASL, or acks=0."""
     if key is ApiKey.FETCH:
         return bool(request.replica_id >= 0 or request.replica_state.replica_id >= 0)
-    return key in (ApiKey.SASL_HANDSHAKE, ApiKey.SASL_AUTHENTICATE) or (key is ApiKey.PRODUCE and request.acks == 0)
+    if key is ApiKey.PRODUCE:
+        return bool(request.acks == 0)
+    return key in (ApiKey.WRITE_TXN_MARKERS, ApiKey.SASL_HANDSHAKE, ApiKey.SASL_AUTHENTICATE)
 
 
 @types.coroutine

@@ -200,3 +200,19 @@ def test_a_new_coordinator_sends_no_marker_before_the_decision_is_replicated():
         c.broker(1).resume_replication()
         producer.wait("CompleteCommit")
         assert (producer.end(), producer.offsets()) == (E.NONE, (2, 2))
+
+
+def test_a_producer_is_told_once_that_its_previous_transaction_still_ends(c, monkeypatch):
+    monkeypatch.setattr("pykraft.broker.transactions.previous_end.PREVIOUS_END_WAIT_S", DEADLINE_S)
+    producer = Producer(c)
+    producer.add()
+    markers = c.on("WriteTxnMarkers", topic=producer.topic, hold=True)
+    producer.end()
+    until(lambda: markers.held, "the marker", deadline_s=DEADLINE_S)
+    assert producer.add() == {producer.topic: E.CONCURRENT_TRANSACTIONS}
+    seen = c.on("AddPartitionsToTxn", change={"throttle_time_ms": 0})
+    with ThreadPoolExecutor(1) as pool:
+        added = pool.submit(producer.add)
+        until(lambda: seen.applied, "the request", deadline_s=DEADLINE_S)
+        markers.release()
+        assert added.result() == {producer.topic: E.NONE}
