@@ -43,7 +43,7 @@ def alter_partition_reassignments(
     A request may forbid changes of the replication factor (v1, KIP-860).
     Raises TooManyRecordsError.
     """
-    may_resize = request.allow_replication_factor_change
+    may_resize = request.allow_replication_factor_change or not request.topics  # Kafka then responds with the default.
 
     def validator(ctx: OperationContext) -> Callable[[tuple[str, ReassignablePartition]], Records]:
         builder = PartitionChangeBuilder(ctx)

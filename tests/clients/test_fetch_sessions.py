@@ -133,6 +133,11 @@ def test_a_session_ends_with_its_last_partition(session):
     assert session.id == 0
 
 
+def test_the_request_that_ends_a_session_gets_what_it_lists_and_forgets(session):
+    assert list(session.send({0: 0}, forget=[0, 1, 2])) == [0]
+    assert session.id == 0
+
+
 def test_an_error_is_repeated_until_it_is_gone(target, topic, session):
     for offsets in ({0: 5}, {}):
         assert {n: each.error_code for n, each in session.send(offsets).items()} == {0: ErrorCode.OFFSET_OUT_OF_RANGE}
@@ -224,13 +229,15 @@ def set_broker_config(target, broker_id, key, value):
     assert target.send(broker_id, request, 1).responses[0].error_code == 0
 
 
-@pytest.mark.parametrize(("side", "broker_id"), [("leader", 1), ("follower", 2)])
-def test_a_throttle_holds_back_a_new_replica_until_it_is_removed(target, side, broker_id):
+@pytest.mark.parametrize(("side", "broker_id", "batches"), [("leader", 1, 0), ("follower", 2, 1)])
+def test_a_throttle_holds_back_a_new_replica_until_it_is_removed(target, side, broker_id, batches):
+    """A leader also counts its empty responses, so it is above this rate before the first batch."""
     set_broker_config(target, broker_id, f"{side}.replication.throttled.rate", "1")
     topic = target.create_topic(assignment=[[1]], configs={f"{side}.replication.throttled.replicas": f"0:{broker_id}"})
     unthrottled = target.create_topic(assignment=[[1, 2]])
     for _ in range(3):
         produce(target, topic, batch(bytes(900_000)))
+        produce(target, unthrottled, batch(b"a"))
     moved = reassignments.ReassignableTopic(topic, [reassignments.ReassignablePartition(0, [1, 2])])
     assert (
         target.send(1, reassignments.AlterPartitionReassignmentsRequestData(60_000, topics=[moved]), 0).error_code == 0
@@ -239,9 +246,9 @@ def test_a_throttle_holds_back_a_new_replica_until_it_is_removed(target, side, b
     def copied():
         return fetch(target, topic, via=2).high_watermark
 
-    until(lambda: copied() > 0, "the first batch", deadline_s=DEADLINE_S)
+    until(lambda: copied() >= batches, "the new replica", deadline_s=DEADLINE_S)
     for _ in range(3):  # Each takes the follower another Fetch.
         assert produce(target, unthrottled, batch(b"a")).error_code == 0
-    assert copied() == 1
+    assert copied() == batches
     set_broker_config(target, broker_id, f"{side}.replication.throttled.rate", None)
     target.wait_partition(topic, lambda each: 2 in each.isr_nodes)

@@ -59,7 +59,10 @@ async def handle(context: ClientContext, request: AlterConfigsRequestData | Incr
                 valid.append(resource)
         except ApiError as error:
             results[key] = result(error.code, error.message, *key)
-    if valid:
+    if any(_operation(entry) not in OpType.__members__.values() for each in valid for entry in each.configs):
+        failure = ErrorCode.UNKNOWN_SERVER_ERROR, "As in Kafka, an unknown operation fails all forwarded resources."
+        results |= {key: result(*failure, *key) for key in keys if key not in results}
+    elif valid:
         forwarded = await context.forward(replace(request, resources=valid))
         await context.part(MetadataBarrier).wait()
         results |= {(each.resource_type, each.resource_name): each for each in forwarded.responses}
@@ -94,6 +97,9 @@ def _check_values(config: ControllerConfig, resource: Any) -> None:
         raise ApiError(ErrorCode.INVALID_REQUEST, f"Unknown resource type {kind}")
     if name:
         _check_own_id(config.node_id, name)
+    for entry in resource.configs:
+        if _operation(entry) not in OpType.__members__.values():
+            raise ApiError(ErrorCode.INVALID_REQUEST, f"Unknown operations type {_operation(entry)}")
     values = {entry.name: entry.value for entry in resource.configs if _operation(entry) == OpType.SET}
     problem = dynamic_config_problem(values, broker_definitions(config.release), per_broker=bool(name))
     if problem := problem or next(invalid_values(KafkaConfig.of(values), values, config.release), None):

@@ -53,6 +53,8 @@ async def handle(
         if not context.authorize(AclOperation.DESCRIBE, AclResourceType.TOPIC, name):
             response.topics += [Topic(ErrorCode.TOPIC_AUTHORIZATION_FAILED, name)] if wanted else []
             continue
+        if not name and cursor is None:
+            raise ApiError(ErrorCode.UNKNOWN_SERVER_ERROR, "As in Kafka, an empty topic name fails the whole request.")
         if not remaining:
             response.next_cursor = Cursor(name, 0)
             break

@@ -13,8 +13,9 @@ from operator import attrgetter
 from typing import Final, NamedTuple, TypeAlias
 
 from pykraft.broker.replication.partition import Presence
-from pykraft.broker.replication.partition_read import Fetcher, PartitionRead
+from pykraft.broker.replication.partition_read import Fetcher, PartitionRead, rejected
 from pykraft.broker.replication.replica_manager import ReplicaManager
+from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import fetch_response as m
 from pykraft.protocol.messages.fetch_request import FetchPartition, FetchRequestData, FetchTopic
 from pykraft.protocol.uuids import Uuid
@@ -23,6 +24,8 @@ _Key: TypeAlias = tuple[str, Uuid, int]
 Result: TypeAlias = tuple[PartitionRead, m.PartitionData]
 
 _LISTINGS_KEPT_MIN: Final = 100
+_EMPTY_RESPONSE_BYTES: Final = 16
+"""Kafka counts these against a leader's throttle with every response to a follower, so a rate of 1 stops all moves."""
 _POSITION: Final = attrgetter("position")
 
 
@@ -60,7 +63,9 @@ def fetch_response(session_id: int, results: Iterable[Result]) -> m.FetchRespons
     for read, result in results:
         if not topics or topics[-1].topic_id != read.topic_id or topics[-1].topic != read.topic:
             topics.append(m.FetchableTopicResponse(read.topic, read.topic_id))
-        topics[-1].partitions.append(result)
+        topics[-1].partitions.append(
+            rejected(result.partition_index, ErrorCode.UNSUPPORTED_COMPRESSION_TYPE) if read.is_refused else result
+        )
     return m.FetchResponseData(session_id=session_id, responses=topics)
 
 
@@ -173,6 +178,8 @@ class FetchSession:
     def note_sent(self, results: list[Result]) -> list[Result]:
         """Return the results with news. Those with records go to the end of the session, so that none starves."""
         fetcher, news = self.fetcher, []
+        if fetcher.follower_id >= 0:
+            self._replicas.leader_throttle.record(_EMPTY_RESPONSE_BYTES, self.presence.seen_s)
         for entry in results:
             read, result = entry
             if read.has_news(result):

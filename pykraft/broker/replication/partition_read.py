@@ -62,8 +62,8 @@ class PartitionRead:
     """
 
     __slots__ = (
-        "_on_change", "_preferred", "_presence", "_sent", "error", "name", "position", "replica", "topic", "topic_id",
-        "wanted",
+        "_on_change", "_preferred", "_presence", "_sent", "error", "is_refused", "name", "position", "replica", "topic",
+        "topic_id", "wanted",
     )  # fmt: skip
 
     def __init__(
@@ -78,6 +78,8 @@ class PartitionRead:
         self.topic_id, self.wanted = topic_id, wanted
         self.replica: SimulatedPartition | None = None
         self.error, self.position = _NO_ERROR, 0
+        self.is_refused = False
+        """Whether the response has UNSUPPORTED_COMPRESSION_TYPE in place of any result."""
         self._presence, self._on_change = presence, on_change
         self._preferred = -1
         self._sent: tuple[int, int] | None = None
@@ -100,8 +102,9 @@ class PartitionRead:
                 try:
                     self.name = replicas.topic_name(self.topic_id)
                 except ApiError:
-                    check(None, wanted.partition)  # An injected error also hits a topic whose id is unknown.
+                    self._check_deleted(replicas, check)
                     raise
+            self.is_refused = fetcher.version < _ZSTD_SINCE and self._is_refused_zstd(replicas)
             check(self.name, wanted.partition)
             replica = replicas.find(self.name, wanted.partition)
             if self.replica is not replica:
@@ -116,6 +119,20 @@ class PartitionRead:
         else:
             self.replica, self.error = replica, _NO_ERROR
             self.watch()
+
+    def _check_deleted(self, replicas: ReplicaManager, check: Callable[[str | None, int], None]) -> None:
+        """Raise ApiError if the session has known the topic: as in Kafka, it then goes by the name that it knew."""
+        check(self.name or None, self.wanted.partition)  # An injected error also hits a topic whose id is unknown.
+        if self.name:
+            replicas.find(self.name, self.wanted.partition)
+            raise ApiError(ErrorCode.INCONSISTENT_TOPIC_ID, f"The topic {self.name} has another id now.")
+
+    def _is_refused_zstd(self, replicas: ReplicaManager) -> bool:
+        try:
+            compression = replicas.find(self.name, self.wanted.partition).config.compression
+        except ApiError:
+            return False
+        return compression is Compression.ZSTD and replicas.release < (4, 0)
 
     def watch(self) -> None:
         """Report the replica's changes."""
@@ -169,8 +186,6 @@ class PartitionRead:
         replica, wanted, follower_id = self.replica, self.wanted, fetcher.follower_id
         if replica is None:
             return self._rejected(self.error, fetcher)
-        if fetcher.version < _ZSTD_SINCE and replica.config.compression is Compression.ZSTD:
-            return rejected(wanted.partition, ErrorCode.UNSUPPORTED_COMPRESSION_TYPE)
         try:
             divergence = self._divergence(replica, fetcher)
         except ApiError as error:

@@ -53,8 +53,10 @@ class FetchSessionCache:
             raise ApiError(ErrorCode.FETCH_SESSION_TOPIC_ID_ERROR, "A session has either topic names or topic ids.")
         session.epoch = next_epoch(session.epoch)
         session.update(request)
-        if not len(session):
+        if not len(session):  # As in Kafka, the request still gets the partitions that it both lists and forgets.
             self.remove(session)
+            session = FetchSession(self._replicas, fetcher)
+            session.update(request)
         return session
 
     def _add(self, session: FetchSession, client_id: str | None) -> None:

@@ -82,6 +82,8 @@ class ProducerStates:
                     if each.base_sequence == sequence and each.last_offset_delta == batch.last_offset_delta:
                         return each
                 expected = (known.last_sequence + 1) % _SEQUENCES
+            if known.epoch == -1:  # Kafka checks no sequence numbers after a batch without an epoch.
+                expected = sequence
         if (waiting := self._verifications.get(batch.producer_id)) is not None:
             is_first = waiting.bumps_epoch and not (known and known.batches)
             expected = 0 if is_first else waiting.sequence if sequence > waiting.sequence else expected

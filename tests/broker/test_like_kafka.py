@@ -1,0 +1,64 @@
+"""Odd responses of Kafka's brokers that generated requests have found; tests/wire compares them with a running one."""
+
+import pytest
+
+from pykraft.protocol.api import ApiKey as K
+from pykraft.protocol.errors import ErrorCode as E
+from tests.broker.serving import DEADLINE_S, serving
+from tests.clients.raw_records import batch, fetch, produce
+from tests.waiting import until
+from tests.wire.sides import message
+
+pytestmark = pytest.mark.integration
+
+
+@pytest.fixture(scope="module")
+def broker():
+    with serving() as started:
+        started.create_topic("t")
+        yield started
+
+
+def test_an_empty_name_fails_the_description_of_all_topics(broker):
+    request = message(K.DESCRIBE_TOPIC_PARTITIONS, topics=[{"name": "t"}, {"name": ""}])
+    assert [each.error_code for each in broker.send(1, request, 0).topics] == [E.UNKNOWN_SERVER_ERROR] * 2
+
+
+def test_an_unknown_operation_fails_all_forwarded_resources(broker):
+    change = {"name": "flush.ms", "value": "1"}
+    resources = [
+        {"resource_type": 2, "resource_name": name, "configs": [change | {"config_operation": operation}]}
+        for name, operation in (("t", 0), ("other", 9))
+    ]
+    results = broker.send(1, message(K.INCREMENTAL_ALTER_CONFIGS, resources=resources), 1).responses
+    assert [each.error_code for each in results] == [E.UNKNOWN_SERVER_ERROR] * 2
+
+
+def test_any_sequence_may_follow_a_batch_without_an_epoch(broker):
+    producers = (1, -1, 4), (1, -1, 0), (1, 0, 7), (1, 0, 0)
+    errors = [produce(broker, "t", batch(b"a", producer=each)).error_code for each in producers]
+    assert errors == [0, 0, 0, E.OUT_OF_ORDER_SEQUENCE_NUMBER]
+
+
+def test_a_session_knows_a_deleted_topic_by_its_name(broker):
+    broker.create_topic("gone")
+    wanted = [{"topic_id": broker.c.read(lambda image: image.topics_by_name["gone"].id), "partitions": [{}]}]
+
+    def error(**session):
+        response = broker.send(1, message(K.FETCH, topics=wanted, **session), 13)
+        return response.responses[0].partitions[0].error_code, response.session_id
+
+    _, session_id = error(session_epoch=0)
+    broker.c.delete_topic("gone")
+    until(lambda: error()[0] == E.UNKNOWN_TOPIC_ID, "the deletion", deadline_s=DEADLINE_S)
+    assert error(session_id=session_id, session_epoch=1)[0] == E.UNKNOWN_TOPIC_OR_PARTITION
+    broker.create_topic("gone")
+    assert error(session_id=session_id, session_epoch=2)[0] == E.INCONSISTENT_TOPIC_ID
+
+
+@pytest.mark.parametrize(("release", "errors"), [("3.9", [E.UNSUPPORTED_COMPRESSION_TYPE] * 2), ("4.0", [0, 1])])
+def test_only_kafka_3_refuses_zstd_to_old_consumers(release, errors):
+    with serving(release=release) as broker:
+        broker.create_topic("t", configs={"compression.type": "zstd"})
+        assert [fetch(broker, "t", offset, version=9).error_code for offset in (0, 5)] == errors
+        assert fetch(broker, "t", version=10).error_code == 0
