@@ -53,12 +53,26 @@ class Difference(NamedTuple):
         """Whether pykraft accepts what Kafka rejects."""
         if self.field.endswith("error_code"):
             return self.pykraft == "NONE"
+        if isinstance(self.kafka, list):  # An entry that pykraft lacks, or has a different number of times.
+            return _has_error(self.kafka) and not _has_error(self.pykraft)
         return not self.field and isinstance(self.kafka, str) and not isinstance(self.pykraft, str)
+
+    @property
+    def splits_states(self):
+        """Whether only one of the clusters may have made a change. No other response depends on a logger's level."""
+        is_of_loggers = self.api == "IncrementalAlterConfigs" and self.where.startswith("/8 ")
+        return not self.field or ("NONE" in (self.kafka, self.pykraft) and not is_of_loggers)
 
     def __str__(self):
         step = self.step and f"\n    {str(self.step.request)[:600]} {self.step.note}"
         found = f"Kafka {str(self.kafka)[:300]}, pykraft {str(self.pykraft)[:300]}"
         return f"{self.api} v{self.version} {self.field} at {self.where}: {found}{step or ''}"
+
+
+def _has_error(value):
+    if isinstance(value, dict):
+        return value.get("error_code", "NONE") != "NONE" or _has_error(list(value.values()))
+    return isinstance(value, list) and any(map(_has_error, value))
 
 
 class Replay:
@@ -88,9 +102,7 @@ class Replay:
                 own = self.normal(step, response, {value: name for name, value in self.ids.items()})
                 found = [Difference(api_name(key), step.version, *each, step) for each in _compare(kafkas, own, "", "")]
                 yield step, found
-                if key in self.change_state and any(
-                    "NONE" in (each.kafka, each.pykraft) or not each.field for each in found
-                ):
+                if key in self.change_state and any(each.splits_states for each in found):
                     return
         finally:
             end(self.side, self.episode.clean_up)
