@@ -32,6 +32,11 @@ OFFSETS_TOPIC_RECORDS: Final = tuple(
     for name in ("GroupMetadataKey", "GroupMetadataValue", "OffsetCommitKey", "OffsetCommitValue")
 )
 """The records of classic groups in __consumer_offsets. Later releases describe the same bytes in another way."""
+CONSUMER_GROUP_RECORDS: Final = tuple(
+    f"common/message/ConsumerGroup{name}"
+    for name in ("Metadata", "MemberMetadata", "TargetAssignment", "CurrentMemberAssignment", "RegularExpression")
+)
+"""The records of KIP-848 in __consumer_offsets that the newest release writes."""
 TRANSACTION_LOG_RECORDS: Final = ("common/message/TransactionLogKey.json", "common/message/TransactionLogValue.json")
 """The records of __transaction_state. Releases differ only in tagged fields, of which the newest has all."""
 # What a schema also says but the layout does not: documentation, hints for Kafka's Java generator, and what
@@ -80,6 +85,7 @@ def raw_schemas(release: str) -> Iterator[dict[str, Any]]:
         wanted["kafka-group-coordinator"] = OFFSETS_TOPIC_RECORDS
     if release == LATER[-1]:
         wanted["kafka-transaction-coordinator"] = TRANSACTION_LOG_RECORDS
+        wanted["kafka-group-coordinator"] = CONSUMER_GROUP_RECORDS
     for jar, prefixes in wanted.items():
         with zipfile.ZipFile(jars.cache_folder() / release / "libs" / f"{jar}-{release}.jar") as archive:
             for entry in sorted(archive.namelist()):

@@ -38,7 +38,7 @@ ASKED_FOR_ALL: Final = EVERY_RELEASE if NIGHTLY else ("3.4.1", "3.9.1")
 # Classes that came with 4.0 and later releases.
 NEWER: Final = frozenset({
     "AbortedTxn", "AlterShareGroupOffsetsRequestData", "AlterShareGroupOffsetsResponseData", "ClearElrRecord",
-    "ControlRecordTypeSchema",
+    "ConsumerGroupRegularExpressionKey", "ConsumerGroupRegularExpressionValue", "ControlRecordTypeSchema",
     "DeleteShareGroupOffsetsRequestData", "DeleteShareGroupOffsetsResponseData",
     "DescribeShareGroupOffsetsRequestData", "DescribeShareGroupOffsetsResponseData", "EndTxnMarker",
     "StreamsGroupDescribeRequestData", "StreamsGroupDescribeResponseData", "StreamsGroupHeartbeatRequestData",
@@ -48,8 +48,14 @@ NEWER: Final = frozenset({
 })  # fmt: skip
 # The records of __consumer_offsets are those of 3.9. The schemas of 4.0 and later number the versions anew.
 ONLY_BEFORE_4: Final = frozenset({"GroupMetadataKey", "GroupMetadataValue", "OffsetCommitKey", "OffsetCommitValue"})
-# The records of __transaction_state are those of the newest release. Earlier ones have fewer tagged fields.
-ONLY_IN_NEWEST: Final = frozenset({"TransactionLogValue"})
+# The records of __transaction_state and of KIP-848 are those of the newest release. Earlier ones have fewer tagged
+# fields, or number the versions of keys in another way.
+ONLY_IN_NEWEST: Final = frozenset({"TransactionLogValue"}) | {
+    f"ConsumerGroup{name}{part}"
+    for name in ("Metadata", "MemberMetadata", "TargetAssignmentMetadata", "TargetAssignmentMember",
+                 "CurrentMemberAssignment", "RegularExpression")
+    for part in ("Key", "Value")
+}  # fmt: skip
 # Classes with another layout in a release, and the difference: they are not compared with it.
 OTHER_LAYOUT: Final[dict[str, dict[str, str]]] = {
     "3.4.1": {
