@@ -465,6 +465,58 @@ class Release(NamedTuple):
         """The size of ISR that a broker requires for acks=all. Source: Partition.effectiveMinIsr."""
         return min(configured, replicas) if self.commits_only_with_min_isr else configured
 
+    # -- consumer groups of KIP-848: GroupMetadataManager.java, ConsumerGroup.java ------------------------------------
+
+    @property
+    def reassigns_when_racks_change(self) -> bool:
+        """Whether a group gets a new epoch when the racks of a subscribed partition change (KIP-1101)."""
+        return self >= (4, 1)
+
+    @property
+    def reassigns_after_a_dropped_pattern(self) -> bool:
+        """Whether a group gets a new epoch when a member gives up its regular expression."""
+        return self >= (4, 1)
+
+    @property
+    def counts_revocations_in_member_epochs(self) -> bool:
+        """Whether a member's epoch grows by one when it has given up partitions, and has to give up more."""
+        return self < (4, 2)
+
+    @property
+    def lets_fenced_members_rejoin(self) -> bool:
+        """Whether a known member may always join again with epoch 0."""
+        return self >= (4, 2)
+
+    @property
+    def revokes_topics_at_once(self) -> bool:
+        """Whether a member loses the topics that it unsubscribes from before the next target assignment."""
+        return self >= (4, 2)
+
+    @property
+    def keeps_classic_members_out(self) -> bool:
+        """Whether JoinGroup to a consumer group fails while group.consumer.migration.policy is disabled."""
+        return self >= (4, 2)
+
+    @property
+    def batches_assignments(self) -> bool:
+        """Whether the target assignment may lag behind the group epoch, and an empty one has epoch 1 (KIP-1263)."""
+        return self >= (4, 3)
+
+    @property
+    def has_assignment_epochs(self) -> bool:
+        """Whether a member may commit with any epoch since it got the partition (KIP-1251)."""
+        return self >= (4, 3)
+
+    @property
+    def readmits_static_members_to_full_groups(self) -> bool:
+        """Whether a static member can take its former place in a group that has its maximum size."""
+        return self >= (4, 3)
+
+    @property
+    def describes_partitions_being_revoked(self) -> bool:
+        """Whether a member's described assignment has the partitions that it has yet to give up."""
+        return self >= (4, 3)
+
     # -- the migration from ZooKeeper ----------------------------------------------------------------------------
 
     @property
