@@ -6,13 +6,19 @@ The caller passes the time with every event, carries out `take_effects()` after 
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from enum import Enum, StrEnum, auto
 from functools import partial
 from typing import Final, NamedTuple, TypeAlias
 
-from pykraft.broker.groups.members import Member, common_protocols, select_protocol, subscribed_topics
+from pykraft.broker.groups.members import (
+    CONSUMER_PROTOCOL_TYPE,
+    Member,
+    common_protocols,
+    select_protocol,
+    subscribed_topics,
+)
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages.group_metadata_value import GroupMetadataValue
@@ -128,6 +134,8 @@ def join_error(error: ErrorCode, member_id: str = "") -> JoinGroupResponseData:
 class Group:
     """The members of a group, and its rebalances."""
 
+    type = "classic"
+
     def __init__(self, group_id: str, settings: GroupSettings) -> None:
         self.id = group_id
         self.state = EMPTY
@@ -163,6 +171,38 @@ class Group:
         if len(group.members) > settings.max_size:
             group._rebalance(now_s)
         return group
+
+    @classmethod
+    def of_consumers(
+        cls, group_id: str, settings: GroupSettings, generation: int, members: Iterable[Member], now_s: float
+    ) -> Group:
+        """Return a stable group of the classic members that are left of a consumer group."""
+        group = cls(group_id, settings)
+        group.state, group.generation, group.protocol_type = STABLE, generation, CONSUMER_PROTOCOL_TYPE
+        for member in members:
+            group.members[member.id] = member
+            member.renew_session(now_s)
+        group.protocol, group.leader_id = select_protocol(group.members.values()), next(iter(group.members))
+        group.subscribed = subscribed_topics(group.members.values(), group.protocol)
+        return group
+
+    def to_record(self, assignments: Mapping[str, bytes] | None = None) -> GroupMetadataValue:
+        """Return the group as `__consumer_offsets` has it, with the members' assignments or with new ones."""
+        members = [
+            each.to_record(self.protocol or "", each.assignment if assignments is None else assignments.get(key, b""))
+            for key, each in self.members.items()
+        ]
+        return GroupMetadataValue(
+            self.protocol_type or "", self.generation, self.protocol, self.leader_id, members=members
+        )
+
+    @property
+    def state_name(self) -> str:
+        return self.state.value
+
+    @property
+    def is_empty(self) -> bool:
+        return self.state is EMPTY
 
     @property
     def deadline_s(self) -> float:
@@ -260,6 +300,10 @@ class Group:
         self._complete_join_if_all_joined(now_s)
         return ErrorCode.NONE
 
+    def leave_all(self, identities: Sequence[tuple[str, str | None]], now_s: float) -> list[ErrorCode]:
+        """Handle LeaveGroup, and return the error of each member id with its instance id."""
+        return [self.leave(*each, now_s) for each in identities]
+
     def force_rebalance(self, now_s: float) -> None:
         """Make the members join again, as if one had changed its subscription."""
         if self.members:
@@ -279,11 +323,11 @@ class Group:
             self._on_join_timeout(now_s)
         self._complete_join_if_all_joined(now_s)
 
-    def unload(self, now_s: float) -> None:
-        """Send the waiting members to the group's next coordinator."""
+    def unload(self, now_s: float, error: ErrorCode = ErrorCode.NOT_COORDINATOR) -> None:
+        """Send the waiting members to the group's next coordinator, or to the consumer group that replaces it."""
         for member in self.members.values():
-            self._end_join(member, join_error(ErrorCode.NOT_COORDINATOR, member.id))
-            self._end_sync(member, ErrorCode.NOT_COORDINATOR, now_s)
+            self._end_join(member, join_error(error, member.id))
+            self._end_sync(member, error, now_s)
 
     # -- checks --------------------------------------------------------------------------------------------------
 
@@ -359,8 +403,7 @@ class Group:
         self._swap(old, member, now_s)
         self._update(member, join)
         if self.state is STABLE and select_protocol(self.members.values()) == self.protocol:
-            assignments = {each.id: each.assignment for each in self.members.values()}
-            self._store(assignments, partial(self._on_static_stored, old, member, join.version, former_leader_id))
+            self._store(None, partial(self._on_static_stored, old, member, join.version, former_leader_id))
         else:
             self._rebalance(now_s)
 
@@ -513,9 +556,7 @@ class Group:
         member.sync_waiter = None
         member.renew_session(now_s)
 
-    def _store(self, assignments: Mapping[str, bytes], on_stored: Callable[[ErrorCode, float], None] | None) -> None:
-        members = [each.to_record(self.protocol or "", assignments.get(each.id, b"")) for each in self.members.values()]
-        value = GroupMetadataValue(
-            self.protocol_type or "", self.generation, self.protocol, self.leader_id, members=members
-        )
-        self._effects.append(Store(value, on_stored))
+    def _store(
+        self, assignments: Mapping[str, bytes] | None, on_stored: Callable[[ErrorCode, float], None] | None
+    ) -> None:
+        self._effects.append(Store(self.to_record(assignments), on_stored))

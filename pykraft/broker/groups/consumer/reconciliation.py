@@ -1,0 +1,54 @@
+"""One step of a member towards its share of the target assignment. Source: CurrentAssignmentBuilder.java.
+
+A member first gives up partitions, in its old epoch. It then gets the new epoch, and each new partition once no other
+member has it. So no partition ever has two owners. `owned` is what the member says it has, or None if it does not say.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Container, Mapping
+
+from msgspec.structs import replace
+
+from pykraft.broker.groups.consumer.state import MemberState, Ownership, State
+from pykraft.image.model import TopicPartition
+from pykraft.protocol.uuids import Uuid
+
+
+def _still_owns(owned: Collection[TopicPartition] | None, partitions: Mapping[TopicPartition, int]) -> bool:
+    return owned is None or any(each in partitions for each in owned)
+
+
+def can_advance(member: Ownership, assignment_epoch: int, owned: Collection[TopicPartition] | None) -> bool:
+    """Return whether a member is behind the target assignment, and has given up what it had to."""
+    if member.state is MemberState.UNREVOKED:
+        return not _still_owns(owned, member.revoking)
+    return not member.is_reconciled_to(assignment_epoch)
+
+
+def advance(
+    group: State, member: Ownership, share: Collection[TopicPartition], owned: Collection[TopicPartition] | None
+) -> Ownership:
+    """Return the next ownership of a member that `can_advance`."""
+    kept = {each: epoch for each, epoch in member.assigned.items() if each in share}
+    lost = {each: epoch for each, epoch in member.assigned.items() if each not in share}
+    if lost and _still_owns(owned, lost):
+        return Ownership(member.epoch, member.epoch, MemberState.UNREVOKED, kept, lost)
+    wanted = set(share).difference(kept)
+    gained = group.unowned(wanted) | wanted.intersection(member.revoking)
+    state = MemberState.STABLE if gained == wanted else MemberState.UNRELEASED
+    return Ownership(group.assignment_epoch, member.epoch, state, kept | dict.fromkeys(gained, group.assignment_epoch))
+
+
+def revoke_unsubscribed(
+    member: Ownership, topics: Container[Uuid], owned: Collection[TopicPartition] | None
+) -> Ownership:
+    """Take the partitions of all other topics from a member, without waiting for the next target assignment."""
+    lost = {each: epoch for each, epoch in member.assigned.items() if each.topic_id not in topics}
+    if not lost:
+        return member
+    kept = {each: epoch for each, epoch in member.assigned.items() if each not in lost}
+    revoking = {**member.revoking, **lost}
+    if _still_owns(owned, revoking):
+        return Ownership(member.epoch, member.epoch, MemberState.UNREVOKED, kept, revoking)
+    return replace(member, previous_epoch=member.epoch, assigned=kept)
