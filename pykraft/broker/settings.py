@@ -10,6 +10,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from pykraft.broker.consumer_group_settings import check_consumer_settings
 from pykraft.broker.registry import registry
 from pykraft.broker.state import BrokerState
 from pykraft.common.address import HostPort
@@ -127,6 +128,7 @@ def check_settings(properties: Mapping[str, str], release: Release = DEFAULT_REL
             raise ConfigError(f"{key!r} is not a setting that pykraft's brokers know: {hint}")
     for reason in invalid_values(config, config, release):
         raise ConfigError(reason)
+    check_consumer_settings(release, config)
     for key in _POSITIVE:
         if config.integer(key, 1) < 1:
             raise ConfigError(f"{config.shown(key)}: give at least 1")

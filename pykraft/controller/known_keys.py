@@ -10,6 +10,8 @@ from pykraft.config.providers import PROVIDERS
 from pykraft.controller.activation import FINALIZE_FORCE
 from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS, broker_config_synonyms
 from pykraft.controller.configs.controller_config import SETTINGS, ConfigError
+from pykraft.controller.configs.release_definitions import broker_definitions
+from pykraft.controller.releases import RELEASES
 from pykraft.security.support import ALL as SECURITY_SETTINGS
 
 KNOWN: Final = frozenset({*BROKER_CONFIGS, FINALIZE_FORCE, PROVIDERS, *SETTINGS, *SECURITY_SETTINGS})
@@ -24,6 +26,8 @@ def check_keys(keys: Iterable[str], *, others: Iterable[str] = (), separator: st
     for key in keys:
         dotted = key.replace(separator, ".")
         if not KNOWN.isdisjoint(broker_config_synonyms(dotted)) or dotted.startswith(f"{PROVIDERS}."):
+            continue
+        if dotted.startswith("group.consumer.") and dotted in broker_definitions(RELEASES[-1]):
             continue
         words = [*others, *(name.replace(".", separator) for name in KNOWN)]
         meant = nearest(key, words)

@@ -11,7 +11,7 @@ from pykraft.image.model import TopicPartition
 from pykraft.testing.cluster_layout import BrokerPlace
 
 if TYPE_CHECKING:
-    from pykraft.broker.groups.group import Group
+    from pykraft.broker.groups.shard import AnyGroup
     from pykraft.broker.network.connection import Observer
     from pykraft.broker.network.listener import BrokerListener
     from pykraft.broker.replication.partition import SimulatedPartition
@@ -83,7 +83,7 @@ class ClusterBrokers:
         keys = dict.fromkeys(key for broker in self for key in _replicas(broker))
         return {key: leader for key in keys if (leader := self.leader_of(key)) is not None}
 
-    def groups(self) -> list[tuple[Group, Mapping[tuple[str, int], OffsetCommitValue]]]:
+    def groups(self) -> list[tuple[AnyGroup, Mapping[tuple[str, int], OffsetCommitValue]]]:
         """Return the consumer groups of all running coordinators, each with its committed offsets."""
         from pykraft.broker.groups.coordinator import GroupCoordinator
 

@@ -37,7 +37,7 @@ def clients_view(
     rows = {each.key: _partition(each, leader, n < LATEST_RECORDS_MAX) for n, (each, leader) in enumerate(fullest)}
     groups = [
         GroupView(
-            group.id, group.state.value, sorted(each.client_id for each in group.members.values()),
+            group.id, group.state_name, sorted(each.client_id for each in group.members.values()),
             {f"{t}-{n}": max(0, ends[t, n] - each.offset) for (t, n), each in offsets.items() if (t, n) in ends},
         )
         for group, offsets in sorted(brokers.groups(), key=lambda each: each[0].id)[:ROWS_MAX]

@@ -32,8 +32,10 @@ class Consumer:
         self.values, self.partitions = [], set()
         self._kind, self._topic, self._calls, self._is_closed = kind, topic, queue.SimpleQueue(), False
         if kind == "confluent":
-            conf = {"group.id": group, "enable.auto.commit": False, "heartbeat.interval.ms": HEARTBEAT_MS}
-            conf |= {"session.timeout.ms": SESSION_MS} | {key.replace("_", "."): confluent[key] for key in confluent}
+            conf = {"group.id": group, "enable.auto.commit": False}
+            if confluent.get("group_protocol") != "consumer":
+                conf |= {"heartbeat.interval.ms": HEARTBEAT_MS, "session.timeout.ms": SESSION_MS}
+            conf |= {key.replace("_", "."): confluent[key] for key in confluent}
             self._client = clients.confluent_consumer(
                 conf | ({"group.instance.id": instance_id} if instance_id else {})
             )

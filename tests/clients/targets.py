@@ -216,13 +216,14 @@ def kafka_target(directory, settings, *, has_relays):
     extra = {"allow.everyone.if.no.acl.found": None} | {
         key: None if value is None else _text(value) for key, value in settings.items()
     }
+    version = extra.pop("release", KAFKA_VERSION)
     cluster_id, paused, cut = new_cluster_id(), set(), set()
     with ExitStack() as stack:
         port = free_port()
         address = stack.enter_context(relay(port, cut)) if has_relays else f"{HOST}:{port}"
         voters = f"{CONTROLLER_ID}@{address}"
         listeners = {each: _replication_listener(stack, paused) if has_relays else {} for each in RACKS}
-        lab = stack.enter_context(Lab(directory, KAFKA_VERSION))
+        lab = stack.enter_context(Lab(directory, version))
         advertised = {"advertised.listeners": f"CONTROLLER://{address}"} if has_relays else {}
         lab.kraft_controller(CONTROLLER_ID, cluster_id, voters=voters, port=port, extra=extra | advertised, wait=False)
         brokers = {}

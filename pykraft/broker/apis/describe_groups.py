@@ -1,6 +1,6 @@
 """DescribeGroups (15): a group's state and members; their assignments only while it is stable.
 
-A group that does not exist is Dead, and from version 6 also has an error. Needs DESCRIBE on the group.
+A group that is unknown or not classic is Dead, and from version 6 also has an error. Needs DESCRIBE on the group.
 """
 
 from __future__ import annotations
@@ -49,11 +49,12 @@ def _find(context: ClientContext, group_id: str) -> DescribedGroup:
         shard = authorized_shard(context, AclOperation.DESCRIBE, group_id, needs_id=False)
     except ApiError as error:
         return DescribedGroup(error.code, group_id=group_id)
-    if shard.has_group(group_id):
-        return _describe(shard.group(group_id))
+    if isinstance(group := shard.group(group_id), Group) and shard.has_group(group_id):
+        return _describe(group)
     dead = DescribedGroup(group_id=group_id, group_state="Dead")
     if context.api_version >= NOT_FOUND_SINCE:
-        dead.error_code, dead.error_message = ErrorCode.GROUP_ID_NOT_FOUND, f"Group {group_id} not found."
+        reason = "not found" if isinstance(group, Group) else "is not a classic group"
+        dead.error_code, dead.error_message = ErrorCode.GROUP_ID_NOT_FOUND, f"Group {group_id} {reason}."
     return dead
 
 

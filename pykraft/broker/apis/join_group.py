@@ -9,6 +9,7 @@ from pykraft.broker.context import ClientContext
 from pykraft.broker.groups.coordinator import GroupCoordinator, authorize_group
 from pykraft.broker.groups.group import Group, Join, join_error
 from pykraft.broker.groups.injected import raise_injected
+from pykraft.broker.groups.shard import AnyGroup
 from pykraft.broker.registry import handles
 from pykraft.broker.settings import number
 from pykraft.controller.authorizer import AclOperation
@@ -53,14 +54,18 @@ async def handle(context: ClientContext, request: JoinGroupRequestData) -> JoinG
     except ApiError as error:
         return _for_version(join_error(error.code, "" if is_new else request.member_id), context.api_version)
     _check_session_timeout(context, request)
-    if request.member_id and not shard.has_group(request.group_id):
-        raise ApiError(ErrorCode.UNKNOWN_MEMBER_ID, "The group does not exist.")
-    shard.create(request.group_id)
+    found = shard.group(request.group_id)
+    if request.member_id and not (shard.has_group(found.id) if isinstance(found, Group) else found.members):
+        raise ApiError(ErrorCode.UNKNOWN_MEMBER_ID, "The classic group does not exist.")
     client, version = context.requester, context.api_version
 
-    def join(group: Group, waiter: object, now_s: float) -> None:
+    def join(group: AnyGroup, waiter: object, now_s: float) -> None:
         group.join(
             Join(request, version, client.client_id or "", f"/{client.client_host}", str(uuid4()), waiter), now_s
         )
 
-    return _for_version(await shard.respond(request.group_id, join), version)
+    try:
+        shard.create_classic(request.group_id)
+        return _for_version(await shard.respond(request.group_id, join), version)
+    except ApiError as error:  # Of a consumer group.
+        return _for_version(join_error(error.code), version)

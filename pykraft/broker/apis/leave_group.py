@@ -6,6 +6,7 @@ from typing import Final
 
 from pykraft.broker.context import ClientContext
 from pykraft.broker.groups.coordinator import authorized_shard
+from pykraft.broker.groups.group import Group
 from pykraft.broker.registry import handles
 from pykraft.controller.authorizer import AclOperation
 from pykraft.protocol.api import ApiKey
@@ -17,8 +18,15 @@ BATCHES_SINCE: Final = 3
 
 @handles(ApiKey.LEAVE_GROUP)
 async def handle(context: ClientContext, request: LeaveGroupRequestData) -> LeaveGroupResponseData:
-    with authorized_shard(context, AclOperation.READ, request.group_id).changing(request.group_id) as (group, now_s):
-        if context.api_version < BATCHES_SINCE:
-            return LeaveGroupResponseData(error_code=group.leave(request.member_id, None, now_s))
-        identities = [(member.member_id, member.group_instance_id) for member in request.members]
-        return LeaveGroupResponseData(members=[MemberResponse(*each, group.leave(*each, now_s)) for each in identities])
+    shard = authorized_shard(context, AclOperation.READ, request.group_id)
+    is_batch = context.api_version >= BATCHES_SINCE
+    named = [(member.member_id, member.group_instance_id) for member in request.members]
+    with shard.changing(request.group_id) as (group, now_s):
+        errors = group.leave_all(named if is_batch else [(request.member_id, None)], now_s)
+    if not isinstance(group, Group):
+        await shard.wait_stored()
+    if not is_batch:
+        return LeaveGroupResponseData(error_code=errors[0])
+    return LeaveGroupResponseData(
+        members=[MemberResponse(*each, error) for each, error in zip(named, errors, strict=True)]
+    )

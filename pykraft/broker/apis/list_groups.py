@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Final
-
 from pykraft.broker.context import ClientContext
 from pykraft.broker.groups.coordinator import GroupCoordinator
 from pykraft.broker.registry import handles
@@ -12,20 +10,18 @@ from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages.list_groups_request import ListGroupsRequestData
 from pykraft.protocol.messages.list_groups_response import ListedGroup, ListGroupsResponseData
 
-GROUP_TYPE: Final = "classic"
-
 
 @handles(ApiKey.LIST_GROUPS)
 async def handle(context: ClientContext, request: ListGroupsRequestData) -> ListGroupsResponseData:
-    states, types = (
-        {each.strip().lower() for each in names} for names in (request.states_filter, request.types_filter)
-    )
+    trims = context.services.config.release.has_new_group_coordinator
+    states = {(each.strip() if trims else each).lower() for each in request.states_filter}
+    types = {each.lower() for each in request.types_filter}
     sees_all = context.may_on_cluster(AclOperation.DESCRIBE)
     groups = [
-        ListedGroup(group.id, group.protocol_type or "", group.state.value, GROUP_TYPE)
+        ListedGroup(group.id, group.protocol_type or "", group.state_name, group.type)
         for group in context.part(GroupCoordinator).groups()
-        if (not states or group.state.lower() in states)
-        and (not types or GROUP_TYPE in types)
+        if (not states or group.state_name.lower() in states)
+        and (not types or group.type in types)
         and (sees_all or context.authorize(AclOperation.DESCRIBE, AclResourceType.GROUP, group.id))
     ]
     return ListGroupsResponseData(groups=groups)

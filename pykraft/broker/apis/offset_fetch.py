@@ -11,6 +11,7 @@ from typing import Final
 
 from pykraft.broker.context import ClientContext
 from pykraft.broker.groups.coordinator import authorized_shard
+from pykraft.broker.groups.group import Group
 from pykraft.broker.groups.offsets import PartitionName
 from pykraft.broker.groups.topics import topic_error, topic_name
 from pykraft.broker.registry import handles
@@ -88,6 +89,10 @@ async def _fetch(
 ) -> r.OffsetFetchResponseGroup:
     try:
         shard = authorized_shard(context, AclOperation.DESCRIBE, group.group_id, needs_id=False)
+        if not isinstance(found := shard.group(group.group_id), Group) and (
+            stale := found.check_fetch(group.member_id, group.member_epoch)
+        ):
+            return _failed(context, group, stale)
         unstable = await shard.unstable(group.group_id) if require_stable else set()
     except ApiError as failure:
         return _failed(context, group, failure.code)

@@ -7,6 +7,7 @@ from typing import Any, Final, NamedTuple
 
 from pykraft.broker.context import ClientContext
 from pykraft.broker.groups.coordinator import GroupCoordinator
+from pykraft.broker.groups.group import Group
 from pykraft.broker.groups.offsets import PartitionName
 from pykraft.broker.groups.shard import Shard
 from pykraft.broker.groups.topics import partition_error, topic_name
@@ -27,7 +28,7 @@ class Transaction(NamedTuple):
 
 
 class Committer(NamedTuple):
-    """Who commits. A request with `new_errors` can get GROUP_ID_NOT_FOUND from the coordinator of Kafka 4."""
+    """Who commits. A request with `new_errors` can get GROUP_ID_NOT_FOUND and STALE_MEMBER_EPOCH from Kafka 4."""
 
     generation: int
     new_errors: bool
@@ -67,7 +68,7 @@ async def _commit(
             if not config.release.has_new_group_coordinator:
                 shard.create(request.group_id)
             await transaction.verify(shard)
-        if error := _member_error(context, shard, request, committer):
+        if error := _member_error(context, shard, request, committer, entries):
             return [error] * len(entries)
         limit = number(config, METADATA_BYTES)
         errors = [
@@ -80,13 +81,31 @@ async def _commit(
     return errors
 
 
-def _member_error(context: ClientContext, shard: Shard, request: Any, committer: Committer) -> ErrorCode:
+def _member_error(
+    context: ClientContext,
+    shard: Shard,
+    request: Any,
+    committer: Committer,
+    entries: list[tuple[PartitionName, OffsetCommitValue]],
+) -> ErrorCode:
     if committer.generation >= 0 and not shard.has_group(request.group_id):
         says_so = committer.new_errors and context.services.config.release.has_new_group_coordinator
         return ErrorCode.GROUP_ID_NOT_FOUND if says_so else ErrorCode.ILLEGAL_GENERATION
     shard.create(request.group_id)
     member = request.member_id, request.group_instance_id, committer.generation
     with shard.changing(request.group_id) as (group, now_s):
+        if isinstance(group, Group):
+            return (
+                group.check_transactional_commit(*member)
+                if committer.transaction
+                else group.check_commit(*member, now_s)
+            )
+        names = [name for name, _ in entries]
+        if committer.transaction is None:
+            return group.check_commit(request.member_id, committer.generation, names, is_old=not committer.new_errors)
+        error = group.check_transactional_commit(*member, names)
         return (
-            group.check_transactional_commit(*member) if committer.transaction else group.check_commit(*member, now_s)
+            ErrorCode.ILLEGAL_GENERATION
+            if error is ErrorCode.STALE_MEMBER_EPOCH and not committer.new_errors
+            else error
         )

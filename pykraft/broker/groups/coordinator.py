@@ -6,9 +6,8 @@ from functools import partial
 
 from pykraft.broker.context import BrokerServices, ClientContext
 from pykraft.broker.coordinator.runtime import CoordinatorRuntime
-from pykraft.broker.groups.group import Group
 from pykraft.broker.groups.offsets_topic import OFFSETS_TOPIC
-from pykraft.broker.groups.shard import SETTINGS, Shard
+from pykraft.broker.groups.shard import SETTINGS, AnyGroup, Shard
 from pykraft.broker.registry import part
 from pykraft.controller.authorizer import AclOperation, AclResourceType
 from pykraft.controller.errors import ApiError, default_error
@@ -29,7 +28,7 @@ class GroupCoordinator:
         """Return the shard that has a group, whether the group exists or not. Raises ApiError NOT_COORDINATOR."""
         return self._shards.shard(group_id)
 
-    def groups(self) -> list[Group]:
+    def groups(self) -> list[AnyGroup]:
         """Return the groups that this broker coordinates."""
         return [group for shard in self._shards for group in shard.groups()]
 
@@ -39,9 +38,14 @@ class GroupCoordinator:
             shard.expire_offsets(now_ms)
 
     def _on_metadata(self, image: MetadataImage, delta: MetadataDelta | None) -> None:
+        changed = None if delta is None else {each.name for each in delta.topics.values()}
+        for shard in self._shards if changed or delta is None else ():
+            shard.on_topics_changed(changed)
         removed = set() if delta is None else {each.name for each in delta.topics.values() if each.removed is not None}
         for shard in self._shards if removed or delta is None else ():
-            shard.delete_topics(lambda name: name in removed or name not in image.topics_by_name)
+            shard.delete_topics(
+                lambda name: name in removed or name not in image.topics_by_name, is_certain=bool(removed)
+            )
 
 
 def authorized_shard(context: ClientContext, operation: AclOperation, group_id: str, *, needs_id: bool = True) -> Shard:

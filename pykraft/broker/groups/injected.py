@@ -14,7 +14,8 @@ from pykraft.protocol.errors import ErrorCode
 def raise_injected(context: ClientContext, request: Any) -> None:
     """Raise the injected ApiError of a member's whole request, if there is one.
 
-    Before that, UNKNOWN_MEMBER_ID removes the member, and REBALANCE_IN_PROGRESS begins a rebalance.
+    Before that, UNKNOWN_MEMBER_ID and FENCED_MEMBER_EPOCH remove the member, so that it can join again, and
+    REBALANCE_IN_PROGRESS begins a rebalance.
     """
     injected = context.injected
     if injected is None or injected.topic is not None:
@@ -22,8 +23,8 @@ def raise_injected(context: ClientContext, request: Any) -> None:
     with suppress(ApiError):  # NOT_COORDINATOR: this broker has no group to change.
         shard = context.part(GroupCoordinator).shard(request.group_id)
         with shard.changing(request.group_id) as (group, now_s):
-            if injected.code is ErrorCode.UNKNOWN_MEMBER_ID and request.member_id:
-                group.leave(request.member_id, request.group_instance_id, now_s)
+            if injected.code in (ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.FENCED_MEMBER_EPOCH) and request.member_id:
+                group.leave_all([(request.member_id, getattr(request, "group_instance_id", None))], now_s)
             elif injected.code is ErrorCode.REBALANCE_IN_PROGRESS:
                 group.force_rebalance(now_s)
     raise injected.as_error()

@@ -55,6 +55,11 @@ def _encode(message: Message | None) -> bytes | None:
     return encode_versioned(message, _VERSIONS[type(message)])
 
 
+def is_of_consumer_group(key: bytes) -> bool:
+    """Return whether a record is one of KIP-848, which `consumer.records` decodes."""
+    return version_of(key) > _VERSIONS[GroupMetadataKey]
+
+
 def decode_record(key: bytes, value: bytes | None) -> Record:
     """Return a record that `encode_record` has encoded; clients cannot write to the topic."""
     if version_of(key) == _VERSIONS[GroupMetadataKey]:

@@ -22,11 +22,12 @@ _WHILE_LOADING: Final = {
     ApiKey.SYNC_GROUP: ErrorCode.REBALANCE_IN_PROGRESS,
     **dict.fromkeys(
         (ApiKey.JOIN_GROUP, ApiKey.LEAVE_GROUP, ApiKey.OFFSET_COMMIT, ApiKey.OFFSET_FETCH, ApiKey.OFFSET_DELETE,
-         ApiKey.DESCRIBE_GROUPS, ApiKey.DELETE_GROUPS, ApiKey.TXN_OFFSET_COMMIT),
+         ApiKey.DESCRIBE_GROUPS, ApiKey.DELETE_GROUPS, ApiKey.TXN_OFFSET_COMMIT, ApiKey.CONSUMER_GROUP_HEARTBEAT,
+         ApiKey.CONSUMER_GROUP_DESCRIBE),
         ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
     ),
 }  # fmt: skip
-"""The errors of a coordinator that loads a group's partition. Heartbeats succeed. Source: GroupCoordinator.scala."""
+"""The errors of a coordinator that loads a group's partition. A classic Heartbeat succeeds, as in Kafka."""
 
 
 def follower_of(client_id: str | None) -> int | None:
@@ -99,7 +100,9 @@ class ListenerFaults:
         from pykraft.broker.groups.offsets_topic import OFFSETS_TOPIC  # Only with groups.
 
         topic = self._broker.metadata_log.image.topics_by_name.get(OFFSETS_TOPIC)
-        named = getattr(request, "groups", None) or getattr(request, "groups_names", None)
+        named = next(
+            filter(None, (getattr(request, each, None) for each in ("groups", "groups_names", "group_ids"))), None
+        )
         for group in named or [getattr(request, "group_id", "")]:
             if topic is not None:
                 index = partition_for(getattr(group, "group_id", group), len(topic.partitions))
