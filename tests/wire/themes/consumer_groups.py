@@ -1,0 +1,440 @@
+"""Consumer groups of KIP-848: members of both protocols that follow the rules or nearly so, while their topics change.
+
+Each request that may change a group is followed by its description. No timeout ends during an episode.
+"""
+
+from collections import defaultdict
+from functools import partial
+from unittest.mock import patch
+
+from pykraft.broker.coordinator.records import partition_for
+from pykraft.broker.groups.consumer.assignors import ASSIGNORS
+from pykraft.controller.releases import Release
+from pykraft.image.model import TopicPartition
+from pykraft.protocol.api import ApiKey
+from pykraft.protocol.errors import error_name
+from pykraft.protocol.layout import layout
+from pykraft.protocol.message import AnyStruct
+from pykraft.protocol.messages import consumer_protocol_assignment as assigned
+from pykraft.protocol.messages import consumer_protocol_subscription as subscribed
+from tests.waiting import until
+from tests.wire.comparison import Replay
+from tests.wire.episodes import Recorder
+from tests.wire.requests import TIMEOUT_MS
+from tests.wire.sides import DEADLINE_S, message
+from tests.wire.themes import Theme
+
+K = ApiKey
+LENGTH = 150
+STATE = "the state"
+"""The note of the descriptions that follow the changes."""
+ACTIONS = {
+    "join": 14, "follow": 36, "resubscribe": 7, "err": 7, "leave": 6, "classic_join": 12, "classic_act": 12,
+    "commit": 8, "fetch": 3, "administer": 5, "change_topics": 3, "configure": 1, "deny": 1,
+}  # fmt: skip
+MEMBER_ID_REQUIRED = 79
+
+
+def settings(release):
+    """One release has each policy of migration that is not the default."""
+    known = {
+        "group.max.size": "3",
+        "group.consumer.max.size": "4",
+        "group.consumer.session.timeout.ms": str(TIMEOUT_MS),
+        "group.consumer.max.session.timeout.ms": str(TIMEOUT_MS),
+        "group.consumer.migration.policy": {"4.1.2": "upgrade", "4.2.2": "downgrade"}.get(release, "bidirectional"),
+    }
+    if Release.from_text(release) >= (4, 3):
+        known["group.consumer.assignment.interval.ms"] = "0"
+        known["group.consumer.max.assignment.interval.ms"] = str(TIMEOUT_MS)
+    return known
+
+
+def _partitions(assignment):
+    return [{"topic_id": each.topic_id, "partitions": list(each.partitions)} for each in assignment.topic_partitions]
+
+
+def _versioned(embedded, version):
+    return version.to_bytes(2) + embedded.encode(min(version, 3))
+
+
+class ConsumerGroupRecorder(Recorder):
+    """Odd seeds have regular expressions. Kafka resolves those at most every 10 s, so a group has one at a time, and
+    these episodes create no topics."""
+
+    apis = frozenset({
+        K.CONSUMER_GROUP_HEARTBEAT, K.CONSUMER_GROUP_DESCRIBE, K.JOIN_GROUP, K.SYNC_GROUP, K.HEARTBEAT, K.LEAVE_GROUP,
+        K.OFFSET_COMMIT, K.OFFSET_FETCH, K.OFFSET_DELETE, K.DESCRIBE_GROUPS, K.LIST_GROUPS, K.DELETE_GROUPS,
+    })  # fmt: skip
+
+    def __init__(self, kafka, served, seed):
+        super().__init__(kafka, served, seed)
+        self.has_patterns, self.pick, self.numbers = seed % 2, self.make.pick, iter(range(10**6))
+        names = [f"{self.make.prefix}group-{each}" for each in range(8)]
+        self.groups = [each for each in names if partition_for(each, 4) != 3][:2]
+        self.wrong_groups = ["", " ", next(each for each in names if partition_for(each, 4) == 3), names[0] + "-absent"]
+        self.described, self.told = dict.fromkeys(self.groups), defaultdict(list)
+        self.assignors = {}
+        self.sizes = {self.make.prefix + each: 3 for each in ("plain", "strict", "stamped", "packed")}
+
+    def generate(self):
+        for action in self.rng.choices(list(ACTIONS), list(ACTIONS.values()), k=LENGTH):
+            self.group = self.pick(self.groups[:1], self.groups[1], rate=0.25)
+            before = len(self.steps)
+            getattr(self, action)()
+            if len(self.steps) > before and action not in ("fetch", "change_topics", "configure"):
+                self.describe()
+
+    def ask(self, key, version=None, **fields):
+        """Send a request in any version, or the given one, without the fields that this version lacks."""
+        version = self.rng.choice(self.versions[key]) if version is None else version
+        has = {each.attr for each in layout(type(message(key))) if version in each.versions}
+        return self.send(message(key, **{name: value for name, value in fields.items() if name in has}), version)
+
+    def describe(self):
+        self.make.notes = [STATE]
+        [group] = self.ask(K.CONSUMER_GROUP_DESCRIBE, 1, group_ids=[self.group]).groups
+        self.make.notes, self.described[self.group] = [], None if group.error_code else group
+
+    def members(self, kind=None):
+        """Return the members of a consumer group, or its classic (0) or other (1) ones, oldest first."""
+        members = getattr(self.described[self.group], "members", [])
+        for each in members:
+            self.seen.setdefault(each.member_id, len(self.seen))
+        return sorted(
+            (each for each in members if kind in (None, each.member_type)), key=lambda m: self.seen[m.member_id]
+        )
+
+    def topics(self):
+        usual = [
+            ["plain"],
+            ["plain", "strict"],
+            ["plain", "strict"],
+            ["strict", "packed", "stamped"],
+            ["plain", "spare"],
+        ]
+        return [self.make.prefix + each for each in self.pick(usual, [], ["absent"], ["plain", "plain"])]
+
+    def assignor(self):
+        """The members of a group agree, because Kafka breaks a tie by the order in a hash table."""
+        return self.assignors.setdefault(self.group, self.rng.choice(["range", "range", "uniform"]))
+
+    def subscription(self):
+        if not self.has_patterns or self.rng.random() < 0.4:
+            return {"subscribed_topic_names": self.topics(), "subscribed_topic_regex": self.pick([None, None, ""])}
+        in_use = [each.subscribed_topic_regex for each in self.members() if each.subscribed_topic_regex]
+        patterns = [
+            self.make.prefix + each for each in (".*", "st.*", "(?i)STAMPED|plain", r"\pL{7}", "[[:alpha:]]+ed")
+        ]
+        pattern = self.pick(in_use or patterns, "(", "a{1001}", r"(a)\1", "(?=a)", "[z-a]")
+        return {
+            "subscribed_topic_regex": pattern,
+            "subscribed_topic_names": self.pick([None, []], self.topics(), rate=0.3),
+        }
+
+    # -- the consumer protocol -----------------------------------------------------------------------------------
+
+    def heartbeat(self, version=None, **fields):
+        pattern = fields.get("subscribed_topic_regex")
+        is_new = pattern and all(each.subscribed_topic_regex != pattern for each in self.members())
+        response = self.ask(K.CONSUMER_GROUP_HEARTBEAT, 1 if pattern else version, **{"group_id": self.group} | fields)
+        if response.assignment is not None:
+            self.told[response.member_id].append(_partitions(response.assignment))
+        if is_new and not response.error_code and response.member_epoch >= 0:
+            request = message(K.CONSUMER_GROUP_DESCRIBE, group_ids=[self.group])
+            until(
+                lambda: self.kafka.exchange(request, 1).groups[0].group_state == "Assigning",
+                "the topics of a pattern", deadline_s=DEADLINE_S, poll_s=0.002,
+            )  # fmt: skip
+
+    def joining(self):
+        """Return the fields of a new member's first heartbeat."""
+        return self.subscription() | {
+            "member_id": self.pick([f"m{next(self.numbers)}"], ""),
+            "instance_id": self.pick([None, None, None, "i1", "i2"]),
+            "rack_id": self.pick([None], "a", "b"),
+            "rebalance_timeout_ms": TIMEOUT_MS,
+            "server_assignor": self.pick([None], self.assignor(), rate=0.4),
+            "topic_partitions": [],
+        }
+
+    def acting(self, member):
+        """Return the fields of a member's heartbeat, which has taken what it was told, or not yet."""
+        told = self.told[member.member_id] or [[]]
+        return {
+            "member_id": member.member_id,
+            "member_epoch": member.member_epoch,
+            "instance_id": self.pick([member.instance_id], None, rate=0.3),
+            "topic_partitions": self.pick([told[-1]], None, told[-2:][0], rate=0.3),
+        }
+
+    def join(self):
+        fields = self.joining()
+        if self.members() and self.rng.random() < 0.25:
+            member = self.rng.choice(self.members())
+            fields |= {"member_id": member.member_id, "instance_id": member.instance_id}
+        self.heartbeat(**fields)
+
+    def follow(self, **changed):
+        if not (members := [each for each in self.members(1) if each.member_epoch > 0]):
+            return self.join()
+        member = self.rng.choice(members)
+        fields = self.acting(member)
+        if self.rng.random() < 0.2:
+            fields |= {"rebalance_timeout_ms": TIMEOUT_MS, "subscribed_topic_names": member.subscribed_topic_names}
+        if self.rng.random() < 0.15:
+            fields["member_epoch"] = max(1, member.member_epoch + self.rng.choice([-1, -1, -2, 1]))
+        return self.heartbeat(**fields | changed)
+
+    def resubscribe(self):
+        others = {"server_assignor": self.assignor()}, {"rack_id": "c"}
+        self.follow(**self.pick([self.subscription()], *others, rate=0.3))
+
+    def err(self):
+        wrong = self.rng.choice([
+            *({"group_id": each, "member_epoch": 1} for each in self.wrong_groups), {"member_id": " "},
+            {"member_id": "unknown", "member_epoch": 2}, {"instance_id": ""}, {"rack_id": ""}, {"member_epoch": -3},
+            {"instance_id": "i1", "member_epoch": 2}, {"instance_id": "unknown", "member_epoch": 2},
+            {"server_assignor": "sticky"}, {"server_assignor": ""}, {"rebalance_timeout_ms": -1},
+            {"topic_partitions": None}, {"topic_partitions": [{"topic_id": bytes(range(16)), "partitions": [0]}]},
+            {"subscribed_topic_names": None, "subscribed_topic_regex": None}, {"member_epoch": -2},
+            {"member_epoch": -1}, {"member_id": "", "member_epoch": -1},
+        ])  # fmt: skip
+        if self.rng.random() < 0.5:
+            self.follow(**wrong)
+        else:
+            self.heartbeat(**self.joining() | wrong)
+
+    def leave(self):
+        if members := self.members(1):
+            member = self.rng.choice(members)
+            epoch = self.pick([-2, -2, -1] if member.instance_id else [-1])
+            self.heartbeat(**self.acting(member) | {"member_epoch": epoch})
+
+    # -- the classic protocol ------------------------------------------------------------------------------------
+
+    def protocols(self, member=None):
+        names = member.subscribed_topic_names if member and self.rng.random() < 0.8 else self.topics()
+        has = member.assignment.topic_partitions if member and self.rng.random() < 0.4 else ()
+        owned = [subscribed.TopicPartition(each.topic_name, list(each.partitions)) for each in has]
+        embedded = subscribed.ConsumerProtocolSubscription(names, None, owned, rack_id=self.pick([None], "a", ""))
+        metadata = self.pick([_versioned(embedded, self.rng.randrange(5))], b"\xff\xff", b"\0\1\2", rate=0.04)
+        offered = self.pick([["range"], ["range", "sticky"]], ["sticky"], [])
+        return [{"name": each, "metadata": metadata} for each in offered]
+
+    def classic_join(self):
+        """A classic group gets a JoinGroup only if it would not wait for another member."""
+        member = self.pick([None, *self.members(0), *self.members(0)])
+        identity = {"member_id": "", "group_instance_id": self.pick([None, None, "i1", "i2"])}
+        if member is not None:
+            identity = {"member_id": self.pick([member.member_id], ""), "group_instance_id": member.instance_id}
+        is_classic = not self.members()
+        if is_classic and (others := self.kafka.describe(self.group).members):
+            if len(others) > 1:
+                return
+            identity = {"member_id": others[0].member_id, "group_instance_id": others[0].group_instance_id}
+        version = self.rng.choice([each for each in self.versions[K.JOIN_GROUP] if each >= 5 * any(identity.values())])
+        join = partial(
+            self.ask, K.JOIN_GROUP, version, group_id=self.group, session_timeout_ms=TIMEOUT_MS,
+            rebalance_timeout_ms=TIMEOUT_MS, protocol_type=self.pick(["consumer"], "connect", rate=0.05),
+            protocols=self.protocols(member),
+        )  # fmt: skip
+        joined = join(**identity)
+        if joined.error_code == MEMBER_ID_REQUIRED:
+            joined = join(member_id=joined.member_id)
+        if not joined.error_code and (is_classic or self.rng.random() < 0.7):
+            share = [assigned.TopicPartition(self.make.prefix + "plain", self.pick([[0, 1, 2], [1]]))]
+            embedded = assigned.ConsumerProtocolAssignment(share, self.pick([None, b""], b"custom"))
+            assignment = self.pick([_versioned(embedded, 1)], b"\1")
+            self.ask(
+                K.SYNC_GROUP, group_id=self.group, generation_id=joined.generation_id, member_id=joined.member_id,
+                protocol_type=joined.protocol_type or "consumer", protocol_name=joined.protocol_name,
+                assignments=[{"member_id": joined.member_id, "assignment": assignment}],
+            )  # fmt: skip
+
+    def identity(self, members):
+        """Return the id, instance id and epoch of one of some members, or wrong ones."""
+        known = [(each.member_id, each.instance_id, each.member_epoch) for each in members]
+        if self.described[self.group] is None:
+            classic = self.kafka.describe(self.group).members
+            for each in classic:
+                self.seen.setdefault(each.member_id, len(self.seen))
+            generation = self.generations.get(self.group, 1)
+            classic.sort(key=lambda each: self.seen[each.member_id])
+            known = [(each.member_id, each.group_instance_id, generation) for each in classic]
+        member_id, instance_id, epoch = self.pick(known or [("", None, -1)], ("unknown", None, 1), ("", None, -1))
+        wrong = (epoch - 1, epoch - 1, epoch - 2, epoch + 1)
+        return member_id, self.pick([instance_id], None, "i1"), self.pick([epoch], *wrong, rate=0.25)
+
+    def classic_act(self):
+        member_id, instance_id, epoch = self.identity(self.pick([self.members(0)], self.members()))
+        fields = {"group_id": self.group, "member_id": member_id, "group_instance_id": instance_id}
+        key = self.rng.choice([K.HEARTBEAT, K.HEARTBEAT, K.HEARTBEAT, K.SYNC_GROUP, K.LEAVE_GROUP])
+        if key is K.LEAVE_GROUP:
+            leaving = [(member_id, instance_id), self.identity(self.members())[:2], ("", "i2")]
+            members = [{"member_id": each, "group_instance_id": instance} for each, instance in leaving]
+            self.ask(key, members=members[: self.pick([1], 2, 3, rate=0.3)], **fields)
+        elif key is K.HEARTBEAT or self.members():
+            protocol = {"protocol_type": self.pick(["consumer"], "connect"), "protocol_name": self.pick(["range"], "x")}
+            self.ask(key, generation_id=epoch, **fields, **protocol)
+
+    # -- offsets, administration and topics ----------------------------------------------------------------------
+
+    def topic(self, version, ids_since, **fields):
+        name = self.make.prefix + self.rng.choice(["plain", "plain", "strict", "stamped"])
+        return ({"topic_id": self.make.topic_ids[name]} if version >= ids_since else {"name": name}) | fields
+
+    def commit(self):
+        member_id, instance_id, epoch = self.identity(self.members())
+        version = self.pick([each for each in self.versions[K.OFFSET_COMMIT] if each >= 9], 2, 7, 8, rate=0.2)
+        offsets = [{"partition_index": self.rng.randrange(3), "committed_offset": next(self.numbers)}]
+        if self.described[self.group] is not None or epoch < 0 or member_id:
+            self.ask(
+                K.OFFSET_COMMIT, version, group_id=self.group, member_id=member_id, group_instance_id=instance_id,
+                generation_id_or_member_epoch=epoch, topics=[self.topic(version, 10, partitions=offsets)],
+            )  # fmt: skip
+
+    def fetch(self):
+        member_id, _, epoch = self.identity(self.members())
+        version = self.rng.choice([each for each in self.versions[K.OFFSET_FETCH] if each >= 8])
+        group = {
+            "group_id": self.group,
+            "topics": self.pick([[self.topic(version, 10, partition_indexes=[0, 1])], None]),
+        }
+        if version >= 9:
+            group |= self.pick([{"member_id": member_id, "member_epoch": epoch}], {}, rate=0.2)
+        self.ask(K.OFFSET_FETCH, version, groups=[group])
+
+    def administer(self):
+        names = [self.group, *self.rng.sample(self.wrong_groups, self.rng.randrange(3))]
+        key = self.rng.choice(
+            [K.CONSUMER_GROUP_DESCRIBE, K.DESCRIBE_GROUPS, K.LIST_GROUPS, K.DELETE_GROUPS, K.OFFSET_DELETE]
+        )
+        fields = {
+            K.CONSUMER_GROUP_DESCRIBE: {"group_ids": names},
+            K.DESCRIBE_GROUPS: {"groups": names},
+            K.DELETE_GROUPS: {"groups_names": [self.group]},
+            K.OFFSET_DELETE: {
+                "group_id": self.group,
+                "topics": [self.topic(0, 1, partitions=[{"partition_index": 0}])],
+            },
+            K.LIST_GROUPS: {
+                "states_filter": self.pick([[], ["stable"], ["Reconciling", " Assigning"], ["EMPTY"]]),
+                "types_filter": self.pick([[], ["Consumer"], ["classic"]], ["share"]),
+            },
+        }[key]
+        self.ask(key, include_authorized_operations=self.rng.random() < 0.5, **fields)
+
+    def change_topics(self):
+        name = self.make.prefix + self.rng.choice(["plain", "strict", "packed", "packed", "spare"])
+        if name not in self.sizes and not self.has_patterns:
+            self.sizes[name] = 2
+            assignments = [{"partition_index": each, "broker_ids": [1]} for each in range(2)]
+            topic = {"name": name, "num_partitions": -1, "replication_factor": -1, "assignments": assignments}
+            self.send(message(K.CREATE_TOPICS, topics=[topic], timeout_ms=60_000), 7)
+        elif name in self.sizes and name.endswith(("packed", "spare")):
+            del self.sizes[name]
+            self.send(message(K.DELETE_TOPICS, topic_names=[name], timeout_ms=60_000), 5)
+        elif name in self.sizes:
+            self.sizes[name] += 1
+            topic = {"name": name, "count": self.sizes[name], "assignments": [{"broker_ids": [1]}]}
+            self.send(message(K.CREATE_PARTITIONS, topics=[topic], timeout_ms=60_000), 3)
+
+    def configure(self):
+        choices = [("consumer.heartbeat.interval.ms", "6000"), ("consumer.heartbeat.interval.ms", "7000")]
+        if not self.has_patterns:
+            choices += [("consumer.assignment.interval.ms", each) for each in (str(TIMEOUT_MS), str(TIMEOUT_MS), "0")]
+        name, value = self.rng.choice(choices)
+        resource = {"resource_type": 32, "resource_name": self.group, "configs": [{"name": name, "value": value}]}
+        self.send(message(K.INCREMENTAL_ALTER_CONFIGS, resources=[resource]), 1)
+
+    def deny(self):
+        """Send two requests while only another user may use the group or a topic."""
+        kind, name = self.rng.choice(
+            [(3, self.group), (2, self.make.prefix + "plain"), (2, self.make.prefix + "plain")]
+        )
+        acl = {"principal": "User:alice", "host": "*", "operation": 2, "permission_type": 3}
+        resource = {"resource_type": kind, "resource_name": name, "resource_pattern_type": 3}
+        self.send(message(K.CREATE_ACLS, creations=[acl | resource]), 3)
+        self.ask(K.CONSUMER_GROUP_DESCRIBE, group_ids=[self.group], include_authorized_operations=True)
+        if members := [each for each in self.members(1) if each.member_epoch > 0]:
+            self.heartbeat(**self.acting(members[0]), subscribed_topic_names=self.pick([None, self.topics()]))
+        everything = {"resource_type_filter": 1, "pattern_type_filter": 1, "operation": 1, "permission_type": 1}
+        everything |= dict.fromkeys(("resource_name_filter", "principal_filter", "host_filter"))
+        self.send(message(K.DELETE_ACLS, filters=[everything]), 3)
+
+
+class ConsumerGroupReplay(Replay):
+    """Which of several equally good assignments Kafka takes depends on the hashes of random ids. So pykraft gets
+    Kafka's assignment if its own is as good. tests/oracle/test_consumer_groups.py compares them exactly."""
+
+    change_state = Replay.change_state | {K.CONSUMER_GROUP_HEARTBEAT}
+
+    def send(self, step):
+        later = self.episode.steps[next(at for at, each in enumerate(self.episode.steps) if each is step) :]
+        state = next((each.response.groups[0] for each in later if each.note == STATE), None)
+        with patch.dict(ASSIGNORS, {name: partial(self.assign, state, name, each) for name, each in ASSIGNORS.items()}):
+            return super().send(step)
+
+    def assign(self, state, name, assignor, members, sizes):
+        targets = {
+            self.ids.get(member.member_id, member.member_id): (member.member_id, [
+                TopicPartition(self.ids.get(each.topic_id), index)
+                for each in member.target_assignment.topic_partitions
+                for index in each.partitions
+            ])
+            for member in state.members
+        }  # fmt: skip
+        own_ids = {each.member_id for each in members}
+        for unpaired, new in zip(targets.keys() - own_ids, own_ids - targets.keys(), strict=False):
+            targets[new] = targets.pop(unpaired)
+        if targets.keys() != own_ids:
+            return assignor(members, sizes)
+        by_kafkas_id = assignor([each._replace(member_id=targets[each.member_id][0]) for each in members], sizes)
+        own = {each: by_kafkas_id[kafkas_id] for each, (kafkas_id, _) in targets.items()}
+        kafkas = {each: share for each, (_, share) in targets.items()}
+
+        def quality(shares):
+            partitions = sorted(each for share in shares.values() for each in share)
+            if len({each.topics for each in members}) > 1:
+                return partitions, all(topic in each.topics for each in members for topic, _ in shares[each.member_id])
+            kept = sum(len(set(each.share).intersection(shares[each.member_id])) for each in members)
+            return partitions, sorted(map(len, shares.values())), kept
+
+        return kafkas if name == "uniform" and quality(kafkas) == quality(own) else own
+
+    def learn(self, kafkas, own):
+        if kafkas.API_KEY not in (K.CONSUMER_GROUP_HEARTBEAT, K.JOIN_GROUP):
+            super().learn(kafkas, own)
+        elif kafkas.member_id and own.member_id:
+            self.ids.setdefault(kafkas.member_id, own.member_id)
+
+    def normal(self, step, response, ids):
+        if step.request.API_KEY in (K.CONSUMER_GROUP_HEARTBEAT, K.CONSUMER_GROUP_DESCRIBE):
+            return _unordered(response, ids)
+        normal = super().normal(step, response, ids)
+        if step.request.API_KEY == K.SYNC_GROUP and len(data := normal["assignment"]) > 2:
+            normal["assignment"] = data[:2], _unordered(assigned.ConsumerProtocolAssignment.decode(data[2:], 0), ids)
+        return normal
+
+
+def _unordered(value, ids):
+    """Return a response as dictionaries with Kafka's ids; Kafka's lists are in the order of hashes."""
+    if isinstance(value, list):
+        return sorted((_unordered(each, ids) for each in value), key=repr)
+    if not isinstance(value, AnyStruct):
+        return ids.get(value, value)
+    fields = {each.attr: _unordered(getattr(value, each.attr), ids) for each in layout(type(value))}
+    fields.pop("error_message", None)
+    return fields | ({"error_code": error_name(value.error_code)} if "error_code" in fields else {})
+
+
+THEME = Theme(
+    recorder=ConsumerGroupRecorder,
+    replay=ConsumerGroupReplay,
+    settings=settings,
+    releases=("4.4.0", "4.0.2", "4.1.2", "4.2.2", "4.3.2"),
+    ci_seeds=4,
+    nightly_seeds=40,
+    nightly_requests=10_000,
+)
