@@ -15,7 +15,7 @@ from pykraft.broker.controller_client.lifecycle import BrokerLifecycle
 from pykraft.broker.controller_client.metadata_fetcher import MetadataFetcher
 from pykraft.broker.network.dispatch import Dispatcher
 from pykraft.broker.network.listener import BrokerListener
-from pykraft.broker.registry import registry
+from pykraft.broker.registry import starting_parts
 from pykraft.broker.replication.log_dirs import LogDirs
 from pykraft.broker.replication.replica_fetcher import ReplicaFetcher
 from pykraft.broker.replication.replica_manager import ReplicaManager
@@ -94,7 +94,7 @@ class ClientService:
         services = self.services = BrokerServices(
             broker, with_listener(self.config, broker), replicas, self.forwarder, self.log_dirs, nursery
         )
-        for part in registry().parts:
+        for part in starting_parts():
             services.part(part)
         for security in self.listener.securities.values():
             services.subscribe(security.update)

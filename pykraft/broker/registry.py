@@ -1,10 +1,12 @@
-"""The handlers of the client APIs, and the decorators that register them. Every module in `apis` is imported."""
+"""The handlers of the client APIs, the parts of a broker, and the decorators that register them.
+
+The module `pykraft.broker.apis.produce` handles PRODUCE; it is imported with the first such request.
+"""
 
 from __future__ import annotations
 
 import pkgutil
-from collections.abc import Callable, Iterable
-from dataclasses import dataclass, field
+from collections.abc import Callable, Iterable, Mapping
 from functools import cache
 from importlib import import_module
 from pathlib import Path
@@ -17,7 +19,37 @@ from pykraft.server.services import Handle, PlaceError
 HandleT = TypeVar("HandleT", bound=Handle)
 ClassT = TypeVar("ClassT", bound=type)
 
-_ANY_VERSION: Final = 2**15 - 1
+MIN_VERSIONS: Final = {
+    ApiKey.PRODUCE: 3, ApiKey.FETCH: 4, ApiKey.LIST_OFFSETS: 1, ApiKey.OFFSET_COMMIT: 1, ApiKey.OFFSET_FETCH: 1,
+}  # fmt: skip
+"""Earlier versions have the record formats from before Kafka 0.11, or keep offsets in ZooKeeper."""
+FIXED_VERSIONS: Final = dict.fromkeys((ApiKey.CONSUMER_GROUP_HEARTBEAT, ApiKey.SHARE_GROUP_HEARTBEAT), range(2))
+"""In every release. librdkafka needs version 1 to give up on a rejection, and would otherwise retry in silence."""
+
+_SHARED_MODULES: Final = {
+    "alter_configs": (ApiKey.INCREMENTAL_ALTER_CONFIGS,),
+    "delegation_tokens": (
+        ApiKey.CREATE_DELEGATION_TOKEN, ApiKey.RENEW_DELEGATION_TOKEN, ApiKey.EXPIRE_DELEGATION_TOKEN,
+        ApiKey.DESCRIBE_DELEGATION_TOKEN,
+    ),
+    "forwarded": (
+        ApiKey.ALTER_CLIENT_QUOTAS, ApiKey.ALTER_PARTITION_REASSIGNMENTS, ApiKey.ALTER_USER_SCRAM_CREDENTIALS,
+        ApiKey.CREATE_ACLS, ApiKey.DELETE_ACLS, ApiKey.ELECT_LEADERS, ApiKey.UNREGISTER_BROKER, ApiKey.UPDATE_FEATURES,
+        ApiKey.CREATE_TOPICS, ApiKey.DELETE_TOPICS, ApiKey.CREATE_PARTITIONS,
+    ),
+    "list_config_resources": (ApiKey.LIST_CLIENT_METRICS_RESOURCES,),
+    "log_dirs": (ApiKey.DESCRIBE_LOG_DIRS, ApiKey.ALTER_REPLICA_LOG_DIRS),
+    "sasl": (ApiKey.SASL_HANDSHAKE, ApiKey.SASL_AUTHENTICATE),
+}  # fmt: skip
+"""The APIs whose module is not named after them."""
+_PART_MODULES: Final = (
+    "groups.coordinator",
+    "transactions.coordinator",
+    "log_cleaner",
+    "metadata_barrier",
+    "topic_creation",
+)
+"""Their parts act without a request, or obey settings that every cluster has."""
 
 
 class ClientHandler(NamedTuple):
@@ -26,31 +58,19 @@ class ClientHandler(NamedTuple):
     handle: Handle
     place_error: PlaceError | None
     needs: AclOperation | None
-    min_version: int
-    max_version: int
-    versions: range | None
     injects: bool
 
 
-@dataclass
-class Registry:
-    """The handlers by API, the classes of the parts, and the Kafka settings that they obey."""
-
-    handlers: dict[ApiKey, ClientHandler] = field(default_factory=dict)
-    parts: list[type[Any]] = field(default_factory=list)
-    settings: set[str] = field(default_factory=set)
-
-
-_registry: Final = Registry()
+_handlers: Final[dict[ApiKey, ClientHandler]] = {}
+_parts: Final[list[type[Any]]] = []
+_settings: Final[set[str]] = set()
+"""What the modules have registered that are imported so far."""
 
 
 def handles(
     *keys: ApiKey,
     place_error: PlaceError | None = None,
     needs: AclOperation | None = None,
-    min_version: int = 0,
-    max_version: int = _ANY_VERSION,
-    versions: range | None = None,
     settings: Iterable[str] = (),
     injects: bool = False,
 ) -> Callable[[HandleT], HandleT]:
@@ -58,17 +78,13 @@ def handles(
 
     `place_error(context, request, error)` builds the response for an error of the whole request; by default the error
     is where the controller has it for a forwarded API, and otherwise at the top. `needs` is the cluster operation
-    that the client must be allowed. `min_version` and `max_version` narrow the versions of the release, and
-    `versions` replaces them. `settings` are the Kafka settings that the handler obeys. A handler that `injects` is
-    also called for a request with an injected error, and applies `context.injected` itself.
+    that the client must be allowed. `settings` are the Kafka settings that the handler obeys. A handler that `injects`
+    is also called for a request with an injected error, and applies `context.injected` itself.
     """
 
     def register(handle: HandleT) -> HandleT:
-        for key in keys:
-            _registry.handlers[key] = ClientHandler(
-                handle, place_error, needs, min_version, max_version, versions, injects
-            )
-        _registry.settings.update(settings)
+        _handlers.update(dict.fromkeys(keys, ClientHandler(handle, place_error, needs, injects)))
+        _settings.update(settings)
         return handle
 
     return register
@@ -78,17 +94,44 @@ def part(*, settings: Iterable[str] = ()) -> Callable[[ClassT], ClassT]:
     """Register a class of which each incarnation of a broker builds one instance, with its `BrokerServices`."""
 
     def register(cls: ClassT) -> ClassT:
-        _registry.parts.append(cls)
-        _registry.settings.update(settings)
+        _parts.append(cls)
+        _settings.update(settings)
         return cls
 
     return register
 
 
 @cache
-def registry() -> Registry:
-    """Return everything that the modules in `apis` and the log cleaner register."""
-    import_module(f"{__package__}.log_cleaner")
-    for module in pkgutil.iter_modules([str(Path(__file__).with_name("apis"))]):
-        import_module(f"{__package__}.apis.{module.name}")
-    return _registry
+def handled_apis() -> Mapping[ApiKey, str]:
+    """Return the APIs that have a handler, each with the name of its module in `apis`."""
+    names = {module.name for module in pkgutil.iter_modules([str(Path(__file__).with_name("apis"))])}
+    shared = {key: name for name, keys in _SHARED_MODULES.items() for key in keys}
+    return {key: key.name.lower() for key in ApiKey if key.name.lower() in names} | shared
+
+
+def handler(key: ApiKey) -> ClientHandler | None:
+    """Return the handler of an API, or None if brokers only forward it or do not serve it."""
+    if key not in _handlers and key in handled_apis():
+        import_module(f"{__package__}.apis.{handled_apis()[key]}")
+    return _handlers.get(key)
+
+
+@cache
+def starting_parts() -> list[type[Any]]:
+    """Return the parts that a broker builds at its start. It builds the others when they are first needed."""
+    modules = [import_module(f"{__package__}.{each}").__name__ for each in _PART_MODULES]
+    return [each for each in _parts if each.__module__ in modules]
+
+
+def is_registered(setting: str) -> bool:
+    """Return whether a handler or a part obeys a setting of Kafka's."""
+    starting_parts()
+    return setting in _settings or setting in registered_settings()
+
+
+def registered_settings() -> set[str]:
+    """Return the settings that the handlers and the parts obey. This imports them all."""
+    starting_parts()
+    for key in handled_apis():
+        handler(key)
+    return _settings

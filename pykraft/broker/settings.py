@@ -11,7 +11,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from pykraft.broker.consumer_group_settings import check_consumer_settings
-from pykraft.broker.registry import registry
+from pykraft.broker.registry import is_registered, registered_settings
 from pykraft.broker.state import BrokerState
 from pykraft.common.address import HostPort
 from pykraft.common.spelling import nearest
@@ -85,15 +85,14 @@ log = logging.getLogger(__name__)
 
 def reason_without_effect(key: str) -> str | None:
     """Return why a setting of Kafka's has no effect on the brokers, if it is accepted all the same."""
-    if key not in BROKER_CONFIGS or key in registry().settings:
-        return None
     found = (reason for reason, patterns in WITHOUT_EFFECT.items() if any(fnmatchcase(key, each) for each in patterns))
-    return next(found, None)
+    reason = next(found, None) if key in BROKER_CONFIGS else None
+    return None if reason is None or is_registered(key) else reason
 
 
 def is_obeyed(key: str) -> bool:
     """Return whether the brokers or the controller obey a setting of Kafka's."""
-    return (key in OBEYED or key in SETTINGS or key in registry().settings) and reason_without_effect(key) is None
+    return (key in OBEYED or key in SETTINGS or is_registered(key)) and reason_without_effect(key) is None
 
 
 def without_listener_prefix(key: str) -> str:
@@ -104,7 +103,6 @@ def without_listener_prefix(key: str) -> str:
 def check_settings(properties: Mapping[str, str], release: Release = DEFAULT_RELEASE, *, warn: bool = True) -> None:
     """Raise ConfigError for an invalid value, and for a setting that neither the brokers nor the controller obey."""
     config = KafkaConfig.of(properties)
-    obeyed = {*OBEYED, *SETTINGS, *registry().settings, "config.providers"}
     for key in config:
         if (reason := reason_without_effect(key)) is not None:
             if warn:
@@ -120,10 +118,12 @@ def check_settings(properties: Mapping[str, str], release: Release = DEFAULT_REL
                     "%s has no effect on the brokers: they clean users' topics only on request, unless %s is set",
                     key, " or ".join(CLEANING_INTERVALS),
                 )  # fmt: skip
-        elif key in BROKER_CONFIGS and key not in obeyed:
+        elif is_obeyed(key) or key == "config.providers" or key.startswith("config.providers."):
+            continue
+        elif key in BROKER_CONFIGS:
             raise ConfigError(f"pykraft's brokers do not support the setting {key}: remove it")
-        elif key not in obeyed and not key.startswith("config.providers."):
-            meant = nearest(key, [*obeyed, *BROKER_CONFIGS])
+        else:
+            meant = nearest(key, [*OBEYED, *SETTINGS, *registered_settings(), "config.providers", *BROKER_CONFIGS])
             hint = f"did you mean {meant}?" if meant else "remove it"
             raise ConfigError(f"{key!r} is not a setting that pykraft's brokers know: {hint}")
     for reason in invalid_values(config, config, release):

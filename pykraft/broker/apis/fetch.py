@@ -96,7 +96,7 @@ def _place_error(context: ClientContext, request: FetchRequestData, error: Reque
     )
 
 
-@handles(ApiKey.FETCH, place_error=_place_error, min_version=4, injects=True)
+@handles(ApiKey.FETCH, place_error=_place_error, injects=True)
 async def handle(context: ClientContext, request: FetchRequestData) -> m.FetchResponseData:
     if context.injected is not None and context.injected.code in _OF_THE_SESSION:
         raise context.injected.as_error()

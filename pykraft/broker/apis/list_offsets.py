@@ -49,7 +49,7 @@ def _place_error(
     )
 
 
-@handles(ApiKey.LIST_OFFSETS, place_error=_place_error, min_version=1, injects=True)
+@handles(ApiKey.LIST_OFFSETS, place_error=_place_error, injects=True)
 async def handle(context: ClientContext, request: ListOffsetsRequestData) -> m.ListOffsetsResponseData:
     counts = Counter((topic.name, each.partition_index) for topic in request.topics for each in topic.partitions)
 

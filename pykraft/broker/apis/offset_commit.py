@@ -41,7 +41,7 @@ def _place_error(context: object, request: OffsetCommitRequestData, error: Reque
     return _response(request, repeat(error.code))
 
 
-@handles(ApiKey.OFFSET_COMMIT, place_error=_place_error, min_version=1, settings=(METADATA_BYTES,), injects=True)
+@handles(ApiKey.OFFSET_COMMIT, place_error=_place_error, settings=(METADATA_BYTES,), injects=True)
 async def handle(context: ClientContext, request: OffsetCommitRequestData) -> OffsetCommitResponseData:
     raise_injected(context, request)
     now_ms = context.services.replicas.wall_time_ms()

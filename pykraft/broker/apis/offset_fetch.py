@@ -75,7 +75,7 @@ def _place_error(
     return _response(context, [_failed(context, group, error.code) for group in _groups(context, request)])
 
 
-@handles(ApiKey.OFFSET_FETCH, place_error=_place_error, min_version=1, injects=True)
+@handles(ApiKey.OFFSET_FETCH, place_error=_place_error, injects=True)
 async def handle(context: ClientContext, request: OffsetFetchRequestData) -> r.OffsetFetchResponseData:
     if context.injected is not None and context.injected.topic is None and context.injected.code not in _OF_PARTITIONS:
         raise context.injected.as_error()

@@ -84,7 +84,7 @@ def _place_error(context: ClientContext, request: ProduceRequestData, error: Req
     )
 
 
-@handles(ApiKey.PRODUCE, place_error=_place_error, min_version=3, injects=True)
+@handles(ApiKey.PRODUCE, place_error=_place_error, injects=True)
 async def handle(context: ClientContext, request: ProduceRequestData) -> m.ProduceResponseData:
     has_transaction = any(
         is_transactional(each.records or b"") for topic in request.topic_data for each in topic.partition_data

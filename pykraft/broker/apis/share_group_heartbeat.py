@@ -14,6 +14,6 @@ from pykraft.protocol.message import Message
 from pykraft.server.registry import top_level_error
 
 
-@handles(ApiKey.SHARE_GROUP_HEARTBEAT, place_error=top_level_error, versions=range(2))
+@handles(ApiKey.SHARE_GROUP_HEARTBEAT, place_error=top_level_error)
 async def handle(context: ClientContext, request: Message) -> Message:
     raise ApiError(ErrorCode.UNSUPPORTED_VERSION, "pykraft's brokers do not support share groups")

@@ -107,7 +107,10 @@ class ControllerChannel:
     def usable_version(self, key: int) -> int | None:
         """Return the highest version of an API that the broker's release and the controller both support, if any."""
         own = release_apis(self._broker.release).get(ApiKey(key))
-        return None if own is None else self._versions.latest_usable(key, own.max_version)
+        if own is None or key not in self._versions:
+            return None
+        lowest, highest = self._versions[key]  # `latest_usable` would import the messages of every forwarded API.
+        return min(highest, own.max_version) if lowest <= own.max_version else None
 
     def version(self, key: int) -> int:
         """Like `usable_version`, but raises NoCommonVersionError if there is none."""

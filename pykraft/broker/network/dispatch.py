@@ -6,10 +6,10 @@ import logging
 from collections.abc import Mapping
 from typing import Any
 
+from pykraft.broker import registry
 from pykraft.broker.apis.fetch import Fetches
 from pykraft.broker.client_quotas import ClientQuotas
 from pykraft.broker.context import BrokerServices, ClientContext, InjectedError
-from pykraft.broker.registry import registry
 from pykraft.controller.errors import ApiError
 from pykraft.gate import NoResponseError, OneWayRequestError
 from pykraft.protocol.api import ApiKey, ApiSpec, api_name, response_class
@@ -30,7 +30,6 @@ class Dispatcher:
 
     def __init__(self, services: BrokerServices) -> None:
         self._services = services
-        self._handlers = registry().handlers
         self._quotas = services.part(ClientQuotas)
         self.session_completion = services.part(Fetches).completion
 
@@ -40,17 +39,15 @@ class Dispatcher:
         return self._services.replicas.topic_ids
 
     def versions(self, api: ApiSpec) -> range:
-        """Return the versions that are served: the release's stable ones, within the handler's and the controller's."""
+        """Return the versions that are served: the release's stable ones, for forwarding within the controller's."""
         broker, forwarder = self._services.broker, self._services.forwarder
-        handler = self._handlers.get(api.key)
         lowest, highest = api.min_version, api.max_version - api.latest_version_unstable
         if ("zkBroker" if broker.is_zk_broker else "broker") not in api.listeners:
             return range(0)
-        if handler is not None and handler.versions is not None:
-            return handler.versions
-        if handler is not None:
-            lowest, highest = max(lowest, handler.min_version), min(highest, handler.max_version)
-        if handler is None or api.key in forwarder.forwardable:
+        if api.key in registry.FIXED_VERSIONS:
+            return registry.FIXED_VERSIONS[api.key]
+        lowest = max(lowest, registry.MIN_VERSIONS.get(api.key, 0))
+        if api.key not in registry.handled_apis() or api.key in forwarder.forwardable:
             forwarded = forwarder.version(api.key)
             highest = -1 if forwarded is None else min(highest, forwarded)
         return range(lowest, highest + 1)
@@ -80,7 +77,7 @@ class Dispatcher:
 
     async def _handle(self, context: ClientContext, body: Message) -> Message | bytes:
         services, key = self._services, context.api_key
-        handler = self._handlers.get(key)
+        handler = registry.handler(key)
         try:
             if context.injected is not None and (handler is None or not handler.injects):
                 raise context.injected.as_error()
@@ -112,7 +109,7 @@ class Dispatcher:
         return response
 
     def _placement(self, key: ApiKey) -> PlaceError:
-        handler = self._handlers.get(key)
+        handler = registry.handler(key)
         if handler is not None and handler.place_error is not None:
             return handler.place_error
         if key in self._services.forwarder.forwardable:

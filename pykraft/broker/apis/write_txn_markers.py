@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from typing import TypeAlias
 
 from pykraft.broker.context import ClientContext
+from pykraft.broker.registry import handles
 from pykraft.broker.replication.partition import SimulatedPartition
 from pykraft.broker.replication.replica_manager import AFTER_APPEND, wait_for_commits
 from pykraft.broker.settings import number
@@ -17,6 +18,7 @@ from pykraft.broker.transactions.records import by_topic
 from pykraft.broker.transactions.transaction import VERSION_2, PartitionName
 from pykraft.controller.authorizer import AclOperation
 from pykraft.controller.errors import ApiError
+from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import write_txn_markers_response as m
 from pykraft.protocol.messages.write_txn_markers_request import WritableTxnMarker, WriteTxnMarkersRequestData
@@ -43,12 +45,13 @@ def _response(results: Mapping[int, _Codes]) -> m.WriteTxnMarkersResponseData:
     )
 
 
-def place_error(
+def _place_error(
     context: ClientContext, request: WriteTxnMarkersRequestData, error: RequestError
 ) -> m.WriteTxnMarkersResponseData:
     return _response({each.producer_id: dict.fromkeys(_names(each), error.code) for each in request.markers})
 
 
+@handles(ApiKey.WRITE_TXN_MARKERS, place_error=_place_error, injects=True)
 async def handle(context: ClientContext, request: WriteTxnMarkersRequestData) -> m.WriteTxnMarkersResponseData:
     if not context.may_on_cluster(AclOperation.ALTER):
         context.check_cluster_operation(AclOperation.CLUSTER_ACTION)

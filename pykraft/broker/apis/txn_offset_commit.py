@@ -14,10 +14,12 @@ from pykraft.broker.context import ClientContext
 from pykraft.broker.groups.commits import Committer, Transaction, commit_offsets
 from pykraft.broker.groups.injected import raise_injected
 from pykraft.broker.groups.shard import Shard, coordinator_errors
+from pykraft.broker.registry import handles
 from pykraft.broker.transactions.coordinator import authorize_transactional_id
 from pykraft.broker.transactions.verifier import Verifier
 from pykraft.controller.authorizer import AclOperation
 from pykraft.controller.errors import default_error
+from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import txn_offset_commit_response as r
 from pykraft.protocol.messages.offset_commit_value import OffsetCommitValue
@@ -51,12 +53,13 @@ def _response(
     return response
 
 
-def place_error(
+def _place_error(
     context: ClientContext, request: TxnOffsetCommitRequestData, error: RequestError
 ) -> r.TxnOffsetCommitResponseData:
     return _response(context, request, repeat(error.code))
 
 
+@handles(ApiKey.TXN_OFFSET_COMMIT, place_error=_place_error, injects=True)
 async def handle(context: ClientContext, request: TxnOffsetCommitRequestData) -> r.TxnOffsetCommitResponseData:
     raise_injected(context, request)
     authorize_transactional_id(context, AclOperation.WRITE, request.transactional_id)

@@ -6,23 +6,26 @@ Source: KafkaApis.handleDescribeTransactionsRequest.
 from __future__ import annotations
 
 from pykraft.broker.context import ClientContext
+from pykraft.broker.registry import handles
 from pykraft.broker.transactions.coordinator import TransactionCoordinator, authorize_transactional_id
 from pykraft.broker.transactions.records import by_topic
 from pykraft.controller.authorizer import AclOperation, AclResourceType
 from pykraft.controller.errors import ApiError
+from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import describe_transactions_response as m
 from pykraft.protocol.messages.describe_transactions_request import DescribeTransactionsRequestData
 from pykraft.server.services import RequestError
 
 
-def place_error(
+def _place_error(
     context: ClientContext, request: DescribeTransactionsRequestData, error: RequestError
 ) -> m.DescribeTransactionsResponseData:
     states = [m.TransactionState(error.code, each) for each in request.transactional_ids]
     return m.DescribeTransactionsResponseData(transaction_states=states)
 
 
+@handles(ApiKey.DESCRIBE_TRANSACTIONS, place_error=_place_error)
 async def handle(
     context: ClientContext, request: DescribeTransactionsRequestData
 ) -> m.DescribeTransactionsResponseData:

@@ -8,9 +8,11 @@ from __future__ import annotations
 from typing import Final
 
 from pykraft.broker.context import ClientContext
+from pykraft.broker.registry import handles
 from pykraft.broker.transactions.coordinator import TransactionCoordinator, authorize_transactional_id, for_version
 from pykraft.broker.transactions.transaction import VERSION_2, Producer
 from pykraft.controller.authorizer import AclOperation
+from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages.end_txn_request import EndTxnRequestData
 from pykraft.protocol.messages.end_txn_response import EndTxnResponseData
 from pykraft.server.services import RequestError
@@ -19,10 +21,11 @@ _FENCED_SINCE: Final = 2
 _BUMPS_EPOCH_SINCE: Final = 5
 
 
-def place_error(context: ClientContext, request: EndTxnRequestData, error: RequestError) -> EndTxnResponseData:
+def _place_error(context: ClientContext, request: EndTxnRequestData, error: RequestError) -> EndTxnResponseData:
     return EndTxnResponseData(error_code=for_version(error.code, context.api_version, _FENCED_SINCE))
 
 
+@handles(ApiKey.END_TXN, place_error=_place_error)
 async def handle(context: ClientContext, request: EndTxnRequestData) -> EndTxnResponseData:
     authorize_transactional_id(context, AclOperation.WRITE, request.transactional_id)
     shard = context.part(TransactionCoordinator).shard(request.transactional_id)

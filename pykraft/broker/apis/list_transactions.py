@@ -8,22 +8,25 @@ from __future__ import annotations
 import re
 
 from pykraft.broker.context import ClientContext
+from pykraft.broker.registry import handles
 from pykraft.broker.transactions.coordinator import TransactionCoordinator
 from pykraft.broker.transactions.transaction import State
 from pykraft.controller.authorizer import AclOperation, AclResourceType
 from pykraft.controller.errors import ApiError
+from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import list_transactions_response as m
 from pykraft.protocol.messages.list_transactions_request import ListTransactionsRequestData
 from pykraft.server.services import RequestError
 
 
-def place_error(
+def _place_error(
     context: ClientContext, request: ListTransactionsRequestData, error: RequestError
 ) -> m.ListTransactionsResponseData:
     return m.ListTransactionsResponseData(error_code=error.code)
 
 
+@handles(ApiKey.LIST_TRANSACTIONS, place_error=_place_error)
 async def handle(context: ClientContext, request: ListTransactionsRequestData) -> m.ListTransactionsResponseData:
     states, producer_ids = dict.fromkeys(request.state_filters), set(request.producer_id_filters)
     begun_before_ms = context.services.replicas.wall_time_ms() - request.duration_filter

@@ -11,11 +11,13 @@ from pykraft.broker.context import ClientContext
 from pykraft.broker.coordinator.records import partition_for
 from pykraft.broker.groups.coordinator import authorize_group
 from pykraft.broker.groups.offsets_topic import OFFSETS_TOPIC
+from pykraft.broker.registry import handles
 from pykraft.broker.settings import number
 from pykraft.broker.transactions.coordinator import TransactionCoordinator, authorize_transactional_id, for_version
 from pykraft.broker.transactions.previous_end import wait_for_previous_end
 from pykraft.broker.transactions.transaction import Producer
 from pykraft.controller.authorizer import AclOperation
+from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages.add_offsets_to_txn_request import AddOffsetsToTxnRequestData
 from pykraft.protocol.messages.add_offsets_to_txn_response import AddOffsetsToTxnResponseData
 from pykraft.server.services import RequestError
@@ -23,12 +25,13 @@ from pykraft.server.services import RequestError
 _FENCED_SINCE: Final = 2
 
 
-def place_error(
+def _place_error(
     context: ClientContext, request: AddOffsetsToTxnRequestData, error: RequestError
 ) -> AddOffsetsToTxnResponseData:
     return AddOffsetsToTxnResponseData(error_code=for_version(error.code, context.api_version, _FENCED_SINCE))
 
 
+@handles(ApiKey.ADD_OFFSETS_TO_TXN, place_error=_place_error)
 async def handle(context: ClientContext, request: AddOffsetsToTxnRequestData) -> AddOffsetsToTxnResponseData:
     authorize_transactional_id(context, AclOperation.WRITE, request.transactional_id)
     authorize_group(context, AclOperation.READ, request.group_id, needs_id=False)

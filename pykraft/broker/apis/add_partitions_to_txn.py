@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from pykraft.broker.context import ClientContext
+from pykraft.broker.registry import handles
 from pykraft.broker.transactions.coordinator import TransactionCoordinator, authorize_transactional_id, for_version
 from pykraft.broker.transactions.previous_end import wait_for_previous_end
 from pykraft.broker.transactions.records import by_topic
@@ -19,6 +20,7 @@ from pykraft.broker.transactions.verifier import OF_BROKERS_SINCE
 from pykraft.controller.authorizer import AclOperation, AclResourceType
 from pykraft.controller.errors import ApiError
 from pykraft.controller.topic_names import INTERNAL_TOPICS
+from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import add_partitions_to_txn_response as m
 from pykraft.protocol.messages.add_partitions_to_txn_request import (
@@ -53,7 +55,7 @@ def _results(codes: Mapping[PartitionName, ErrorCode]) -> list[m.AddPartitionsTo
     ]
 
 
-def place_error(
+def _place_error(
     context: ClientContext, request: AddPartitionsToTxnRequestData, error: RequestError
 ) -> m.AddPartitionsToTxnResponseData:
     if context.api_version >= OF_BROKERS_SINCE:
@@ -62,6 +64,7 @@ def place_error(
     return m.AddPartitionsToTxnResponseData(results_by_topic_v3_and_below=_results(codes))
 
 
+@handles(ApiKey.ADD_PARTITIONS_TO_TXN, place_error=_place_error, injects=True)
 async def handle(context: ClientContext, request: AddPartitionsToTxnRequestData) -> m.AddPartitionsToTxnResponseData:
     if context.api_version < OF_BROKERS_SINCE:
         (only,) = _transactions(context, request)

@@ -1,4 +1,4 @@
-"""ConsumerGroupDescribe: a group's epochs, and each member's partitions and share of the target assignment.
+"""ConsumerGroupDescribe (69): a group's epochs, and each member's partitions and share of the target assignment.
 
 Needs DESCRIBE on the group and on the topics of those partitions.
 """
@@ -12,22 +12,28 @@ from pykraft.broker.groups.consumer.group import ConsumerGroup
 from pykraft.broker.groups.consumer.state import by_topic
 from pykraft.broker.groups.consumer_environment import enabled_environment
 from pykraft.broker.groups.coordinator import authorized_shard
+from pykraft.broker.registry import handles
 from pykraft.controller.authorizer import AclOperation, AclResourceType, authorized_operations
 from pykraft.controller.errors import ApiError
 from pykraft.image.model import TopicPartition
+from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import consumer_group_describe_response as r
 from pykraft.protocol.messages.consumer_group_describe_request import ConsumerGroupDescribeRequestData
 from pykraft.server.services import RequestError
 
 
-def failed(request: ConsumerGroupDescribeRequestData, error: RequestError) -> r.ConsumerGroupDescribeResponseData:
-    """Return the response for an error of the whole request."""
+def _place_error(
+    context: object, request: ConsumerGroupDescribeRequestData, error: RequestError
+) -> r.ConsumerGroupDescribeResponseData:
     groups = [r.DescribedGroup(error.code, error.message, each) for each in request.group_ids]
     return r.ConsumerGroupDescribeResponseData(groups=groups)
 
 
-def handle(context: ClientContext, request: ConsumerGroupDescribeRequestData) -> r.ConsumerGroupDescribeResponseData:
+@handles(ApiKey.CONSUMER_GROUP_DESCRIBE, place_error=_place_error)
+async def handle(
+    context: ClientContext, request: ConsumerGroupDescribeRequestData
+) -> r.ConsumerGroupDescribeResponseData:
     enabled_environment(context)
     response = r.ConsumerGroupDescribeResponseData()
     for group_id in request.group_ids:

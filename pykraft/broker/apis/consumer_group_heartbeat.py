@@ -1,6 +1,6 @@
-"""ConsumerGroupHeartbeat: joins, leaves, and gets the member's partitions once the ISR has the group's change.
+"""ConsumerGroupHeartbeat (68): joins, leaves, and gets the member's partitions once the ISR has the group's change.
 
-Needs READ on the group and DESCRIBE on the named topics.
+Before release 4.0 it is rejected, as Kafka does by default. Needs READ on the group and DESCRIBE on the named topics.
 A pattern matches only topics that the client may describe.
 """
 
@@ -13,6 +13,7 @@ from uuid import uuid4
 
 import trio
 
+from pykraft.broker.consumer_group_settings import SETTINGS
 from pykraft.broker.context import ClientContext
 from pykraft.broker.groups.consumer.group import ConsumerGroup, Heartbeat
 from pykraft.broker.groups.consumer.patterns import matching
@@ -22,17 +23,21 @@ from pykraft.broker.groups.coordinator import GroupCoordinator, authorize_group
 from pykraft.broker.groups.group import Group
 from pykraft.broker.groups.injected import raise_injected
 from pykraft.broker.groups.shard import Shard
+from pykraft.broker.registry import handles
 from pykraft.controller.authorizer import AclOperation, AclResourceType
 from pykraft.controller.errors import ApiError
+from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.consumer_group_heartbeat_request import ConsumerGroupHeartbeatRequestData
 from pykraft.protocol.messages.consumer_group_heartbeat_response import ConsumerGroupHeartbeatResponseData
 from pykraft.protocol.uuids import uuid_to_text
+from pykraft.server.registry import top_level_error
 
 _BLANKS: Final = "".join(map(chr, range(33)))
 """What Java's String.trim removes."""
 
 
+@handles(ApiKey.CONSUMER_GROUP_HEARTBEAT, place_error=top_level_error, settings=SETTINGS, injects=True)
 async def handle(
     context: ClientContext, request: ConsumerGroupHeartbeatRequestData
 ) -> ConsumerGroupHeartbeatResponseData:

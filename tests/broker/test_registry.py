@@ -1,0 +1,25 @@
+"""The broker's handlers are imported on demand, so a table says which exist."""
+
+import pkgutil
+import subprocess
+import sys
+
+from pykraft.broker import apis, registry
+
+
+def test_the_table_names_the_module_of_every_handler():
+    table = registry.handled_apis()
+    assert set(table.values()) == {module.name for module in pkgutil.iter_modules(apis.__path__)}
+    registry.registered_settings()
+    registered = {key: each.handle.__module__.rpartition(".")[2] for key, each in registry._handlers.items()}
+    assert registered == table
+
+
+def test_a_cluster_starts_without_the_handlers_that_it_has_not_used():
+    program = (
+        "import sys, pykraft.testing\n"
+        "with pykraft.testing.cluster():\n"
+        "    print(*(each for each in sys.modules if each.startswith('pykraft.broker.apis.')))"
+    )
+    imported = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True).stdout
+    assert imported.split() == ["pykraft.broker.apis.fetch"]
