@@ -7,7 +7,6 @@ from functools import partial
 from itertools import count
 from typing import Final
 
-from pykraft.broker.replication.partition import SimulatedPartition
 from pykraft.broker.replication.partition_read import Fetcher
 from pykraft.broker.replication.session_cache import next_epoch
 from pykraft.broker.storage.record_batch import encode_batch, split_batches, with_crc
@@ -19,9 +18,9 @@ from pykraft.protocol.messages.fetch_response import FetchResponseData
 from pykraft.protocol.uuids import Uuid
 from pykraft.simulator.invariants import InvariantError
 from pykraft.simulator.replication.broker import Broker
+from pykraft.simulator.replication.cluster import FaultyCluster
 from pykraft.simulator.replication.controller import TOPIC
 from pykraft.simulator.replication.invariants import PartitionInvariants
-from pykraft.simulator.replication.world import World
 
 RETRY_BACKOFF_MS: Final = 300
 CONSUMER_WAIT_MS: Final = 600_000
@@ -34,19 +33,12 @@ class Producers:
     Most give up after an error or a timeout. One is idempotent, and retries.
     """
 
-    def __init__(
-        self, world: World, brokers: Mapping[int, Broker], index: int, invariants: PartitionInvariants
-    ) -> None:
+    def __init__(self, cluster: FaultyCluster, index: int) -> None:
         self.acknowledged = 0
-        self._world, self._brokers, self._index, self._invariants = world, brokers, index, invariants
+        self._cluster, self._world, self._index = cluster, cluster.world, index
+        self._invariants = cluster.invariants[index]
         self._numbers = count()
         self._sequence, self.is_retrying = 0, False
-
-    def leader(self) -> tuple[Broker, SimulatedPartition] | None:
-        """Return one of the brokers that believe they lead, with its replica."""
-        replicas = ((broker, broker.replica(self._index)) for broker in self._brokers.values())
-        leaders = [(broker, each) for broker, each in replicas if each is not None and each.is_leader]
-        return self._world.random.choice(leaders) if leaders else None
 
     def write(self, *, needs_all: bool = True) -> None:
         """Send a batch once."""
@@ -73,7 +65,7 @@ class Producers:
         return encode_batch([(None, b"%d" % next(self._numbers)) for _ in range(size)], 0)
 
     def _send(self, batch: bytes, on_result: Callable[[ErrorCode], None], *, needs_all: bool) -> None:
-        if (leader := self.leader()) is None:
+        if (leader := self._cluster.leader(self._index)) is None:
             on_result(ErrorCode.NOT_LEADER_OR_FOLLOWER)
             return
         broker, replica = leader

@@ -86,11 +86,11 @@ class Controller:
         """End a broker's session."""
         self.run(partial(end_session, broker_id=broker_id))
 
-    def create_topic(self, assignments: Sequence[list[int]], min_isr: int) -> None:
+    def create_topic(self, assignments: Sequence[list[int]], configs: Mapping[str, str]) -> None:
         """Create the one topic."""
         topic = creation.CreatableTopic(
             TOPIC, -1, -1, [creation.CreatableReplicaAssignment(*each) for each in enumerate(assignments)],
-            [creation.CreatableTopicConfig("min.insync.replicas", str(min_isr))],
+            [creation.CreatableTopicConfig(*each) for each in configs.items()],
         )  # fmt: skip
         self.run(lambda ctx: create_topics(ctx, creation.CreateTopicsRequestData([topic]), _CREATE_TOPICS_VERSION))
 

@@ -7,11 +7,12 @@ import itertools
 import math
 from collections import deque
 from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from random import Random
 from typing import TypeAlias
 
 from pykraft.simulator.invariants import InvariantError
-from pykraft.simulator.simulation import NOTES_MAX, STEPS_AT_ONCE_MAX, Note
+from pykraft.simulator.simulation import NOTES_MAX, STEPS_AT_ONCE_MAX, Note, SimulationError
 
 Task: TypeAlias = Iterator[int]
 """Does its work in steps, and yields the wait in ms before the next."""
@@ -21,7 +22,7 @@ class World:
     """Runs what is due, in order. While it `has_faults`, messages are slow or lost."""
 
     def __init__(self, seed: int) -> None:
-        self.random = Random(seed)
+        self.seed, self.random = seed, Random(seed)
         self.now_ms = 0
         self.notes: deque[Note] = deque(maxlen=NOTES_MAX)
         self.has_faults = False
@@ -29,6 +30,15 @@ class World:
         self._loss = self.random.choice((0, 0, 0.02, 0.1))
         self._due: list[tuple[int, int, Callable[[], object]]] = []
         self._numbers = itertools.count()
+
+    @contextmanager
+    def running(self) -> Iterator[None]:
+        """Turn any exception in the block into a SimulationError with the trace."""
+        try:
+            yield
+        except Exception as error:
+            reason = str(error) if isinstance(error, InvariantError) else repr(error)
+            raise SimulationError(self.seed, reason, list(self.notes)) from error
 
     def now_s(self) -> float:
         """Return the virtual time."""
