@@ -185,6 +185,8 @@ class FetchSession:
             if read.has_news(result):
                 read.note_sent(result)
                 news.append(entry)
+                if fetcher.follower_id >= 0 and result.diverging_epoch.end_offset >= 0:
+                    read.forget_sent()  # A follower that has to truncate ignores the high watermark.
                 if result.records:
                     if self.epoch != 1:
                         read.position = next(self._positions)
