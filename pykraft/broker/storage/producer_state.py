@@ -176,15 +176,20 @@ class ProducerStates:
         return marker
 
     def truncate(self, end_offset: int, remaining: Iterable[bytes]) -> None:
-        """Rebuild the state of the producers that have lost batches from the `remaining` batches of the log."""
+        """Rebuild the state of the producers that have lost batches from the `remaining` batches of the log.
+
+        Their remembered batches before `end_offset` count too, because cleaning may have removed those from the log.
+        """
         self.transactions.truncate(end_offset)
         self._verifications.clear()
         affected = {producer_id for producer_id, each in self.by_id.items() if each.last.next_offset > end_offset}
-        for producer_id in affected:
-            del self.by_id[producer_id]
+        remembered = [each for producer_id in affected for each in self.by_id.pop(producer_id).batches]
+        batches = {each.base_offset: (each, b"") for each in remembered if each.next_offset <= end_offset}
         for batch in remaining if affected else ():
             if (header := read_header(batch)).producer_id in affected:
-                self._remember(header, batch)
+                batches[header.base_offset] = header, batch
+        for offset in sorted(batches):
+            self._remember(*batches[offset])
 
     def expire(self, before_ms: int) -> None:
         """Forget the producers without an open transaction whose last timestamp is at most `before_ms`."""
