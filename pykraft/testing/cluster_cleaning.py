@@ -14,7 +14,9 @@ from pykraft.broker.replication.partition import SimulatedPartition
 from pykraft.broker.storage.compaction import compact_now
 from pykraft.broker.storage.replica_log import SimulatedLog
 from pykraft.broker.storage.retention import retained_offset_by_batch
+from pykraft.broker.transactions.coordinator import TRANSACTIONS_TOPIC, TransactionCoordinator
 from pykraft.controller.errors import ApiError
+from pykraft.controller.topic_names import INTERNAL_TOPICS
 from pykraft.faults.errors import FaultError
 from pykraft.image.model import TopicPartition
 from pykraft.testing.cluster_brokers import ClusterBrokers
@@ -59,6 +61,8 @@ def apply_retention(brokers: ClusterBrokers, keys: list[TopicPartition], after_m
             services.part(LogCleaner).expire_producers(replica, time_ms)
         if leader.topic == OFFSETS_TOPIC and leader.is_leader:
             partition.replicas[0][0].part(GroupCoordinator).expire_offsets(time_ms)
+        if leader.topic == TRANSACTIONS_TOPIC and leader.is_leader:
+            partition.replicas[0][0].part(TransactionCoordinator).expire_ids(time_ms)
         offset = retained_offset_by_batch(leader.log, leader.config, time_ms)
         if leader.is_leader and offset > leader.log.start_offset:
             leader.log.split_segment(offset)
@@ -67,6 +71,8 @@ def apply_retention(brokers: ClusterBrokers, keys: list[TopicPartition], after_m
 
     def is_followed(leader: SimulatedPartition) -> bool:
         in_sync = (each for broker_id, each in leader.followers.items() if broker_id in leader.state.isr)
+        if leader.topic in INTERNAL_TOPICS:  # An expiry takes effect once its record is committed.
+            return leader.log.high_watermark == leader.log.end_offset
         return leader.log.start_offset == 0 or all(each.start_offset >= leader.log.start_offset for each in in_sync)
 
     _check_time(after_ms)

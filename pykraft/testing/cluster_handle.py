@@ -242,9 +242,9 @@ class Cluster(Quorum):
     def apply_retention(self, topic: str, *, after_ms: int = 0) -> int:
         """Delete what is past `retention.ms` or `retention.bytes`, and return the number of deleted records.
 
-        The call deletes batch by batch, as if `after_ms` had passed. It also expires the topic's producer ids, and for
-        `__consumer_offsets` the committed offsets. Raises FaultError for a topic that is unknown, or has a partition
-        without a running leader.
+        The call deletes batch by batch, as if `after_ms` had passed. It also expires the topic's producer ids, for
+        `__consumer_offsets` the committed offsets, and for `__transaction_state` the transactional ids. Raises
+        FaultError for a topic that is unknown, or has a partition without a running leader.
 
         >>> c.apply_retention("orders", after_ms=8 * 86_400_000)
         """

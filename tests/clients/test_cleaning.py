@@ -11,6 +11,7 @@ from pykraft.protocol.messages.describe_producers_request import DescribeProduce
 from tests.clients.outcomes import eventually
 from tests.clients.raw_records import batch, fetch, keyed_batch, list_offset, produce, stored_headers
 from tests.clients.record_clients import RECORD_CLIENTS
+from tests.clients.targets import DEADLINE_S
 
 pytestmark = pytest.mark.cluster(
     log_cleaner_backoff_ms=50, log_retention_check_interval_ms=50, producer_id_expiration_check_interval_ms=50
@@ -64,6 +65,27 @@ def test_a_client_reads_a_compacted_topic_across_its_gaps(target, clients, kind,
     assert client.offsets(topic) == (0, 8)
     assert client.offsets_at(topic, [0, hours_ago(9) + 1]) == [1, 5]
     eventually(lambda: stored(target, topic, via=2), [1, 5, 6, 7])
+
+
+def test_compaction_removes_aborted_records_and_stops_at_an_open_transaction(target, clients, name):
+    topic = create(target, COMPACTED | {"segment.bytes": 100})
+    producer = clients.confluent_producer({"transactional.id": name, "log_level": 0})
+    producer.init_transactions(DEADLINE_S)
+    for value, end in (b"0", producer.commit_transaction), (b"2", producer.abort_transaction), (b"4", None):
+        producer.begin_transaction()
+        producer.produce(topic, value, b"a", partition=0)
+        assert producer.flush(DEADLINE_S) == 0
+        if end is not None:
+            end(DEADLINE_S)
+    for _ in range(3):
+        write(target, topic, 0, (b"b", b""))
+    eventually(lambda: stored(target, topic), [0, 1, 3, 4, 5, 6, 7])  # Offsets 1 and 3 are markers.
+    producer.commit_transaction(DEADLINE_S)
+    eventually(lambda: stored(target, topic), [1, 3, 4, 7, 8])
+    assert [each[:3] for each in RECORD_CLIENTS["confluent"](clients).consume(topic, 2)] == [
+        (4, b"a", b"4"),
+        (7, b"b", b""),
+    ]
 
 
 def test_a_tombstone_goes_in_a_later_round(target):

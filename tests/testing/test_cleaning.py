@@ -2,6 +2,7 @@
 
 import asyncio
 import time
+from functools import partial
 
 import pytest
 
@@ -12,6 +13,8 @@ from pykraft.faults.errors import FaultError
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import offset_commit_request as commits
 from pykraft.protocol.messages.find_coordinator_request import FindCoordinatorRequestData
+from pykraft.protocol.messages.init_producer_id_request import InitProducerIdRequestData
+from pykraft.protocol.messages.list_transactions_request import ListTransactionsRequestData
 from pykraft.protocol.messages.offset_fetch_request import OffsetFetchRequestData
 from pykraft.testing import async_cluster, cluster
 from tests.clients.outcomes import eventually
@@ -192,6 +195,20 @@ def test_committed_offsets_do_not_fill_the_brokers(monkeypatch):
         assert committed() == []
         c.compact(OFFSETS, after_ms=DAY_MS)
         assert offsets(c, OFFSETS, 3 - first) == []
+
+
+def test_transactional_ids_expire_and_leave_their_topic():
+    with cluster(1, transaction_state_log_num_partitions=1, **SETTINGS) as c:
+        send = partial(target(c).send, 1)
+        eventually(lambda: send(FindCoordinatorRequestData("x", 1), 3).node_id, 1)
+        for _ in range(3):
+            eventually(lambda: send(InitProducerIdRequestData("x", 60_000), 1).error_code, 0)
+        assert c.compact("__transaction_state") == 2
+        c.apply_retention("__transaction_state", after_ms=6 * DAY_MS)
+        assert len(send(ListTransactionsRequestData(), 0).transaction_states) == 1
+        c.apply_retention("__transaction_state", after_ms=8 * DAY_MS)
+        eventually(lambda: send(ListTransactionsRequestData(), 0).transaction_states, [])
+        assert c.compact("__transaction_state", after_ms=DAY_MS) == 2
 
 
 def test_the_async_handle_cleans():

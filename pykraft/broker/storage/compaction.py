@@ -26,7 +26,6 @@ from pykraft.log_tools import batch_walk
 
 STEP_BYTES: Final = 16 * 1024
 """A compaction pauses after it has read this much, so that its broker goes on serving."""
-"""The batch's base timestamp is the time from which its tombstones or its marker may be removed."""
 _INT64_MAX: Final = 2**63 - 1
 _NO_TIME: Final = -1
 
@@ -175,12 +174,12 @@ class _Round:
                 kept = [each for each in _walk(header, records) if self._keeps(each[0], is_past_horizon)]
                 needs_horizon = any(record.value is None for record, _ in kept)
         if not kept:
-            return _emptied(header, batch) if self._outlives_its_records(header) else None
-        if has_horizon or not needs_horizon or self._horizon_ms > _INT64_MAX:
-            if len(kept) == header.record_count:
-                return batch
-            return _rebuilt(header, records, kept, header.base_timestamp_ms if has_horizon else None)
-        return _rebuilt(header, records, kept, self._horizon_ms)
+            return _emptied(header, batch) if self._is_last(header) or self._is_last_of_producer(header) else None
+        if needs_horizon and not has_horizon:
+            return _rebuilt(header, records, kept, self._horizon_ms if self._horizon_ms <= _INT64_MAX else None)
+        if len(kept) == header.record_count:
+            return batch
+        return _rebuilt(header, records, kept, header.base_timestamp_ms if has_horizon else None)
 
     def _keeps(self, record: batch_walk.RawRecord, is_past_horizon: bool) -> bool:
         is_latest = record.key is not None and record.offset >= self._latest_offsets.get(record.key, 0)
@@ -193,10 +192,12 @@ class _Round:
         index = bisect_left(aborted, (batch.base_offset,))
         return index < len(aborted) and aborted[index][1] < batch.next_offset
 
-    def _outlives_its_records(self, batch: BatchHeader) -> bool:
-        """Return whether a batch is needed for the end of the round, or for its producer's sequence number or epoch."""
-        if batch.next_offset == self._end_offset:
-            return True
+    def _is_last(self, batch: BatchHeader) -> bool:
+        """Return whether a batch ends the round. As since Kafka 4.0 it stays, or readers might never reach the end."""
+        return batch.next_offset == self._end_offset
+
+    def _is_last_of_producer(self, batch: BatchHeader) -> bool:
+        """Return whether a new replica needs a batch for its producer's sequence number or epoch."""
         if (last := self._producers.get(batch.producer_id)) is None:
             return False
         epoch, next_offset = last
