@@ -21,6 +21,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         " run. With --scenario migration the controllers also migrate a cluster from a failing ZooKeeper, and"
         " ZooKeeper and the brokers must end up consistent with the metadata log. With --scenario replication,"
         " brokers replicate under faults, and no acknowledged message may be lost without an unclean election."
+        " With --scenario transactions, no aborted record may be read, and no transaction may be partial or hang."
     )
     parser.epilog = (
         "example: pykraft simulate --scenario migration --seeds 1..100\n"

@@ -15,9 +15,10 @@ from pykraft.simulator.trace import lines
 
 if TYPE_CHECKING:
     from pykraft.simulator.replication.simulation import ReplicationSimulation
+    from pykraft.simulator.transactions.simulation import TransactionSimulation
 
 SEEDS_AT_ONCE: Final = 8
-SCENARIOS: Final = ("quorum", "migration", "replication")
+SCENARIOS: Final = ("quorum", "migration", "replication", "transactions")
 
 
 class Outcome(NamedTuple):
@@ -28,7 +29,7 @@ class Outcome(NamedTuple):
     trace: Sequence[str] = ()
 
 
-def simulation(scenario: str, seed: int) -> Simulation | ReplicationSimulation:
+def simulation(scenario: str, seed: int) -> Simulation | ReplicationSimulation | TransactionSimulation:
     """The story that a seed tells in one of SCENARIOS."""
     if scenario == "quorum":
         return Simulation(seed)
@@ -36,6 +37,10 @@ def simulation(scenario: str, seed: int) -> Simulation | ReplicationSimulation:
         from pykraft.simulator.replication.simulation import ReplicationSimulation
 
         return ReplicationSimulation(seed)
+    if scenario == "transactions":
+        from pykraft.simulator.transactions.simulation import TransactionSimulation
+
+        return TransactionSimulation(seed)
     from pykraft.simulator.migration import MigrationSimulation  # it takes much of a server
 
     return MigrationSimulation(seed)

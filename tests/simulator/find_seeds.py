@@ -14,7 +14,7 @@ from typing import Final
 import pytest
 
 from pykraft.simulator.seeds import play
-from tests.simulator import migration_mutants, mutants, replication_mutants
+from tests.simulator import migration_mutants, mutants, replication_mutants, transaction_mutants
 
 SEEDS_MAX: Final = 2_000
 
@@ -24,7 +24,7 @@ def first_seed(mutant: mutants.Mutant) -> int | None:
     with pytest.MonkeyPatch.context() as patch:
         mutant.change(patch)
         for seed in range(1, SEEDS_MAX + 1):
-            if play(mutant.scenario, seed).failure is not None:
+            if mutant.is_found_by(play(mutant.scenario, seed)):
                 return seed
     return None
 
@@ -38,7 +38,8 @@ def main(names: list[str]) -> int:
         sys.stdout.write(f"{name}: {seed or f'not within {SEEDS_MAX} seeds'}\n")
         sys.stdout.flush()
         if seed is not None:
-            for path in map(Path, (mutants.__file__, migration_mutants.__file__, replication_mutants.__file__)):
+            for module in (mutants, migration_mutants, replication_mutants, transaction_mutants):
+                path = Path(module.__file__)
                 found = re.sub(rf"@mutant\(\d+(.*\)\ndef {name}\()", rf"@mutant({seed}\1", path.read_text())
                 path.write_text(found)
     return 1 if missed else 0

@@ -25,18 +25,23 @@ class Mutant(NamedTuple):
     seed: int
     change: Callable[[pytest.MonkeyPatch], None]
     scenario: str
+    violation: str
+    """A part of the failure, where a certain invariant has to find the mistake."""
+
+    def is_found_by(self, outcome):
+        return outcome.failure is not None and self.violation in outcome.failure
 
 
 MUTANTS: Final[dict[str, Mutant]] = {}
 
 
 def mutant(
-    seed: int, scenario: str = "quorum"
+    seed: int, scenario: str = "quorum", violation: str = ""
 ) -> Callable[[Callable[[pytest.MonkeyPatch], None]], Callable[[pytest.MonkeyPatch], None]]:
     """The function puts in the mistake that its name tells."""
 
     def add(change: Callable[[pytest.MonkeyPatch], None]) -> Callable[[pytest.MonkeyPatch], None]:
-        MUTANTS[change.__name__] = Mutant(seed, change, scenario)
+        MUTANTS[change.__name__] = Mutant(seed, change, scenario, violation)
         return change
 
     return add

@@ -10,10 +10,12 @@ from pykraft.simulator.seeds import SCENARIOS, play, simulation
 from pykraft.simulator.trace import lines
 from tests.simulator import migration_mutants as migration_mutants  # adds its own
 from tests.simulator import replication_mutants as replication_mutants
+from tests.simulator import transaction_mutants as transaction_mutants
 from tests.simulator.mutants import MUTANTS
 
 NIGHTLY = os.environ.get("PYKRAFT_PROFILE") == "nightly"
-SEEDS = dict.fromkeys(SCENARIOS, 10_000) if NIGHTLY else {"quorum": 300, "migration": 10, "replication": 100}
+CI_SEEDS = {"quorum": 300, "migration": 10, "replication": 100, "transactions": 40}
+SEEDS = dict.fromkeys(SCENARIOS, 10_000) if NIGHTLY else CI_SEEDS
 SEARCHED_SEEDS = 300
 PARTS = 100 if NIGHTLY else 10
 
@@ -32,9 +34,9 @@ def test_a_mistake_is_found(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     mutant = MUTANTS[name]
     mutant.change(monkeypatch)
     outcome = play(mutant.scenario, mutant.seed)
-    if not outcome.failure:
+    if not mutant.is_found_by(outcome):
         # Whatever changes the order of steps makes another story of each seed.
-        finding = (seed for seed in range(1, SEARCHED_SEEDS) if play(mutant.scenario, seed).failure)
+        finding = (seed for seed in range(1, SEARCHED_SEEDS) if mutant.is_found_by(play(mutant.scenario, seed)))
         pytest.fail(f"seed {mutant.seed} does not find it; give `@mutant` the first that does: {next(finding, None)}")
     assert outcome.trace
 

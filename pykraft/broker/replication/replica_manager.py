@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-import time
 from collections.abc import Callable, Collection, Iterable, Sequence
 from functools import partial
 from typing import Final, TypeAlias
@@ -323,7 +322,7 @@ class ReplicaManager:
 
     def wall_time_ms(self) -> int:
         """Return the time since 1970."""
-        return time.time_ns() // 1_000_000
+        return self.storage.wall_time_ms()
 
     def check_room(self, topic: str, size: int) -> None:
         """Raise ApiError POLICY_VIOLATION, which clients do not retry, if that many more bytes exceed the limit."""

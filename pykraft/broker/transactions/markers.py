@@ -23,7 +23,7 @@ from pykraft.protocol.messages import write_txn_markers_request as m
 BACKOFF_S_MIN: Final = 0.01
 BACKOFF_S_MAX: Final = 0.5
 """The backoff doubles with each attempt. A change of the metadata ends it."""
-_FINAL: Final = (ErrorCode.NONE, ErrorCode.INVALID_PRODUCER_EPOCH)
+FINAL_ERRORS: Final = (ErrorCode.NONE, ErrorCode.INVALID_PRODUCER_EPOCH)
 """A partition with a later epoch of the producer never takes the marker. Every other error is retried."""
 
 
@@ -87,5 +87,5 @@ class MarkerSender:
             for result in response.markers
             for topic in result.topics
             for each in topic.partitions
-            if each.error_code in _FINAL
+            if each.error_code in FINAL_ERRORS
         }

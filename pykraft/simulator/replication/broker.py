@@ -20,6 +20,7 @@ from pykraft.client.metadata_log import REPLICA_STATE_SINCE
 from pykraft.controller.alter_partition import alter_partition
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.controller.errors import ApiError
+from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import TopicPartition
 from pykraft.protocol.api import ApiKey, release_apis
 from pykraft.protocol.messages.broker_registration_request import Feature
@@ -56,11 +57,13 @@ class Broker:
         self.id, self.world, self.peers = broker_id, world, peers
         self.is_running = self.is_paused = self.is_cut_off = self.is_behind = False
         self.unreachable: set[int] = set()
-        self._state = BrokerState(broker_id, CLUSTER_ID, ("", 0), release=release)
-        self.replicas = ReplicaManager(self._state, config, world.now_s)
+        self.state = BrokerState(broker_id, CLUSTER_ID, ("", 0), release=release)
+        self.replicas = ReplicaManager(self.state, config, world.now_s)
+        self.replicas.storage.wall_time_ms = world.wall_time_ms
+        self.on_start: Callable[[], None] = lambda: None
         self.fetch_version = release_apis(release)[ApiKey.FETCH].max_version
         self._alter_version = release_apis(release)[ApiKey.ALTER_PARTITION].max_version
-        self._controller, self._invariants = controller, invariants
+        self.controller, self._invariants = controller, invariants
         self._features = [Feature(each.name, each.min_version, each.max_version) for each in config.release.features]
         self._links: dict[int, _Link] = {}
         self._waiting: dict[FetchSession, None] = {}
@@ -71,6 +74,11 @@ class Broker:
     def _new_identity(self) -> BrokerIdentity:
         directory = self.id.to_bytes(8) * 2
         return BrokerIdentity(self.id, CLUSTER_ID, self._features, random_uuid(self.world.random), directory, ("b", 1))
+
+    @property
+    def image(self) -> MetadataImage:
+        """The broker's metadata."""
+        return self.state.metadata_log.image
 
     def replica(self, index: int) -> SimulatedPartition | None:
         """Return the broker's replica of a partition, if it has one."""
@@ -86,10 +94,11 @@ class Broker:
     def start(self, *, is_clean: bool = False) -> None:
         """Register a new incarnation, which is unfenced once it has the metadata."""
         previous_epoch, self.identity = self.identity.epoch if is_clean else -1, self._new_identity()
-        self._controller.register(self.identity, previous_epoch)
+        self.controller.register(self.identity, previous_epoch)
         self.is_running, self.has_published, self._is_altering = True, False, False
         self._sessions = FetchSessionCache(self.replicas, self.world.random.choice((1, 100, 100)), self.world.random)
         self.replicas.on_earlier_isr_check = self._plan_isr_check
+        self.on_start()
         self.fetch_metadata()
 
     def kill(self) -> None:
@@ -104,14 +113,14 @@ class Broker:
 
     def fetch_metadata(self) -> None:
         """Get the controller's records in a moment."""
-        self.world.after(self.world.delay_ms(), partial(self._replay, len(self._controller.records)))
+        self.world.after(self.world.delay_ms(), partial(self._replay, len(self.controller.records)))
 
     def _replay(self, end_offset: int) -> None:
-        image = self._state.metadata_log.image
+        image = self.image
         if not self.is_running or self.is_cut_off or self.is_behind or end_offset <= image.offset + 1:
             return
         for offset in range(image.offset + 1, end_offset):
-            image.apply(self._controller.records[offset], offset, 1)
+            image.apply(self.controller.records[offset], offset, 1)
         delta = image.take_delta()
         if image.offset >= self.identity.epoch:
             had_published, self.has_published = self.has_published, True
@@ -119,7 +128,7 @@ class Broker:
             self.check()
             self.wake()
             if not had_published:
-                self._controller.heartbeat(self.identity)
+                self.controller.heartbeat(self.identity)
 
     def _plan_isr_check(self) -> None:
         self.world.at(self.replicas.isr_check_s, self._check_isrs)
@@ -132,11 +141,11 @@ class Broker:
     def _alter_isrs(self, identity: BrokerIdentity) -> Task:
         world, version = self.world, self._alter_version
         while (changes := IsrChanges(self.replicas)).sent:
-            image, response = self._state.metadata_log.image, None
+            image, response = self.image, None
             request = alter_partition_request(self.id, identity.epoch, changes.sent, version, image)
             yield world.delay_ms()
             if not (self.is_cut_off or world.is_lost() or identity is not self.identity):
-                response = self._controller.run(partial(alter_partition, request=request, api_version=version))
+                response = self.controller.run(partial(alter_partition, request=request, api_version=version))
             yield world.delay_ms()
             if response is None or world.is_lost():
                 yield TIMEOUT_MS

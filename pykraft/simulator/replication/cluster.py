@@ -64,13 +64,16 @@ class FaultyCluster:
         self.controller.create_topic(assignments, {"min.insync.replicas": self._random.choice("122"), **configs})
         self.world.play(10)
 
-    def faults(self, delete_records: Step) -> dict[Step, float]:
-        """Return the faults of this seed, with weights: a few kinds happen often, and the others never."""
+    def faults(self, delete_records: Step, *, may_lose: bool = True) -> dict[Step, float]:
+        """Return the faults of this seed, with weights: a few kinds happen often, and the others never.
+
+        Only a seed that `may_lose` records has unclean elections and lost disks.
+        """
         rng = self._random
         common = (self._kill, self._strand_records, self._move_leader, self._interrupt_leader)
         rare = (
             self._shut_down, self._pause, self._cut_off, self._delay_metadata, self._separate, self._reassign,
-            delete_records, self._elect_uncleanly, self._restart_with_less,
+            delete_records, *((self._elect_uncleanly, self._restart_with_less) if may_lose else ()),
         )  # fmt: skip
         return {
             self._repair: rng.choice((0.2, 1, 4)),

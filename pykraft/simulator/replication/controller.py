@@ -42,9 +42,13 @@ class Controller:
         self.records: list[Any] = []
         self._world, self._config, self._on_change = world, config, on_change
         self._heartbeats = BrokerHeartbeatManager(config.broker_session_timeout_ms)
-        self._apply(FeatureLevelRecord(name=FEATURE_NAME, feature_level=config.release.metadata_versions[-1].value))
+        self.enable(FEATURE_NAME, config.release.metadata_versions[-1].value)
         if any(each.name == _ELR for each in config.release.features):
-            self._apply(FeatureLevelRecord(name=_ELR, feature_level=1))
+            self.enable(_ELR, 1)
+
+    def enable(self, feature: str, level: int) -> None:
+        """Set the level of a feature, before the brokers start."""
+        self._apply(FeatureLevelRecord(name=feature, feature_level=level))
 
     @property
     def partitions(self) -> Mapping[int, PartitionRegistration]:

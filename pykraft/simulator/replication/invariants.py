@@ -11,12 +11,19 @@ from pykraft.log.batch import HEADER_SIZE, read_header
 from pykraft.simulator.invariants import InvariantError
 
 
+def _place(batch: bytes) -> tuple[int, int, int]:
+    header = read_header(batch)
+    return header.base_offset, header.next_offset, header.leader_epoch
+
+
 class PartitionInvariants:
     """What is known of one partition since the beginning. Only what clients could see counts as a violation."""
 
     def __init__(self, name: str) -> None:
         self.may_lose = self.may_repeat = False
         """Whether committed records may be lost, and whether the idempotent producer's retries may be stored twice."""
+        self.is_compacted = False
+        """Whether a batch may lose records. It is then known by its offsets and its leader epoch."""
         self._name = name
         self._committed: dict[int, bytes] = {}
         """The batches by base offset, as they were when a high watermark first passed them."""
@@ -56,7 +63,8 @@ class PartitionInvariants:
         """Check a batch that is below a high watermark."""
         header = read_header(batch)
         for offset in () if self.may_lose else range(header.base_offset, header.next_offset):
-            if self._committed.setdefault(offset, batch) != batch:
+            known = self._committed.setdefault(offset, batch)
+            if known != batch and not (self.is_compacted and _place(known) == _place(batch)):
                 what = "an acknowledged record is lost" if offset in self._acknowledged else "the replicas differ"
                 raise self._fail(f"{what}: {who} has another one at offset {offset}, below the high watermark")
 

@@ -9,10 +9,12 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from random import Random
-from typing import TypeAlias
+from typing import Final, TypeAlias
 
 from pykraft.simulator.invariants import InvariantError
 from pykraft.simulator.simulation import NOTES_MAX, STEPS_AT_ONCE_MAX, Note, SimulationError
+
+_BEGIN_MS: Final = 1_700_000_000_000
 
 Task: TypeAlias = Iterator[int]
 """Does its work in steps, and yields the wait in ms before the next."""
@@ -44,6 +46,10 @@ class World:
         """Return the virtual time."""
         return self.now_ms / 1000
 
+    def wall_time_ms(self) -> int:
+        """Return the virtual time since 1970."""
+        return _BEGIN_MS + self.now_ms
+
     def note(self, node_id: int | None, text: str) -> None:
         """Keep a line for the trace."""
         self.notes.append(Note(self.now_ms, node_id, text))
@@ -70,8 +76,8 @@ class World:
         """Return whether the connection breaks under the next message."""
         return self.has_faults and self.random.random() < self._loss
 
-    def play(self, duration_ms: int) -> None:
-        """Let time pass. Raises InvariantError."""
+    def play(self, duration_ms: int, until: Callable[[], bool] | None = None) -> None:
+        """Let time pass, but only `until` a condition holds. Raises InvariantError."""
         end_ms, due, steps = self.now_ms + duration_ms, self._due, 0
         while due and due[0][0] <= end_ms:
             time_ms, _, happen = heapq.heappop(due)
@@ -79,4 +85,6 @@ class World:
             if steps > STEPS_AT_ONCE_MAX:
                 raise InvariantError("the brokers are in a loop that takes no time")
             happen()
+            if until is not None and until():
+                return
         self.now_ms = end_ms

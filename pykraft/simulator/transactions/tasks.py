@@ -1,0 +1,129 @@
+"""Coroutines and requests on the virtual clock, in the place of trio and of sockets."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Awaitable, Callable, Coroutine, Generator
+from functools import partial
+from typing import Any, Final, Generic, TypeAlias, TypeVar, cast
+
+from pykraft.broker.replication.partition import SimulatedPartition
+from pykraft.controller.errors import ApiError
+from pykraft.protocol.errors import ErrorCode
+from pykraft.simulator.replication.broker import Broker
+from pykraft.simulator.replication.world import World
+
+T = TypeVar("T")
+Resume: TypeAlias = Callable[[Any], None]
+
+REQUEST_TIMEOUT_MS: Final = 400
+"""Longer than any message takes that is not late."""
+LATE_MS_MAX: Final = 1_500
+LATE_SHARE: Final = 0.15
+
+
+class Wait(Generic[T]):
+    """Suspends a coroutine. `begin` gets the function that resumes it with a result; only its first call counts."""
+
+    def __init__(self, begin: Callable[[Callable[[T], None]], object]) -> None:
+        self._begin = begin
+
+    def __await__(self) -> Generator[object, T, T]:
+        return (yield self._begin)
+
+
+def spawn(world: World, run: Callable[[], Awaitable[object]], is_alive: Callable[[], bool]) -> None:
+    """Run a coroutine function in a moment. Once it `is_alive` no longer, it is not resumed."""
+
+    def step(coroutine: Coroutine[Callable[[Resume], object], Any, object] | None, result: object) -> None:
+        if not is_alive():
+            return
+        running = coroutine or cast("Coroutine[Callable[[Resume], object], Any, object]", run())
+        try:
+            begin = running.send(result)
+        except StopIteration:
+            return
+        results: list[object] = []
+
+        def resume(value: object) -> None:
+            if not results:
+                results.append(value)
+                world.after(0, partial(step, running, value))
+
+        begin(resume)
+
+    world.after(0, partial(step, None, None))
+
+
+def sleep(world: World, duration_ms: int) -> Wait[None]:
+    """Wait for some time."""
+    return Wait(lambda resume: world.after(duration_ms, partial(resume, None)))
+
+
+def lateness_ms(world: World) -> int:
+    """Return by how much the next message is held up; usually 0."""
+    rng = world.random
+    return int(rng.random() ** 3 * LATE_MS_MAX) if world.has_faults and rng.random() < LATE_SHARE else 0
+
+
+def while_running(broker: Broker) -> Callable[[], bool]:
+    """Return a function that tells whether the broker's current incarnation still runs."""
+    identity = broker.identity
+    return lambda: broker.is_running and broker.identity is identity
+
+
+async def committed(world: World, replica: SimulatedPartition, end_offset: int, timeout_s: float = math.inf) -> None:
+    """Wait as for acks=all. Raises ApiError."""
+
+    def begin(resume: Callable[[ErrorCode], None]) -> None:
+        def end(code: ErrorCode | None) -> None:
+            if code is not None:
+                replica.watchers.pop(check, None)
+                resume(code)
+
+        def check() -> None:
+            end(replica.commit_result(end_offset))
+
+        replica.watchers[check] = None
+        world.at(world.now_s() + timeout_s, partial(end, ErrorCode.REQUEST_TIMED_OUT))
+        check()
+
+    if code := await Wait(begin):
+        raise ApiError(code, "")
+
+
+async def request(
+    broker: Broker | None, handle: Callable[[], Awaitable[T]], world: World, *, may_be_late: bool = False
+) -> T:
+    """Have a broker run a handler, and return its result. Raises its ApiError, or NETWORK_EXCEPTION for no response.
+
+    A request that `may_be_late` sometimes arrives long after its sender has lost the connection and gone on.
+    """
+
+    def arrive(resume: Resume) -> None:
+        async def serve() -> None:
+            result: T | ApiError
+            try:
+                result = await handle()
+            except ApiError as error:
+                result = error
+            if not world.is_lost():
+                world.after(world.delay_ms(), partial(resume, result))
+
+        if broker is not None and broker.is_running and broker.has_published:
+            spawn(world, serve, while_running(broker))
+        else:
+            resume(ApiError(ErrorCode.NETWORK_EXCEPTION, ""))
+
+    def send(resume: Resume) -> None:
+        world.after(REQUEST_TIMEOUT_MS, partial(resume, ApiError(ErrorCode.NETWORK_EXCEPTION, "")))
+        if may_be_late and (late_ms := lateness_ms(world)):
+            world.after(late_ms, partial(arrive, lambda result: None))
+            world.after(world.delay_ms(), partial(resume, ApiError(ErrorCode.NETWORK_EXCEPTION, "")))
+        elif not world.is_lost():
+            world.after(world.delay_ms(), partial(arrive, resume))
+
+    result: T | ApiError = await Wait(send)
+    if isinstance(result, ApiError):
+        raise result
+    return result
