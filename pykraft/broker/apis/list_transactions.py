@@ -5,16 +5,13 @@ Source: TransactionStateManager.listTransactionStates.
 
 from __future__ import annotations
 
-import re
-
 from pykraft.broker.context import ClientContext
+from pykraft.broker.groups.consumer.patterns import compile_pattern
 from pykraft.broker.registry import handles
 from pykraft.broker.transactions.coordinator import TransactionCoordinator
 from pykraft.broker.transactions.transaction import State
 from pykraft.controller.authorizer import AclOperation, AclResourceType
-from pykraft.controller.errors import ApiError
 from pykraft.protocol.api import ApiKey
-from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import list_transactions_response as m
 from pykraft.protocol.messages.list_transactions_request import ListTransactionsRequestData
 from pykraft.server.services import RequestError
@@ -30,10 +27,7 @@ def _place_error(
 async def handle(context: ClientContext, request: ListTransactionsRequestData) -> m.ListTransactionsResponseData:
     states, producer_ids = dict.fromkeys(request.state_filters), set(request.producer_id_filters)
     begun_before_ms = context.services.replicas.wall_time_ms() - request.duration_filter
-    try:
-        pattern = re.compile(request.transactional_id_pattern) if request.transactional_id_pattern else None
-    except re.error as error:
-        raise ApiError(ErrorCode.INVALID_REGULAR_EXPRESSION, str(error)) from None
+    pattern = compile_pattern(request.transactional_id_pattern) if request.transactional_id_pattern else None
     return m.ListTransactionsResponseData(
         unknown_state_filters=[each for each in states if each not in State.__members__],
         transaction_states=[

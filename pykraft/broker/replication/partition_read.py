@@ -208,7 +208,8 @@ class PartitionRead:
                 result.records = log.read(wanted.fetch_offset, end_offset, bytes_max, has_one_batch=is_first)
                 if fetcher.is_read_committed and follower_id < 0:
                     aborted = log.aborted_transactions(wanted.fetch_offset, len(result.records))
-                    result.aborted_transactions = [m.AbortedTransaction(t.producer_id, t.first_offset) for t in aborted]
+                    listed = [m.AbortedTransaction(each.producer_id, each.first_offset) for each in aborted]
+                    result.aborted_transactions = listed if result.records else None
         return result
 
     def _rejected(self, code: ErrorCode, fetcher: Fetcher) -> m.PartitionData:

@@ -22,6 +22,8 @@ from pykraft.protocol.errors import ErrorCode
 
 RETRY_S: Final = 0.1
 """The pause before the coordinator repeats a write of its own."""
+WRITE_TIMEOUT_S_MIN: Final = 1.0
+"""A write waits for the ISR as long as its transaction may last, but no less: or a short one would never end."""
 _WRITE_ERRORS: Final = {
     ErrorCode.NOT_ENOUGH_REPLICAS: ErrorCode.COORDINATOR_NOT_AVAILABLE,
     ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND: ErrorCode.COORDINATOR_NOT_AVAILABLE,
@@ -43,7 +45,6 @@ class Shard:
         self._producer_ids, self._markers = services.part(ProducerIds), services.part(MarkerSender)
         self._now_ms, self._now_s = services.replicas.wall_time_ms, services.replicas.now_s
         self._setting = partial(number, services.config)
-        self._timeout_check_s = self._setting("transaction.abort.timed.out.transaction.cleanup.interval.ms") / 1000
         self._deadlines_s: dict[str, float] = {}
         """When each ongoing transaction times out, on the clock that stands still while the cluster cannot run."""
         self._checks_timeouts = self._checks_expiry = False
@@ -107,8 +108,9 @@ class Shard:
         if not self._partition.is_loaded:
             raise default_error(ErrorCode.NOT_COORDINATOR)
         record, is_replicated = self.table.begin_write(transactional_id, transaction, self._feature_level), False
+        timeout_s = max(WRITE_TIMEOUT_S_MIN, transaction.timeout_ms / 1000)
         try:
-            await self._partition.wait_replicated(self._partition.append([record]), transaction.timeout_ms / 1000)
+            await self._partition.wait_replicated(self._partition.append([record]), timeout_s)
             is_replicated = True
         except ApiError as error:
             raise ApiError(_WRITE_ERRORS.get(error.code, error.code), error.message) from error
@@ -153,9 +155,12 @@ class Shard:
                 return await self._write(transactional_id, prepared.complete(self._now_ms()))
             await self._partition.sleep(RETRY_S)
 
+    async def _sleep_for(self, interval: str) -> None:
+        await self._partition.sleep(max(1, self._setting(interval)) / 1000)
+
     async def _check_timeouts(self) -> None:
         while self._deadlines_s:
-            await self._partition.sleep(self._timeout_check_s)
+            await self._sleep_for("transaction.abort.timed.out.transaction.cleanup.interval.ms")
             for transactional_id, deadline_s in self._deadlines_s.items():
                 if deadline_s < self._now_s() and self.table.is_at_rest(transactional_id):
                     self._partition.start_soon(partial(self._time_out, transactional_id))
@@ -175,9 +180,7 @@ class Shard:
 
     async def _check_expiry(self) -> None:
         while self.table.by_id:
-            await self._partition.sleep(
-                self._setting("transaction.remove.expired.transaction.cleanup.interval.ms") / 1000
-            )
+            await self._sleep_for("transaction.remove.expired.transaction.cleanup.interval.ms")
             self.expire_ids(self._now_ms())
         self._checks_expiry = False
 
