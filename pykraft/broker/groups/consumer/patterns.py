@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Sequence
 from functools import lru_cache
 from typing import Any, Final
@@ -11,8 +12,23 @@ from pykraft.protocol.errors import ErrorCode
 
 PATTERN_INSTRUCTIONS_MAX: Final = 10_000
 """The size of a compiled pattern, to which the time of a match is proportional. A literal character is about one."""
+_SHOWN_MAX: Final = 1000
 _MEMORY_BYTES: Final = 2 << 20
 _COMPILED_MAX: Final = 32
+_ESCAPE: Final = re.compile(r"\\(?:Q(?:(?!\\E).)*+|.)", re.DOTALL)
+
+
+def _as_in_java(escape: re.Match[str]) -> str:
+    """RE2/J lacks `\\C`, and takes every escaped character beyond ASCII literally."""
+    text = escape[0]
+    if text == r"\C":
+        raise _invalid(escape.string, f"invalid escape sequence: {text}")
+    return text if text[1].isascii() else text[1]
+
+
+def _invalid(pattern: str, reason: str) -> ApiError:
+    message = f"SubscribedTopicRegex `{pattern[:_SHOWN_MAX]}` is not a valid regular expression: {reason[:_SHOWN_MAX]}."
+    return ApiError(ErrorCode.INVALID_REGULAR_EXPRESSION, message)
 
 
 @lru_cache(_COMPILED_MAX)
@@ -23,15 +39,12 @@ def compile_pattern(pattern: str) -> Any:
     options = re2.Options()
     options.log_errors, options.never_capture, options.max_mem = False, True, _MEMORY_BYTES
     try:
-        compiled = re2.compile(pattern, options)
+        compiled = re2.compile(_ESCAPE.sub(_as_in_java, pattern), options)
     except re2.error as error:
-        reason = error.args[0].decode(errors="replace")
-    else:
-        if compiled.programsize <= PATTERN_INSTRUCTIONS_MAX:
-            return compiled
-        reason = f"it has more than the {PATTERN_INSTRUCTIONS_MAX} instructions that pykraft allows"
-    message = f"SubscribedTopicRegex `{pattern[:1000]}` is not a valid regular expression: {reason[:1000]}."
-    raise ApiError(ErrorCode.INVALID_REGULAR_EXPRESSION, message)
+        raise _invalid(pattern, error.args[0].decode(errors="replace")) from error
+    if compiled.programsize > PATTERN_INSTRUCTIONS_MAX:
+        raise _invalid(pattern, f"it has more than the {PATTERN_INSTRUCTIONS_MAX} instructions that pykraft allows")
+    return compiled
 
 
 def matching(pattern: str, names: Sequence[str]) -> Iterator[list[str]]:
