@@ -4,22 +4,25 @@ from contextlib import ExitStack, closing
 
 import pytest
 
+from pykraft.broker.coordinator.records import partition_for
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode as E
-from tests.clients.members import HEARTBEAT_MS, SESSION_MS, Consumer, RawGroup
+from tests.clients.members import SESSION_MS, Consumer, RawGroup
 from tests.clients.outcomes import eventually, only, settle
-from tests.clients.targets import DEADLINE_S
+from tests.clients.targets import DEADLINE_S, SETTINGS
 from tests.waiting import until
 from tests.wire.sides import message
 
 VERSION = "4.4.0"
+HEARTBEAT_MS = 400
+"""librdkafka reconnects if a response takes longer."""
 pytestmark = pytest.mark.cluster(
     release=VERSION,
     group_consumer_heartbeat_interval_ms=HEARTBEAT_MS,
     group_consumer_min_heartbeat_interval_ms=HEARTBEAT_MS,
     group_consumer_session_timeout_ms=SESSION_MS,
     group_consumer_min_session_timeout_ms=2 * HEARTBEAT_MS,
-    group_consumer_assignment_interval_ms=HEARTBEAT_MS,
+    group_consumer_assignment_interval_ms=100,
 )
 
 
@@ -79,13 +82,14 @@ def test_a_group_goes_on_from_its_committed_offsets(clients, group, topic, consu
     first.commit()
     assert group.commit(topic, 0, version=9) == E.UNKNOWN_MEMBER_ID
     first.close()
-    assert (group.offsets(), group.state().group_state) == ({(topic, 0): 1, (topic, 1): 1}, "Empty")
+    eventually(lambda: group.state().group_state, "Empty")
+    assert group.offsets() == {(topic, 0): 1, (topic, 1): 1}
     produce(clients, topic, b"c")
     second = consume()
     eventually(lambda: second.values, [b"c"])
 
 
-@pytest.mark.parametrize("assignor", ["uniform", "range"])
+@pytest.mark.parametrize("assignor", ["uniform", pytest.param("range", marks=pytest.mark.nightly)])
 def test_members_share_the_partitions_as_they_come_and_go(assignor, clients, group, topic, consume):
     from confluent_kafka.admin import NewPartitions
 
@@ -131,7 +135,7 @@ def test_the_client_reports_a_wrong_subscription(conf, pattern, words, clients, 
     assert words in consumer.poll(DEADLINE_S).error().str()
 
 
-@pytest.mark.parametrize("kind", ["confluent", "aiokafka"])
+@pytest.mark.parametrize("kind", ["confluent", pytest.param("aiokafka", marks=pytest.mark.nightly)])
 def test_a_group_changes_its_protocol_while_it_consumes(kind, clients, group, topic, consume):
     old = consume(kind, group_protocol="classic")
     eventually(lambda: shares(old), ([4], 4))
@@ -165,6 +169,7 @@ def test_the_admin_client_describes_lists_and_deletes(clients, group, topic, con
     with pytest.raises(KafkaException, match="NON_EMPTY_GROUP"):
         only(admin.delete_consumer_groups([group.id]))
     consumer.close()
+    eventually(lambda: group.state().group_state, "Empty")
     only(admin.delete_consumer_groups([group.id]))
     assert not is_listed(ConsumerGroupType.CONSUMER)
 
@@ -208,9 +213,69 @@ def test_a_group_survives_its_coordinator(target, clients, group, topic, consume
 @pytest.mark.pykraft_only
 @pytest.mark.parametrize("error", ["FENCED_MEMBER_EPOCH", "UNKNOWN_MEMBER_ID"])
 def test_an_injected_error_removes_the_member_which_joins_again(error, target, group, consume):
-    consumer = consume(instance_id="one")
+    consumer = consume()
     epoch = group.wait_stable(1).group_epoch
     target.handle.on("ConsumerGroupHeartbeat", error=error, times=1)
     eventually(lambda: group.state().group_epoch, epoch + 2)
     group.wait_stable(1)
     eventually(lambda: shares(consumer), ([4], 4))
+
+
+def test_offsets_in_a_transaction_need_the_members_epoch(clients, group, topic):
+    from confluent_kafka import KafkaException, TopicPartition
+
+    consumer = clients.confluent_consumer({"group.protocol": "consumer", "enable.auto.commit": False})
+    consumer.subscribe([topic])
+    until(lambda: consumer.poll(0) or consumer.assignment(), "partitions", deadline_s=DEADLINE_S)
+    member, producer = consumer.consumer_group_metadata(), clients.confluent_producer({"transactional.id": group.id})
+    producer.init_transactions(DEADLINE_S)
+    producer.begin_transaction()
+    producer.send_offsets_to_transaction([TopicPartition(topic, 0, 5)], member, DEADLINE_S)
+    producer.commit_transaction(DEADLINE_S)
+    eventually(group.offsets, {(topic, 0): 5})
+    consumer.close()
+    eventually(lambda: group.state().group_state, "Empty")
+    producer.begin_transaction()
+    with pytest.raises(KafkaException, match="UNKNOWN_MEMBER_ID"):
+        producer.send_offsets_to_transaction([TopicPartition(topic, 0, 6)], member, DEADLINE_S)
+    producer.abort_transaction(DEADLINE_S)
+
+
+@pytest.mark.pykraft_only
+@pytest.mark.faults
+@pytest.mark.cluster(min_insync_replicas=3)
+def test_a_change_that_cannot_be_written_is_undone(target, group, topic):
+    first = group.enter("first", topic)
+    follower = next(each for each in target.broker_ids if each != group.coordinator)
+    target.broker(follower).shut_down()
+    before = group.state()
+    index = partition_for(group.id, SETTINGS["offsets.topic.num.partitions"])
+    target.wait_partition("__consumer_offsets", lambda each: follower not in each.isr_nodes, index)
+    assert group.enter("second", topic).error_code == E.COORDINATOR_NOT_AVAILABLE
+    assert group.state() == before
+    target.heal()
+    assert not group.enter("second", topic).error_code
+    assert group.state().group_epoch == first.member_epoch + 1
+
+
+@pytest.mark.pykraft_only
+def test_offsets_expire_unless_a_member_subscribes_to_their_topic(target, group, topic):
+    other, epoch = target.create_topic(), group.enter("m", topic).member_epoch
+    for each in topic, other:
+        assert group.commit(each, 1, member_id="m", generation=epoch, version=9) == E.NONE
+    eight_days_ms = 8 * 24 * 3_600_000
+    target.handle.apply_retention("__consumer_offsets", after_ms=eight_days_ms)
+    assert group.offsets() == {(topic, 0): 1}
+    group.beat("m", -1)
+    target.handle.apply_retention("__consumer_offsets", after_ms=eight_days_ms)
+    assert (group.offsets(), group.state().error_code) == ({}, E.GROUP_ID_NOT_FOUND)
+
+
+@pytest.mark.pykraft_only
+@pytest.mark.faults
+def test_the_protocol_ends_with_its_feature(target, group, topic):
+    assert not group.enter("m", topic).error_code
+    updates = [{"feature": "group.version", "max_version_level": 0, "upgrade_type": 2}]
+    assert not group.send(message(ApiKey.UPDATE_FEATURES, feature_updates=updates), 1).error_code
+    eventually(lambda: group.enter("m", topic).error_code, E.UNSUPPORTED_VERSION)
+    assert group.state().error_code == E.UNSUPPORTED_VERSION
