@@ -67,18 +67,6 @@ def group_settings(release: Release, broker: Mapping[str, str], own: Mapping[str
     )
 
 
-def quick_defaults(release: Release, given: Mapping[str, str]) -> dict[str, str]:
-    """Return settings with which a rebalance takes a second, not ten, except where the `given` ones say otherwise."""
-    quick = {"heartbeat.interval.ms": "500"} if release.has_new_group_coordinator else {}
-    quick |= {"assignment.interval.ms": "0"} if release.batches_assignments else {}
-    defaults: dict[str, str] = {}
-    for name, value in quick.items():
-        lowest, key = f"{_PREFIX}min.{name}", f"{_PREFIX}{name}"
-        if lowest not in given:
-            defaults |= {key: value, lowest: value}
-    return defaults
-
-
 def check_consumer_settings(release: Release, broker: Mapping[str, str]) -> None:
     """Raise ConfigError for a setting of consumer groups that Kafka would reject, or that cannot be obeyed."""
     if not any(key in broker for key in SETTINGS):

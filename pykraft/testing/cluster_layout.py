@@ -9,7 +9,6 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from fnmatch import fnmatchcase
 from typing import Final, NamedTuple
 
-from pykraft.broker.consumer_group_settings import quick_defaults
 from pykraft.broker.settings import SECURITY_SETTINGS, check_settings, without_listener_prefix
 from pykraft.common.address import PORT_MAX
 from pykraft.config.errors import ConfigError
@@ -204,7 +203,6 @@ def cluster_properties(
         raise ConfigError("broker.rack contradicts the racks: give only one of them")
     if authorizer and settings.get("authorizer.class.name") == "":
         raise ConfigError("an empty authorizer.class.name contradicts the authorizer: give only one of them")
-    settings = quick_defaults(release, settings) | dict(settings)
     check_settings(settings, release)
     given = KafkaConfig.of(settings)
     heartbeat_ms = given.integer("broker.heartbeat.interval.ms", 0)

@@ -6,10 +6,7 @@ from contextlib import ExitStack, contextmanager
 from itertools import count
 
 from pykraft.broker.broker import SimulatedBroker, running
-from pykraft.broker.consumer_group_settings import quick_defaults
 from pykraft.common.address import HostPort
-from pykraft.controller.configs.release_definitions import broker_definitions
-from pykraft.controller.releases import Release
 from pykraft.faults.fields import Fields
 from pykraft.lab.cluster import Lab
 from pykraft.lab.configs import KRAFT_AUTHORIZER
@@ -44,12 +41,6 @@ SETTINGS = {
     "replica.lag.time.max.ms": "30000",
 }
 CLOSED, SILENT = "the connection is closed", "there is no response"
-
-
-def _settings(release):
-    """Return SETTINGS, with Kafka's defaults where those of pykraft's cluster are different."""
-    release = Release.from_text(release)
-    return SETTINGS | {key: broker_definitions(release)[key].default for key in quick_defaults(release, {})}
 
 
 def message(key, /, **fields):
@@ -216,7 +207,7 @@ def _side(address, *, is_kafka):
 
 @contextmanager
 def pykraft_side(release, settings=()):
-    overrides = {key.replace(".", "_"): value for key, value in (_settings(release) | dict(settings)).items()}
+    overrides = {key.replace(".", "_"): value for key, value in (SETTINGS | dict(settings)).items()}
     with (
         cluster(2, release=release, cluster_id=CLUSTER_ID, **overrides) as c,
         _side(c.broker(1).address, is_kafka=False) as side,
@@ -228,7 +219,7 @@ def pykraft_side(release, settings=()):
 def kafka_side(directory, release, settings=()):
     """Broker 2 gets no request, so a simulated broker spares a JVM."""
     port = free_port()
-    extra = _settings(release) | dict(settings) | {"super.users": None, "controller.quorum.append.linger.ms": 0}
+    extra = SETTINGS | dict(settings) | {"super.users": None, "controller.quorum.append.linger.ms": 0}
     with Lab(directory, release) as lab, ExitStack() as stack:
         voters = f"{CONTROLLER_ID}@{HOST}:{port}"
         lab.kraft_controller(CONTROLLER_ID, CLUSTER_ID, voters=voters, port=port, extra=extra, wait=False)
