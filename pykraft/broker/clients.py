@@ -119,11 +119,13 @@ class ClientService:
         """Drop what a killed broker has appended since its start, or the batches with the last `records_max` of it.
 
         With its default settings, Kafka flushes a log only when it rolls a segment, shuts down, or has recovered it.
+        What is compacted stays, since the records that it has replaced are gone.
         """
         for key, replica in self.replicas.partitions.items():
             log = replica.log
             kept = 0 if records_max is None else log.end_offset - records_max
-            if (offset := max(self._flushed.get(key, 0), kept, log.start_offset)) < log.end_offset:
+            flushed = max(self._flushed.get(key, 0), log.segments.cleaned_offset)
+            if (offset := max(flushed, kept, log.start_offset)) < log.end_offset:
                 log.truncate(offset)
 
     async def _api_versions(self, request: ApiVersionsRequestData, version: int) -> Message:

@@ -177,7 +177,7 @@ class ShutDown(Outage, frozen=True):
 
 
 class PowerOff(Outage, frozen=True, kw_only=True):
-    """As `kill`, and the broker loses the records that it has not flushed: all that it has written since its start."""
+    """As `kill`, and the broker loses its unflushed records: all since its start that it has not compacted."""
 
     sentence = "{subject} loses power"
     unflushed_records: Annotated[Number | None, _about("lose only about this many of each partition")] = None

@@ -142,6 +142,17 @@ def test_a_replica_that_was_down_copies_the_gaps_and_leads():
         assert write(c, topic, (b"d", b""), producer=(1, 0, 2), via=2).base_offset == 7
 
 
+def test_a_power_failure_loses_nothing_that_was_compacted():
+    with cluster(1, **SETTINGS) as c:
+        topic = create(c, "t", (1,), cleanup_policy="compact")
+        write(c, topic, (b"a", b""), (b"a", b""))
+        c.compact(topic)
+        write(c, topic, (b"b", b""))
+        c.broker(1).kill()
+        c._brokers.call(c.broker(1).serve_clients().lose_unflushed, None)
+        assert offsets(c, topic) == [1]
+
+
 def test_uncommitted_records_are_not_cleaned(monkeypatch):
     monkeypatch.setattr("pykraft.testing.cluster_cleaning.REPLICATION_WAIT_S", 0)
     with cluster(2, **SETTINGS) as c:
