@@ -17,10 +17,20 @@ K = ApiKey
 LENGTH = 200
 AGE_MS = 5 * 3_600_000
 """How old the records' timestamps are, which tells them from log append times."""
-GENERATED = {
-    K(each)
-    for each in (*range(4), *range(8, 17), *range(18, 24), *range(29, 36), *range(37, 52), 55, 57, 60, 61, 64, 74, 75)
-} | {K.ADD_RAFT_VOTER, K.REMOVE_RAFT_VOTER, K.UNREGISTER_CONTROLLER}
+LOGINS = {K.SASL_HANDSHAKE, K.SASL_AUTHENTICATE}
+"""The listener has no SASL, so these change nothing: an episode ends with one of each."""
+GENERATED = LOGINS | {
+    K.PRODUCE, K.FETCH, K.LIST_OFFSETS, K.METADATA, K.OFFSET_COMMIT, K.OFFSET_FETCH, K.FIND_COORDINATOR, K.JOIN_GROUP,
+    K.HEARTBEAT, K.LEAVE_GROUP, K.SYNC_GROUP, K.DESCRIBE_GROUPS, K.LIST_GROUPS, K.API_VERSIONS, K.CREATE_TOPICS,
+    K.DELETE_TOPICS, K.DELETE_RECORDS, K.INIT_PRODUCER_ID, K.OFFSET_FOR_LEADER_EPOCH, K.DESCRIBE_ACLS, K.CREATE_ACLS,
+    K.DELETE_ACLS, K.DESCRIBE_CONFIGS, K.ALTER_CONFIGS, K.ALTER_REPLICA_LOG_DIRS, K.DESCRIBE_LOG_DIRS,
+    K.CREATE_PARTITIONS, K.CREATE_DELEGATION_TOKEN, K.RENEW_DELEGATION_TOKEN, K.EXPIRE_DELEGATION_TOKEN,
+    K.DESCRIBE_DELEGATION_TOKEN, K.DELETE_GROUPS, K.ELECT_LEADERS, K.INCREMENTAL_ALTER_CONFIGS,
+    K.ALTER_PARTITION_REASSIGNMENTS, K.LIST_PARTITION_REASSIGNMENTS, K.OFFSET_DELETE, K.DESCRIBE_CLIENT_QUOTAS,
+    K.ALTER_CLIENT_QUOTAS, K.DESCRIBE_USER_SCRAM_CREDENTIALS, K.ALTER_USER_SCRAM_CREDENTIALS, K.DESCRIBE_QUORUM,
+    K.UPDATE_FEATURES, K.DESCRIBE_CLUSTER, K.DESCRIBE_PRODUCERS, K.UNREGISTER_BROKER, K.LIST_CLIENT_METRICS_RESOURCES,
+    K.DESCRIBE_TOPIC_PARTITIONS, K.ADD_RAFT_VOTER, K.REMOVE_RAFT_VOTER, K.UNREGISTER_CONTROLLER,
+}  # fmt: skip
 """The APIs of the general episodes. It is fixed, so that a seed keeps its requests when pykraft serves another API."""
 CHANGE_METADATA = {
     K.CREATE_TOPICS, K.DELETE_TOPICS, K.CREATE_PARTITIONS, K.CREATE_ACLS, K.DELETE_ACLS, K.ALTER_CONFIGS,
@@ -103,7 +113,7 @@ class Recorder:
         return Episode(make.prefix, make.now_ms, self.steps, clean_up)
 
     def generate(self):
-        make, keys = self.make, sorted(self.versions)
+        make, keys = self.make, sorted(self.versions.keys() - LOGINS)
         for group_id in make.groups if self.hides_new_groups else ():
             offsets = [{"name": make.prefix + "stamped", "partitions": [{"partition_index": 1}]}]
             self.send(message(K.OFFSET_COMMIT, group_id=group_id, topics=offsets), 8)
@@ -115,6 +125,8 @@ class Recorder:
                 self.send(make.make(key, version), version)
         for session_id in list(make.sessions):  # Else they would fill the cache.
             self.send(message(K.FETCH, session_id=session_id, session_epoch=-1), 12)
+        for key in sorted(self.versions.keys() & LOGINS):
+            self.send(make.make(key, version := self.rng.choice(self.versions[key])), version)
 
     def send(self, request, version, how="exchange"):
         response = getattr(self.kafka, how)(request, version)

@@ -1,4 +1,7 @@
-"""Makes a request of any API and version: each field gets a value that fits its name, or at times a wrong one."""
+"""Makes a request of any API and version: each field gets a value that fits its name, or at times a wrong one.
+
+Every request must get a response from Kafka, so some lists are never empty or never repeat an entry.
+"""
 
 from pykraft.protocol.api import ApiKey, request_class
 from pykraft.protocol.layout import layout
@@ -116,10 +119,10 @@ class Requests:
         if field.struct is not None and field.is_array:
             size = self.pick([1, 1, 1, 2, 3], 0, None, rate=0.08)
             if self.key is K.OFFSET_FETCH and field.attr == "groups":
-                size = size or 1  # Kafka does not respond otherwise.
+                size = size or 1
             entries = [self._struct(field.struct, given) for _ in range(size or 0)]
             distinct = {tuple(getattr(each, name, None) for name in KEYS): each for each in entries}
-            if self.key is K.ALTER_CONFIGS and field.attr == "resources":  # Nor to two that it cannot tell apart.
+            if self.key is K.ALTER_CONFIGS and field.attr == "resources":
                 kinds = [each.resource_type if each.resource_type in _CONFIG_RESOURCES else 0 for each in entries]
                 distinct = {(kind, each.resource_name): each for kind, each in zip(kinds, entries, strict=True)}
             may_repeat = self.key is not K.ALTER_CONFIGS and self.rng.random() < 0.15
@@ -288,6 +291,12 @@ class Requests:
 
     def _alter_user_scram_credentials__salted_password(self, _):
         return bytes(32)
+
+    def _sasl_handshake__mechanism(self, _):
+        return self.pick(["PLAIN", "SCRAM-SHA-256"], "")
+
+    def _sasl_authenticate__auth_bytes(self, _):
+        return self.pick([b"\0alice\0secret", b""])
 
     def _update_features__validate_only(self, _):
         return True
