@@ -456,6 +456,11 @@ class Release(NamedTuple):
         return self >= (4, 0)
 
     @property
+    def refuses_zstd_to_old_consumers(self) -> bool:
+        """Whether a Fetch before v10 of a topic with compression.type=zstd fails. Source: KafkaApis.scala."""
+        return self < (4, 0)
+
+    @property
     def commits_only_with_min_isr(self) -> bool:
         """Whether a broker's high watermark stands still below min.insync.replicas, which then counts as at most the
         replication factor (KIP-966). Source: Partition.scala."""

@@ -95,6 +95,7 @@ has_new_group_coordinator                  -    -    -    -    -    -  yes  yes 
 verifies_transactions                      -    -  yes  yes  yes  yes  yes  yes  yes  yes  yes
 has_abortable_transactions                 -    -    -    -  yes  yes  yes  yes  yes  yes  yes
 verifies_each_producer_epoch               -    -    -    -    -    -  yes  yes  yes  yes  yes
+refuses_zstd_to_old_consumers            yes  yes  yes  yes  yes  yes    -    -    -    -    -
 commits_only_with_min_isr                  -    -    -  yes  yes  yes  yes  yes  yes  yes  yes
 reassigns_when_racks_change                -    -    -    -    -    -    -  yes  yes  yes  yes
 reassigns_after_a_dropped_pattern          -    -    -    -    -    -    -  yes  yes  yes  yes

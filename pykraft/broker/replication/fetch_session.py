@@ -13,7 +13,7 @@ from operator import attrgetter
 from typing import Final, NamedTuple, TypeAlias
 
 from pykraft.broker.replication.partition import Presence
-from pykraft.broker.replication.partition_read import Fetcher, PartitionRead, rejected
+from pykraft.broker.replication.partition_read import Fetcher, PartitionRead
 from pykraft.broker.replication.replica_manager import ReplicaManager
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import fetch_response as m
@@ -63,10 +63,13 @@ def fetch_response(session_id: int, results: Iterable[Result]) -> m.FetchRespons
     for read, result in results:
         if not topics or topics[-1].topic_id != read.topic_id or topics[-1].topic != read.topic:
             topics.append(m.FetchableTopicResponse(read.topic, read.topic_id))
-        topics[-1].partitions.append(
-            rejected(result.partition_index, ErrorCode.UNSUPPORTED_COMPRESSION_TYPE) if read.is_refused else result
-        )
+        topics[-1].partitions.append(_without_zstd(result) if read.is_refused else result)
     return m.FetchResponseData(session_id=session_id, responses=topics)
+
+
+def _without_zstd(result: m.PartitionData) -> m.PartitionData:
+    code = ErrorCode.UNSUPPORTED_COMPRESSION_TYPE
+    return m.PartitionData(result.partition_index, code, high_watermark=-1, records=None)
 
 
 class FetchSession:

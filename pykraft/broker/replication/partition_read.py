@@ -132,7 +132,7 @@ class PartitionRead:
             compression = replicas.find(self.name, self.wanted.partition).config.compression
         except ApiError:
             return False
-        return compression is Compression.ZSTD and replicas.release < (4, 0)
+        return compression is Compression.ZSTD and replicas.release.refuses_zstd_to_old_consumers
 
     def watch(self) -> None:
         """Report the replica's changes."""
