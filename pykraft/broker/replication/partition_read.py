@@ -209,7 +209,8 @@ class PartitionRead:
                 if fetcher.is_read_committed and follower_id < 0:
                     aborted = log.aborted_transactions(wanted.fetch_offset, len(result.records))
                     listed = [m.AbortedTransaction(each.producer_id, each.first_offset) for each in aborted]
-                    result.aborted_transactions = listed if result.records else None
+                    # Kafka drops the list together with a first batch that it would have to cut off.
+                    result.aborted_transactions = listed if result.records or not bytes_max else None
         return result
 
     def _rejected(self, code: ErrorCode, fetcher: Fetcher) -> m.PartitionData:
