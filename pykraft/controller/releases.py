@@ -450,6 +450,14 @@ class Release(NamedTuple):
         return self >= (3, 8)
 
     @property
+    def keeps_start_of_last_transaction(self) -> bool:
+        """Whether a coordinator still shows the last transaction's start time after InitProducerId.
+
+        Source: TransactionMetadata.completeTransitionTo.
+        """
+        return self < (4, 0)
+
+    @property
     def verifies_each_producer_epoch(self) -> bool:
         """Whether a leader rejects an old producer epoch before the verification, and has a new one verified even
         within an open transaction. Source: UnifiedLog.maybeStartTransactionVerification."""

@@ -31,7 +31,7 @@ def encode_record(transactional_id: str, transaction: Transaction, feature_level
         transaction_status=transaction.state,
         transaction_partitions=None if transaction.state is State.Empty else partitions,
         transaction_last_update_timestamp_ms=transaction.update_ms,
-        transaction_start_timestamp_ms=transaction.start_ms,
+        transaction_start_timestamp_ms=-1 if transaction.state is State.Empty else transaction.start_ms,
     )
     if feature_level:
         value.previous_producer_id = transaction.previous_producer_id

@@ -9,6 +9,8 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
+from msgspec.structs import replace
+
 from pykraft.broker.context import BrokerServices
 from pykraft.broker.coordinator.state_partition import StatePartition
 from pykraft.broker.settings import number
@@ -81,6 +83,8 @@ class Shard:
             await self._producer_ids.refill()
         known = self.table.find(transactional_id) or Transaction(take_id())
         changed = known.init(expected, timeout_ms, self._feature_level, self._now_ms(), take_id)
+        if self._services.config.release.keeps_start_of_last_transaction:
+            changed = replace(changed, start_ms=known.start_ms)
         await self._write(transactional_id, changed)
         if changed.is_prepared:
             raise ApiError(ErrorCode.CONCURRENT_TRANSACTIONS, "The previous transaction is being aborted.")

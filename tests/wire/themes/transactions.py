@@ -1,0 +1,366 @@
+"""Transactional producers that mostly follow the protocol, in any mix of versions, and readers of what they wrote.
+
+After each request that may change a transaction, both sides describe it once its markers are written. No transaction
+includes a partition of broker 2, which on Kafka's side takes no marker.
+"""
+
+from itertools import count
+
+from msgspec.structs import asdict
+
+from pykraft.broker.coordinator.records import partition_for
+from pykraft.protocol.api import ApiKey
+from pykraft.protocol.errors import error_name
+from tests.waiting import until
+from tests.wire import batches
+from tests.wire.comparison import CHANGE_STATE, Replay
+from tests.wire.episodes import Recorder
+from tests.wire.requests import TIMEOUT_MS
+from tests.wire.sides import DEADLINE_S, message
+from tests.wire.themes import Theme
+
+K = ApiKey
+LENGTH = 150
+HASTY_MS = 1
+"""A transaction with this timeout counts as settled once the coordinator has aborted it."""
+STRANGER = 10**6
+"""A producer id that no coordinator has given out."""
+SETTLED = "once settled"
+CHANGES = {
+    K.INIT_PRODUCER_ID: 5, K.ADD_PARTITIONS_TO_TXN: 14, K.PRODUCE: 26, K.ADD_OFFSETS_TO_TXN: 5, K.TXN_OFFSET_COMMIT: 7,
+    K.END_TXN: 12, K.WRITE_TXN_MARKERS: 3, K.DELETE_RECORDS: 1,
+}  # fmt: skip
+READS = {
+    K.FETCH: 12, K.LIST_OFFSETS: 5, K.DESCRIBE_PRODUCERS: 4, K.OFFSET_FETCH: 5, K.DESCRIBE_TRANSACTIONS: 2,
+    K.LIST_TRANSACTIONS: 3, K.FIND_COORDINATOR: 1,
+}  # fmt: skip
+TOPIC, GROUP, TRANSACTIONAL_ID = 2, 3, 5
+ALL, READ, WRITE, DESCRIBE = 2, 3, 4, 8
+DENY, ALLOW = 2, 3
+
+
+def settled(side, request):
+    """Return the response to DescribeTransactions once the coordinator has nothing left to do."""
+
+    def is_settled():
+        responses.append(side.exchange(request, 0))
+        [each] = responses[-1].transaction_states
+        is_timing_out = each.transaction_state == "Ongoing" and each.transaction_timeout_ms == HASTY_MS
+        return not (is_timing_out or each.transaction_state.startswith("Prepare"))
+
+    responses = []
+    until(is_settled, "the end of a transaction", lambda: str(responses[-1]), deadline_s=DEADLINE_S, poll_s=0.002)
+    return responses[-1]
+
+
+def names(stem, *, at_broker_2=False):
+    """Yield the group ids or transactional ids that one of the brokers coordinates."""
+    return (name for n in count() if (partition_for(name := f"{stem}{n}", 4) == 3) == at_broker_2)
+
+
+class Transactions(Recorder):
+    """The method with an API's name returns the fields of its request, for the producer whose turn it is."""
+
+    apis = frozenset({*CHANGES, *READS})
+
+    def generate(self):
+        prefix, self.pick = self.make.prefix, self.make.pick
+        ids, groups = names(f"{prefix}tx-"), names(f"{prefix}group-")
+        self.groups = {next(ids): next(groups) for _ in range(3)}
+        self.elsewhere, self.known = next(names(f"{prefix}tx-", at_broker_2=True)), {}
+        self.topics = [prefix + each for each in ("plain", "plain", self.rng.choice(["strict", "stamped", "packed"]))]
+        for _ in range(5):
+            self.kafka.exchange(message(K.INIT_PRODUCER_ID, transactional_id=None), 0)
+        for _ in range(LENGTH):
+            self.id = self.rng.choice(list(self.groups))
+            if self.rng.random() < 0.03:
+                self.act_without_permission()
+            else:
+                self.act(CHANGES | READS if self.id in self.known else {K.INIT_PRODUCER_ID: 1, K.END_TXN: 0.2})
+
+    def act(self, weights):
+        [key] = self.rng.choices(list(weights), list(weights.values()))
+        self.state = self.known.get(self.id)
+        if key in (K.PRODUCE, K.TXN_OFFSET_COMMIT) and self.state and self.state.transaction_timeout_ms == HASTY_MS:
+            key = K.INIT_PRODUCER_ID  # The write would race with the timeout.
+        self.version = self.pick(self.versions[key], self.versions[key][-1], rate=0.4)
+        version, self.make.notes = self.version, []
+        self.send(message(key, **getattr(self, key.name.lower())()), version)
+        if key in CHANGES:
+            self.observe()
+
+    def observe(self):
+        request = message(K.DESCRIBE_TRANSACTIONS, transactional_ids=[self.id])
+        settled(self.kafka, request)
+        self.make.notes = [SETTLED]
+        [state] = self.send(request, 0).transaction_states
+        self.make.notes = []
+        if not state.error_code:
+            self.known[self.id] = state
+        if state.transaction_state != "Ongoing":  # Kafka 3 applies a marker to the group a little later.
+            offsets = message(K.OFFSET_FETCH, group_id=self.groups[self.id], topics=None, require_stable=True)
+            until(
+                lambda: not any(p.error_code for t in self.kafka.exchange(offsets, 7).topics for p in t.partitions),
+                "stable offsets", deadline_s=DEADLINE_S, poll_s=0.002,
+            )  # fmt: skip
+
+    def act_without_permission(self):
+        kind, name, operation = self.rng.choice([
+            (TRANSACTIONAL_ID, self.id, WRITE), (TRANSACTIONAL_ID, self.id, DESCRIBE), (TOPIC, self.topics[0], WRITE),
+            (TOPIC, self.topics[0], DESCRIBE), (TOPIC, self.topics[0], READ), (GROUP, self.groups[self.id], READ),
+        ])  # fmt: skip
+        acl = {
+            "resource_type": kind,
+            "resource_name": name,
+            "resource_pattern_type": 3,
+            "principal": "User:*",
+            "host": "*",
+        }
+        creations = [
+            acl | {"operation": ALL, "permission_type": ALLOW},
+            acl | {"operation": operation, "permission_type": DENY},
+        ]
+        self.send(message(K.CREATE_ACLS, creations=creations), 3)
+        describing = dict.fromkeys((K.DESCRIBE_TRANSACTIONS, K.LIST_TRANSACTIONS, K.FIND_COORDINATOR), 1)
+        for _ in range(4):
+            self.act(describing if operation == DESCRIBE else dict.fromkeys(CHANGES, 1))
+        everything = {"resource_type_filter": 1, "pattern_type_filter": 1, "operation": 1, "permission_type": 1}
+        everything |= dict.fromkeys(("resource_name_filter", "principal_filter", "host_filter"))
+        self.send(message(K.DELETE_ACLS, filters=[everything]), 3)
+
+    # -- values --------------------------------------------------------------------------------------------------
+
+    def producer(self, rate=0.15):
+        producer_id, epoch = (self.state.producer_id, self.state.producer_epoch) if self.state else (STRANGER, 0)
+        wrong = (producer_id, epoch - 1), (producer_id, epoch - 1), (producer_id, epoch + 1), (STRANGER, epoch)
+        return self.pick([(producer_id, epoch)], *wrong, rate=rate)
+
+    def any_id(self):
+        return self.pick([self.id], "", self.elsewhere, next(names(f"{self.make.prefix}absent-")), rate=0.06)
+
+    def sender(self, rate=0.15):
+        return dict(
+            zip(
+                ("transactional_id", "producer_id", "producer_epoch"),
+                (self.any_id(), *self.producer(rate)),
+                strict=True,
+            )
+        )
+
+    def partition(self, *wrong):
+        return self.pick([(each, index) for each in self.topics for index in (0, 1)], *wrong, rate=0.05)
+
+    def partitions(self, *wrong):
+        """Return one or two partitions, or three, by topic."""
+        topics = {}
+        for topic, index in sorted({self.partition(*wrong) for _ in range(self.pick([1, 2], 3))}):
+            topics.setdefault(topic, []).append(index)
+        return topics.items()
+
+    # -- requests ------------------------------------------------------------------------------------------------
+
+    def init_producer_id(self):
+        self.send(message(K.INIT_PRODUCER_ID, transactional_id=None), 0)  # The replay catches up with Kafka's ids.
+        timeout_ms = self.pick([TIMEOUT_MS], HASTY_MS, HASTY_MS, 0, 900_001, rate=0.2)
+        producer_id, epoch = self.pick([(-1, -1), self.producer(0.4)]) if self.version >= 3 else (-1, -1)
+        name = self.pick([self.id], "", self.elsewhere, rate=0.06)
+        return {
+            "transactional_id": name,
+            "transaction_timeout_ms": timeout_ms,
+            "producer_id": producer_id,
+            "producer_epoch": epoch,
+        }
+
+    def add_partitions_to_txn(self):
+        wrong = ("absent", 0), (self.topics[0], 9), *[("__consumer_offsets", 0)] * (self.version < 4)
+        topics = [{"name": topic, "partitions": indexes} for topic, indexes in self.partitions(*wrong)]
+        fields = self.sender() | {"topics": self.pick([topics], [], rate=0.02)}
+        if self.version < 4:
+            return {f"v3_and_below_{name}": value for name, value in fields.items()}
+        return {"transactions": [fields | {"verify_only": self.rng.random() < 0.3}]}
+
+    def produce(self):
+        added = [(t.topic, index) for t in (self.state.topics if self.state else ()) for index in t.partitions]
+        added = [each for each in added if each[0] in self.topics]
+        chosen = {self.pick(added or [self.partition()], self.partition(), (self.topics[0], 2), rate=0.2) for _ in "ab"}
+        producer, topics, is_transactional = self.producer(), {}, self.rng.random() < 0.93
+        for topic, index in sorted(chosen)[: self.pick([1], 2, rate=0.3)]:
+            is_new = (topic, index) not in added
+            producer = self.pick([producer], (STRANGER + 1, 0), (-1, -1), rate=0.02)
+            if self.state and producer[1] > self.state.producer_epoch and not (is_transactional and is_new):
+                producer = STRANGER, 0  # It would be stored, and Kafka's coordinator would never get its marker in.
+            epoch, last, following = self.make.sequences.get((topic, index, producer[0]), (0, 0, 0))
+            sequence = self.pick([following if epoch == producer[1] else 0], last, following + 1, 0, rate=0.15)
+            size = self.rng.choice([1, 2])
+            body = b"".join(batches.record(at, b"v", b"k") for at in range(size))
+            time_ms, flags = self.make.now_ms + self.rng.randrange(1000), 16 * is_transactional
+            records = batches.batch_of(body, size, time_ms, attributes=flags, producer=(*producer, sequence))
+            topics.setdefault(topic, []).append({"index": index, "records": records})
+        name = self.pick([self.id], None, next(names(f"{self.make.prefix}absent-")), rate=0.04)
+        data = [self.topic(topic, 13) | {"partition_data": each} for topic, each in topics.items()]
+        return {"transactional_id": name, "acks": self.pick([-1], 1), "timeout_ms": 60_000, "topic_data": data}
+
+    def topic(self, name, ids_since, field="name"):
+        return (
+            {"topic_id": self.make.topic_ids.get(name, bytes(15) + b"\7")}
+            if self.version >= ids_since
+            else {field: name}
+        )
+
+    def add_offsets_to_txn(self):
+        return self.sender() | {"group_id": self.groups[self.id]}
+
+    def txn_offset_commit(self):
+        fields = self.sender()
+        if fields["transactional_id"] == self.elsewhere:
+            fields["transactional_id"] = self.id
+        if self.version >= 3:
+            fields |= self.pick([{}], {"generation_id": 1}, {"member_id": "unknown"}, {"group_instance_id": "i"})
+        offset = {"committed_offset": self.rng.randrange(99), "committed_metadata": self.pick(["m", None], "x" * 5000)}
+        topics = [
+            self.topic(topic, 6) | {"partitions": [offset | {"partition_index": each} for each in indexes]}
+            for topic, indexes in self.partitions(("absent", 0))
+        ]
+        return fields | {"group_id": self.groups[self.id], "topics": topics}
+
+    def end_txn(self):
+        return self.sender(0.25) | {"committed": self.rng.random() < 0.5}
+
+    def write_txn_markers(self):
+        producer_id, epoch = self.producer(0.3)
+        coordinator_epoch = self.pick([0], -1, rate=0.3)
+        if not self.state or producer_id == STRANGER or epoch > self.state.producer_epoch:
+            producer_id, coordinator_epoch = STRANGER, self.rng.randrange(3)
+        wrong = ("absent", 0), (self.topics[0], 2)
+        marker = {
+            "producer_id": producer_id, "producer_epoch": epoch, "coordinator_epoch": coordinator_epoch,
+            "transaction_result": self.rng.random() < 0.3, "transaction_version": self.rng.choice([0, 2]),
+            "topics": [{"name": topic, "partition_indexes": indexes} for topic, indexes in self.partitions(*wrong)],
+        }  # fmt: skip
+        return {"markers": self.pick([[marker]], [], rate=0.05)}
+
+    def delete_records(self):
+        topic, index = self.partition()
+        offset = self.make.ends.get((topic, index), 0)  # The end of a batch: within one, Kafka 4 rounds the LSO down.
+        return {
+            "topics": [{"name": topic, "partitions": [{"partition_index": index, "offset": offset}]}],
+            "timeout_ms": 60_000,
+        }
+
+    def fetch(self):
+        def wanted(topic, index):
+            offset = self.pick([0], self.rng.randint(0, self.make.ends.get((topic, index), 0) + 1), rate=0.6)
+            size = self.pick([1 << 20], 1, 200, rate=0.3) if topic == self.topics[0] else 1 << 20
+            return {"partition": index, "fetch_offset": offset, "partition_max_bytes": size}
+
+        topics = [
+            self.topic(topic, 13, "topic") | {"partitions": [wanted(topic, each) for each in indexes]}
+            for topic, indexes in self.partitions()
+        ]
+        return {"isolation_level": self.pick([1], 0, rate=0.25), "topics": topics}
+
+    def list_offsets(self):
+        time_ms = self.pick([-1], -2, self.make.now_ms + self.rng.randrange(1000), self.make.now_ms + 10**6, rate=0.5)
+        topics = [
+            {"name": topic, "partitions": [{"partition_index": each, "timestamp": time_ms} for each in indexes]}
+            for topic, indexes in self.partitions()
+        ]
+        return {
+            "replica_id": -1,
+            "isolation_level": int(self.version >= 2 and self.rng.random() < 0.8),
+            "topics": topics,
+        }
+
+    def describe_producers(self):
+        return {"topics": [{"name": topic, "partition_indexes": indexes} for topic, indexes in self.partitions()]}
+
+    def offset_fetch(self):
+        topics = [self.topic(topic, 10) | {"partition_indexes": indexes} for topic, indexes in self.partitions()]
+        group = {
+            "group_id": self.groups[self.id],
+            "topics": None if self.version >= 2 and self.rng.random() < 0.4 else topics,
+        }
+        stable = {"require_stable": self.version >= 7 and self.rng.random() < 0.7}
+        return stable | ({"groups": [group]} if self.version >= 8 else group)
+
+    def describe_transactions(self):
+        return {
+            "transactional_ids": list(dict.fromkeys([self.any_id(), self.pick(list(self.groups), "", self.elsewhere)]))
+        }
+
+    def list_transactions(self):
+        states = ["Ongoing", "Empty", "CompleteAbort", "CompleteCommit", "Dead", "PrepareEpochFence", "ongoing"]
+        patterns = "", ".*tx-[01]", "tx", "(", "(?=e).*"
+        return {
+            "state_filters": self.rng.sample(states, self.pick([0], 1, 3, rate=0.5)),
+            "producer_id_filters": self.pick([[]], [self.producer()[0]], rate=0.3),
+            "duration_filter": self.pick([-1], 10**9, rate=0.3) if self.version >= 1 else -1,
+            "transactional_id_pattern": self.pick([None], *patterns, rate=0.6) if self.version >= 2 else None,
+        }
+
+    def find_coordinator(self):
+        name = self.pick([self.id], "", self.elsewhere, rate=0.3)
+        return {"key_type": min(self.version, 1)} | (
+            {"coordinator_keys": [name]} if self.version >= 4 else {"key": name}
+        )
+
+
+class TransactionsReplay(Replay):
+    change_state = CHANGE_STATE | CHANGES.keys()
+
+    def send(self, step):
+        if step.note == SETTLED:
+            return settled(self.side, step.request)
+        response = super().send(step)
+        while step.request.API_KEY == K.INIT_PRODUCER_ID and step.request.transactional_id is None:
+            if not 0 <= response.producer_id < step.response.producer_id:
+                break
+            response = super().send(step)
+        return response
+
+    def normal(self, step, response, ids):
+        key = getattr(response, "API_KEY", None)
+        if key == K.DESCRIBE_TRANSACTIONS:
+            return {"transaction_states": [_described(each) for each in response.transaction_states]}
+        found = super().normal(step, response, ids)
+        if key == K.LIST_TRANSACTIONS:
+            states, prefix = found["transaction_states"], self.episode.prefix
+            found["transaction_states"] = [each for each in states if each["transactional_id"].startswith(prefix)]
+            found["unknown_state_filters"] = sorted(found["unknown_state_filters"])
+        return found
+
+
+def _described(state):
+    return asdict(state) | {
+        "error_code": error_name(state.error_code),
+        "transaction_start_time_ms": min(state.transaction_start_time_ms, 1),
+        "topics": sorted((each.topic, index) for each in state.topics for index in each.partitions),
+    }
+
+
+def prepare(side):
+    """Create the coordinators' topic, of which broker 2 leads a quarter."""
+    assignments = [{"partition_index": index, "broker_ids": [each]} for index, each in enumerate([1, 1, 1, 2])]
+    topic = {"name": "__transaction_state", "num_partitions": -1, "replication_factor": -1, "assignments": assignments}
+    [result] = side.exchange(message(K.CREATE_TOPICS, topics=[topic], timeout_ms=60_000), 7).topics
+    assert not result.error_code, result
+    side.settle()
+    request = message(K.DESCRIBE_TRANSACTIONS, transactional_ids=["d", "e", "f"])  # Of partitions 0, 1 and 2.
+    until(
+        lambda: {each.error_code for each in side.exchange(request, 0).transaction_states} == {105},  # Not found.
+        "the coordinators", deadline_s=DEADLINE_S,
+    )  # fmt: skip
+
+
+THEME = Theme(
+    recorder=Transactions,
+    replay=TransactionsReplay,
+    settings=lambda _release: {
+        "transaction.state.log.num.partitions": "4",
+        "transaction.abort.timed.out.transaction.cleanup.interval.ms": "20",
+    },
+    prepare=prepare,
+    ci_seeds=3,
+    nightly_seeds=40,
+    nightly_requests=8_000,
+)
