@@ -15,13 +15,14 @@ TRANSACTIONS: Final = 1_000
 MEMBERS: Final = 50
 PARTITIONS_PER_MEMBER: Final = 2
 SETTINGS: Final = {
-    "group.consumer.heartbeat.interval.ms": "100",
-    "group.consumer.min.heartbeat.interval.ms": "100",
+    "group.consumer.heartbeat.interval.ms": "500",
+    "group.consumer.min.heartbeat.interval.ms": "500",
     "offsets.topic.replication.factor": "3",
     "transaction.state.log.replication.factor": "3",
     "transaction.state.log.min.isr": "2",
 }
-"""For both clusters. With heartbeats every 5 s, as by default, a group takes a multiple of that on any broker."""
+"""For both clusters. With heartbeats every 5 s, as by default, a group takes a multiple of that on any broker.
+librdkafka gives a heartbeat one interval for its response, so a much shorter one can keep the members reconnecting."""
 TIMEOUT_S: Final = 120.0
 POLL_S: Final = 0.01
 
