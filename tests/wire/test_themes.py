@@ -1,0 +1,33 @@
+"""What the comparison with Kafka covers, and what it does not let pass; without a JVM."""
+
+import pytest
+
+from pykraft.protocol.api import ApiKey
+from tests.wire.comparison import ABSENT, Difference
+from tests.wire.sides import CLOSED, pykraft_side
+from tests.wire.themes import themes
+
+ONLY_REJECTED = {ApiKey.SHARE_GROUP_HEARTBEAT}
+"""Brokers list these to tell a client why they cannot serve it."""
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("release", ["3.9.1", "4.4.0"])
+def test_some_theme_generates_each_api_that_a_broker_serves(release):
+    generated = {key for each in themes().values() for key in each.recorder.apis}
+    with pykraft_side(release) as side:
+        assert side.versions.keys() - generated == ONLY_REJECTED
+
+
+@pytest.mark.parametrize(
+    ("field", "kafka", "pykraft", "expected"),
+    [
+        ("topics.error_code", "INVALID_RECORD", "NONE", True),
+        ("topics.error_code", "NONE", "INVALID_RECORD", False),
+        ("topics", [{"partitions": [{"error_code": "INVALID_RECORD"}]}], ABSENT, True),
+        ("topics", [{"partitions": [{"error_code": "NONE"}]}], ABSENT, False),
+        ("", CLOSED, {"error_code": "NONE"}, True),
+    ],
+)
+def test_a_false_pass_is_recognized(field, kafka, pykraft, expected):
+    assert Difference("Produce", 9, field, kafka, pykraft).is_false_pass is expected
