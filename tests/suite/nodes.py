@@ -18,12 +18,24 @@ from pykraft.common.address import HostPort
 from pykraft.config.errors import ConfigError
 from pykraft.controller.configs.controller_config import SETTINGS, STANDARD_AUTHORIZER
 from pykraft.controller.errors import ApiError
+from pykraft.log.checkpoint import CheckpointWriter, checkpoint_name, read_checkpoint
+from pykraft.protocol.record_frame import decode_record
+from pykraft.protocol.records.user_scram_credential_record import UserScramCredentialRecord
+from pykraft.server.bootstrap import FORMATTED
 from pykraft.testing import controller
+from pykraft.testing.cluster_layout import is_of_listeners
 
 DEADLINE_S = 60
 SHUTDOWN_S = 5
-OF_THE_PROCESS = ("node.id", "broker.id", "controller.", "listener", "inter.broker.listener.name", "zookeeper.")
+OF_THE_PROCESS = ("node.id", "broker.id", "controller.", "zookeeper.")
 """The beginnings of settings that say where a node runs, which is decided here."""
+BUILDER = "principal.builder.class"
+AS_MAPPING_RULES = {
+    "kafka.api.SslEndToEndAuthorizationTest$TestPrincipalBuilder": (
+        "RULE:^O=A server.CN=.*$/server/,RULE:^O=A .*.CN=super-user$/server/,DEFAULT"
+    ),
+}
+"""The tests' principal builders for certificates. PykraftBroker.java runs those of PLAINTEXT listeners itself."""
 
 log = logging.getLogger(__name__)
 stacks, brokers = {}, {}
@@ -42,11 +54,26 @@ def _is_accepted(key, value):
     return not key.startswith(OF_THE_PROCESS)
 
 
+def _keep_only_passwords(checkpoint):
+    """The rest of a test's bootstrap checkpoint has the metadata.version and the features of the next release."""
+    values = read_checkpoint(checkpoint) if checkpoint.exists() else []
+    checkpoint.unlink(missing_ok=True)
+    if kept := [each for each in values if isinstance(decode_record(each).message, UserScramCredentialRecord)]:
+        writer = CheckpointWriter(checkpoint.parent, FORMATTED, last_contained_timestamp_ms=0, timestamp_ms=0)
+        writer.append(kept)
+        writer.finish()
+        checkpoint.with_name(checkpoint_name(FORMATTED)).rename(checkpoint)
+
+
 def start_controller(node, node_id, cluster_id, release, directory, port, properties):
     own = {
-        key.replace(".", "_"): each for key, each in properties.items() if key in SETTINGS and _is_accepted(key, each)
+        key.replace(".", "_"): each
+        for key, each in properties.items()
+        if key in SETTINGS and not is_of_listeners(key) and _is_accepted(key, each)
     }
-    Path(directory, "bootstrap.checkpoint").unlink(missing_ok=True)  # It has a metadata.version of the next release.
+    if BUILDER in properties:  # Those of the tests make a super user of whoever comes to the controller's listener.
+        own["super_users"] = f"{own.get('super_users', '')};User:ANONYMOUS"
+    _keep_only_passwords(Path(directory, "bootstrap.checkpoint"))
     stacks[node] = ExitStack()
     start = controller(
         release=release, node_id=node_id, cluster_id=cluster_id, data_directory=directory, port=port, **own
@@ -54,21 +81,28 @@ def start_controller(node, node_id, cluster_id, release, directory, port, proper
     return HostPort.parse(stacks[node].enter_context(start).address).port
 
 
-def start_broker(node, broker_id, cluster_id, release, controller_port, listener, properties):
-    """Start a broker, or start it again, and return its port once it is unfenced."""
+def start_broker(node, broker_id, cluster_id, release, controller_port, principals, properties):
+    """Start a broker, or start it again, and return the ports of its listeners once it is unfenced."""
     if node in brokers:
         brokers[node][0].start()
     else:
         address = HostPort("127.0.0.1", controller_port)
-        broker = SimulatedBroker(
-            broker_id, cluster_id, address, release=release, listener_name=listener, advertised_host="localhost"
-        )
-        own = {key: value for key, value in properties.items() if _is_accepted(key, value)}
-        brokers[node] = broker, broker.serve_clients({"broker.heartbeat.interval.ms": "250", **own})
-        stacks[node] = ExitStack()
+        broker = SimulatedBroker(broker_id, cluster_id, address, release=release, advertised_host="localhost")
+        own = {key: each for key, each in properties.items() if _is_accepted(key, each) and not key.endswith(BUILDER)}
+        own["listeners"] = ",".join(f"{name}://:0" for name in principals)
+        own.pop("advertised.listeners", None)
+        if properties.get(BUILDER) in AS_MAPPING_RULES:
+            own["ssl.principal.mapping.rules"] = AS_MAPPING_RULES[properties[BUILDER]]
+        clients = broker.serve_clients({"broker.heartbeat.interval.ms": "250", **own})
+        clients.listener.principals |= principals
+        brokers[node], stacks[node] = (broker, clients), ExitStack()
         stacks[node].enter_context(running([broker]))
     brokers[node][0].wait_unfenced(DEADLINE_S)
-    return brokers[node][0].port
+    return {each.name: each.port for each in brokers[node][0]._endpoints()}
+
+
+def expired_sessions(node):
+    return brokers[node][1].listener.expired_sessions.total()
 
 
 def stop_broker(node):
@@ -106,7 +140,15 @@ def replica(node, topic, index):
 
 FUNCTIONS = {
     each.__name__: each
-    for each in (start_controller, stop_controller, start_broker, stop_broker, metadata_offset, replica)
+    for each in (
+        start_controller,
+        stop_controller,
+        start_broker,
+        stop_broker,
+        expired_sessions,
+        metadata_offset,
+        replica,
+    )
 }
 
 

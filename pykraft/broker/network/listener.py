@@ -65,6 +65,8 @@ class BrokerListener:
         self.versions_max: Mapping[ApiKey, int] = {}
         self.securities: Mapping[str, ListenerSecurity] = {}
         """The TLS and SASL of the listeners that have any, by name."""
+        self.principals = {NODE_LISTENER: NODE_PRINCIPAL}
+        """The principal of all peers of a PLAINTEXT listener, where that is not ANONYMOUS."""
         self.faults = ListenerFaults(broker, self._limit_idle_time)
         self.observer: Observer | None = None
         self.expired_sessions = Counter[str]()
@@ -82,9 +84,7 @@ class BrokerListener:
                 stack.enter_context(listener.socket)
             each.port = sockets[-1][0].socket.getsockname()[1]
         self._bound = [
-            BoundListener(
-                own, each, self.securities.get(each.name), NODE_PRINCIPAL if each.name == NODE_LISTENER else ANONYMOUS
-            )
+            BoundListener(own, each, self.securities.get(each.name), self.principals.get(each.name, ANONYMOUS))
             for own, each in zip(sockets, self._broker._endpoints(), strict=True)
         ]
 

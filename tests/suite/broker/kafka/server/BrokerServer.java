@@ -4,9 +4,12 @@ import java.time.Duration;
 import kafka.log.LogManager;
 import kafka.network.SocketServer;
 import kafka.server.metadata.KRaftMetadataCache;
+import org.apache.kafka.common.metrics.Metrics;
 import org.apache.kafka.common.network.ListenerName;
+import org.apache.kafka.common.security.token.delegation.internals.DelegationTokenCache;
 import org.apache.kafka.coordinator.group.GroupCoordinator;
 import org.apache.kafka.metadata.BrokerState;
+import org.apache.kafka.security.CredentialProvider;
 import org.apache.kafka.server.authorizer.Authorizer;
 import org.apache.kafka.server.metrics.KafkaMetricsGroup;
 import org.apache.kafka.server.metrics.LinuxIoMetricsCollector;
@@ -33,7 +36,7 @@ public class BrokerServer implements KafkaBroker {
     public SharedServer sharedServer() { return sharedServer; }
     public KafkaConfig config() { return sharedServer.brokerConfig(); }
     public String clusterId() { return sharedServer.clusterId(); }
-    public int boundPort(ListenerName listener) { return broker.port(); }
+    public int boundPort(ListenerName listener) { return broker.port(listener); }
     public SocketServer socketServer() { return broker.socketServer(); }
     public KRaftMetadataCache metadataCache() { return broker.metadataCache(); }
     public KafkaApis dataPlaneRequestProcessor() { return broker.apis(); }
@@ -41,6 +44,9 @@ public class BrokerServer implements KafkaBroker {
     public BrokerLifecycleManager lifecycleManager() { return broker.lifecycleManager(); }
     public LogManager logManager() { return broker.logManager(); }
     public ReplicaManager replicaManager() { return broker.replicaManager(); }
+    public Metrics metrics() { return broker.logins().metrics(); }
+    public CredentialProvider credentialProvider() { return broker.logins().credentials(); }
+    public DelegationTokenCache tokenCache() { return broker.logins().tokens(); }
 
     public Option<Authorizer> authorizer() {
         return config().originals().containsKey("authorizer.class.name") ? Option.apply(broker.authorizer()) : Option.empty();
@@ -55,12 +61,9 @@ public class BrokerServer implements KafkaBroker {
     public org.apache.kafka.server.util.Scheduler kafkaScheduler() { throw innerState(); }
     public org.apache.kafka.server.metrics.KafkaYammerMetrics kafkaYammerMetrics() { throw innerState(); }
     public Option<kafka.log.remote.RemoteLogManager> remoteLogManagerOpt() { throw innerState(); }
-    public org.apache.kafka.common.metrics.Metrics metrics() { throw innerState(); }
     public QuotaFactory.QuotaManagers quotaManagers() { throw innerState(); }
     public BrokerTopicStats brokerTopicStats() { throw innerState(); }
-    public org.apache.kafka.security.CredentialProvider credentialProvider() { throw innerState(); }
     public org.apache.kafka.server.NodeToControllerChannelManager clientToControllerChannelManager() { throw innerState(); }
-    public org.apache.kafka.common.security.token.delegation.internals.DelegationTokenCache tokenCache() { throw innerState(); }
     public KafkaMetricsGroup kafka$server$KafkaBroker$$metricsGroup() { throw innerState(); }
     public LinuxIoMetricsCollector kafka$server$KafkaBroker$$linuxIoMetricsCollector() { throw innerState(); }
     public int NumFetchSessionCacheShards() { throw innerState(); }

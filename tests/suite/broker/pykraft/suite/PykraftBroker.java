@@ -23,6 +23,8 @@ import kafka.server.SharedServer;
 import kafka.server.metadata.KRaftMetadataCache;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.acl.AclBindingFilter;
+import org.apache.kafka.common.network.ListenerName;
+import org.apache.kafka.common.security.JaasUtils;
 import org.apache.kafka.coordinator.group.GroupCoordinator;
 import org.apache.kafka.image.MetadataImage;
 import org.apache.kafka.image.loader.MetadataLoader;
@@ -43,9 +45,10 @@ public final class PykraftBroker {
     private final String clusterId;
     private final String node;
     private final KRaftMetadataCache cache;
+    private final Logins logins;
     private MetadataImage image = MetadataImage.EMPTY;
     private long nextOffset;
-    private volatile int port;
+    private volatile JsonNode ports;
     private volatile boolean isRunning;
 
     public PykraftBroker(SharedServer shared) {
@@ -53,15 +56,17 @@ public final class PykraftBroker {
         clusterId = shared.clusterId();
         node = clusterId + "/broker-" + config.nodeId();
         cache = new KRaftMetadataCache(config.nodeId(), () -> KRaftVersion.KRAFT_VERSION_0);
+        logins = new Logins(() -> metadataCache().currentImage(), () -> Nodes.call("expired_sessions", node).asInt());
         shared.loader_$eq(part(MetadataLoader.class, Map.of("lastAppliedOffset", arguments -> metadataOffset())));
     }
 
     public synchronized void start() {
         if (!isRunning) {
-            port = Nodes.call(
+            Map<String, String> settings = PykraftProcess.texts(config.originals());
+            settings.compute(JaasUtils.JAVA_LOGIN_CONFIG_PARAM, (key, none) -> System.getProperty(key));
+            ports = Nodes.call(
                 "start_broker", node, config.nodeId(), clusterId, MetadataVersion.latestProduction().shortVersion(),
-                PykraftProcess.of(clusterId).port(), config.listeners().head().listenerName().value(),
-                PykraftProcess.texts(config.originals())).asInt();
+                PykraftProcess.of(clusterId).port(), Logins.principals(config), settings);
             isRunning = true;
         }
     }
@@ -77,8 +82,12 @@ public final class PykraftBroker {
         return isRunning;
     }
 
-    public int port() {
-        return port;
+    public int port(ListenerName listener) {
+        return ports.get(listener.value()).asInt();
+    }
+
+    public Logins logins() {
+        return logins;
     }
 
     private long metadataOffset() {
@@ -104,7 +113,8 @@ public final class PykraftBroker {
     }
 
     public SocketServer socketServer() {
-        return part(SocketServer.class, Map.of("boundPort", arguments -> port, "config", arguments -> config));
+        return part(SocketServer.class, Map.of(
+            "boundPort", arguments -> port((ListenerName) arguments[0]), "config", arguments -> config));
     }
 
     /** `start` returns only when the broker is unfenced. */
@@ -115,7 +125,7 @@ public final class PykraftBroker {
     public KafkaApis apis() {
         return part(KafkaApis.class, Map.of(
             "brokerId", arguments -> config.nodeId(), "clusterId", arguments -> clusterId,
-            "metadataCache", arguments -> metadataCache()));
+            "metadataCache", arguments -> metadataCache(), "authorizer", arguments -> Option.apply(authorizer())));
     }
 
     public GroupCoordinator groupCoordinator() {
