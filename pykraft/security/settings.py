@@ -44,6 +44,10 @@ class HandshakeError(ConnectionError):
     """One of both sides does not accept the other; the message says why and what to do."""
 
 
+class HandshakeAbandonedError(HandshakeError):
+    """The other side closed the connection during the TLS handshake without an alert, as a client does that ends."""
+
+
 class SecuritySettings(msgspec.Struct, frozen=True):
     """A view of a configuration for one listener and SASL mechanism, or for a client if `listener` is empty.
 

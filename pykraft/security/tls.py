@@ -9,7 +9,7 @@ from typing import Any, Final, TypeAlias, cast
 
 import trio
 
-from pykraft.security.settings import HandshakeError
+from pykraft.security.settings import HandshakeAbandonedError, HandshakeError
 
 HANDSHAKE_S_MAX: Final = 10.0
 """How long a peer may take for its handshake."""
@@ -74,7 +74,9 @@ async def _shake_hands(stream: trio.SocketStream, context: ssl.SSLContext, host:
     except trio.TooSlowError:
         raise HandshakeError(f"the TLS handshake took longer than {HANDSHAKE_S_MAX:.0f} s") from None
     except trio.BrokenResourceError as error:
-        raise HandshakeError(_cause(error.__cause__)) from error
+        cause = error.__cause__
+        has_reason = isinstance(cause, ssl.SSLError) and not isinstance(cause, ssl.SSLEOFError)
+        raise (HandshakeError if has_reason else HandshakeAbandonedError)(_cause(cause)) from error
     return inside
 
 

@@ -14,6 +14,7 @@ from pykraft.testing import cluster
 from pykraft.transport import BlockingConnection
 from tests.clients.authentications import watch_authentications
 from tests.clients.raw_records import batch
+from tests.security import bearer_cases
 from tests.waiting import until
 from tests.wire.sides import message
 
@@ -259,3 +260,14 @@ def test_a_broker_keeps_its_ports_and_an_added_one_has_all_listeners():
         c.inject("add_broker")
         with Client(c, broker=2) as client:
             assert client.log_in().error_code == 0
+
+
+def test_with_a_validator_oauthbearer_takes_only_signed_tokens(tmp_path):
+    given = bearer_cases.listener_settings(tmp_path, {}, [bearer_cases.public_key("ec")])
+    settings = {key.replace(".controller.", ".sasl_plaintext."): value for key, value in given.items()}
+    with cluster(1, listeners="SASL_PLAINTEXT://:0", **settings, **PATIENT) as c:
+        for header, error in (({}, E.NONE), ({"alg": "none"}, E.SASL_AUTHENTICATION_FAILED)):
+            with Client(c) as client:
+                client.call(ApiKey.SASL_HANDSHAKE, 1, mechanism="OAUTHBEARER")
+                sent = bearer_cases.message(bearer_cases.token(header=header)).encode()
+                assert client.call(ApiKey.SASL_AUTHENTICATE, 2, auth_bytes=sent).error_code == error

@@ -26,7 +26,7 @@ from pykraft.protocol.errors import EncodeError, ErrorCode, ProtocolError
 from pykraft.protocol.frame import decode_request, decode_request_header, encode_response
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages.api_versions_response import ApiVersion, ApiVersionsResponseData
-from pykraft.security.settings import ANONYMOUS, HandshakeError
+from pykraft.security.settings import ANONYMOUS, HandshakeAbandonedError, HandshakeError
 from pykraft.server.network.connection import BadRequestError, Connection, SessionExpiredError
 from pykraft.server.network.listener import BoundListener, Listener
 from pykraft.transport import FrameError, KafkaRequest
@@ -127,7 +127,7 @@ class BrokerListener:
             raise error
         level = logging.ERROR if isinstance(error, EncodeError) else logging.INFO
         is_refused = isinstance(error, _UnsupportedRequestError | BadRequestError | HandshakeError)
-        if is_refused and self.dispatcher is not None:
+        if is_refused and self.dispatcher is not None and not isinstance(error, HandshakeAbandonedError):
             level = logging.WARNING  # The client sees only that its connection is closed.
         log.log(level, "Broker %d closes the connection of %s: %s", self._broker.broker_id, connection.peer, error)
 

@@ -1,0 +1,49 @@
+"""OAUTHBEARER with unsigned tokens, which only the brokers accept."""
+
+import jwt
+import pytest
+
+from pykraft.security.sasl import LoginError
+from pykraft.security.unsigned_tokens import UnsignedTokenValidator
+
+NOW_S = 1_000
+SKEW, SCOPE = {"unsecuredValidatorAllowableClockSkewMs": "5000"}, {"unsecuredValidatorRequiredScope": "read write"}
+
+
+def validated(claims, options, key="", algorithm="none"):
+    claims = {name: each for name, each in ({"sub": "ann", "exp": NOW_S + 1} | claims).items() if each is not None}
+    return UnsignedTokenValidator(options).validate(jwt.encode(claims, key, algorithm), NOW_S)
+
+
+@pytest.mark.parametrize(
+    ("claims", "options", "principal"),
+    [
+        ({}, {}, "User:ann"),
+        ({"iat": NOW_S - 0.5}, {}, "User:ann"),
+        ({"iat": NOW_S + 4, "exp": NOW_S + 9}, SKEW, "User:ann"),
+        ({"name": "bob"}, {"unsecuredValidatorPrincipalClaimName": "name"}, "User:bob"),
+        ({"scope": ["write", "read", "more"]}, SCOPE, "User:ann"),
+    ],
+)
+def test_a_token_names_its_principal(claims, options, principal):
+    identity = validated(claims, options)
+    assert (identity.principal, identity.expires_ms) == (principal, claims.get("exp", NOW_S + 1) * 1000)
+
+
+@pytest.mark.parametrize(
+    ("claims", "options"),
+    [
+        *(({"sub": each}, {}) for each in (None, " ", 5)),
+        *(({"exp": each}, {}) for each in (None, NOW_S, "soon", float("inf"), float("nan"))),
+        ({"iat": NOW_S + 6, "exp": NOW_S + 9}, SKEW),
+        ({"scope": "read"}, SCOPE),
+    ],
+)
+def test_a_wrong_token_is_rejected(claims, options):
+    with pytest.raises(LoginError):
+        validated(claims, options)
+
+
+def test_a_signed_token_is_not_taken_unchecked():
+    with pytest.raises(LoginError):
+        validated({}, {}, "k" * 32, "HS256")
