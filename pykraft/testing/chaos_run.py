@@ -292,8 +292,10 @@ class ChaosRun:
     def _note_transactions(self, evidence: list[Evidence]) -> None:
         left, aborted = self._brokers.call(lambda: (self._ledger.left_open(math.inf), self._ledger.sent_aborted()))
         reported = {each.client for each in evidence if each.kind == "left_open"}
-        for client in sorted({each.client or "" for each in left if each.client not in reported}):
-            self._notes.append(f"Producer {client!r} was in a transaction when the run ended.")
+        for client in sorted(
+            {each.client or "" for each in left if each.client not in reported and not self._is_complete}
+        ):
+            self._notes.append(f"Producer {client!r} was in a transaction when the application ended.")
         for client, records in sorted(aborted.items()):
             self._notes.append(
                 f"Consumer {client!r} was sent {records:,} record(s) of aborted transactions: to skip them, use"
