@@ -1,0 +1,62 @@
+"""Kafka Streams and Kafka Connect in their exactly-once modes."""
+
+import json
+from contextlib import closing
+from urllib.request import ProxyHandler, Request, build_opener
+
+import pytest
+
+from pykraft.lab import jars
+from pykraft.lab.jvm import jvm_command
+from pykraft.lab.ports import free_port
+from pykraft.lab.process import Process
+from pykraft.testing import cluster
+from tests.chaos.counting import PATIENCE_S, Committed, counts_after
+
+pytestmark = [pytest.mark.nightly, pytest.mark.oracle, pytest.mark.timeout(900)]
+
+
+def test_streams_counts_exactly_while_brokers_and_coordinators_are_killed(tmp_path):
+    counted, right, report = counts_after(tmp_path, seed=1)
+    assert counted == right
+    assert {"kill", "kill_in_commit"} <= {each.name for each in report.faults}
+
+
+def connect_worker(directory, servers, port):
+    """Return a distributed worker that has Kafka's connectors for files."""
+    version, converter = jars.DEFAULT_VERSION, "org.apache.kafka.connect.storage.StringConverter"
+    files = jars.ensure_more(version, "connect-file", [("org.apache.kafka", "connect-file", version)])
+    settings = {
+        "bootstrap.servers": servers, "group.id": "connect", "exactly.once.source.support": "enabled",
+        "listeners": f"http://127.0.0.1:{port}", "key.converter": converter, "value.converter": converter,
+        "plugin.discovery": "service_load", "offset.storage.partitions": 2, "status.storage.partitions": 1,
+        **{f"{each}.storage.topic": f"connect-{each}" for each in ("config", "offset", "status")},
+    }  # fmt: skip
+    (path := directory / "worker.properties").write_text("".join(f"{key}={each}\n" for key, each in settings.items()))
+    main, class_path = "org.apache.kafka.connect.cli.ConnectDistributed", f"{jars.ensure(version)}:{files}"
+    return Process("connect", jvm_command(version, directory, main, [str(path)], class_path=class_path), directory)
+
+
+def test_connect_runs_an_exactly_once_source(tmp_path):
+    lines, port = [b"line %d" % each for each in range(100)], free_port()
+    (source := tmp_path / "lines.txt").write_bytes(b"".join(each + b"\n" for each in lines))
+    connector = {
+        "connector.class": "FileStreamSource", "file": str(source), "topic": "lines",
+        "exactly.once.support": "required",
+    }  # fmt: skip
+    request = Request(
+        f"http://127.0.0.1:{port}/connectors/lines/config", json.dumps(connector).encode(),
+        {"Content-Type": "application/json"}, method="PUT",
+    )  # fmt: skip
+    with cluster() as c, closing(Committed(c.bootstrap_servers, "lines", 1)) as output:
+        c.create_topic("lines", 1, 3)
+        worker = connect_worker(tmp_path, c.bootstrap_servers, port).start()
+        try:
+            worker.wait_log("Kafka Connect started", PATIENCE_S)
+            with build_opener(ProxyHandler({})).open(request, timeout=PATIENCE_S) as response:
+                assert response.status == 201
+            worker.wait_for(lambda: len(output.read()[None]) >= len(lines), "copied the file", PATIENCE_S)
+        finally:
+            worker.kill()
+        assert output.values[None] == lines
+        assert "connect-lines-0" in {each.message.transactional_id for each in c.requests("Produce")}
