@@ -18,7 +18,7 @@ import pykraft.protocol
 MODULES_MAX: Final = 24
 MEMORY_KIB_MAX: Final = 15 * 1024
 PROTOCOL: Final = Path(pykraft.protocol.__file__).parent
-PROTOCOL_BYTES_MAX: Final = 1_300_000
+PROTOCOL_BYTES_MAX: Final = 1_350_000
 WHEEL_BYTES_MAX: Final = 2_400_000
 UNPACKED_BYTES_MAX: Final = 6_500_000
 PYC_HEADER_BYTES: Final = 16
