@@ -70,6 +70,8 @@ def plain(raw: object) -> object:
         kept["tag"] = int(str(kept["tag"]))
     if "ignorable" in kept:
         kept["ignorable"] = str(kept["ignorable"]).lower() == "true"
+    if kept.get("default", "") is None:  # Unlike the text "null", Kafka's generator takes this for no default.
+        del kept["default"]
     if "default" in kept:
         kept["default"] = json.dumps(kept["default"]) if not isinstance(kept["default"], str) else kept["default"]
     if "taggedVersions" in kept:

@@ -211,7 +211,8 @@ class Writer(Function):
         tagged_value = f"y_{depth}"
         self.emit(f"{tagged_value} = {value}")
         with self.block(f"if {not_default(field, tagged_value)}:"):
-            if field.kind in FIXED and field.kind != "uuid":
+            writes_null = self.version in field.nullable and field.default is not None
+            if field.kind in FIXED and field.kind != "uuid" and not writes_null:
                 if field.is_array:
                     self.emit(f'w(framed_numbers({field.tag}, {tagged_value}, "{FIXED[field.kind]}"))')
                 else:

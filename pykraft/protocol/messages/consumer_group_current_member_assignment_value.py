@@ -10,7 +10,7 @@ from pykraft.protocol.uuids import ZERO_UUID, Uuid
 class TopicPartitions(Struct):
     topic_id: Uuid = ZERO_UUID
     partitions: list[int] = []
-    assignment_epochs: list[int] | None = None
+    assignment_epochs: list[int] | None = []
     unknown_tagged_fields: UnknownTaggedFields = ()
 
     WIRE = """

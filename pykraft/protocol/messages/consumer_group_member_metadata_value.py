@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
+from pykraft.protocol.message import FrozenStruct, Message, Struct, UnknownTaggedFields
 
 
 class ClassicProtocol(Struct):
@@ -17,7 +17,7 @@ class ClassicProtocol(Struct):
     """
 
 
-class ClassicMemberMetadata(Struct):
+class ClassicMemberMetadata(FrozenStruct, frozen=True):
     session_timeout_ms: int = 0
     supported_protocols: list[ClassicProtocol] = []
     unknown_tagged_fields: UnknownTaggedFields = ()
@@ -40,7 +40,7 @@ class ConsumerGroupMemberMetadataValue(Message):
     subscribed_topic_regex: str | None = ""
     rebalance_timeout_ms: int = -1
     server_assignor: str | None = ""
-    classic_member_metadata: ClassicMemberMetadata | None = None
+    classic_member_metadata: ClassicMemberMetadata | None = ClassicMemberMetadata()
     unknown_tagged_fields: UnknownTaggedFields = ()
 
     WIRE = """
