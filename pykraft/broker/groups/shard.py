@@ -212,8 +212,9 @@ class Shard:
 
     async def wait_stored(self) -> None:
         """Wait until the ISR has the changes of consumer groups, as each response to a member does. Raises ApiError."""
-        with coordinator_errors(_CONSUMER_GROUP_ERRORS):
-            await self.partition.wait_replicated(self.partition.log.end_offset, self._commit_timeout_s)
+        if (log := self.partition.log).high_watermark < log.end_offset:
+            with coordinator_errors(_CONSUMER_GROUP_ERRORS):
+                await self.partition.wait_replicated(log.end_offset, self._commit_timeout_s)
 
     async def respond(self, group_id: str, event: Callable[[AnyGroup, object, float], None]) -> Any:
         """Call `event` with the group, a waiter and the time, and return the waiter's response. Raises ApiError."""

@@ -26,14 +26,15 @@ _HIGHEST_VERSION: Final = 3
 """Later versions begin as this one does."""
 
 
-def _version(data: bytes) -> int:
-    if len(data) < _VERSION_BYTES or (version := int.from_bytes(data[:_VERSION_BYTES], signed=True)) < 0:
-        raise DecodeError("version", 0, "it is missing or negative")
-    return min(version, _HIGHEST_VERSION)
+def _version(data: bytes) -> int | None:
+    version = int.from_bytes(data[:_VERSION_BYTES], signed=True)
+    return None if len(data) < _VERSION_BYTES or version < 0 else min(version, _HIGHEST_VERSION)
 
 
 def _decode(kind: type[EmbeddedT], data: bytes) -> EmbeddedT:
-    return kind.decode_prefix(data, _version(data), _VERSION_BYTES)[0]
+    if (version := _version(data)) is None:
+        raise DecodeError("version", 0, "it is missing or negative")
+    return kind.decode_prefix(data, version, _VERSION_BYTES)[0]
 
 
 def decode_subscription(metadata: bytes) -> subscribed.ConsumerProtocolSubscription:
@@ -55,16 +56,13 @@ def with_ids(
 
 
 def encode_assignment(image: MetadataImage, partitions: Iterable[TopicPartition], metadata: bytes) -> bytes:
-    """Return an assignment for SyncGroup, in the version of the member's metadata. Raises ApiError."""
+    """Return an assignment for SyncGroup, in the version of the member's metadata, or else in version 0."""
     topics = [
         assigned.TopicPartition(image.topics_by_id[topic].name, indexes)
         for topic, indexes in by_topic(partitions).items()
         if topic in image.topics_by_id
     ]
-    try:
-        return encode_versioned(assigned.ConsumerProtocolAssignment(topics), _version(metadata))
-    except ProtocolError as error:
-        raise ApiError(ErrorCode.GROUP_ID_NOT_FOUND, "A classic member's metadata is malformed.") from error
+    return encode_versioned(assigned.ConsumerProtocolAssignment(topics), _version(metadata) or 0)
 
 
 def cannot_upgrade(group_id: str, reason: str) -> ApiError:
@@ -102,7 +100,7 @@ def upgraded_state(group: Group, image: MetadataImage) -> State:
 
 
 def downgraded_members(state: State, image: MetadataImage) -> list[Member]:
-    """Return the classic members, each with its share of the target assignment. Raises ApiError."""
+    """Return the classic members, each with its share of the target assignment."""
     members = [
         Member(
             member_id, each.instance_id, each.client_id, each.client_host, each.rebalance_timeout_ms,
