@@ -1,10 +1,15 @@
 """Consumer groups of KIP-848, with confluent-kafka and Java. The nightly run also has these cases on Kafka 4.4.0."""
 
+import os
+import subprocess
 from contextlib import ExitStack, closing
+from pathlib import Path
 
 import pytest
 
 from pykraft.broker.coordinator.records import partition_for
+from pykraft.lab import jars, tools
+from pykraft.lab.admin import AdminShell
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode as E
 from tests.clients.members import SESSION_MS, Consumer, RawGroup
@@ -253,6 +258,7 @@ def test_a_change_that_cannot_be_written_is_undone(target, group, topic):
     target.wait_partition("__consumer_offsets", lambda each: follower not in each.isr_nodes, index)
     assert group.enter("second", topic).error_code == E.COORDINATOR_NOT_AVAILABLE
     assert group.state() == before
+    assert not group.beat("first", first.member_epoch).error_code
     target.heal()
     assert not group.enter("second", topic).error_code
     assert group.state().group_epoch == first.member_epoch + 1
@@ -279,3 +285,43 @@ def test_the_protocol_ends_with_its_feature(target, group, topic):
     assert not group.send(message(ApiKey.UPDATE_FEATURES, feature_updates=updates), 1).error_code
     eventually(lambda: group.enter("m", topic).error_code, E.UNSUPPORTED_VERSION)
     assert group.state().error_code == E.UNSUPPORTED_VERSION
+
+
+@pytest.mark.oracle
+def test_the_java_consumer_and_kafka_consumer_groups(target, clients, group, topic, consume, tmp_path):
+    jars.ensure(VERSION)
+    servers = "--bootstrap-server", target.bootstrap_servers
+    produce(clients, topic, b"a", b"b")
+    options = "--include", f"{topic}|absent", "--group", group.id, "--from-beginning", "--max-messages", "2"
+    protocol = "--command-property", "group.protocol=consumer"
+    consumed = tools.run(tools.CONSOLE_CONSUMER, *servers, *options, *protocol, version=VERSION)
+    assert sorted(consumed.splitlines()[-2:]) == ["a", "b"]
+    with AdminShell(tmp_path, target.bootstrap_servers, version=VERSION) as shell:
+
+        def groups(*arguments):
+            output = shell.tool("org.apache.kafka.tools.consumer.group.ConsumerGroupCommand", *servers, *arguments)
+            return " ".join(output.split())
+
+        assert f"{group.id} Consumer Empty" in groups("--list", "--type", "--state")
+        groups("--group", group.id, "--topic", f"{topic}:0", "--reset-offsets", "--to-earliest", "--execute")
+        assert group.offsets()[topic, 0] == 0
+        consume()
+        epoch = group.wait_stable(1).group_epoch
+        described = "--describe", "--group", group.id, "--verbose"
+        assert f"uniform Stable {epoch} {epoch} 1" in groups(*described, "--state")
+        assert f"4 {epoch} {topic}:0,1,2,3 {epoch} {topic}:0,1,2,3" in groups(*described, "--members")
+
+
+@pytest.mark.oracle
+@pytest.mark.nightly
+@pytest.mark.pykraft_only
+def test_javas_share_and_streams_groups_fail_with_the_reason(target, topic, tmp_path):
+    streams = jars.ensure_more(VERSION, "streams", [("org.apache.kafka", "kafka-streams", VERSION)])
+    source, class_path = Path(__file__).with_name("OtherGroups.java"), f"{jars.ensure(VERSION)}{os.pathsep}{streams}"
+    command = [jars.java(), "-XX:TieredStopAtLevel=1", "-cp", class_path, source, target.bootstrap_servers, topic]
+    done = subprocess.run([*command, tmp_path], capture_output=True, text=True, timeout=3 * DEADLINE_S, check=False)
+    reasons = dict(line.split(" ", 2)[1:] for line in done.stdout.splitlines() if line.startswith("failed "))
+    assert reasons.keys() == {"share", "streams"}, done.stderr
+    for kind, reason in reasons.items():
+        assert "UnsupportedVersionException" in reason
+        assert kind in reason.lower()
