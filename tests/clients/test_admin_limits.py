@@ -74,12 +74,13 @@ def test_an_offset_is_visible_once_it_is_replicated(target, name):
     eventually(group.offsets, {(topic, 0): 1})
 
 
-def test_the_new_group_protocols_fail_at_once(target, clients, name):
+def test_the_new_group_protocols_fail_at_once(target, clients, name, caplog):
     from confluent_kafka import KafkaException, ShareConsumer
 
     topic, consumer = target.create_topic(), clients.confluent_consumer({"group.protocol": "consumer"})
     consumer.subscribe([topic])
     assert "API version not supported" in consumer.poll(DEADLINE_S).error().str()
+    assert "release 4.0 or later" in caplog.text
     with ShareConsumer({"bootstrap.servers": target.bootstrap_servers, "group.id": name}) as sharing:
         sharing.subscribe([topic])
         with pytest.raises(KafkaException, match="API version not supported"):

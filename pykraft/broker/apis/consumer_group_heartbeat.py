@@ -6,6 +6,7 @@ A pattern matches only topics that the client may describe.
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Iterator
 from contextlib import suppress
 from typing import Final
@@ -36,6 +37,8 @@ from pykraft.server.registry import top_level_error
 _BLANKS: Final = "".join(map(chr, range(33)))
 """What Java's String.trim removes."""
 
+log = logging.getLogger(__name__)
+
 
 @handles(ApiKey.CONSUMER_GROUP_HEARTBEAT, place_error=top_level_error, settings=SETTINGS, injects=True)
 async def handle(
@@ -44,7 +47,12 @@ async def handle(
     raise_injected(context, request)
     if context.injected is not None:  # A rule for a topic.
         raise context.injected.as_error()
-    environment, group_id = enabled_environment(context), request.group_id
+    group_id = request.group_id
+    try:
+        environment = enabled_environment(context)
+    except ApiError as error:  # Clients give up, and show their own words.
+        log.warning("the client %r cannot join the group %r: %s", context.requester.client_id, group_id, error.message)
+        raise
     authorize_group(context, AclOperation.READ, group_id, needs_id=False)
     for topic in request.subscribed_topic_names or ():
         context.check_topic_operation(AclOperation.DESCRIBE, topic)
