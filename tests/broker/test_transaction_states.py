@@ -47,6 +47,12 @@ def test_in_version_2_the_markers_of_the_last_epoch_have_the_old_id_and_the_prod
     assert error_of(complete.end, LAST, 2, 8, next_id, commits=False) is E.INVALID_TXN_STATE
 
 
+def test_in_version_2_the_abort_of_an_empty_transaction_waits_for_the_markers_of_the_one_before(next_id):
+    prepared = ongoing(Producer(1, 0)).end(Producer(1, 0), 2, 6, next_id, commits=True)
+    assert error_of(prepared.end, Producer(1, 1), 2, 7, next_id, commits=False) is E.CONCURRENT_TRANSACTIONS
+    assert prepared.complete(8).end(Producer(1, 1), 2, 9, next_id, commits=False).next_producer == (1, 2)
+
+
 @pytest.mark.parametrize("version", [0, 2])
 def test_a_producer_in_the_last_epoch_can_be_fenced(next_id, version):
     aborted = ongoing().time_out(version, 6, next_id)

@@ -182,7 +182,12 @@ class Transaction(msgspec.Struct, frozen=True):
         return self._prepare(event, version, now_ms, next_id)
 
     def _is_retry(self, producer: Producer) -> bool:
-        """In version 2, an end has bumped the epoch, so its retry has the one before."""
+        """In version 2, an end has bumped the epoch, so its retry has the one before.
+
+        While the markers are written, Kafka has a pending transition, and checks that before the producer.
+        """
+        if self.is_prepared:
+            raise ApiError(_BUSY, "The markers of the previous transaction are being written.")
         if producer == (self.previous_producer_id, _LAST_EPOCH) and self.epoch == 0:
             is_retry = True
         elif producer.id != self.producer_id:
@@ -190,7 +195,7 @@ class Transaction(msgspec.Struct, frozen=True):
         else:
             is_retry = producer.epoch == self.epoch - 1
         has_ended = self.state not in (State.Empty, State.Ongoing)
-        if not (has_ended if is_retry else producer.epoch == self.epoch and not self.is_prepared):
+        if not (has_ended if is_retry else producer.epoch == self.epoch):
             raise default_error(ErrorCode.PRODUCER_FENCED)
         return is_retry
 
