@@ -6,7 +6,7 @@
 import os
 import sys
 import tempfile
-from collections import defaultdict
+from collections import Counter, defaultdict
 from contextlib import ExitStack, closing
 from itertools import count
 from pathlib import Path
@@ -64,11 +64,11 @@ def counts_after(directory, *, version=jars.DEFAULT_VERSION, **chaos):
             c.create_topic(topic, PARTITIONS, 3)
         output = stack.enter_context(closing(Committed(c.bootstrap_servers, "counts", PARTITIONS)))
         producer = Producer({"bootstrap.servers": c.bootstrap_servers, "enable.idempotence": True, "log_level": 0})
-        numbers, right = count(), defaultdict(list)
+        numbers, right, results = count(), defaultdict(list), Counter()
 
         def order():
             customer = b"customer-%d" % ((number := next(numbers)) % CUSTOMERS)
-            producer.produce("orders", customer, str(number))
+            producer.produce("orders", customer, str(number), on_delivery=lambda error, _: results.update([str(error)]))
             right[customer].append(b"%d" % (len(right[customer]) + 1))
 
         def progress():
@@ -84,7 +84,7 @@ def counts_after(directory, *, version=jars.DEFAULT_VERSION, **chaos):
             with c.chaos(**chaos, catch_up_s=PATIENCE_S) as run:
                 while not run.wait(0.02):
                     order()
-            assert producer.flush(PATIENCE_S) == 0
+            assert (producer.flush(PATIENCE_S), set(results)) == (0, {"None"}), results
             until(lambda: output.read() and has_caught_up(), "all orders are counted", progress, deadline_s=PATIENCE_S)
         finally:
             streams.kill()
