@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from pykraft.broker.groups import group
+from pykraft.broker.transactions import transaction
 from pykraft.controller.heartbeats import EXPIRY_MOVES, HEARTBEAT_MOVES, BrokerControlState, Guard, Move, Wish
 from pykraft.migration import states
 from pykraft.raft import roles
@@ -65,11 +66,18 @@ def consumer_group() -> Iterator[Arrow]:
         yield Arrow(state.name, next_state.name, event.name.lower().replace("_", " "))
 
 
+def transactional_id() -> Iterator[Arrow]:
+    for state, moves in transaction.TRANSITIONS.items():
+        for event, next_state in moves.items():
+            yield Arrow(state.name, next_state.name, event.name.lower().replace("_", " "))
+
+
 MACHINES: Final = {
     "broker life": (BrokerControlState, broker_life),
     "migration driver": (states.MigrationDriverState, migration_driver),
     "quorum role": (roles.Role, quorum_role),
     "consumer group": (group.GroupState, consumer_group),
+    "transactional id": (transaction.State, transactional_id),
 }
 
 

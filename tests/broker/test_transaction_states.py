@@ -41,6 +41,8 @@ def test_in_version_2_the_markers_of_the_last_epoch_have_the_old_id_and_the_prod
     prepared = ongoing().end(LAST, 2, 6, next_id, commits=True)
     assert ((prepared.producer_id, prepared.epoch), prepared.next_producer) == ((1, 32767), (2, 0))
     assert error_of(prepared.end, LAST, 2, 6, next_id, commits=True) is E.CONCURRENT_TRANSACTIONS
+    assert error_of(prepared.add, Producer(2, 0), PARTITIONS, 2, 6) is E.CONCURRENT_TRANSACTIONS
+    assert error_of(prepared.init, Producer(2, 0), 1000, 2, 6, next_id) is E.CONCURRENT_TRANSACTIONS
     _, loaded = decode_record(*encode_record("t", prepared, 2))
     _, complete = decode_record(*encode_record("t", loaded.complete(7), 2))
     assert complete.end(LAST, 2, 8, next_id, commits=True).next_producer == (2, 0)

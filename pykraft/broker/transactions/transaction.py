@@ -62,20 +62,20 @@ class Event(Enum):
     EXPIRE = auto()
 
 
-_S, _E, _BUSY = State, Event, ErrorCode.CONCURRENT_TRANSACTIONS
+_S, _E = State, Event
 _AT_REST: Final = {_E.INIT: _S.Empty, _E.ADD: _S.Ongoing, _E.ABORT_UNKNOWN: _S.PrepareAbort, _E.EXPIRE: _S.Dead}
-TRANSITIONS: Final[Mapping[State, Mapping[Event, State | ErrorCode]]] = {
+TRANSITIONS: Final[Mapping[State, Mapping[Event, State]]] = {
     _S.Empty: _AT_REST,
     _S.Ongoing: {
         _E.ADD: _S.Ongoing, _E.COMMIT: _S.PrepareCommit,
         **dict.fromkeys((_E.ABORT, _E.ABORT_UNKNOWN, _E.INIT, _E.TIME_OUT), _S.PrepareAbort),
     },
-    _S.PrepareCommit: {_E.MARKERS_WRITTEN: _S.CompleteCommit, _E.INIT: _BUSY, _E.ADD: _BUSY, _E.RETRY_COMMIT: _BUSY},
-    _S.PrepareAbort: {_E.MARKERS_WRITTEN: _S.CompleteAbort, _E.INIT: _BUSY, _E.ADD: _BUSY, _E.RETRY_ABORT: _BUSY},
+    _S.PrepareCommit: {_E.MARKERS_WRITTEN: _S.CompleteCommit},
+    _S.PrepareAbort: {_E.MARKERS_WRITTEN: _S.CompleteAbort},
     _S.CompleteCommit: {**_AT_REST, _E.RETRY_COMMIT: _S.CompleteCommit},
     _S.CompleteAbort: {**_AT_REST, _E.RETRY_ABORT: _S.CompleteAbort},
 }  # fmt: skip
-"""The next state, or the error for the client. Every other event is INVALID_TXN_STATE."""
+"""The next state. Any other request gets CONCURRENT_TRANSACTIONS in a prepared state, and else INVALID_TXN_STATE."""
 
 
 class Transaction(msgspec.Struct, frozen=True):
@@ -114,13 +114,17 @@ class Transaction(msgspec.Struct, frozen=True):
         return Producer(self.next_producer_id, 0) if has_new_id else Producer(self.producer_id, self.epoch)
 
     def _next_state(self, event: Event) -> State:
-        result = TRANSITIONS[self.state].get(event, ErrorCode.INVALID_TXN_STATE)
-        if isinstance(result, ErrorCode):
-            raise ApiError(result, f"A transaction in the state {self.state.name} does not take {event.name}.")
-        return result
+        if event not in TRANSITIONS[self.state]:
+            raise ApiError(ErrorCode.INVALID_TXN_STATE, f"The state {self.state.name} does not take {event.name}.")
+        return TRANSITIONS[self.state][event]
 
     def _after(self, event: Event, now_ms: int, **changes: Any) -> Transaction:
         return replace(self, state=self._next_state(event), update_ms=now_ms, **changes)
+
+    def _check_not_prepared(self) -> None:
+        """Check this before the producer, which may have its next id or epoch already."""
+        if self.is_prepared:
+            raise ApiError(ErrorCode.CONCURRENT_TRANSACTIONS, "The markers of the last transaction are being written.")
 
     def _check_producer(self, producer: Producer) -> None:
         if producer.id != self.producer_id:
@@ -135,6 +139,7 @@ class Transaction(msgspec.Struct, frozen=True):
 
         An ongoing transaction is aborted instead, and the producer has to try again.
         """
+        self._check_not_prepared()
         if expected is not None and self.epoch >= 0:
             was_replaced = expected.id == self.previous_producer_id and expected.epoch >= _LAST_EPOCH
             if expected.id != self.producer_id and not was_replaced:
@@ -153,6 +158,7 @@ class Transaction(msgspec.Struct, frozen=True):
 
     def add(self, producer: Producer, partitions: Iterable[PartitionName], version: int, now_ms: int) -> Transaction:
         """Add partitions, which begins a transaction unless one is ongoing. Returns itself if it has them all."""
+        self._check_not_prepared()
         self._check_producer(producer)
         is_ongoing, joined = self.state is State.Ongoing, self.partitions.union(partitions)
         if is_ongoing and len(joined) == len(self.partitions):
@@ -163,13 +169,14 @@ class Transaction(msgspec.Struct, frozen=True):
     def verified(self, producer: Producer) -> frozenset[PartitionName]:
         """Return the partitions to which the producer may write now."""
         self._check_producer(producer)
-        self._next_state(Event.ADD)
+        self._check_not_prepared()
         return self.partitions
 
     def end(
         self, producer: Producer, version: int, now_ms: int, next_id: NextProducerId, *, commits: bool
     ) -> Transaction:
         """Prepare to commit or abort. Returns itself for the retry of a request that has had its effect."""
+        self._check_not_prepared()
         if version < VERSION_2:
             self._check_producer(producer)
             is_retry = self.state is not State.Ongoing
@@ -182,12 +189,7 @@ class Transaction(msgspec.Struct, frozen=True):
         return self._prepare(event, version, now_ms, next_id)
 
     def _is_retry(self, producer: Producer) -> bool:
-        """In version 2, an end has bumped the epoch, so its retry has the one before.
-
-        While the markers are written, Kafka has a pending transition, and checks that before the producer.
-        """
-        if self.is_prepared:
-            raise ApiError(_BUSY, "The markers of the previous transaction are being written.")
+        """In version 2, an end has bumped the epoch, so its retry has the one before."""
         if producer == (self.previous_producer_id, _LAST_EPOCH) and self.epoch == 0:
             is_retry = True
         elif producer.id != self.producer_id:
