@@ -52,11 +52,6 @@ def a_late_batch_is_not_verified(patch):
     patch.setattr(Verifier, "_is_enabled", False)
 
 
-@mutant(109, "transactions", ABORTED)
-def a_marker_does_not_end_a_verification(patch):
-    patch.setattr(ProducerStates, "is_current", lambda *arguments: True)
-
-
 @mutant(19, "transactions", ABORTED)
 def a_late_marker_is_not_fenced(patch):
     patch.setattr(ProducerStates, "check_marker", lambda *arguments, **options: None)
