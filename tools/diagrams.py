@@ -7,7 +7,8 @@ python -m tools.diagrams --check    end with 1 if they are not up to date, or a 
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from enum import Enum
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -72,7 +73,7 @@ def transactional_id() -> Iterator[Arrow]:
             yield Arrow(state.name, next_state.name, event.name.lower().replace("_", " "))
 
 
-MACHINES: Final = {
+MACHINES: Final[dict[str, tuple[type[Enum], Callable[[], Iterator[Arrow]]]]] = {
     "broker life": (BrokerControlState, broker_life),
     "migration driver": (states.MigrationDriverState, migration_driver),
     "quorum role": (roles.Role, quorum_role),
