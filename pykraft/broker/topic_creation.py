@@ -46,8 +46,11 @@ class TopicCreator:
         self._in_flight: dict[str, trio.Event] = {}
         self._last_failure = ""
 
-    async def create(self, context: ClientContext, names: Collection[str]) -> None:
-        """Create topics for a client, and wait up to CREATION_WAIT_S. A failure is only logged, as in Kafka."""
+    async def create(self, context: ClientContext | None, names: Collection[str]) -> None:
+        """Create topics with a client's rights, or else with the broker's, and wait up to CREATION_WAIT_S.
+
+        A failure is only logged, as in Kafka.
+        """
         if new := [name for name in names if name not in self._in_flight]:
             done = trio.Event()
             self._in_flight |= dict.fromkeys(new, done)
@@ -56,10 +59,11 @@ class TopicCreator:
             for each in {self._in_flight[name] for name in names}:
                 await each.wait()
 
-    async def _create(self, context: ClientContext, names: list[str], done: trio.Event) -> None:
+    async def _create(self, context: ClientContext | None, names: list[str], done: trio.Event) -> None:
         timeout_ms = number(self._services.config, "request.timeout.ms")
         try:
-            response = await context.forward(CreateTopicsRequestData([self._topic(name) for name in names], timeout_ms))
+            request = CreateTopicsRequestData([self._topic(name) for name in names], timeout_ms)
+            response = await (self._services.forwarder.send if context is None else context.forward)(request)
             for result in response.topics:
                 if result.error_code not in (ErrorCode.NONE, ErrorCode.TOPIC_ALREADY_EXISTS):
                     self._report(f"{result.name!r}: {result.error_message}")

@@ -6,6 +6,7 @@ import ssl
 import pytest
 
 from pykraft.common.address import HostPort
+from pykraft.controller.authorizer import AclOperation, AclResourceType
 from pykraft.protocol.api import ApiKey, response_class
 from pykraft.protocol.errors import ErrorCode as E
 from pykraft.security.login_contexts import PLAIN_MODULE, SCRAM_MODULE
@@ -271,3 +272,16 @@ def test_with_a_validator_oauthbearer_takes_only_signed_tokens(tmp_path):
                 client.call(ApiKey.SASL_HANDSHAKE, 1, mechanism="OAUTHBEARER")
                 sent = bearer_cases.message(bearer_cases.token(header=header)).encode()
                 assert client.call(ApiKey.SASL_AUTHENTICATE, 2, auth_bytes=sent).error_code == error
+
+
+def test_a_client_that_may_create_no_topic_gets_a_coordinator():
+    with (
+        cluster(1, authorizer=True, allow_everyone_if_no_acl_found=False, super_users="User:test", **BOTH) as c,
+        Client(c) as admin,
+        Client(c, "PLAINTEXT") as client,
+    ):
+        admin.log_in()
+        acl = {"resource_type": AclResourceType.GROUP, "resource_name": "g", "resource_pattern_type": 3, "host": "*"}
+        acl |= {"principal": "User:ANONYMOUS", "operation": AclOperation.DESCRIBE, "permission_type": 3}
+        assert admin.call(ApiKey.CREATE_ACLS, 2, creations=[acl]).results[0].error_code == 0
+        until(lambda: client.call(ApiKey.FIND_COORDINATOR, 2, key="g").node_id == 1, "a coordinator", deadline_s=WAIT_S)

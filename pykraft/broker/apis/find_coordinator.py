@@ -61,7 +61,7 @@ async def handle(context: ClientContext, request: FindCoordinatorRequestData) ->
     keys, (name, resource_type, denied) = _keys(context, request), _KEY_TYPES[request.key_type]
     allowed = {key for key in keys if context.authorize(AclOperation.DESCRIBE, resource_type, key)}
     if allowed and name not in context.image.topics_by_name:
-        await context.part(TopicCreator).create(context, [name])
+        await context.part(TopicCreator).create(None, [name])
     topic, alive = context.image.topics_by_name.get(name), nodes(context.image, context.requester.listener)
 
     def find(key: str) -> Coordinator:
