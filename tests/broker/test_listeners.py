@@ -281,7 +281,12 @@ def test_a_client_that_may_create_no_topic_gets_a_coordinator():
         Client(c, "PLAINTEXT") as client,
     ):
         admin.log_in()
-        acl = {"resource_type": AclResourceType.GROUP, "resource_name": "g", "resource_pattern_type": 3, "host": "*"}
-        acl |= {"principal": "User:ANONYMOUS", "operation": AclOperation.DESCRIBE, "permission_type": 3}
+        acl = {
+            "resource_type": AclResourceType.GROUP.value,
+            "resource_name": "g",
+            "resource_pattern_type": 3,
+            "host": "*",
+        }
+        acl |= {"principal": "User:ANONYMOUS", "operation": AclOperation.DESCRIBE.value, "permission_type": 3}
         assert admin.call(ApiKey.CREATE_ACLS, 2, creations=[acl]).results[0].error_code == 0
         until(lambda: client.call(ApiKey.FIND_COORDINATOR, 2, key="g").node_id == 1, "a coordinator", deadline_s=WAIT_S)
