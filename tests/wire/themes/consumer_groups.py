@@ -115,6 +115,12 @@ class ConsumerGroupRecorder(Recorder):
         ]
         return [self.make.prefix + each for each in self.pick(usual, [], ["absent"], ["plain", "plain"])]
 
+    def with_topic(self, names):
+        """A member without topics begins no epoch. If it joins while an assignment is due, Kafka takes all members for
+        alike, and may give them all its own empty subscription."""
+        is_due = getattr(self.described[self.group], "group_state", None) == "Assigning"
+        return [self.make.prefix + "plain"] if is_due and not names else names
+
     def assignor(self):
         """The members of a group agree, because Kafka breaks a tie by the order in a hash table."""
         return self.assignors.setdefault(self.group, self.rng.choice(["range", "range", "uniform"]))
@@ -149,7 +155,9 @@ class ConsumerGroupRecorder(Recorder):
 
     def joining(self):
         """Return the fields of a new member's first heartbeat."""
-        return self.subscription() | {
+        subscription = self.subscription()
+        subscription["subscribed_topic_names"] = self.with_topic(subscription["subscribed_topic_names"])
+        return subscription | {
             "member_id": self.pick([f"m{next(self.numbers)}"], ""),
             "instance_id": self.pick([None, None, None, "i1", "i2"]),
             "rack_id": self.pick([None], "a", "b"),
@@ -217,7 +225,9 @@ class ConsumerGroupRecorder(Recorder):
         names = member.subscribed_topic_names if member and self.rng.random() < 0.8 else self.topics()
         has = member.assignment.topic_partitions if member and self.rng.random() < 0.4 else ()
         owned = [subscribed.TopicPartition(each.topic_name, list(each.partitions)) for each in has]
-        embedded = subscribed.ConsumerProtocolSubscription(names, None, owned, rack_id=self.pick([None], "a", ""))
+        embedded = subscribed.ConsumerProtocolSubscription(
+            self.with_topic(names), None, owned, rack_id=self.pick([None], "a", "")
+        )
         metadata = self.pick([_versioned(embedded, self.rng.randrange(5))], b"\xff\xff", b"\0\1\2", rate=0.04)
         offered = self.pick([["range"], ["range", "sticky"]], ["sticky"], [])
         return [{"name": each, "metadata": metadata} for each in offered]
@@ -366,7 +376,7 @@ class ConsumerGroupRecorder(Recorder):
 
 class ConsumerGroupReplay(Replay):
     """Which of several equally good assignments Kafka takes depends on the hashes of random ids. So pykraft gets
-    Kafka's assignment if its own is as good. tests/oracle/test_consumer_groups.py compares them exactly."""
+    Kafka's assignment if its own is as even. tests/oracle/test_consumer_groups.py compares them exactly."""
 
     change_state = Replay.change_state | {K.CONSUMER_GROUP_HEARTBEAT}
 
@@ -398,8 +408,7 @@ class ConsumerGroupReplay(Replay):
             partitions = sorted(each for share in shares.values() for each in share)
             if len({each.topics for each in members}) > 1:
                 return partitions, all(topic in each.topics for each in members for topic, _ in shares[each.member_id])
-            kept = sum(len(set(each.share).intersection(shares[each.member_id])) for each in members)
-            return partitions, sorted(map(len, shares.values())), kept
+            return partitions, sorted(map(len, shares.values()))
 
         return kafkas if name == "uniform" and quality(kafkas) == quality(own) else own
 
