@@ -206,3 +206,18 @@ def test_a_consumer_with_the_new_group_protocol_fails_with_the_reason(target, sh
         "--topic", target.create_topic(), "--consumer.config", str(settings), "--timeout", "60000",
     )  # fmt: skip
     assert "UnsupportedVersionException" in done.stderr
+
+
+@pytest.mark.nightly
+@pytest.mark.cluster(release="4.4.0")
+def test_only_a_client_of_version_2_gets_an_epoch_for_each_transaction(target, shell, tool, name, version):
+    topic = target.create_topic(partitions=3)
+    done = shell.run_tool(
+        f"{TOOLS}.ProducerPerformance", "--topic", topic, "--num-records", "20", "--record-size", "1",
+        "--throughput", "100", "--transactional-id", name, "--transaction-duration-ms", "1",
+        "--producer-props", f"bootstrap.servers={target.bootstrap_servers}",
+    )  # fmt: skip
+    assert "20 records sent" in done.stdout, done.stderr
+    eventually(lambda: tool(TRANSACTIONS, "describe", "--transactional-id", name), " CompleteCommit ")
+    epoch = int(tool(TRANSACTIONS, "describe", "--transactional-id", name).splitlines()[1].split()[3])
+    assert (epoch > 1) == (version == "4.4.0")
