@@ -47,7 +47,7 @@ def a_new_coordinator_leaves_prepared_transactions_alone(patch):
     patch.setattr(Shard, "__init__", changed)
 
 
-@mutant(9, "transactions", HANGS)
+@mutant(100, "transactions", HANGS)
 def a_late_batch_is_not_verified(patch):
     patch.setattr(Verifier, "_is_enabled", False)
 
