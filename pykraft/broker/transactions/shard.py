@@ -60,14 +60,15 @@ class Shard:
         """Nothing is left to do: the requests that wait for a write have got NOT_COORDINATOR from it."""
 
     async def _end_loading(self, end_offset: int) -> None:
-        while self.table.loading:
-            try:
-                await self._partition.wait_replicated(end_offset, math.inf)
-            except ApiError:
-                await self._partition.sleep(RETRY_S)
-            else:
-                for transactional_id in sorted(self.table.end_loading()):
-                    self._follow(transactional_id)
+        await self._wait_until_replicated(end_offset)
+        for transactional_id in sorted(self.table.end_loading()):
+            self._follow(transactional_id)
+
+    async def _wait_until_replicated(self, end_offset: int) -> None:
+        while True:
+            with suppress(ApiError):
+                return await self._partition.wait_replicated(end_offset, math.inf)
+            await self._partition.sleep(RETRY_S)
 
     @property
     def _feature_level(self) -> int:
@@ -112,12 +113,26 @@ class Shard:
         if not self._partition.is_loaded:
             raise default_error(ErrorCode.NOT_COORDINATOR)
         record, is_replicated = self.table.begin_write(transactional_id, transaction, self._feature_level), False
-        timeout_s = max(WRITE_TIMEOUT_S_MIN, transaction.timeout_ms / 1000)
+        timeout_s, end_offset = max(WRITE_TIMEOUT_S_MIN, transaction.timeout_ms / 1000), None
         try:
-            await self._partition.wait_replicated(self._partition.append([record]), timeout_s)
+            end_offset = self._partition.append([record])
+            await self._partition.wait_replicated(end_offset, timeout_s)
             is_replicated = True
         except ApiError as error:
             raise ApiError(_WRITE_ERRORS.get(error.code, error.code), error.message) from error
+        finally:
+            if is_replicated or end_offset is None or not self._partition.is_loaded:
+                self.table.end_write(transactional_id, is_replicated=is_replicated)
+            else:
+                self._partition.start_soon(partial(self._end_write_later, transactional_id, end_offset))
+        self._follow(transactional_id)
+
+    async def _end_write_later(self, transactional_id: str, end_offset: int) -> None:
+        """Stand by a record whose request has failed: the next coordinator may act on it, so no other may undo it."""
+        is_replicated = False
+        try:
+            await self._wait_until_replicated(end_offset)
+            is_replicated = True
         finally:
             self.table.end_write(transactional_id, is_replicated=is_replicated)
         self._follow(transactional_id)
@@ -154,9 +169,11 @@ class Shard:
             prepared.partitions,
             partial(table.on_markers_written, transactional_id),
         )
-        while True:
+        marked = table.by_id[transactional_id]
+        while table.by_id.get(transactional_id) is marked:
             with suppress(ApiError):
-                return await self._write(transactional_id, prepared.complete(self._now_ms()))
+                await self._write(transactional_id, prepared.complete(self._now_ms()))
+                return
             await self._partition.sleep(RETRY_S)
 
     async def _sleep_for(self, interval: str) -> None:

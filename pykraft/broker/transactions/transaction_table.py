@@ -88,7 +88,7 @@ class TransactionTable:
         return record
 
     def end_write(self, transactional_id: str, *, is_replicated: bool) -> None:
-        """Make the written state the id's. After a failure the old one stays, and the next record replaces both."""
+        """Make the written state the id's. The old one stays if the append has failed, or the shard is unloaded."""
         transaction = self._pending.pop(transactional_id)
         if is_replicated and transaction.state is State.Dead:
             del self.by_id[transactional_id]
