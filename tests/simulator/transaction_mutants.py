@@ -47,9 +47,12 @@ def a_new_coordinator_leaves_prepared_transactions_alone(patch):
     patch.setattr(Shard, "__init__", changed)
 
 
-@mutant(100, "transactions", HANGS)
-def a_late_batch_is_not_verified(patch):
-    patch.setattr(Verifier, "_is_enabled", False)
+@mutant(5, "transactions", HANGS)
+def a_leader_does_not_ask_the_coordinator(patch):
+    async def verify(*arguments, **options):
+        return {}
+
+    patch.setattr(Verifier, "verify", verify)
 
 
 @mutant(19, "transactions", ABORTED)
@@ -57,6 +60,6 @@ def a_late_marker_is_not_fenced(patch):
     patch.setattr(ProducerStates, "check_marker", lambda *arguments, **options: None)
 
 
-@mutant(3, "transactions", PARTIAL)
+@mutant(4, "transactions", PARTIAL)
 def a_truncation_leaves_transactions_ended(patch):
     patch.setattr(TransactionIndex, "truncate", lambda *arguments: None)

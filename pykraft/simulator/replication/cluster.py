@@ -113,6 +113,8 @@ class FaultyCluster:
             self.world.note(None, f"{text}, replicas {list(new.replicas)}")
             if new.leader not in (NO_LEADER, *old.isr, *old.elr) and new.leader_recovery_state:
                 self.invariants[index].may_lose = True
+            if not set(new.elr) <= set(new.replicas):  # As in Kafka, a removed replica stays eligible without its log.
+                self.invariants[index].may_lose = True
         for broker in self.brokers.values():
             broker.fetch_metadata()
 
