@@ -73,6 +73,7 @@ def secured_settings(
 def _write_certificates(directory: Path, hosts: Iterable[str]) -> tuple[str, str, str]:
     """Return the PEM files of a new CA, and those of the brokers and the user, each with its key."""
     import trustme
+    from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, load_pem_private_key
 
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     ca = trustme.CA(organization_name="pykraft")
@@ -82,8 +83,9 @@ def _write_certificates(directory: Path, hosts: Iterable[str]) -> tuple[str, str
     except ValueError as error:
         raise ConfigError(f"no certificate can name the hosts {', '.join(names)}: {error}") from None
     client = ca.issue_cert(USER, common_name=USER, organization_name="pykraft")
-    files = {"ca": ca.cert_pem, "broker": broker.private_key_and_cert_chain_pem}
-    files["client"] = client.private_key_and_cert_chain_pem
-    for name, content in files.items():
-        content.write_to_path(directory / f"{name}.pem")
+    ca.cert_pem.write_to_path(directory / "ca.pem")
+    for name, leaf in (("broker", broker), ("client", client)):
+        key = load_pem_private_key(leaf.private_key_pem.bytes(), None)
+        pkcs8 = key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())  # Java reads no other format.
+        (directory / f"{name}.pem").write_bytes(pkcs8 + b"".join(each.bytes() for each in leaf.cert_chain_pems))
     return str(directory / "ca.pem"), str(directory / "broker.pem"), str(directory / "client.pem")

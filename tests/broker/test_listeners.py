@@ -5,6 +5,7 @@ import ssl
 
 import pytest
 
+from pykraft.broker.network.connection_quota import ConnectionQuota
 from pykraft.common.address import HostPort
 from pykraft.controller.authorizer import AclOperation, AclResourceType
 from pykraft.protocol.api import ApiKey, response_class
@@ -194,9 +195,10 @@ def test_connections_above_the_rate_of_their_address_are_closed_but_not_those_of
         Client(c, "PLAINTEXT") as admin,
     ):
         admin.set_quota("ip", "127.0.0.1", "connection_creation_rate", 1.0)
-        until(lambda: not is_served(), "a closed connection", deadline_s=WAIT_S, poll_s=0)
         c.create_topic("t", assignments=[[1, 2]])
         assert admin.produce("t").responses[0].partition_responses[0].error_code == 0
+        assert c.broker(1).serve_clients().services.part(ConnectionQuota)._rates == {}
+        until(lambda: not is_served(), "a closed connection", deadline_s=WAIT_S, poll_s=0)
         admin.set_quota("ip", "127.0.0.1", "connection_creation_rate", None)
         assert all(is_served() for _ in range(10))
 

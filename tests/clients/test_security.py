@@ -188,7 +188,7 @@ def command(security):
 
 def output_of(*words, stdin=""):
     result = subprocess.run(words, input=stdin, capture_output=True, text=True, timeout=3 * WAIT_S, check=False)
-    assert result.returncode == 0, result.stderr
+    assert result.returncode == 0, result.stdout + result.stderr
     return result.stdout
 
 
