@@ -63,7 +63,9 @@ def counts_after(directory, *, version=jars.DEFAULT_VERSION, **chaos):
         for topic in ("orders", "counts"):
             c.create_topic(topic, PARTITIONS, 3)
         output = stack.enter_context(closing(Committed(c.bootstrap_servers, "counts", PARTITIONS)))
-        producer = Producer({"bootstrap.servers": c.bootstrap_servers, "enable.idempotence": True, "log_level": 0})
+        # With several requests in flight, librdkafka may raise its epoch after a failover and store an order twice.
+        settings = {"enable.idempotence": True, "max.in.flight": 1, "log_level": 0}
+        producer = Producer({"bootstrap.servers": c.bootstrap_servers, **settings})
         numbers, right, results = count(), defaultdict(list), Counter()
 
         def order():
