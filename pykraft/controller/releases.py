@@ -455,13 +455,31 @@ class Release(NamedTuple):
 
         Source: TransactionMetadata.completeTransitionTo.
         """
-        return self < (4, 0)
+        return self < (4, 1)
 
     @property
     def verifies_each_producer_epoch(self) -> bool:
-        """Whether a leader rejects an old producer epoch before the verification, and has a new one verified even
-        within an open transaction. Source: UnifiedLog.maybeStartTransactionVerification."""
+        """Whether a leader has a new producer epoch verified even within an open transaction.
+
+        Source: UnifiedLog.hasOngoingTransaction.
+        """
         return self >= (4, 0)
+
+    @property
+    def fences_before_every_verification(self) -> bool:
+        """Whether a leader rejects an old producer epoch before the verification, and not only in version 2.
+
+        Source: UnifiedLog.maybeStartTransactionVerification.
+        """
+        return self >= (4, 1)
+
+    @property
+    def requires_sequence_0_in_version_2(self) -> bool:
+        """Whether a transactional producer that a partition does not know must begin with the sequence number 0.
+
+        Source: ProducerAppendInfo.checkSequence.
+        """
+        return self >= (4, 1)
 
     @property
     def refuses_zstd_to_old_consumers(self) -> bool:

@@ -94,8 +94,10 @@ removes_expired_tokens_on_request          -    -    -  yes  yes  yes  yes  yes 
 has_new_group_coordinator                  -    -    -    -    -    -  yes  yes  yes  yes  yes
 verifies_transactions                      -    -  yes  yes  yes  yes  yes  yes  yes  yes  yes
 has_abortable_transactions                 -    -    -    -  yes  yes  yes  yes  yes  yes  yes
-keeps_start_of_last_transaction          yes  yes  yes  yes  yes  yes    -    -    -    -    -
+keeps_start_of_last_transaction          yes  yes  yes  yes  yes  yes  yes    -    -    -    -
 verifies_each_producer_epoch               -    -    -    -    -    -  yes  yes  yes  yes  yes
+fences_before_every_verification           -    -    -    -    -    -    -  yes  yes  yes  yes
+requires_sequence_0_in_version_2           -    -    -    -    -    -    -  yes  yes  yes  yes
 refuses_zstd_to_old_consumers            yes  yes  yes  yes  yes  yes    -    -    -    -    -
 commits_only_with_min_isr                  -    -    -  yes  yes  yes  yes  yes  yes  yes  yes
 reassigns_when_racks_change                -    -    -    -    -    -    -  yes  yes  yes  yes

@@ -49,12 +49,13 @@ class Verification:
     """A producer's wait for its coordinator to confirm a transaction (KIP-890). The next marker makes it void.
 
     `sequence` is the lowest that has waited in this `epoch`, which later batches must not overtake. `bumps_epoch` is
-    true in version 2 of the protocol.
+    true in version 2 of the protocol, in which some releases require that a new producer `begins_at_0`.
     """
 
     epoch: int
     sequence: int
     bumps_epoch: bool
+    begins_at_0: bool
 
 
 class ProducerStates:
@@ -85,7 +86,7 @@ class ProducerStates:
             if known.epoch == -1:  # Kafka checks no sequence numbers after a batch without an epoch.
                 expected = sequence
         if (waiting := self._verifications.get(batch.producer_id)) is not None:
-            is_first = waiting.bumps_epoch and not (known and known.batches)
+            is_first = waiting.begins_at_0 and not (known and known.batches)
             expected = 0 if is_first else waiting.sequence if sequence > waiting.sequence else expected
         if sequence != expected:
             raise ApiError(
@@ -132,9 +133,11 @@ class ProducerStates:
         known = self.by_id.get(producer_id)
         return producer_id in self.transactions.open and (epoch is None or (known is not None and known.epoch == epoch))
 
-    def begin_verification(self, producer_id: int, epoch: int, sequence: int, *, bumps_epoch: bool) -> Verification:
+    def begin_verification(
+        self, producer_id: int, epoch: int, sequence: int, *, bumps_epoch: bool, begins_at_0: bool = False
+    ) -> Verification:
         """Note that the first batch of a transaction waits for the coordinator."""
-        waiting = self._verifications.setdefault(producer_id, Verification(epoch, sequence, bumps_epoch))
+        waiting = self._verifications.setdefault(producer_id, Verification(epoch, sequence, bumps_epoch, begins_at_0))
         if epoch > waiting.epoch or (epoch == waiting.epoch and sequence < waiting.sequence):
             waiting.epoch, waiting.sequence = epoch, sequence
         if len(self._verifications) > PRODUCERS_KEPT_MAX:

@@ -94,11 +94,13 @@ class Verifier:
     ) -> Verification | None:
         """Return None if the transaction is open in the partition already. Raises ApiError."""
         replica.check_leader()
-        if self._services.config.release.verifies_each_producer_epoch:
+        release = self._services.config.release
+        if adds or release.fences_before_every_verification:
             replica.log.producers.check_epoch(*producer, str(replica))
         if self._is_open(replica, producer):
             return None
-        return replica.log.producers.begin_verification(*producer, sequence, bumps_epoch=adds)
+        begins_at_0 = adds and release.requires_sequence_0_in_version_2
+        return replica.log.producers.begin_verification(*producer, sequence, bumps_epoch=adds, begins_at_0=begins_at_0)
 
     async def _ask_patiently(
         self, transactional_id: str, producer: tuple[int, int], names: Collection[PartitionName], *, adds: bool
