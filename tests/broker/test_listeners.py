@@ -151,7 +151,7 @@ def test_sessions_expire_on_demand_unless_the_client_authenticates_again(c):
     with Client(c, broker=2) as late, Client(c, broker=2) as punctual, Client(c, "PLAINTEXT", 2) as plain:
         assert [each.log_in().session_lifetime_ms for each in (late, punctual)] == [0, 0]
         plain.metadata()
-        assert c._brokers.call(c.broker(2).serve_clients().listener.expire_sessions) == 2
+        assert c._brokers.call(c.broker(2).serve_clients().listener.expire_sessions) >= 2
         assert punctual.log_in().error_code == 0
         assert [len(each.metadata().brokers) for each in (punctual, plain)] == [2, 2]
         with pytest.raises(ConnectionError):

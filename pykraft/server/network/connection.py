@@ -70,11 +70,15 @@ class Connection:
         Raises BadRequestError for a peer that has not authenticated, or not re-authenticated in time.
         """
         login = self.login
-        if login is None or key in (ApiKey.SASL_HANDSHAKE, ApiKey.SASL_AUTHENTICATE):
+        if (
+            login is None
+            or key is ApiKey.SASL_AUTHENTICATE
+            or (key is ApiKey.SASL_HANDSHAKE and not login.is_under_way)
+        ):
             return ErrorCode.NONE
         if login.is_under_way:
             login.failure = f"the client sent {key.name} between SaslHandshake and the end of its authentication"
-            if key is ApiKey.API_VERSIONS:
+            if key in (ApiKey.API_VERSIONS, ApiKey.SASL_HANDSHAKE):
                 return ErrorCode.ILLEGAL_SASL_STATE
         if login.identity is None:
             if key is not ApiKey.API_VERSIONS:

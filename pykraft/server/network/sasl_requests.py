@@ -39,7 +39,7 @@ async def authenticate(
     login: Login | None, request: SaslAuthenticateRequestData, config: ControllerConfig, now_ms: int
 ) -> SaslAuthenticateResponseData:
     """Respond to one message of the mechanism. Raises ApiError."""
-    if login is None or not login.is_open:
+    if login is None or (login.identity is not None and not login.is_under_way):
         raise ApiError(
             ErrorCode.ILLEGAL_SASL_STATE, "SaslAuthenticate request received after successful authentication"
         )
