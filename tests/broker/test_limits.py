@@ -108,12 +108,12 @@ def test_a_follower_fetches_a_corrupt_batch_again():
 
 
 @pytest.mark.integration
-def test_the_newer_group_protocols_are_not_offered():
+def test_share_and_streams_groups_are_not_offered():
     with serving(release="4.4") as cluster:
         response = cluster.send(1, ApiVersionsRequestData("test", "1"), 4)
     keys = {each.api_key for each in response.api_keys}
-    assert {ApiKey.PRODUCE, ApiKey.CREATE_TOPICS, ApiKey.END_TXN} <= keys
-    assert not keys & {ApiKey.CONSUMER_GROUP_DESCRIBE, ApiKey.SHARE_FETCH, ApiKey.BROKER_HEARTBEAT}
+    assert {ApiKey.PRODUCE, ApiKey.CREATE_TOPICS, ApiKey.END_TXN, ApiKey.CONSUMER_GROUP_DESCRIBE} <= keys
+    assert not keys & {ApiKey.STREAMS_GROUP_HEARTBEAT, ApiKey.SHARE_FETCH, ApiKey.BROKER_HEARTBEAT}
     assert {"metadata.version", "kraft.version"} <= {each.name for each in response.finalized_features}
 
 
