@@ -202,17 +202,13 @@ def test_a_new_coordinator_sends_no_marker_before_the_decision_is_replicated():
         assert (producer.end(), producer.offsets()) == (E.NONE, (2, 2))
 
 
-def test_a_producer_is_told_once_that_its_previous_transaction_still_ends(c, monkeypatch):
-    monkeypatch.setattr("pykraft.broker.transactions.previous_end.PREVIOUS_END_WAIT_S", DEADLINE_S)
+def test_a_producer_has_to_retry_while_its_previous_transaction_ends(c):
     producer = Producer(c)
     producer.add()
     markers = c.on("WriteTxnMarkers", topic=producer.topic, hold=True)
     producer.end()
     until(lambda: markers.held, "the marker", deadline_s=DEADLINE_S)
-    assert producer.add() == {producer.topic: E.CONCURRENT_TRANSACTIONS}
-    seen = c.on("AddPartitionsToTxn", change={"throttle_time_ms": 0})
-    with ThreadPoolExecutor(1) as pool:
-        added = pool.submit(producer.add)
-        until(lambda: seen.applied, "the request", deadline_s=DEADLINE_S)
-        markers.release()
-        assert added.result() == {producer.topic: E.NONE}
+    assert producer.add() == producer.add() == {producer.topic: E.CONCURRENT_TRANSACTIONS}
+    markers.release()
+    producer.wait("CompleteCommit")
+    assert producer.add() == {producer.topic: E.NONE}

@@ -14,7 +14,6 @@ from pykraft.broker.groups.offsets_topic import OFFSETS_TOPIC
 from pykraft.broker.registry import handles
 from pykraft.broker.settings import number
 from pykraft.broker.transactions.coordinator import TransactionCoordinator, authorize_transactional_id, for_version
-from pykraft.broker.transactions.previous_end import wait_for_previous_end
 from pykraft.broker.transactions.transaction import Producer
 from pykraft.controller.authorizer import AclOperation
 from pykraft.protocol.api import ApiKey
@@ -40,6 +39,5 @@ async def handle(context: ClientContext, request: AddOffsetsToTxnRequestData) ->
     partition = OFFSETS_TOPIC, partition_for(request.group_id, count)
     shard = context.part(TransactionCoordinator).shard(request.transactional_id)
     producer = Producer(request.producer_id, request.producer_epoch)
-    await wait_for_previous_end(shard.table, request.transactional_id)
     await shard.add_partitions(request.transactional_id, producer, [partition], version=0)
     return AddOffsetsToTxnResponseData()

@@ -13,7 +13,6 @@ from typing import Final
 from pykraft.broker.context import ClientContext
 from pykraft.broker.registry import handles
 from pykraft.broker.transactions.coordinator import TransactionCoordinator, authorize_transactional_id, for_version
-from pykraft.broker.transactions.previous_end import wait_for_previous_end
 from pykraft.broker.transactions.records import by_topic
 from pykraft.broker.transactions.transaction import VERSION_2, PartitionName, Producer
 from pykraft.broker.transactions.verifier import OF_BROKERS_SINCE
@@ -94,7 +93,6 @@ async def _add(context: ClientContext, transaction: AddPartitionsToTxnTransactio
             )
             return {name: ErrorCode.NONE if name in added else code for name in codes}
         version = VERSION_2 if context.api_version >= OF_BROKERS_SINCE and release.verifies_each_producer_epoch else 0
-        await wait_for_previous_end(shard.table, transactional_id)
         await shard.add_partitions(transactional_id, producer, codes, version)
     except ApiError as error:
         return dict.fromkeys(codes, for_version(error.code, context.api_version, _FENCED_SINCE))

@@ -7,7 +7,7 @@ its record, and once the ISR has that record `end_write` makes it the state. A p
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Collection, Iterable
 
 from msgspec.structs import replace
 
@@ -29,10 +29,6 @@ class TransactionTable:
     def __init__(self, records: Iterable[Record], high_watermark: int) -> None:
         self.by_id: dict[str, Transaction] = {}
         self.loading: set[str] = set()
-        self.found_busy: set[str] = set()
-        """The ids whose current producer has been told to wait for the markers of its previous transaction."""
-        self.on_written: dict[str, Callable[[], object]] = {}
-        """Called once, at the end of an id's next write."""
         self._pending: dict[str, Transaction] = {}
         for offset, _, key, value in {each.key: each for each in records}.values():
             transactional_id, transaction = decode_record(key or b"", value)
@@ -94,10 +90,6 @@ class TransactionTable:
             del self.by_id[transactional_id]
         elif is_replicated:
             self.by_id[transactional_id] = transaction
-        if transaction.state in (State.Empty, State.Dead):
-            self.found_busy.discard(transactional_id)
-        if (on_written := self.on_written.pop(transactional_id, None)) is not None:
-            on_written()
 
     # -- markers -------------------------------------------------------------------------------------------------
 
