@@ -23,7 +23,7 @@ K = ApiKey
 LENGTH = 150
 HASTY_MS = 1
 """A transaction with this timeout counts as settled once the coordinator has aborted it."""
-STRANGER = 10**6
+UNKNOWN_ID = 10**6
 """A producer id that no coordinator has given out."""
 SETTLED = "once settled"
 CHANGES = {
@@ -131,8 +131,8 @@ class Transactions(Recorder):
     # -- values --------------------------------------------------------------------------------------------------
 
     def producer(self, rate=0.15):
-        producer_id, epoch = (self.state.producer_id, self.state.producer_epoch) if self.state else (STRANGER, 0)
-        wrong = (producer_id, epoch - 1), (producer_id, epoch - 1), (producer_id, epoch + 1), (STRANGER, epoch)
+        producer_id, epoch = (self.state.producer_id, self.state.producer_epoch) if self.state else (UNKNOWN_ID, 0)
+        wrong = (producer_id, epoch - 1), (producer_id, epoch - 1), (producer_id, epoch + 1), (UNKNOWN_ID, epoch)
         return self.pick([(producer_id, epoch)], *wrong, rate=rate)
 
     def any_id(self):
@@ -186,9 +186,9 @@ class Transactions(Recorder):
         producer, topics, is_transactional = self.producer(), {}, self.rng.random() < 0.93
         for topic, index in sorted(chosen)[: self.pick([1], 2, rate=0.3)]:
             is_new = (topic, index) not in added
-            producer = self.pick([producer], (STRANGER + 1, 0), (-1, -1), rate=0.02)
+            producer = self.pick([producer], (UNKNOWN_ID + 1, 0), (-1, -1), rate=0.02)
             if self.state and producer[1] > self.state.producer_epoch and not (is_transactional and is_new):
-                producer = STRANGER, 0  # It would be stored, and Kafka's coordinator would never get its marker in.
+                producer = UNKNOWN_ID, 0  # It would be stored, and Kafka's coordinator would never get its marker in.
             epoch, last, following = self.make.sequences.get((topic, index, producer[0]), (0, 0, 0))
             sequence = self.pick([following if epoch == producer[1] else 0], last, following + 1, 0, rate=0.15)
             size = self.rng.choice([1, 2])
@@ -229,8 +229,8 @@ class Transactions(Recorder):
     def write_txn_markers(self):
         producer_id, epoch = self.producer(0.3)
         coordinator_epoch = self.pick([0], -1, rate=0.3)
-        if not self.state or producer_id == STRANGER or epoch > self.state.producer_epoch:
-            producer_id, coordinator_epoch = STRANGER, self.rng.randrange(3)
+        if not self.state or producer_id == UNKNOWN_ID or epoch > self.state.producer_epoch:
+            producer_id, coordinator_epoch = UNKNOWN_ID, self.rng.randrange(3)
         wrong = ("absent", 0), (self.topics[0], 2)
         marker = {
             "producer_id": producer_id, "producer_epoch": epoch, "coordinator_epoch": coordinator_epoch,
