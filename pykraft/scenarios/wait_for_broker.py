@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+from itertools import count
+
 from pykraft.scenarios.scenario import TIMEOUT_S, Scenario, ScenarioRun
 
 
 def run(stage: ScenarioRun) -> None:
     with stage.controller() as c, stage.brokers((0,)):
-        c.wait(lambda image: 0 in image.brokers and not image.brokers[0].fenced, TIMEOUT_S)
-        last = [event for event in c.events if event["event"] == "migration_waiting"][-1]
-        stage.expect(str(last["reason"]).startswith("broker 1 "), f"only broker 1 is named in {last}")
-        stage.tell("controller", f"waits: {last['reason']}")
+        # The reason names both brokers until the driver's first poll after the registration of broker 0.
+        reasons = (str(c.wait_event("migration_waiting", TIMEOUT_S, count=nth)["reason"]) for nth in count(1))
+        reason = next(each for each in reasons if each.startswith("broker 1 "))
+        stage.tell("controller", f"waits: {reason}")
         with stage.brokers((1,)):
             stage.migrated(c)
 
