@@ -90,7 +90,7 @@ class ClusterBrokers:
         parts = (broker.serve_clients().services for broker in self if broker.running)
         coordinators = [each.part(GroupCoordinator) for each in parts if each is not None]
         found = {group.id: (group, each) for each in coordinators for group in each.groups()}
-        return [(group, each.shard(group.id).offsets(group.id)) for group, each in found.values()]
+        return [(group, each.shard(group.id).offsets.committed(group.id)) for group, each in found.values()]
 
 
 def _replicas(broker: SimulatedBroker) -> dict[TopicPartition, SimulatedPartition]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pykraft.broker.context import ClientContext
 from pykraft.broker.groups.coordinator import authorized_shard
+from pykraft.broker.groups.deletion import delete_offsets
 from pykraft.broker.groups.group import Operation
 from pykraft.broker.registry import handles
 from pykraft.controller.authorizer import AclOperation
@@ -32,7 +33,7 @@ async def _delete(context: ClientContext, group_id: str) -> ErrorCode:
             return ErrorCode.GROUP_ID_NOT_FOUND
         if error := shard.group(group_id).error_of(Operation.DELETE):
             return error
-        await shard.delete(group_id)
+        await delete_offsets(shard, group_id)
     except ApiError as failure:
         return failure.code
     return ErrorCode.NONE

@@ -9,6 +9,7 @@ from typing import Final
 
 from pykraft.broker.context import ClientContext
 from pykraft.broker.groups.coordinator import authorized_shard
+from pykraft.broker.groups.deletion import delete_offsets
 from pykraft.broker.groups.members import CONSUMER_PROTOCOL_TYPE
 from pykraft.broker.groups.topics import partition_error
 from pykraft.broker.registry import handles
@@ -52,5 +53,5 @@ async def handle(context: ClientContext, request: OffsetDeleteRequestData) -> Of
                 deleted.add((topic.name, index))
             response.topics[-1].partitions.append(OffsetDeleteResponsePartition(index, error))
     if deleted:
-        await shard.delete(group.id, deleted)
+        await delete_offsets(shard, group.id, deleted)
     return response

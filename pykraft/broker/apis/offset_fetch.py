@@ -93,10 +93,10 @@ async def _fetch(
             stale := found.check_fetch(group.member_id, group.member_epoch)
         ):
             return _failed(context, group, stale)
-        unstable = await shard.unstable(group.group_id) if require_stable else set()
+        unstable = await shard.offsets.unstable(group.group_id) if require_stable else set()
     except ApiError as failure:
         return _failed(context, group, failure.code)
-    offsets, response = shard.offsets(group.group_id), r.OffsetFetchResponseGroup(group.group_id)
+    offsets, response = shard.offsets.committed(group.group_id), r.OffsetFetchResponseGroup(group.group_id)
     for topic in _all_topics(context, offsets) if group.topics is None else group.topics:
         name = topic_name(context, topic.name, topic.topic_id)
         error = topic_error(context, AclOperation.DESCRIBE, name)

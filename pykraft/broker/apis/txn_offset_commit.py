@@ -13,7 +13,8 @@ from typing import Final
 from pykraft.broker.context import ClientContext
 from pykraft.broker.groups.commits import Committer, Transaction, commit_offsets
 from pykraft.broker.groups.injected import raise_injected
-from pykraft.broker.groups.shard import Shard, coordinator_errors
+from pykraft.broker.groups.shard import Shard
+from pykraft.broker.groups.writer import coordinator_errors
 from pykraft.broker.registry import handles
 from pykraft.broker.transactions.coordinator import authorize_transactional_id
 from pykraft.broker.transactions.verifier import Verifier

@@ -75,7 +75,7 @@ async def _commit(
             ErrorCode.OFFSET_METADATA_TOO_LARGE if len(each.metadata) > limit else ErrorCode.NONE for _, each in entries
         ]
         if valid := {name: value for (name, value), error in zip(entries, errors, strict=True) if not error}:
-            await shard.commit(request.group_id, valid, transaction and transaction.producer)
+            await shard.offsets.commit(request.group_id, valid, transaction and transaction.producer)
     except ApiError as failure:
         return [each or failure.code for each in errors]
     return errors

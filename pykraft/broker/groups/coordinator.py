@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
-from functools import partial
+import trio
 
 from pykraft.broker.context import BrokerServices, ClientContext
 from pykraft.broker.coordinator.runtime import CoordinatorRuntime
+from pykraft.broker.coordinator.state_partition import StatePartition
+from pykraft.broker.groups.deletion import delete_topics, expire_offsets
 from pykraft.broker.groups.offsets_topic import OFFSETS_TOPIC
 from pykraft.broker.groups.shard import SETTINGS, AnyGroup, Shard
 from pykraft.broker.registry import part
+from pykraft.broker.settings import number
 from pykraft.controller.authorizer import AclOperation, AclResourceType
 from pykraft.controller.errors import ApiError, default_error
 from pykraft.image.delta import MetadataDelta
@@ -16,13 +19,26 @@ from pykraft.image.metadata_image import MetadataImage
 from pykraft.protocol.errors import ErrorCode
 
 
-@part(settings=SETTINGS)
+@part(settings=(*SETTINGS, "offsets.retention.minutes", "offsets.retention.check.interval.ms"))
 class GroupCoordinator:
     """The groups of the partitions that this broker leads."""
 
     def __init__(self, services: BrokerServices) -> None:
-        self._shards = CoordinatorRuntime(services, OFFSETS_TOPIC, partial(Shard, services))
+        self._services = services
+        self._retention_ms = number(services.config, "offsets.retention.minutes") * 60_000
+        self._retention_check_s = number(services.config, "offsets.retention.check.interval.ms") / 1000
+        self._shards = CoordinatorRuntime(services, OFFSETS_TOPIC, self._load)
         services.subscribe(self._on_metadata)
+
+    def _load(self, partition: StatePartition) -> Shard:
+        async def expire_regularly() -> None:
+            while True:
+                await trio.sleep(self._retention_check_s)
+                expire_offsets(shard, self._services.replicas.wall_time_ms(), self._retention_ms)
+
+        shard = Shard(self._services, partition)
+        partition.start_soon(expire_regularly)
+        return shard
 
     def shard(self, group_id: str) -> Shard:
         """Return the shard that has a group, whether the group exists or not. Raises ApiError NOT_COORDINATOR."""
@@ -35,7 +51,7 @@ class GroupCoordinator:
     def expire_offsets(self, now_ms: int) -> None:
         """Delete the offsets that are past offsets.retention.minutes at that time, and the groups that end so."""
         for shard in self._shards:
-            shard.expire_offsets(now_ms)
+            expire_offsets(shard, now_ms, self._retention_ms)
 
     def _on_metadata(self, image: MetadataImage, delta: MetadataDelta | None) -> None:
         changed = None if delta is None else {each.name for each in delta.topics.values()}
@@ -43,8 +59,8 @@ class GroupCoordinator:
             shard.on_topics_changed(changed)
         removed = set() if delta is None else {each.name for each in delta.topics.values() if each.removed is not None}
         for shard in self._shards if removed or delta is None else ():
-            shard.delete_topics(
-                lambda name: name in removed or name not in image.topics_by_name, is_certain=bool(removed)
+            delete_topics(
+                shard, lambda name: name in removed or name not in image.topics_by_name, is_certain=bool(removed)
             )
 
 

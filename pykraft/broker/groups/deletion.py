@@ -1,0 +1,74 @@
+"""Deletes offsets, and the empty groups that lose their last one: on request, with a topic, and after the retention."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+from contextlib import suppress
+
+from pykraft.broker.groups.group import EMPTY, STABLE, Group
+from pykraft.broker.groups.members import CONSUMER_PROTOCOL_TYPE
+from pykraft.broker.groups.offset_manager import offset_record
+from pykraft.broker.groups.offsets import PartitionName
+from pykraft.broker.groups.shard import Shard, group_tombstone
+from pykraft.controller.errors import ApiError
+
+
+async def delete_offsets(shard: Shard, group_id: str, names: Collection[PartitionName] | None = None) -> None:
+    """Delete some offsets of a group, or all, and wait until the ISR has the deletion. Raises ApiError.
+
+    An empty group that has no offsets left is deleted too; by the coordinator of Kafka 4 only with all of them.
+    """
+    await shard.writer.wait_replicated(_delete(shard, group_id, names))
+
+
+def delete_topics(shard: Shard, is_deleted: Callable[[str], bool], *, is_certain: bool) -> None:
+    """Delete the offsets of deleted topics. They go even if the partition takes no write now, as in Kafka.
+
+    If it `is_certain` that a topic was deleted, Kafka 3 also ends every other empty group without offsets.
+    """
+    for group in shard.groups():
+        names = {name for name in shard.offsets.current.names(group.id) if is_deleted(name[0])}
+        if names or (is_certain and group.is_empty and not shard.is_new_coordinator):
+            with suppress(ApiError):
+                _delete(shard, group.id, names)
+            shard.offsets.current.forget(group.id, names)
+
+
+def expire_offsets(shard: Shard, now_ms: int, retention_ms: int) -> None:
+    """Delete the offsets that are past their retention at that time, and the empty groups that then have none."""
+    for group in shard.groups():
+        empty_since_ms, subscribed = None, set[str]()
+        if not isinstance(group, Group):
+            subscribed = group.subscribed
+        elif group.protocol_type is not None and group.state is EMPTY:
+            empty_since_ms = shard.stored_ms.get(group.id)
+        elif group.protocol_type is not None:
+            is_known = group.protocol_type == CONSUMER_PROTOCOL_TYPE and group.state is STABLE
+            if not is_known or group.subscribed is None:
+                continue
+            subscribed = group.subscribed
+        offsets = shard.offsets.current
+        expired = offsets.expired(group.id, now_ms, retention_ms, empty_since_ms, subscribed)
+        with suppress(ApiError):  # The next check tries again.
+            if group.is_empty and expired == offsets.names(group.id):
+                _delete(shard, group.id, None)
+            elif expired:
+                _delete(shard, group.id, expired)
+
+
+def _delete(shard: Shard, group_id: str, wanted: Collection[PartitionName] | None) -> int:
+    group, known = shard.group(group_id), shard.offsets.current.names(group_id)
+    names = known if wanted is None else known.intersection(wanted)
+    records = [offset_record(group_id, name, None) for name in sorted(names)]
+    ends_group = group.is_empty and names == known and (wanted is None or not shard.is_new_coordinator)
+    if not ends_group:
+        shard.create(group_id)
+    elif isinstance(group, Group):
+        records.append(group_tombstone(group_id))
+    else:
+        records += group.records(deletes=True)
+    end_offset = shard.writer.append(records) if records else 0
+    shard.offsets.current.forget(group_id, names)
+    if ends_group:
+        shard.remove(group)
+    return end_offset

@@ -1,0 +1,59 @@
+"""Writes to a partition of `__consumer_offsets`, and the errors that clients get when one fails."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from typing import Final, NamedTuple
+
+from pykraft.broker.coordinator.records import KeyAndValue
+from pykraft.broker.coordinator.state_partition import StatePartition
+from pykraft.controller.errors import ApiError
+from pykraft.protocol.errors import EncodeError, ErrorCode
+
+_WRITE_ERRORS: Final = {
+    ErrorCode.UNKNOWN_TOPIC_OR_PARTITION: ErrorCode.COORDINATOR_NOT_AVAILABLE,
+    ErrorCode.NOT_ENOUGH_REPLICAS: ErrorCode.COORDINATOR_NOT_AVAILABLE,
+    ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND: ErrorCode.COORDINATOR_NOT_AVAILABLE,
+    ErrorCode.NOT_LEADER_OR_FOLLOWER: ErrorCode.NOT_COORDINATOR,
+    ErrorCode.NETWORK_EXCEPTION: ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
+    ErrorCode.MESSAGE_TOO_LARGE: ErrorCode.INVALID_COMMIT_OFFSET_SIZE,
+}
+"""The errors that clients get for those of the partition."""
+CLASSIC_GROUP_ERRORS: Final = {
+    ErrorCode.REQUEST_TIMED_OUT: ErrorCode.REBALANCE_IN_PROGRESS,
+    ErrorCode.INVALID_COMMIT_OFFSET_SIZE: ErrorCode.UNKNOWN_SERVER_ERROR,
+}
+"""Those that differ for the record of a classic group."""
+CONSUMER_GROUP_ERRORS: Final = _WRITE_ERRORS | {
+    ErrorCode.REQUEST_TIMED_OUT: ErrorCode.COORDINATOR_NOT_AVAILABLE,
+    ErrorCode.MESSAGE_TOO_LARGE: ErrorCode.UNKNOWN_SERVER_ERROR,
+}
+
+
+class Writer(NamedTuple):
+    """Appends to a partition, and waits for at most `timeout_s` for its ISR. Both raise ApiError for the client."""
+
+    partition: StatePartition
+    timeout_s: float
+
+    def append(self, records: Sequence[KeyAndValue], producer: tuple[int, int] | None = None) -> int:
+        """Append records, in a transaction if there is a producer's id and epoch, and return the end offset."""
+        with coordinator_errors():
+            return self.partition.append(records, producer)
+
+    async def wait_replicated(self, end_offset: int, errors: Mapping[ErrorCode, ErrorCode] = _WRITE_ERRORS) -> None:
+        """Wait until the ISR has the records before `end_offset`."""
+        with coordinator_errors(errors):
+            await self.partition.wait_replicated(end_offset, self.timeout_s)
+
+
+@contextmanager
+def coordinator_errors(errors: Mapping[ErrorCode, ErrorCode] = _WRITE_ERRORS) -> Iterator[None]:
+    """Turn the errors of a write to `__consumer_offsets` into those that clients get."""
+    try:
+        yield
+    except ApiError as error:
+        raise ApiError(errors.get(error.code, error.code), error.message) from error
+    except EncodeError as error:
+        raise ApiError(ErrorCode.UNKNOWN_SERVER_ERROR, str(error)) from error
