@@ -1,7 +1,6 @@
 """The assignors, the regular expressions and the records of consumer groups, against the classes of Kafka 4.4.0."""
 
 import os
-import re
 import subprocess
 from pathlib import Path
 from random import Random
@@ -30,6 +29,7 @@ PIECES = (
     r"a a a b 1 _ - . . * * + ? | | ( ) ( ) ^ $ [ ] { } \ (?i) (?: (?i: (?s) (?U) (?m) (?P<n> (?<m> (?= (?-i) *? {2} "
     r"{1,} {0,2} {2,1} {,2} {1001} [a-c] [^a] [[:alpha:]] [[:^digit:]] [[:x:]] [b-a] [\w.] \d \w \W \s \b \B \A \z \Z "
     r"\. \- \_ \1 \141 \x61 \x{62} \pL \p{Lu} \PN \p{Latin} \p{Alpha} \Qb.\E \Q \C \h é"
+    r" {* {{2} {{02} [{*] []{+] \{ \E"
 )
 
 
@@ -63,8 +63,6 @@ def assignments(rng):
 def matches(rng):
     while True:
         pattern = "".join(rng.choices(PIECES.split(), k=rng.randint(1, 5)))
-        if re.search(r"\{[*+?{]", pattern):
-            continue  # RE2/J does not repeat a literal brace, which no topic's name has. RE2 does.
         try:
             found = ",".join(name for part in matching(pattern, NAMES) for name in part)
         except ApiError:

@@ -16,6 +16,10 @@ _SHOWN_MAX: Final = 1000
 _MEMORY_BYTES: Final = 2 << 20
 _COMPILED_MAX: Final = 32
 _ESCAPE: Final = re.compile(r"\\(?:Q(?:(?!\\E).)*+|.)", re.DOTALL)
+_CLASS: Final = r"\[\^?+\]?+(?:\[:\^?[a-z]+:\]|\\.|[^\]])*+\]"
+_REPETITION: Final = r"[*+?]|\{(?:0|[1-9][0-9]*)(?:,(?:0|[1-9][0-9]*)?)?\}"
+_BRACE: Final = re.compile(rf"{_ESCAPE.pattern}|{_CLASS}|(\{{(?:{_REPETITION}))", re.DOTALL)
+"""Its group is a repeated literal brace outside escapes and classes, which RE2/J takes for two repetitions."""
 
 
 def _as_in_java(escape: re.Match[str]) -> str:
@@ -44,6 +48,8 @@ def compile_pattern(pattern: str) -> Any:
         raise _invalid(pattern, error.args[0].decode(errors="replace")) from error
     if compiled.programsize > PATTERN_INSTRUCTIONS_MAX:
         raise _invalid(pattern, f"it has more than the {PATTERN_INSTRUCTIONS_MAX} instructions that pykraft allows")
+    if repeated := next(filter(None, _BRACE.findall(pattern)), None):
+        raise _invalid(pattern, f"invalid nested repetition operator: {repeated}")
     return compiled
 
 
