@@ -85,7 +85,7 @@ class Recorder:
         self.make = self.requests(self.rng, f"e{seed}-", time.time_ns() // 1_000_000 - AGE_MS)
         self.generations, self.leaders, self.waiting = {}, {}, {}
         self.hides_new_groups = 6 in kafka.versions[K.DESCRIBE_GROUPS]
-        """Kafka 4 may not describe a group before it has stored a record of it."""
+        """Kafka 4 describes a new group only after the next write to its partition."""
         self.seen = {}
         """The position of each member in the order of their appearance; their ids are random."""
 
@@ -114,9 +114,6 @@ class Recorder:
 
     def generate(self):
         make, keys = self.make, sorted(self.versions.keys() - LOGINS)
-        for group_id in make.groups if self.hides_new_groups else ():
-            offsets = [{"name": make.prefix + "stamped", "partitions": [{"partition_index": 1}]}]
-            self.send(message(K.OFFSET_COMMIT, group_id=group_id, topics=offsets), 8)
         for key in self.rng.choices(keys, [WEIGHTS.get(each, 1) for each in keys], k=LENGTH):
             version = self.rng.choice(self.versions[key])
             if key in OF_MEMBERS:
@@ -131,6 +128,8 @@ class Recorder:
     def send(self, request, version, how="exchange"):
         response = getattr(self.kafka, how)(request, version)
         self.steps.append(Step(how, request, version, response, "; ".join(self.make.notes)))
+        if request.API_KEY == K.JOIN_GROUP and self.hides_new_groups:
+            self.kafka.wait_stored()
         if request.API_KEY in CHANGE_METADATA and not getattr(request, "validate_only", False):
             self.kafka.settle()
             if request.API_KEY == K.CREATE_TOPICS:
@@ -159,6 +158,9 @@ class Recorder:
                     make.sequences[*partition, batch.producer_id] = batch.producer_epoch, batch.base_sequence, following
         elif request.API_KEY == K.FETCH and not response.error_code:
             make.fetched(request, response.session_id)
+        elif request.API_KEY == K.DELETE_GROUPS:
+            for each in (each for each in response.results if not each.error_code):
+                self.generations.pop(each.group_id, None)
         elif request.API_KEY == K.JOIN_GROUP and not response.error_code:
             self.seen.setdefault(response.member_id, len(self.seen))
             self.generations[request.group_id], self.leaders[request.group_id] = response.generation_id, response.leader

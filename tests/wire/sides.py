@@ -24,6 +24,8 @@ CONTROLLER_ID = 3000
 DEADLINE_S = 120
 MARKER = "marker"
 """The client id whose quota shows how far a broker has come in the metadata log."""
+UNUSED_GROUPS = "d", "e", "f"
+"""One group id for each partition that broker 1 coordinates."""
 SETTINGS = {
     "authorizer.class.name": KRAFT_AUTHORIZER,
     "allow.everyone.if.no.acl.found": "true",
@@ -176,6 +178,10 @@ class Side:
         first = next(self._markers)
         until(has_seen_two_markers, "the broker's metadata", deadline_s=DEADLINE_S, poll_s=0.001)
 
+    def wait_stored(self):
+        """Wait for the coordinator's writes: Kafka 4 may respond to a JoinGroup before it has stored the new group."""
+        self.exchange(message(ApiKey.DELETE_GROUPS, groups_names=list(UNUSED_GROUPS)), 2)
+
     def prepare(self):
         """Create the topic of the groups, of which broker 2 coordinates a quarter."""
         assignments = [{"partition_index": index, "broker_ids": [each]} for index, each in enumerate([1, 1, 1, 2])]
@@ -191,7 +197,7 @@ class Side:
         self.settle()
         first_id = message(ApiKey.INIT_PRODUCER_ID, transactional_id=None)
         until(lambda: not self.exchange(first_id, 0).error_code, "a block of producer ids", deadline_s=DEADLINE_S)
-        for group_id in "def":  # Of partitions 0, 1 and 2.
+        for group_id in UNUSED_GROUPS:
             until(lambda name=group_id: not self.describe(name).error_code, "a coordinator", deadline_s=DEADLINE_S)
 
 

@@ -49,7 +49,7 @@ def _find(context: ClientContext, group_id: str) -> DescribedGroup:
         shard = authorized_shard(context, AclOperation.DESCRIBE, group_id, needs_id=False)
     except ApiError as error:
         return DescribedGroup(error.code, group_id=group_id)
-    if isinstance(group := shard.group(group_id), Group) and shard.has_group(group_id):
+    if isinstance(group := shard.group(group_id), Group) and shard.is_visible(group_id):
         return _describe(group)
     dead = DescribedGroup(group_id=group_id, group_state="Dead")
     if context.api_version >= NOT_FOUND_SINCE:

@@ -45,8 +45,8 @@ class GroupCoordinator:
         return self._shards.shard(group_id)
 
     def groups(self) -> list[AnyGroup]:
-        """Return the groups that this broker coordinates."""
-        return [group for shard in self._shards for group in shard.groups()]
+        """Return the groups that this broker coordinates, as ListGroups has them."""
+        return [group for shard in self._shards for group in shard.groups() if shard.is_visible(group.id)]
 
     def expire_offsets(self, now_ms: int) -> None:
         """Delete the offsets that are past offsets.retention.minutes at that time, and the groups that end so."""

@@ -63,6 +63,8 @@ class Shard:
         """The groups, except those that were loaded with only offsets."""
         self.stored_ms: dict[str, int] = {}
         """When each group's record was written; for an empty group, that is since when it is empty."""
+        self._created_at: dict[str, int] = {}
+        """The log end offset at which `create` made each group, for `is_visible`."""
         self._load(services)
         partition.watch_batches(self.offsets.on_batch)
 
@@ -82,7 +84,8 @@ class Shard:
         for group_id, value in stored.items():
             if value is not None:
                 self.stored_ms[group_id] = value.current_state_timestamp
-                self._carry_out(Group.load(group_id, self._settings, value, trio.current_time()))
+                self._groups[group_id] = classic = Group.load(group_id, self._settings, value, trio.current_time())
+                self._carry_out(classic)
         if records := [(key, data) for key, data in of_consumer_groups.items() if data is not None]:
             from pykraft.broker.groups.consumer_environment import BrokerEnvironment
 
@@ -106,20 +109,35 @@ class Shard:
 
     def create(self, group_id: str) -> None:
         """Create an empty group unless it exists. As in Kafka, it stays even if the request that creates it fails."""
+        if self.is_new_coordinator and not self.has_group(group_id):
+            self._created_at[group_id] = self.partition.log.end_offset
         self._groups.setdefault(group_id, self.group(group_id))
 
     def create_classic(self, group_id: str) -> None:
-        """Like `create`, and let a classic group take the place of an empty consumer group. Raises ApiError."""
-        group = self.group(group_id)
-        if not isinstance(group, Group) and group.is_empty:
-            self.writer.append(group.records(deletes=True))
-            del self._groups[group_id]
+        """Create a group for a JoinGroup. The coordinator of Kafka 4 stores it at once, also in the place of an empty
+        consumer group. Raises ApiError."""
+        former = self.group(group_id)
+        replaces = not isinstance(former, Group) and former.is_empty
+        if replaces or (self.is_new_coordinator and not self.has_group(group_id)):
+            group = Group(group_id, self._settings)
+            tombstones = [] if isinstance(former, Group) else former.records(deletes=True)
+            self.writer.append([*tombstones, self._group_record(group_id, group.to_record())])
+            self._groups[group_id] = group
         self.create(group_id)
+
+    def is_visible(self, group_id: str) -> bool:
+        """Return whether DescribeGroups and ListGroups show a group.
+
+        The coordinator of Kafka 4 reads at the high watermark, so a group that a rejected commit has created shows
+        only after the next write to the partition.
+        """
+        return self.has_group(group_id) and self.partition.log.high_watermark > self._created_at.get(group_id, -1)
 
     def remove(self, group: AnyGroup) -> None:
         """Forget a group whose deletion is in the log."""
         self._groups.pop(group.id, None)
         self.stored_ms.pop(group.id, None)
+        self._created_at.pop(group.id, None)
         self._set_timer(group, math.inf)
 
     def group(self, group_id: str) -> AnyGroup:
