@@ -129,7 +129,7 @@ class Reading:
     def nothing(self, address: Address, version: int) -> View:
         """While there is nothing to show."""
         text = self.problem or (
-            "The file has no entries." if self.is_done else f"Reading {self._task}" if self._task else "Reading …"
+            "There are no entries." if self.is_done else f"Reading {self._task}" if self._task else "Reading …"
         )
         source = e("p", e("bdi", self.name), class_="source", title=self.name)
         nodes: list[Node] = [

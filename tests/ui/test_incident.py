@@ -52,6 +52,7 @@ def test_the_cause_is_on_top_and_a_click_gives_the_history(serve, open_page):
     page.locator(".grid").get_by_role("link", name="Broker 15").click()
     expect(listed.locator("li").last).to_contain_text(re.compile("Broker 15 fenced.*2 partitions went offline"))
     page.get_by_role("link", name="Close").click()
+    expect(listed).not_to_contain_text("History of")
     page.get_by_label("Search").press_sequentially("UNCLEAN")
     expect(listed.locator("li")).to_have_text([re.compile("audit.log-0: unclean election")])
 

@@ -19,6 +19,7 @@ from pykraft.broker.broker import SimulatedBroker, SimulatedBrokerError, running
 from pykraft.testing import Quorum
 from pykraft.ui import beside
 from tests.ui.conftest import Open
+from tests.waiting import until
 
 
 @pytest.mark.integration
@@ -33,6 +34,30 @@ def test_a_page_shows_what_happens_and_who_asked_for_it(open_page: Open) -> None
             expect(page.locator(".exchange h2").first).to_contain_text("BrokerRegistration")
             page.locator(".exchange dl a").click()
             expect(page.locator(".moments [aria-current]")).to_contain_text("Broker 2 registered")
+        page.goto("about:blank")
+
+
+@pytest.mark.integration
+def test_news_that_arrive_while_a_click_loads_do_not_undo_it(open_page: Open) -> None:
+    def held(count):
+        until(lambda: page.evaluate("true") and len(routes) == count, f"request {count} of the page", deadline_s=30)
+        return routes[-1]
+
+    with pykraft.testing.controller() as c:
+        page, routes = open_page(c.ui()), []
+        expect(page.locator(".moments")).to_contain_text("Controller 1 leads")
+        page.goto("about:blank")
+        page.route("**/more?*", lambda route: routes.append(route))
+        page.route("**/view?*page=requests*", lambda route: routes.append(route), times=1)
+        page.goto(c.ui())
+        news = held(1)
+        page.get_by_role("link", name="Requests").click()
+        click = held(2)
+        with page.expect_event("requestfinished"):
+            news.fulfill(json={"version": "later"})
+        click.continue_()
+        held(3)  # The page asks for news again when it has shown everything.
+        expect(page.get_by_role("link", name="Requests")).to_have_attribute("aria-current", "page")
         page.goto("about:blank")
 
 

@@ -87,16 +87,19 @@ function show(query, keep) {
   return asking;
 }
 
+// Shows the page's address again, as it is after whatever the reader has asked for meanwhile.
+const refresh = () => (wanted ? asking : show(null, "none"));
+
 async function answerWanted() {
   while (wanted) {
-    const { query, keep } = wanted;
+    const query = wanted.query ?? place(), keep = wanted.keep;
     wanted = null;
     try {
       const answer = exported ? exportedView(query) : await ask("view" + query);
       update(view, answer.nodes);
       view.dataset.version = answer.version;
       if (keep === "new") history.pushState(null, "", placeOf(answer.link));
-      if (keep === "same" && !wanted) history.replaceState(null, "", placeOf(answer.link));
+      if (keep === "same" && (!wanted || wanted.query === null)) history.replaceState(null, "", placeOf(answer.link));
       reveal();
       notice.textContent = "";
     } catch (error) {
@@ -111,7 +114,7 @@ async function follow() {
     try {
       const opening = view.querySelector(".opening") ? "&is_opening=1" : "";
       const { version } = await ask(`more?version=${view.dataset.version}${opening}`);
-      if (String(version) !== view.dataset.version) await show(place(), "none");
+      if (String(version) !== view.dataset.version) await refresh();
     } catch {
       notice.textContent = "pykraft no longer responds: restart it to continue";
       await new Promise((resolve) => { setTimeout(resolve, RETRY_MS); });
