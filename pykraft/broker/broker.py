@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 import trio
 
@@ -263,6 +263,13 @@ class SimulatedBroker(BrokerState):
             raise SimulatedBrokerError(
                 self.failure or f"timed out after {timeout_s} s waiting for {self._described()}{missing}"
             )
+
+    def _raise_failure(self) -> NoReturn:
+        """Raise the `failure` now, and not again at the end of `running`."""
+        with self.changed:  # A rejected broker sets its `failure` before its tasks have ended.
+            self.changed.wait_for(lambda: self._last_failure is self.failure, WAIT_TIMEOUT_S)
+        self._raised_failure, self.failure = self.failure, None
+        raise SimulatedBrokerError(self._raised_failure)
 
     def _described(self) -> str:
         """Return the id and the state that can explain a timeout."""

@@ -112,10 +112,7 @@ class SimulatedBrokers:
 
     def check(self, node_id: int) -> None:
         if (broker := self._brokers.get(node_id)) is not None and broker.failure is not None:
-            try:
-                broker.wait(lambda _: False)
-            finally:
-                broker.failure = None  # The end of the test does not raise it again.
+            broker._raise_failure()
 
     def format(self, node_id: int) -> None:
         """The broker comes back with another directory id."""

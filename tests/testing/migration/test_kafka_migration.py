@@ -1,7 +1,9 @@
 """The fixture `kafka_migration` with simulated brokers; tests/kafka/test_migration_fixture.py has real ones."""
 
 import pytest
+import trio
 
+from pykraft.broker.broker import SimulatedBroker
 from pykraft.errors import PykraftError
 from pykraft.testing import (
     ControllerError,
@@ -106,7 +108,17 @@ def test_a_stage_that_is_not_reached_says_why(kafka_migration):
 
 @pytest.mark.integration
 @simulated
-def test_a_broker_that_fails_ends_the_wait_with_its_error(kafka_migration):
+def test_a_broker_that_fails_ends_the_wait_with_its_error(kafka_migration, monkeypatch):
+    """Only the wait raises the error, even if it sees it while the broker is still stopping."""
+
+    async def stop_slowly(broker, serve=SimulatedBroker.serve, **options):
+        try:
+            await serve(broker, **options)
+        except ExceptionGroup:
+            await trio.sleep(0.5)
+            raise
+
+    monkeypatch.setattr(SimulatedBroker, "serve", stop_slowly)
     kafka_migration.controller.on("BrokerRegistration", error="INCONSISTENT_CLUSTER_ID")
     with pytest.raises(PykraftError, match="INCONSISTENT_CLUSTER_ID"):
         kafka_migration.advance("dual-write", timeout_s=3600)
