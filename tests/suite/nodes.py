@@ -18,8 +18,10 @@ from pykraft.common.address import HostPort
 from pykraft.config.errors import ConfigError
 from pykraft.controller.configs.controller_config import SETTINGS, STANDARD_AUTHORIZER
 from pykraft.controller.errors import ApiError
+from pykraft.controller.releases import Release
 from pykraft.log.checkpoint import CheckpointWriter, checkpoint_name, read_checkpoint
 from pykraft.protocol.record_frame import decode_record
+from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
 from pykraft.protocol.records.user_scram_credential_record import UserScramCredentialRecord
 from pykraft.server.bootstrap import FORMATTED
 from pykraft.testing import controller
@@ -54,11 +56,15 @@ def _is_accepted(key, value):
     return not key.startswith(OF_THE_PROCESS)
 
 
-def _keep_only_passwords(checkpoint):
-    """The rest of a test's bootstrap checkpoint has the metadata.version and the features of the next release."""
-    values = read_checkpoint(checkpoint) if checkpoint.exists() else []
+def _fit_to_release(checkpoint, release):
+    """Most tests' bootstrap checkpoints have the metadata.version and the features of the next release. Of such a one,
+    keep only the passwords."""
+    records = {each: decode_record(each).message for each in read_checkpoint(checkpoint)} if checkpoint.exists() else {}
+    levels = {each.name: each.feature_level for each in records.values() if isinstance(each, FeatureLevelRecord)}
+    if levels.get("metadata.version") in Release.from_text(release).metadata_versions:
+        return
     checkpoint.unlink(missing_ok=True)
-    if kept := [each for each in values if isinstance(decode_record(each).message, UserScramCredentialRecord)]:
+    if kept := [value for value, record in records.items() if isinstance(record, UserScramCredentialRecord)]:
         writer = CheckpointWriter(checkpoint.parent, FORMATTED, last_contained_timestamp_ms=0, timestamp_ms=0)
         writer.append(kept)
         writer.finish()
@@ -73,7 +79,7 @@ def start_controller(node, node_id, cluster_id, release, directory, port, proper
     }
     if BUILDER in properties:  # Those of the tests make a super user of whoever comes to the controller's listener.
         own["super_users"] = f"{own.get('super_users', '')};User:ANONYMOUS"
-    _keep_only_passwords(Path(directory, "bootstrap.checkpoint"))
+    _fit_to_release(Path(directory, "bootstrap.checkpoint"), release)
     stacks[node] = ExitStack()
     start = controller(
         release=release, node_id=node_id, cluster_id=cluster_id, data_directory=directory, port=port, **own
