@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
+from hypothesis import HealthCheck, settings
 
 from pykraft.lab import jars
 from pykraft.lab.cluster import Lab
@@ -23,6 +24,15 @@ if TYPE_CHECKING:
 
 TIERS = ("fast", "integration", "oracle", "kafka")
 KAFKA_TIMEOUT_S = 900
+
+# A slow machine fails no property test, and only the nightly run draws other examples each time.
+settings.register_profile(
+    "pykraft",
+    deadline=None,
+    suppress_health_check=[HealthCheck.too_slow],
+    derandomize=os.environ.get("PYKRAFT_PROFILE") != "nightly",
+)
+settings.load_profile("pykraft")
 
 
 @dataclass

@@ -349,5 +349,5 @@ class Machine(RuleBasedStateMachine):
         return image
 
 
-Machine.TestCase.settings = settings(max_examples=100, stateful_step_count=50, deadline=None, derandomize=True)
+Machine.TestCase.settings = settings(max_examples=100, stateful_step_count=50)
 TestMachine = pytest.mark.integration(Machine.TestCase)

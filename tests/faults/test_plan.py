@@ -11,7 +11,7 @@ from pathlib import Path
 
 import msgspec
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from pykraft.common.formats import FormatVersionError
@@ -185,7 +185,6 @@ VALUES = st.recursive(
 
 @pytest.mark.integration
 @pytest.mark.parametrize("kind", KINDS.values(), ids=KINDS)
-@settings(deadline=None)
 @given(data=st.data())
 def test_any_value_is_taken_or_refused(kind: Kind, data: st.DataObject) -> None:
     names = st.sampled_from([*kind.words, "topics", "x"])

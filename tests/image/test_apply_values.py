@@ -95,7 +95,7 @@ def partitions() -> st.SearchStrategy[PartitionRecord]:
 
 
 @pytest.mark.integration
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=300)
 @given(st.lists(st.tuples(partitions(), st.integers(0, 2)), max_size=6))
 def test_any_partition_record(records: list[tuple[PartitionRecord, int]]) -> None:
     values = [TOPIC]
@@ -124,7 +124,7 @@ def changes() -> st.SearchStrategy[PartitionChangeRecord]:
 
 
 @pytest.mark.integration
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=300)
 @given(st.lists(changes(), max_size=8))
 def test_many_changes_of_partitions(records: list[PartitionChangeRecord]) -> None:
     """Among them several of one partition, and some that do not fit."""

@@ -149,7 +149,7 @@ def apply_what_fits(image: MetadataImage, records: list[Any]) -> None:
 
 
 @pytest.mark.integration
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=150)
 @given(
     before=st.lists(anything(), max_size=40),
     meanwhile=st.lists(st.tuples(st.integers(1, 4), st.lists(anything(), max_size=4)), max_size=20),

@@ -107,7 +107,7 @@ def test_a_bad_crc_before_what_is_no_batch_is_never_cut(tmp_path: Path) -> None:
 
 @pytest.mark.integration
 @given(at=st.integers(0, len(KEPT + LAST) - 1), bit=st.integers(0, 7))
-@settings(max_examples=400, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
+@settings(max_examples=400, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
 def test_a_flipped_bit_is_never_overlooked(tmp_path: Path, at: int, bit: int) -> None:
     content = bytearray(KEPT + LAST)
     content[at] ^= 1 << bit

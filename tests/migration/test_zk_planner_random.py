@@ -83,7 +83,7 @@ def random_change(image: MetadataImage, rng: Random) -> Any:
     )
 
 
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=60)
 @given(seed=st.integers(0, 2**32), size=st.integers(1, 12))
 async def test_deltas_of_any_length_lead_to_what_a_reconcile_wants(seed: int, size: int) -> None:
     rng, sides = Random(seed), Sides()
@@ -98,7 +98,7 @@ async def test_deltas_of_any_length_lead_to_what_a_reconcile_wants(seed: int, si
         assert await sides.reconcile() == {}
 
 
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=60)
 @given(seed=st.integers(0, 2**32))
 async def test_a_reconcile_leads_from_any_state_to_any_other(seed: int) -> None:
     rng, sides = Random(seed), Sides()

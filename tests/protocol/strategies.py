@@ -129,7 +129,6 @@ def drawn(strategy: st.SearchStrategy[Any], count: int, rng: random.Random) -> l
     @settings(
         max_examples=count,
         database=None,
-        deadline=None,
         phases=[Phase.generate],
         suppress_health_check=list(HealthCheck),
     )

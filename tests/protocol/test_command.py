@@ -166,7 +166,7 @@ QUESTIONS: Final = st.fixed_dictionaries(
     st.sampled_from(["decode", "encode", "frame"]),
     st.binary() | (QUESTIONS | VALUES).map(lambda found: json.dumps(found).encode()),
 )
-@settings(max_examples=100_000 if os.environ.get("PYKRAFT_PROFILE") == "nightly" else 300, deadline=None)
+@settings(max_examples=100_000 if os.environ.get("PYKRAFT_PROFILE") == "nightly" else 300)
 def test_any_line_whatever_gets_an_answer(action: str, line: bytes) -> None:
     answer = protocol.answered(protocol._ANSWERS[action], line, True)
     assert isinstance(json.loads(json.dumps(answer, allow_nan=False)), dict)

@@ -58,7 +58,7 @@ def test_every_version_round_trips_through_json(cls: type[Message]) -> None:
 
 @pytest.mark.integration
 @given(st.sampled_from(EVERY_VERSION), st.randoms(use_true_random=False))
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=200)
 def test_drawn_values_round_trip(which: tuple[type[Message], int], rng: random.Random) -> None:
     check(*which, rng)
 

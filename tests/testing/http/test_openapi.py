@@ -132,7 +132,6 @@ def test_a_fuzzer_finds_nothing(q, same_examples):
                 max_examples=examples if route.fields else 1,
                 derandomize=True,
                 database=None,
-                deadline=None,
                 phases=[Phase.generate],
                 suppress_health_check=list(HealthCheck),
             )
