@@ -14,19 +14,20 @@ from typing import Final, Protocol, TypeAlias, TypeVar
 
 from pykraft.config.values import ConfigType, ConfigValueError, parse_integer, split_like_java
 from pykraft.controller.authorizer import CLUSTER_NAME, AclOperation, AclResourceType, Authorize, allow_all
-from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS, default_of_list
 from pykraft.controller.configs.client_metrics import check_client_metrics_configs
 from pykraft.controller.configs.controller_config import ControllerConfig
-from pykraft.controller.configs.cordoned import CORDONED_LOG_DIRS, check_cordoned_log_dirs
+from pykraft.controller.configs.cordoned import check_cordoned_log_dirs
 from pykraft.controller.configs.effective import static_configs
 from pykraft.controller.configs.elr import check_min_insync_replicas, clear_elr_records
 from pykraft.controller.configs.group_definitions import check_group_configs
+from pykraft.controller.configs.release_definitions import broker_definitions
 from pykraft.controller.configs.topic_definitions import topic_configs
 from pykraft.controller.errors import ApiError, check_record_limit, default_error, default_message
 from pykraft.controller.parts import ANSWERED_US, JUDGED_US, Parts, Records, TimeSlice, in_parts, validated
 from pykraft.controller.releases import Release
 from pykraft.controller.result import ControllerResult, OperationContext
 from pykraft.controller.topic_names import topic_name_problem
+from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ConfigResource, ResourceType
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import alter_configs_response as legacy
@@ -91,7 +92,8 @@ def incremental_alter_configs(
 
     def alter(ctx: OperationContext, resource: ConfigResource, entry: AlterConfigsResource) -> Records:
         _check_allowed(resource, authorize)
-        return _altered(ctx, resource, _incremental_changes(ctx, resource, entry.configs), forwarded=forwarded)
+        changes = incremental_changes(ctx.image, ctx.config.release, resource, entry.configs)
+        return _altered(ctx, resource, changes, forwarded=forwarded)
 
     def work(turn: TimeSlice) -> Parts[IncrementalAlterConfigsResponseData]:
         answers = yield from _alter_all(
@@ -233,14 +235,14 @@ def _check_allowed(resource: ConfigResource, authorize: Authorize) -> None:
         raise default_error(ErrorCode.CLUSTER_AUTHORIZATION_FAILED)
 
 
-def _incremental_changes(
-    ctx: OperationContext, resource: ConfigResource, configs: Iterable[AlterableConfig]
+def incremental_changes(
+    image: MetadataImage, release: Release, resource: ConfigResource, configs: Iterable[AlterableConfig]
 ) -> dict[str, str | None]:
     """The new value of each config that is to be written (None: deleted). Raises ApiError.
 
     An unknown operation, and appending null, crash Kafka's controller; here they are refused as its brokers do.
     """
-    current = ctx.image.configs.get(resource, {})
+    current = image.configs.get(resource, {})
     changes: dict[str, str | None] = {}
     for change in {config.name: config for config in configs}.values():
         check_record_limit(changes)
@@ -252,7 +254,7 @@ def _incremental_changes(
             value = None
         elif change.config_operation not in (OpType.APPEND, OpType.SUBTRACT):
             raise ApiError(ErrorCode.INVALID_REQUEST, f"Unknown operation type {change.config_operation}.")
-        elif not _is_list(ctx.config.release, resource, change.name):
+        elif not _is_list(release, resource, change.name):
             operation = OpType(change.config_operation).name
             raise ApiError(
                 ErrorCode.INVALID_CONFIG, f"Can't {operation} to key {change.name} because its type is not LIST."
@@ -260,7 +262,7 @@ def _incremental_changes(
         elif change.value is None:
             raise ApiError(ErrorCode.INVALID_REQUEST, f"Null value not supported for : {change.name}")
         else:
-            parts = _list_parts(before if before is not None else _default(ctx.config.release, resource, change.name))
+            parts = _list_parts(before if before is not None else _default(release, resource, change.name))
             value = ",".join(_altered_list(parts, split_like_java(change.value), OpType(change.config_operation)))
         if _is_written(resource, before, value):
             changes[change.name] = value
@@ -277,16 +279,15 @@ def _is_list(release: Release, resource: ConfigResource, name: str) -> bool:
         definitions = topic_configs(release)
         return name in definitions and definitions[name].type is ConfigType.LIST
     if resource.type == ResourceType.BROKER:
-        if name == CORDONED_LOG_DIRS:
-            return release.has_cordoned_log_dirs
-        return name in BROKER_CONFIGS and BROKER_CONFIGS[name].type is ConfigType.LIST
+        known = broker_definitions(release)
+        return name in known and known[name].type is ConfigType.LIST
     return False
 
 
 def _default(release: Release, resource: ConfigResource, name: str) -> str | None:
     if resource.type == ResourceType.TOPIC:
         return topic_configs(release)[name].default
-    return None if name == CORDONED_LOG_DIRS else default_of_list(name, release)
+    return broker_definitions(release)[name].default
 
 
 def _list_parts(text: str | None) -> list[str]:

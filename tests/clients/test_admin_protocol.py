@@ -21,7 +21,7 @@ from tests.clients.members import RawGroup
 from tests.clients.outcomes import settle
 
 TOPIC, BROKER, LOGGER, CLIENT_METRICS = 2, 4, 8, 16
-SET, DELETE = 0, 1
+SET, DELETE, APPEND = 0, 1, 2
 
 
 def metadata(target, *names, version=12, via=1, **fields):
@@ -150,6 +150,29 @@ def test_a_broker_checks_configs_before_it_forwards_them(target, changed, messag
     ((code, text),) = alter(target, changed)
     assert code == E.INVALID_REQUEST
     assert message in text
+
+
+@pytest.mark.parametrize(
+    ("name", "operation", "value", "error"),
+    [
+        ("message.max.bytes", SET, "0", E.NONE),
+        ("message.max.bytes", SET, "-1", E.INVALID_REQUEST),
+        ("compression.gzip.level", SET, "-1", E.NONE),
+        ("compression.gzip.level", SET, "0", E.INVALID_REQUEST),
+        ("background.threads", SET, "4", E.INVALID_REQUEST),
+        ("background.threads", SET, "5", E.NONE),
+        ("background.threads", SET, "20", E.NONE),
+        ("background.threads", SET, "21", E.INVALID_REQUEST),
+        ("max.connections.per.ip", SET, "0", E.INVALID_REQUEST),
+        ("log.cleanup.policy", APPEND, "compact", E.NONE),
+        ("log.cleanup.policy", APPEND, "shred", E.INVALID_REQUEST),
+        ("message.max.bytes", APPEND, "1", E.INVALID_CONFIG),
+    ],
+)
+def test_a_broker_checks_the_value_that_a_change_results_in(target, name, operation, value, error):
+    changed = resource(BROKER, "1", (name, value), operation=operation)
+    response = target.send(1, configs.IncrementalAlterConfigsRequestData([changed], validate_only=True), 1)
+    assert response.responses[0].error_code == error
 
 
 def test_each_resource_has_its_own_result(target, name):

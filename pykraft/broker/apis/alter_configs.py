@@ -10,25 +10,23 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from pykraft.broker.apis.log_dirs import directory_paths
 from pykraft.broker.context import ClientContext
+from pykraft.broker.dynamic_configs import change_problem
 from pykraft.broker.metadata_barrier import MetadataBarrier
 from pykraft.broker.registry import handles
-from pykraft.config.kafka_config import KafkaConfig
-from pykraft.config.values import ConfigType, ConfigValueError, parse_integer
-from pykraft.controller.alter_configs import OpType, altered_loggers
+from pykraft.config.values import parse_integer
+from pykraft.controller.alter_configs import OpType, altered_loggers, incremental_changes
 from pykraft.controller.authorizer import AclOperation
-from pykraft.controller.configs.broker_definitions import dynamic_config_problem
-from pykraft.controller.configs.controller_config import ControllerConfig
-from pykraft.controller.configs.kafka_checks import invalid_values
-from pykraft.controller.configs.release_definitions import broker_definitions
-from pykraft.controller.configs.topic_definitions import topic_configs
+from pykraft.controller.configs.effective import broker_configs
 from pykraft.controller.errors import ApiError
-from pykraft.image.model import ResourceType
+from pykraft.image.model import ConfigResource, ResourceType
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import alter_configs_response as legacy
 from pykraft.protocol.messages import incremental_alter_configs_response as incremental
 from pykraft.protocol.messages.alter_configs_request import AlterConfigsRequestData
+from pykraft.protocol.messages.alter_configs_request import AlterConfigsResource as LegacyResource
 from pykraft.protocol.messages.incremental_alter_configs_request import IncrementalAlterConfigsRequestData
 
 _RESPONSES: Final[dict[ApiKey, tuple[Any, Any]]] = {
@@ -55,7 +53,7 @@ async def handle(context: ClientContext, request: AlterConfigsRequestData | Incr
             ):
                 results[key] = _alter_loggers(context, resource)
             else:
-                _check_values(context.services.config, resource)
+                _check_values(context, resource)
                 valid.append(resource)
         except ApiError as error:
             results[key] = result(error.code, error.message, *key)
@@ -87,8 +85,8 @@ def _alter_loggers(context: ClientContext, resource: Any) -> incremental.AlterCo
     return altered_loggers(context.services.config, resource.resource_name, resource.configs, is_allowed=is_allowed)
 
 
-def _check_values(config: ControllerConfig, resource: Any) -> None:
-    kind, name = resource.resource_type, resource.resource_name
+def _check_values(context: ClientContext, resource: Any) -> None:
+    config, kind, name = context.services.config, resource.resource_type, resource.resource_name
     if kind in (ResourceType.TOPIC, ResourceType.CLIENT_METRICS):
         return
     if kind == ResourceType.GROUP and config.release.has_group_configs:
@@ -100,17 +98,20 @@ def _check_values(config: ControllerConfig, resource: Any) -> None:
     for entry in resource.configs:
         if _operation(entry) not in OpType.__members__.values():
             raise ApiError(ErrorCode.INVALID_REQUEST, f"Unknown operations type {_operation(entry)}")
-    values = {entry.name: entry.value for entry in resource.configs if _operation(entry) == OpType.SET}
-    problem = dynamic_config_problem(values, broker_definitions(config.release), per_broker=bool(name))
-    if problem := problem or next(invalid_values(KafkaConfig.of(values), values, config.release), None):
+    layers = broker_configs(context.image, config)
+    current = layers.node if name else layers.cluster
+    if isinstance(resource, LegacyResource):  # It replaces all configs.
+        changes = dict.fromkeys(current) | {entry.name: entry.value for entry in resource.configs}
+    else:
+        changed = ConfigResource(ResourceType.BROKER, name)
+        changes = incremental_changes(context.image, config.release, changed, resource.configs)
+    values = {key: value for key, value in changes.items() if value is not None}
+    layer = {key: value for key, value in current.items() if key not in changes} | values
+    after = layers._replace(node=layer) if name else layers._replace(cluster=layer)
+    if problem := change_problem(
+        values, layers.merged(), after.merged(), config.release, directory_paths(context), per_broker=bool(name)
+    ):
         raise ApiError(ErrorCode.INVALID_REQUEST, problem)
-    for definition in topic_configs(config.release).values():
-        synonym = definition.synonyms[0].name if definition.synonyms else ""
-        if definition.type in (ConfigType.STRING, ConfigType.LIST) and synonym in values:  # Numbers have other ranges.
-            try:
-                definition.parse(values[synonym])
-            except ConfigValueError as error:
-                raise ApiError(ErrorCode.INVALID_REQUEST, str(error)) from error
 
 
 def _check_own_id(own_id: int, name: str) -> None:

@@ -26,7 +26,7 @@ _MOVED_NAME_CHARACTERS_MAX: Final = 215
 """A directory's name has at most 255, of which Kafka needs 40 to mark a replica that is being moved."""
 
 
-def _paths(context: ClientContext) -> dict[str, Uuid]:
+def directory_paths(context: ClientContext) -> dict[str, Uuid]:
     """Return the id of each directory by its name. Several directories are numbered from 0."""
     ids = context.services.log_dirs.ids
     path = context.services.setting("log.dirs") or context.services.setting("log.dir") or ""
@@ -56,7 +56,7 @@ async def describe(
             usable_bytes=max(0, replicas.stored_bytes_max - replicas.storage.used_bytes),
         )
 
-    return described.DescribeLogDirsResponseData(results=[result(*each) for each in _paths(context).items()])
+    return described.DescribeLogDirsResponseData(results=[result(*each) for each in directory_paths(context).items()])
 
 
 def _results(
@@ -84,7 +84,7 @@ def _place_error(
 async def alter(
     context: ClientContext, request: AlterReplicaLogDirsRequestData
 ) -> altered.AlterReplicaLogDirsResponseData:
-    paths, log_dirs = _paths(context), context.services.log_dirs
+    paths, log_dirs = directory_paths(context), context.services.log_dirs
     local = {(each.topic, each.index): key for key, each in context.services.replicas.partitions.items()}
     placement, moved = log_dirs.placement(), dict[TopicPartition, Uuid]()
 

@@ -14,7 +14,6 @@ from typing import Final, TypeAlias
 import msgspec
 
 from pykraft.config.values import ConfigType, ConfigValueError, parse_value
-from pykraft.controller.releases import Release
 
 BOOLEAN, STRING, SHORT, INT = ConfigType.BOOLEAN, ConfigType.STRING, ConfigType.SHORT, ConfigType.INT
 LONG, DOUBLE, LIST = ConfigType.LONG, ConfigType.DOUBLE, ConfigType.LIST
@@ -444,7 +443,7 @@ _MECHANISM_CONFIGS: Final = (
     "sasl.server.callback.handler.class",
     "connections.max.reauth.ms",
 )
-_LISTENER_PREFIX: Final = re.compile(r"listener\.name\.[^.]*\.(.*)")
+LISTENER_PREFIX: Final = re.compile(r"listener\.name\.[^.]*\.(.*)")
 SYNONYMS: Final[Mapping[str, tuple[str, ...]]] = {
     name: names
     for names in (
@@ -459,7 +458,7 @@ SYNONYMS: Final[Mapping[str, tuple[str, ...]]] = {
 
 def broker_config_synonyms(name: str) -> tuple[str, ...]:
     """The names under which a broker config can be given, in the order of their precedence."""
-    prefixed = _LISTENER_PREFIX.fullmatch(name)
+    prefixed = LISTENER_PREFIX.fullmatch(name)
     if prefixed is None:
         return SYNONYMS.get(name, (name,))
     base = prefixed[1]
@@ -501,7 +500,7 @@ _NEEDS_BROKER_ID: Final = "Cannot update these configs at default cluster level,
 
 
 def _obstacle(name: str, value: str, definitions: Definitions = BROKER_CONFIGS, *, per_broker: bool) -> str | None:
-    prefixed = _LISTENER_PREFIX.fullmatch(name)
+    prefixed = LISTENER_PREFIX.fullmatch(name)
     definition = definitions.get(name if prefixed is None else prefixed[1])
     if prefixed is None and definition is not None and definition.update_mode is UpdateMode.READ_ONLY:
         return _READ_ONLY
@@ -517,10 +516,3 @@ def _obstacle(name: str, value: str, definitions: Definitions = BROKER_CONFIGS, 
     else:
         is_cluster_wide = definition is None or definition.update_mode is UpdateMode.CLUSTER_WIDE
     return None if per_broker or is_cluster_wide else _NEEDS_BROKER_ID
-
-
-def default_of_list(name: str, release: Release) -> str | None:
-    """What entries are appended to, or taken from, when a config that is a list has no value."""
-    if name == "metric.reporters" and release >= (4, 0):
-        return "org.apache.kafka.common.metrics.JmxReporter"
-    return BROKER_CONFIGS[name].default

@@ -74,7 +74,7 @@ def _principals(text: str) -> tuple[str, ...]:
     return principals
 
 
-def _counts(text: str) -> tuple[tuple[str, int], ...]:
+def parse_host_counts(text: str) -> tuple[tuple[str, int], ...]:
     """Numbers by host, as `host:number` with commas between; the host may be an IPv6 address."""
     counts = {}
     for item in parse_names(text):
@@ -118,7 +118,7 @@ _BY_KEY: Final[Mapping[str, Callable[[str], Any]]] = {
     "controller.quorum.voters": parse_voters,
     "inter.broker.protocol.version": metadata_version_from_text,
     "listener.security.protocol.map": lambda text: tuple(parse_protocol_map(text).items()),
-    "max.connections.per.ip.overrides": _counts,
+    "max.connections.per.ip.overrides": parse_host_counts,
     "super.users": _principals,
 }
 

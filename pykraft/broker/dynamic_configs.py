@@ -1,0 +1,142 @@
+"""What a broker checks before it forwards a change of broker configs; no IO.
+
+It loads no Java class, and compares neither listeners nor the retention of tiered storage with other settings.
+Sources: DynamicBrokerConfig.scala, and the validators of KafkaConfig's definitions.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterator, Mapping
+from typing import Final
+
+from pykraft.config.errors import ConfigError
+from pykraft.config.kafka_config import PROTOCOL_MAP, KafkaConfig
+from pykraft.config.listeners import parse_listeners, parse_protocol_map
+from pykraft.config.values import (
+    Check,
+    ConfigType,
+    ConfigValueError,
+    at_least,
+    between,
+    one_of,
+    parse_integer,
+    parse_value,
+)
+from pykraft.controller.configs.broker_definitions import LISTENER_PREFIX, dynamic_config_problem
+from pykraft.controller.configs.controller_config import parse_host_counts
+from pykraft.controller.configs.cordoned import CORDONED_LOG_DIRS
+from pykraft.controller.configs.kafka_checks import invalid_values
+from pykraft.controller.configs.release_definitions import broker_definitions
+from pykraft.controller.configs.topic_definitions import topic_configs
+from pykraft.controller.releases import Release
+
+_MIB: Final = 1 << 20
+_PER_IP: Final = "max.connections.per.ip"
+_THREAD_POOLS: Final = """
+    background.threads log.cleaner.threads num.io.threads num.network.threads num.recovery.threads.per.data.dir
+    num.replica.fetchers remote.log.manager.copier.thread.pool.size remote.log.manager.expiration.thread.pool.size
+    remote.log.manager.follower.thread.pool.size remote.log.reader.threads
+"""
+"""One change can at most halve or double these."""
+_MINIMUMS: Final = {
+    -2: "log.local.retention.bytes log.local.retention.ms",
+    -1: "log.remote.copy.lag.bytes log.remote.copy.lag.ms",
+    0: """log.cleaner.backoff.ms log.cleaner.delete.retention.ms log.cleaner.io.buffer.size
+        log.cleaner.min.compaction.lag.ms log.index.interval.bytes log.message.timestamp.after.max.ms
+        log.message.timestamp.before.max.ms log.message.timestamp.difference.max.ms log.roll.jitter.ms
+        log.segment.delete.delay.ms message.max.bytes""",
+    1: """log.cleaner.max.compaction.lag.ms log.flush.interval.messages max.connection.creation.rate max.connections
+        producer.id.expiration.ms remote.fetch.max.wait.ms remote.list.offsets.request.timeout.ms
+        remote.log.index.file.cache.total.size.bytes remote.log.manager.copy.max.bytes.per.second
+        remote.log.manager.fetch.max.bytes.per.second""",
+    4: "log.index.size.max.bytes",
+    _MIB // 2: "group.coordinator.cached.buffer.max.bytes share.coordinator.cached.buffer.max.bytes",
+}
+_CHECKS: Final[Mapping[str, Check]] = {
+    **{name: at_least(minimum) for minimum, names in _MINIMUMS.items() for name in names.split()},
+    "compression.gzip.level": lambda name, value: None if value == -1 else between(1, 9)(name, value),
+    "compression.lz4.level": between(1, 17),
+    "compression.zstd.level": between(-131_072, 22),
+    "log.cleaner.min.cleanable.ratio": between(0, 1),
+    "max.decompressed.message.bytes": between(1, 2**31 - 9),
+    "ssl.client.auth": one_of(("required", "requested", "none")),
+}
+_PARSERS: Final[Mapping[str, Callable[[str], Collection[object]]]] = {
+    "listeners": parse_listeners,
+    "advertised.listeners": parse_listeners,
+    PROTOCOL_MAP: parse_protocol_map,
+}
+
+
+def change_problem(
+    values: Mapping[str, str],
+    before: Mapping[str, str],
+    after: Mapping[str, str],
+    release: Release,
+    log_dirs: Collection[str],
+    *,
+    per_broker: bool,
+) -> str | None:
+    """Return why a broker rejects new `values`, or None. `before` and `after` are all configs that apply to it."""
+    definitions = broker_definitions(release)
+    try:
+        return (
+            dynamic_config_problem(values, definitions, per_broker=per_broker)
+            or next(invalid_values(KafkaConfig.of(values), filter(definitions.get, values), release), None)
+            or next(_invalid_alone(values, release, log_dirs), None)
+            or next(_invalid_together(before, after, release), None)
+        )
+    except (ConfigError, ConfigValueError) as error:
+        return str(error)
+
+
+def _invalid_alone(values: Mapping[str, str], release: Release, log_dirs: Collection[str]) -> Iterator[str]:
+    """Raises ConfigError and ConfigValueError too."""
+    for topic in topic_configs(release).values():
+        synonym = topic.synonyms[0].name if topic.synonyms else ""
+        if topic.type in (ConfigType.STRING, ConfigType.LIST) and synonym in values:  # Numbers have other ranges.
+            topic.parse(values[synonym])
+    definitions = broker_definitions(release)
+    checks = {**_CHECKS, "log.segment.bytes": at_least(14 if release.has_zookeeper else _MIB)}
+    for key, text in values.items():
+        name = prefixed[1] if (prefixed := LISTENER_PREFIX.fullmatch(key)) else key
+        if name not in definitions or name == "config.providers":  # Kafka takes that one out before it checks.
+            continue
+        value = parse_value(name, text, definitions[name].type)
+        if name in checks:
+            checks[name](name, value)
+        if name in _PARSERS and not _PARSERS[name](text):
+            yield f"{name} is empty"
+        if name == f"{_PER_IP}.overrides":
+            parse_host_counts(text)
+        if isinstance(value, tuple) and release.refuses_empty_entries and len({*value} - {""}) < len(value):
+            yield f"{name} has an empty or a repeated entry"
+        if name == CORDONED_LOG_DIRS and isinstance(value, tuple) and value != ("*",) and {*value} - {*log_dirs}:
+            yield f"{name}={text}: give * or some of {', '.join(log_dirs)}"
+
+
+def _invalid_together(before: Mapping[str, str], after: Mapping[str, str], release: Release) -> Iterator[str]:
+    definitions = broker_definitions(release)
+
+    def number(name: str, configs: Mapping[str, str] = after) -> int:
+        try:
+            return parse_integer(configs[name].strip(), 64)
+        except (KeyError, ValueError):  # A broker does not apply a wrong value that the controller has stored.
+            return int(definitions[name].default or 0)
+
+    def changes(*names: str) -> bool:
+        return any(name in definitions and number(name) != number(name, before) for name in names)
+
+    for name in filter(changes, _THREAD_POOLS.split()):
+        lowest, highest = max(1, number(name, before) // 2), 2 * number(name, before)
+        if not lowest <= number(name) <= highest:
+            yield f"{name}={number(name)}: give {lowest} to {highest}; a change at most halves or doubles the threads"
+    buffer, threads = "log.cleaner.dedupe.buffer.size", "log.cleaner.threads"
+    if changes(buffer, threads) and number(buffer) // max(1, number(threads)) <= _MIB:
+        yield f"{buffer} must be more than 1 MiB for each of the {threads}"
+    if changes(_PER_IP) and not number(_PER_IP) and not after.get(f"{_PER_IP}.overrides"):
+        yield f"{_PER_IP} can be zero only with {_PER_IP}.overrides"
+    for kind in ("consumer", "share", "streams"):
+        name, low, high = (f"group.{kind}.{each}assignment.interval.ms" for each in ("", "min.", "max."))
+        if changes(name) and not number(low) <= number(name) <= number(high):
+            yield f"{name}={number(name)}: give {number(low)} to {number(high)}, as {low} and {high} allow"
