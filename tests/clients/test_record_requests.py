@@ -198,6 +198,12 @@ def test_requests_to_the_wrong_broker_offset_or_epoch(target, topic):
     )
 
 
+def test_the_largest_timestamp_of_records_without_one(target, topic):
+    produce(target, topic, batch(b"a", b"b", timestamps_ms=[-1, -1]))
+    found = list_offset(target, topic, -3)
+    assert (found.offset, found.timestamp, found.leader_epoch) == (0, -1, 0)
+
+
 def test_the_largest_timestamp_and_the_end_of_an_epoch(target, topic):
     assert list_offset(target, topic, -3).offset == -1
     time_ms = time.time_ns() // 1_000_000

@@ -138,8 +138,7 @@ class SimulatedLog:
 
     def find_max_timestamp(self) -> Record | None:
         """Return the first record with the largest timestamp. Raises ApiError as `records` does."""
-        largest = max((read_header(each).max_timestamp_ms for each in self._batches), default=-1)
-        return self.find_timestamp(largest) if largest >= 0 else None
+        return self.find_timestamp(max((read_header(each).max_timestamp_ms for each in self._batches), default=-1))
 
     def epoch_at(self, offset: int) -> int:
         """Return the leader epoch of an offset, -1 if it is unknown."""
