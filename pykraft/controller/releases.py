@@ -323,7 +323,7 @@ class Release(NamedTuple):
 
     @property
     def refuses_empty_entries(self) -> bool:
-        """Whether lists among the configs of client metrics may not have an empty entry (KIP-1161).
+        """Whether lists among the configs of brokers and client metrics may not have an empty entry (KIP-1161).
 
         Source: ConfigDef.ValidList.
         """
@@ -484,6 +484,11 @@ class Release(NamedTuple):
     @property
     def refuses_zstd_to_old_consumers(self) -> bool:
         """Whether a Fetch before v10 of a topic with compression.type=zstd fails. Source: KafkaApis.scala."""
+        return self < (4, 0)
+
+    @property
+    def fails_fetch_with_null_records(self) -> bool:
+        """Whether the partitions of a Fetch that fails as a whole have null records. Source: FetchResponse.java."""
         return self < (4, 0)
 
     @property

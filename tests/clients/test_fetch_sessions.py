@@ -128,6 +128,19 @@ def test_the_errors_of_a_session(target, session):
     assert error() == ErrorCode.FETCH_SESSION_ID_NOT_FOUND
 
 
+def test_a_version_that_cannot_report_a_divergence_is_unsupported(target, topic):
+    write(target, topic, 0, b"a")
+    session = Session(target, topic)
+    request = session.request({0: 5})
+    request.topics[0].partitions[0].last_fetched_epoch = 0
+    assert session.results(target.send(1, request, 12))[0].diverging_epoch.end_offset == 1
+    response = target.send(1, session.request({1: 0}), 11)
+    assert (response.error_code, response.session_id) == (ErrorCode.UNSUPPORTED_VERSION, session.id)
+    assert [(each.partition_index, each.error_code) for each in response.responses[0].partitions] == [
+        (1, ErrorCode.UNSUPPORTED_VERSION)
+    ]
+
+
 def test_a_session_ends_with_its_last_partition(session):
     assert session.send(forget=[0, 1, 2]) == {}
     assert session.id == 0

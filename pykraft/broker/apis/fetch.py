@@ -38,6 +38,7 @@ from pykraft.protocol.messages.fetch_request import FetchRequestData
 from pykraft.server.services import RequestError
 
 _SESSIONS_SINCE: Final = 7
+_DIVERGING_EPOCH_SINCE: Final = 12
 _LEADER_HINTS_SINCE: Final = 16
 _READ_COMMITTED: Final = 1
 _OF_THE_SESSION: Final = (
@@ -96,6 +97,17 @@ def _place_error(context: ClientContext, request: FetchRequestData, error: Reque
     )
 
 
+def _unsupported_version(context: ClientContext, request: FetchRequestData) -> m.FetchResponseData:
+    """Return what Kafka sends in place of a response that the request's version cannot express."""
+    response = _place_error(context, request, RequestError(ErrorCode.UNSUPPORTED_VERSION, None))
+    response.error_code, response.session_id = ErrorCode.UNSUPPORTED_VERSION, request.session_id
+    if context.services.config.release.fails_fetch_with_null_records:
+        for topic in response.responses:
+            for each in topic.partitions:
+                each.records = None
+    return response
+
+
 @handles(ApiKey.FETCH, place_error=_place_error, injects=True)
 async def handle(context: ClientContext, request: FetchRequestData) -> m.FetchResponseData:
     if context.injected is not None and context.injected.code in _OF_THE_SESSION:
@@ -126,6 +138,10 @@ async def handle(context: ClientContext, request: FetchRequestData) -> m.FetchRe
                 return m.FetchResponseData(throttle_ms, session_id=session.id)
         if session.id or fetcher.follower_id >= 0 or not is_full:
             results = session.note_sent(results)
+        if context.api_version < _DIVERGING_EPOCH_SINCE and any(
+            result.diverging_epoch.end_offset >= 0 for _, result in results
+        ):  # A request of a later version has put LastFetchedEpoch into the session.
+            return _unsupported_version(context, request)
         return _with_leader_hints(context, fetch_response(session.id, results), results)
     finally:
         if not session.id:
