@@ -31,6 +31,14 @@ def test_a_broker_describes_the_settings_of_its_release(broker):
 
 
 @pytest.mark.integration
+def test_the_configs_of_client_metrics_have_documentation(broker):
+    wanted = [{"resource_type": 16, "resource_name": "any", "configuration_keys": ["interval.ms"]}]
+    request = message(ApiKey.DESCRIBE_CONFIGS, resources=wanted, include_documentation=True)
+    [entry] = broker.send(1, request, 4).results[0].configs
+    assert entry.documentation.startswith("KIP-714 explains interval.ms. It has no effect")
+
+
+@pytest.mark.integration
 def test_a_directory_has_the_size_of_the_limit_of_records(broker):
     produce(broker, "t", records := batch(b"a"))
     [directory] = broker.send(1, message(ApiKey.DESCRIBE_LOG_DIRS, topics=None), 4).results

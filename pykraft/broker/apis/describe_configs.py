@@ -34,7 +34,7 @@ async def handle(context: ClientContext, request: DescribeConfigsRequestData) ->
     config = context.services.config
     response = await describe_in_parts(read, config, request, context.authorize)
     for result in response.results if request.include_documentation else ():
-        for entry in result.configs if result.resource_type in _SECTIONS else ():
+        for entry in result.configs:
             if entry.config_type != ConfigType.UNKNOWN:
                 entry.documentation = _documentation(result.resource_type, entry.name, config.release)
     return response
@@ -42,6 +42,8 @@ async def handle(context: ClientContext, request: DescribeConfigsRequestData) ->
 
 def _documentation(resource_type: int, name: str, release: Release) -> str:
     """Return where Kafka's manual explains a config, and what the config does here."""
+    if resource_type == ResourceType.CLIENT_METRICS:
+        return f"KIP-714 explains {name}. It has no effect on pykraft's brokers: they collect no telemetry."
     link = (
         f"https://kafka.apache.org/{release.major}{release.minor}/documentation.html#{_SECTIONS[resource_type]}_{name}"
     )
