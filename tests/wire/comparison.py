@@ -253,6 +253,13 @@ _ONLY_SIGNS = {
 }  # fmt: skip
 
 
+def _in_any_order(value):
+    """Return a text that does not depend on the order of the entries in a value's lists."""
+    if isinstance(value, dict):
+        return repr([_in_any_order(each) for each in value.values()])
+    return repr(sorted(map(_in_any_order, value)) if isinstance(value, list) else value)
+
+
 def _compare(kafka, pykraft, field, where):
     """Yield (field, Kafka's value, pykraft's value, where). Beside another error code, no other field counts."""
     if kafka == pykraft:
@@ -263,7 +270,7 @@ def _compare(kafka, pykraft, field, where):
     elif isinstance(kafka, list) and isinstance(pykraft, list) and isinstance((kafka or pykraft)[0], dict):
         pairs = defaultdict(lambda: ([], []))
         for position, entries in enumerate((kafka, pykraft)):
-            for entry in sorted(entries, key=repr):
+            for entry in sorted(entries, key=_in_any_order):
                 pairs[" ".join(str(entry[name]) for name in KEYS if name in entry)][position].append(entry)
         for key, (kafkas, own) in pairs.items():
             if len(kafkas) != len(own):

@@ -126,6 +126,8 @@ class Recorder:
             self.send(make.make(key, version := self.rng.choice(self.versions[key])), version)
 
     def send(self, request, version, how="exchange"):
+        if request.API_KEY in (K.ADD_RAFT_VOTER, K.REMOVE_RAFT_VOTER, K.DESCRIBE_QUORUM):
+            self.kafka.settle()  # These do not wait for a quorum that is between two leaders.
         response = getattr(self.kafka, how)(request, version)
         self.steps.append(Step(how, request, version, response, "; ".join(self.make.notes)))
         if request.API_KEY == K.JOIN_GROUP and self.hides_new_groups:

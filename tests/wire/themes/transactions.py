@@ -214,6 +214,9 @@ class Transactions(Recorder):
         fields = self.sender()
         if fields["transactional_id"] == self.elsewhere:
             fields["transactional_id"] = self.id
+        has_offsets = self.state and any(each.topic == "__consumer_offsets" for each in self.state.topics)
+        if has_offsets and fields["producer_epoch"] > self.state.producer_epoch:
+            fields["producer_id"] = UNKNOWN_ID  # As in `produce`.
         if self.version >= 3:
             fields |= self.pick([{}], {"generation_id": 1}, {"member_id": "unknown"}, {"group_instance_id": "i"})
         offset = {"committed_offset": self.rng.randrange(99), "committed_metadata": self.pick(["m", None], "x" * 5000)}
