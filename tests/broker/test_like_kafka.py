@@ -62,3 +62,11 @@ def test_only_kafka_3_refuses_zstd_to_old_consumers(release, errors):
         broker.create_topic("t", configs={"compression.type": "zstd"})
         assert [fetch(broker, "t", offset, version=9).error_code for offset in (0, 5)] == errors
         assert fetch(broker, "t", version=10).error_code == 0
+
+
+def test_a_broker_without_a_replica_refuses_to_delete_internal_records():
+    with serving(2) as brokers:
+        brokers.create_topic("__consumer_offsets", replicas=(2,))
+        wanted = [{"name": "__consumer_offsets", "partitions": [{"partition_index": each} for each in (0, 1)]}]
+        [topic] = brokers.send(1, message(K.DELETE_RECORDS, topics=wanted), 2).topics
+    assert [each.error_code for each in topic.partitions] == [E.INVALID_TOPIC_EXCEPTION, E.UNKNOWN_TOPIC_OR_PARTITION]

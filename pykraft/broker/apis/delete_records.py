@@ -36,6 +36,7 @@ def _place_error(
 
 @handles(ApiKey.DELETE_RECORDS, place_error=_place_error, injects=True)
 async def handle(context: ClientContext, request: DeleteRecordsRequestData) -> m.DeleteRecordsResponseData:
+    replicas = context.services.replicas
     last = {(topic.name, each.partition_index): each for topic in request.topics for each in topic.partitions}
     for topic in request.topics:  # As in Kafka, a repeated partition has its last offset.
         topic.partitions = [each for each in topic.partitions if each is last[topic.name, each.partition_index]]
@@ -48,9 +49,9 @@ async def handle(context: ClientContext, request: DeleteRecordsRequestData) -> m
                 if injected is not ErrorCode.REQUEST_TIMED_OUT:  # That error comes after the leader has deleted.
                     context.check_injected(topic.name, wanted.partition_index)
                 context.check_topic_operation(AclOperation.DELETE, topic.name)
-                replica = context.services.replicas.find(topic.name, wanted.partition_index)
-                if topic.name in INTERNAL_TOPICS:
+                if topic.name in INTERNAL_TOPICS and replicas.state_of(topic.name, wanted.partition_index) is not None:
                     raise ApiError(ErrorCode.INVALID_TOPIC_EXCEPTION, f"{topic.name} is an internal topic.")
+                replica = replicas.find(topic.name, wanted.partition_index)
                 offset = replica.delete_records(wanted.offset)
                 if not injected:
                     deleted.append((replica, offset, result))
