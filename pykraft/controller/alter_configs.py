@@ -127,7 +127,6 @@ def alter_configs(
         current = ctx.image.configs.get(resource, {})
         wanted = {config.name: config.value for config in entry.configs}
         changes = {name: value for name, value in wanted.items() if _is_written(resource, current.get(name), value)}
-        check_record_limit(changes)
         changes |= {name: None for name in current if name not in wanted}
         return _altered(ctx, resource, changes, forwarded=forwarded)
 
@@ -311,6 +310,7 @@ def _altered(
     check_min_insync_replicas(ctx.image, resource, changes)
     if release.has_cordoned_log_dirs:
         check_cordoned_log_dirs(ctx.image, resource, changes, forwarded=forwarded)
+    check_record_limit(changes)
     written = {name: value for name, value in changes.items() if value is not None}
     if release.limits_config_values and any(len(value) > VALUE_LENGTH_MAX for value in written.values()):
         raise ApiError(

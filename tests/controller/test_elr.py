@@ -151,6 +151,7 @@ def test_min_insync_replicas_has_one_value_for_all_brokers() -> None:
         assert refused == ErrorCode.INVALID_CONFIG
     assert alter(cluster, ResourceType.BROKER, "", None) == ErrorCode.INVALID_CONFIG
     assert replace_all(cluster, "", {}) == ErrorCode.INVALID_CONFIG
+    assert replace_all(cluster, "", {f"key.{number}": "1" for number in range(10_001)}) == ErrorCode.INVALID_CONFIG
     assert replace_all(cluster, "1", TWO) == ErrorCode.INVALID_CONFIG
     assert replace_all(cluster, "", TWO | {"log.retention.ms": "1000"}) == ErrorCode.NONE
     assert replace_all(cluster, "1", {"log.retention.ms": "1000"}) == ErrorCode.NONE
