@@ -160,6 +160,8 @@ class ServedSide:
             client_host_address=_HOST,
         )
         answer = connection.ask(envelope, 0, EnvelopeResponseData)
+        if answer.error_code == ErrorCode.UNSUPPORTED_VERSION:  # Kafka 4 has removed version 0 of some requests.
+            return answer
         assert answer.error_code == ErrorCode.NONE
         assert answer.response_data is not None
         return decode_response(answer.response_data, request.API_KEY, case.version)[2]
