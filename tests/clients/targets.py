@@ -42,6 +42,10 @@ SETTINGS = {
     "replica.lag.time.max.ms": 30_000,
 }
 """The settings of both clusters. With Kafka's timeouts, a pause of the machine changes no leader and no ISR."""
+AT_KAFKAS_DEFAULTS = (
+    "allow.everyone.if.no.acl.found", "transaction.state.log.min.isr", "transaction.state.log.replication.factor",
+)  # fmt: skip
+"""The lab would change these."""
 
 _topic_numbers = count(1)
 
@@ -213,7 +217,7 @@ def pykraft_target(settings):
 @contextmanager
 def kafka_target(directory, settings, *, has_relays):
     """Run Apache Kafka's controller and brokers. With relays, replication and the controller can be cut off."""
-    extra = {"allow.everyone.if.no.acl.found": None} | {
+    extra = dict.fromkeys(AT_KAFKAS_DEFAULTS) | {
         key: None if value is None else _text(value) for key, value in settings.items()
     }
     version = extra.pop("release", KAFKA_VERSION)
