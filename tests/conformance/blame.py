@@ -11,7 +11,7 @@ from pykraft.conformance.runner import Watcher
 
 FAILED = (Verdict.FAIL, Verdict.ERROR)
 OBSERVED_IN = dict.fromkeys(("C-TIM-02", "C-TIM-03", "C-TIM-07"), "C-TIM-01")
-"""Cases that say nothing themselves: they check what was seen in another one."""
+"""Cases that check what was seen in another one, and send requests only after they have failed."""
 
 
 def unrelated_to(mutant: Mutant, result: Result) -> str | None:
@@ -44,9 +44,9 @@ class Changes(Watcher):
         counts = {id_: (begin, end) for (id_, begin), end in zip(self._begun, ends, strict=True)}
 
         def is_touched(result: Result) -> bool:
-            begin, end = counts[OBSERVED_IN.get(result.id, result.id)]
+            spans = counts[result.id], counts[OBSERVED_IN.get(result.id, result.id)]
             quotes = any(each.t < 0 and each.api == api for each in result.wire)
-            return end > (0 if lasts or quotes else begin)
+            return any(end > (0 if lasts or quotes else begin) for begin, end in spans)
 
         return [
             f"{each.id}: {each.verdict}, expected {each.expected}, got {each.got}, {each.reason}"
