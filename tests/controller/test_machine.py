@@ -150,6 +150,8 @@ class Machine(RuleBasedStateMachine):
         lost=st.lists(st.integers(0, 1), max_size=1),
     )
     def heartbeat(self, broker_id: int, fence: bool, shut_down: bool, behind: bool, lost: list[int]) -> None:
+        if (broker := self.image.brokers.get(broker_id)) and broker.fenced and broker.in_controlled_shutdown:
+            shut_down = True  # No broker calls off its shutdown. If one did, Kafka would let it lead too.
         request = BrokerHeartbeatRequestData(
             broker_id,
             self._epoch(broker_id),
