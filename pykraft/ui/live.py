@@ -60,7 +60,8 @@ class LivePages:
 
     def show(self, query: Mapping[str, str]) -> View:
         """What a link asks for. Raises LinkError, LogError, OSError."""
-        return self._clients_page(query) or self._page(query).show(query)._replace(version=self.version)
+        version = self.version  # What arrives while the view is built is not in it.
+        return (self._clients_page(query) or self._page(query).show(query))._replace(version=version)
 
     def _clients_page(self, query: Mapping[str, str]) -> View | None:
         if query.get("page") != "clients" or "Clients" not in self._links:

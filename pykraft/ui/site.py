@@ -91,7 +91,11 @@ class Site:
         with trio.move_on_after(FIRST_WAIT_S):
             while not self._page.is_read:
                 await self._changes.next().wait()
-        return await self._in_thread(_html, self._page.show if self._page.is_read else self._page.opening, query)
+        return await self._in_thread(_html, self._first_view, query)
+
+    def _first_view(self, query: Mapping[str, str]) -> View:
+        opening = self._page.opening(query)  # First: with the version of the end of reading, nothing would replace it.
+        return self._page.show(query) if self._page.is_read else opening
 
     async def _more(self, query: Mapping[str, str]) -> dict[str, int]:
         """The version once it is not what the browser has, or after a while."""

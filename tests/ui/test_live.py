@@ -18,6 +18,8 @@ import pykraft.testing
 from pykraft.broker.broker import SimulatedBroker, SimulatedBrokerError, running
 from pykraft.testing import Quorum
 from pykraft.ui import beside
+from pykraft.ui.cluster_page import ClusterPage
+from pykraft.ui.live import LivePages
 from tests.ui.conftest import Open
 from tests.waiting import until
 
@@ -133,3 +135,16 @@ def test_others_need_the_token(host: str, has_token: bool, tmp_path: Path) -> No
         finally:
             process.send_signal(signal.SIGTERM)
     assert process.returncode == 0
+
+
+def test_a_view_has_the_version_from_before_it_was_built(tmp_path, monkeypatch):
+    pages = LivePages(beside.Shown("controller 1", tmp_path), iter(()), lambda look: None)
+    show = ClusterPage.show
+
+    def show_while_news_arrive(page, query):
+        view = show(page, query)
+        pages.read_requests(lambda: None)
+        return view
+
+    monkeypatch.setattr(ClusterPage, "show", show_while_news_arrive)
+    assert pages.show({}).version < pages.version
