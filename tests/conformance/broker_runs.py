@@ -77,5 +77,6 @@ async def run_cases(
         nursery.cancel_scope.cancel()
     words = mutant or {}
     is_stored = words.get("api") == "Fetch" and "change" in words  # It has these records after a restart, too.
-    is_stored |= "listeners" in words.get("change_request", {})  # Metadata names no leader without its listener.
+    change = words.get("change_request")
+    is_stored |= isinstance(change, dict) and "listeners" in change  # Metadata names no leader without its listener.
     return Outcome(results, process.changes, changes.wrongly_blamed(results, words.get("api"), lasts=is_stored), needs)
