@@ -15,6 +15,7 @@ from hypothesis import HealthCheck, settings
 
 from pykraft.lab import jars
 from pykraft.lab.cluster import Lab
+from tests.profile import NIGHTLY
 from tests.timeouts import timeouts_of
 
 if TYPE_CHECKING:
@@ -30,7 +31,7 @@ settings.register_profile(
     "pykraft",
     deadline=None,
     suppress_health_check=[HealthCheck.too_slow],
-    derandomize=os.environ.get("PYKRAFT_PROFILE") != "nightly",
+    derandomize=not NIGHTLY,
 )
 settings.load_profile("pykraft")
 
@@ -71,7 +72,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
                 item.add_marker(tier)
         if tier_of(item) == "kafka" and item.get_closest_marker("timeout") is None:
             item.add_marker(pytest.mark.timeout(KAFKA_TIMEOUT_S))
-        if item.get_closest_marker("nightly") and os.environ.get("PYKRAFT_PROFILE") != "nightly":
+        if item.get_closest_marker("nightly") and not NIGHTLY:
             item.add_marker(pytest.mark.skip(reason="runs with PYKRAFT_PROFILE=nightly"))
         item.user_properties.append(("tier", tier_of(item)))
     wanted = config.getoption("--tier") or TIERS

@@ -7,7 +7,6 @@ it. With PYKRAFT_PROFILE=nightly, every command gets every bad file.
 from __future__ import annotations
 
 import json
-import os
 import subprocess
 import sys
 from pathlib import Path
@@ -19,6 +18,7 @@ from pykraft.cli import main
 from pykraft.cli.completion import load_all, subparsers
 from pykraft.cli.log.common import log_path
 from tests.cli.bad_files import ACCEPTED, BAD_FILES, TOO_LARGE
+from tests.profile import NIGHTLY
 
 ROOT = Path(__file__).parents[2]
 RELEASED = ROOT / "tests/data/released/9c3c5b1"
@@ -194,12 +194,11 @@ def problem(run, code, stdout, stderr):
 @pytest.mark.integration
 @pytest.mark.timeout(900)
 def test_every_reader_survives_every_bad_file(tmp_path):
-    is_nightly = os.environ.get("PYKRAFT_PROFILE") == "nightly"
     first = {reader.kind: reader for reader in reversed(READERS)}
     runs = [
         {**reader._asdict(), "words": reader.line.split(), "bad": bad}
         for reader in READERS
-        for bad in (BAD_FILES if is_nightly or first[reader.kind] is reader else FEW)
+        for bad in (BAD_FILES if NIGHTLY or first[reader.kind] is reader else FEW)
     ]
     done = subprocess.run(
         [sys.executable, "-m", "tests.cli.bad_files", tmp_path],

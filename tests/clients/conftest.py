@@ -4,7 +4,6 @@
 """
 
 import gc
-import os
 import re
 import warnings
 from contextlib import ExitStack, closing
@@ -14,8 +13,8 @@ import pytest
 
 from tests.clients.factories import Clients
 from tests.clients.targets import SETTINGS, fault_settings, kafka_target, pykraft_target
+from tests.profile import NIGHTLY
 
-NIGHTLY = os.environ.get("PYKRAFT_PROFILE") == "nightly"
 MARKS = (
     "cluster(**settings): the case needs a cluster with these Kafka settings, with _ for .",
     "faults: the case kills, stops or cuts off brokers",

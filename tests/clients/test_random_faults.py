@@ -4,7 +4,6 @@ One short seed runs in every build, and 50 long ones with PYKRAFT_PROFILE=nightl
 beside the verdict, so that a fault in the cluster cannot hide behind one in the verdict.
 """
 
-import os
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
@@ -13,9 +12,9 @@ import pytest
 from pykraft.testing import cluster
 from tests.clients.conftest import CLIENTS_WARNINGS
 from tests.clients.factories import Clients
+from tests.profile import NIGHTLY, seeds
 from tests.waiting import until
 
-NIGHTLY = os.environ.get("PYKRAFT_PROFILE") == "nightly"
 PARTITIONS = 3
 DEADLINE_S = 120
 QUICK = {"topic.metadata.refresh.interval.ms": 200, "retry.backoff.max.ms": 100, "log_level": 0}
@@ -25,7 +24,7 @@ pytestmark = [pytest.mark.integration, *map(pytest.mark.filterwarnings, CLIENTS_
 
 
 @pytest.mark.expiry
-@pytest.mark.parametrize("seed", range(50) if NIGHTLY else [1])
+@pytest.mark.parametrize("seed", [each + 1 for each in seeds(1, nightly=50)])
 def test_nothing_acknowledged_is_lost_duplicated_or_reordered(seed):
     shape = {"brokers": 4, "controllers": 1 + 2 * (seed % 2 == 0), "log_dirs": 2, "min_insync_replicas": 2}
     with cluster(**shape) as c, closing(Clients(c.bootstrap_servers, "load")) as clients:

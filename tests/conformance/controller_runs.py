@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack, ExitStack, contextmanager
 from dataclasses import replace
@@ -28,6 +27,7 @@ from pykraft.protocol.api import ApiKey, api_name
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.api_versions_response import ApiVersion, ApiVersionsResponseData
 from tests.conformance.relay import keeps_open
+from tests.profile import NIGHTLY
 from tests.waiting import until
 
 Controllers: TypeAlias = Callable[[Release, Case[Controller]], Sequence[pykraft.testing.Controller]]
@@ -36,7 +36,6 @@ CASES: Final = [case for group in groups() for case in group if case.needs is no
 """Those about the migration from ZooKeeper need a cluster of their own: test_migration_cases.py."""
 MUTANT_TIMEOUT_S: Final = 0.2
 RELEASE: Final = Release(3, 9)
-NIGHTLY: Final = os.environ.get("PYKRAFT_PROFILE") == "nightly"
 SNAPSHOTS: Final = "C-SNP"
 FOLLOWERS: Final = "C-FOL"
 SESSION_MS: Final = 400

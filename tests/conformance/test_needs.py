@@ -14,15 +14,8 @@ from pykraft.conformance.report import Verdict
 from pykraft.conformance.terminal import details
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages.allocate_producer_ids_request import AllocateProducerIdsRequestData
-from tests.conformance.controller_runs import (
-    CASES,
-    NIGHTLY,
-    RELEASE,
-    declared_versions,
-    releases,
-    run_case,
-    shared_controllers,
-)
+from tests.conformance.controller_runs import CASES, RELEASE, declared_versions, releases, run_case, shared_controllers
+from tests.profile import NIGHTLY
 
 ABOUT_THE_LIST = ("C-AV-01", "C-AV-06", "C-AV-07", "C-AV-08")
 """The cases that need nothing, and fail when APIs are missing."""

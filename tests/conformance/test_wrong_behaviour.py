@@ -16,7 +16,8 @@ from pykraft.protocol.records.no_op_record import NoOpRecord
 from pykraft.protocol.records.partition_change_record import PartitionChangeRecord
 from pykraft.protocol.records.register_broker_record import RegisterBrokerRecord
 from pykraft.protocol.records.topic_record import TopicRecord
-from tests.conformance.controller_runs import NIGHTLY, RELEASE, listing
+from tests.conformance.controller_runs import RELEASE, listing
+from tests.profile import NIGHTLY
 
 FIRST_SCREEN_LINES = 24
 NO_OP = encode_record(NoOpRecord(), 0)

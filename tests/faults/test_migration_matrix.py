@@ -6,7 +6,6 @@ come in turn, so that each request gets one of them. In the nightly build each g
 
 from __future__ import annotations
 
-import os
 from typing import Any, Final
 
 import pytest
@@ -16,13 +15,13 @@ from pykraft.faults.rule import Rule
 from pykraft.lab.cluster import Node
 from pykraft.migration.states import MigrationDriverState
 from pykraft.testing import Controller
+from tests.profile import NIGHTLY
 from tests.zookeeper.conftest import zookeeper_node as zookeeper_node
 
 from .migrating_cluster import disturbed_migrations, migrating_cluster
 
 pytestmark = pytest.mark.integration
 
-NIGHTLY: Final = os.environ.get("PYKRAFT_PROFILE") == "nightly"
 REQUESTS_MIN: Final = 45
 """That a migration sends to ZooKeeper."""
 

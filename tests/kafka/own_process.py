@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import os
-from collections.abc import Iterable
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from pykraft.controller.releases import Release
 from pykraft.image.metadata_image import MetadataImage
@@ -16,7 +14,6 @@ from pykraft.protocol import api
 from pykraft.testing import Controller
 from tests import waiting
 
-NIGHTLY = os.environ.get("PYKRAFT_PROFILE") == "nightly"
 DEADLINE_S = 60.0
 CONTROLLER_ID = 3000
 TOPIC = "orders"
@@ -26,12 +23,6 @@ NIGHTLY_ONLY = frozenset({"4.2.2", "4.3.2"})
 """Releases between two that every build compares with Kafka's classes; PYKRAFT_PROFILE=nightly compares them too."""
 
 until = partial(waiting.until, deadline_s=DEADLINE_S)
-T = TypeVar("T")
-
-
-def chosen(*always: T, nightly: Iterable[T] = ()) -> tuple[T, ...]:
-    """What a test runs with, such as releases: some in every build, others only with PYKRAFT_PROFILE=nightly."""
-    return (*always, *nightly) if NIGHTLY else always
 
 
 def partitions(c: Controller, name: str = TOPIC) -> dict[int, PartitionRegistration]:

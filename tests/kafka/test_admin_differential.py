@@ -34,8 +34,8 @@ from tests.kafka import (
 )
 from tests.kafka.admin_clusters import Clusters, start, start_bare
 from tests.kafka.case import Case, through_broker
-from tests.kafka.own_process import chosen
 from tests.kafka.racing_cases import Race
+from tests.profile import chosen
 
 VERSIONS: Final = chosen("3.9.1", nightly=("3.6.2", "4.4.0", "4.3.2", "4.2.2", "4.1.2", "4.0.2"))
 SETTINGS: Final = {

@@ -6,7 +6,8 @@ Every build uses the file with TLS, JKS stores and passwords from a provider; th
 import pytest
 
 from pykraft.lab.ports import free_port
-from tests.kafka.own_process import DEADLINE_S, chosen
+from tests.kafka.own_process import DEADLINE_S
+from tests.profile import chosen
 from tests.security.controller_files import SHAPES, running
 
 

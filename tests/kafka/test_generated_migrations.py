@@ -17,10 +17,11 @@ from pykraft.lab import prepare
 from pykraft.lab.cluster import Lab
 from tests import operating
 from tests.migration_tools.blueprints import BROKERS, CONTROLLER, OLD_CONTROLLERS, VERSIONS, generate
+from tests.profile import seeds
 
 from .built_cluster import BuiltCluster
 
-SEEDS = [int(each) for each in os.environ.get("PYKRAFT_SEEDS", "").split()] or range(16)
+SEEDS = [int(each) for each in os.environ.get("PYKRAFT_SEEDS", "").split()] or seeds(1, nightly=16)
 FAILOVER_SLACK_S = 5.0
 """ZooKeeper ends a session up to a tick late, and a new controller needs time to start."""
 

@@ -3,16 +3,14 @@
 Every build runs a few episodes on one release. The nightly run has over 20,000 requests for 3.9.1 and for 4.4.0.
 """
 
-import os
-
 import pytest
 
 from pykraft.lab.prepare import prepare
+from tests.profile import NIGHTLY, seeds
 from tests.wire.sides import kafka_side, pykraft_side
 from tests.wire.themes import themes
 from tests.wire.verdict import Verdict
 
-NIGHTLY = os.environ.get("PYKRAFT_PROFILE") == "nightly"
 RUNS = [
     pytest.param(theme, release, id=f"{name}-{release}", marks=[] if theme.ci_seeds and not at else pytest.mark.nightly)
     for name, theme in themes().items()
@@ -28,7 +26,7 @@ def test_every_difference_is_listed(tmp_path, theme, release):
     with pykraft_side(release, settings) as pykraft, kafka_side(tmp_path, release, settings) as kafka:
         theme.prepare(kafka)
         theme.prepare(pykraft)
-        for seed in range(theme.nightly_seeds if NIGHTLY else theme.ci_seeds or 1):
+        for seed in seeds(theme.ci_seeds or 1, nightly=theme.nightly_seeds):
             verdict.add(seed, theme.replay(pykraft, theme.recorder(kafka, pykraft.versions, seed).run()))
     assert not verdict.problems, "\n".join(verdict.problems[:20])
     assert verdict.compared >= 0.95 * verdict.sent, "listed differences end too many episodes early"

@@ -29,7 +29,7 @@ from pykraft.log.checkpoint import iter_checkpoint
 from pykraft.protocol.messages import voters_record
 from pykraft.protocol.messages.voters_record import VotersRecord
 from tests import waiting
-from tests.kafka.own_process import chosen
+from tests.profile import chosen
 
 DEADLINE_S = 90.0
 CONTROLLER_ID = 3000

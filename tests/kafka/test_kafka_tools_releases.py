@@ -8,8 +8,8 @@ from typing import Final
 
 import pytest
 
-from tests.kafka.own_process import chosen
 from tests.kafka.tool_sides import CONTROLLER_ID, ToolSides, changed_acls, followed, tool_sides
+from tests.profile import chosen
 
 pytestmark = pytest.mark.nightly
 

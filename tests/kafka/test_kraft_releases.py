@@ -18,15 +18,8 @@ from pykraft.lab.admin import AdminError, AdminShell
 from pykraft.lab.clients import Workload, require_whole
 from pykraft.lab.cluster import Lab, Node
 from pykraft.testing import Controller
-from tests.kafka.own_process import (
-    CONTROLLER_ID,
-    LEVELS,
-    TOPIC,
-    chosen,
-    partitions,
-    start_broker,
-    until,
-)
+from tests.kafka.own_process import CONTROLLER_ID, LEVELS, TOPIC, partitions, start_broker, until
+from tests.profile import chosen
 
 SESSION_MS = 3_000
 PARTITIONS = 6

@@ -24,9 +24,10 @@ from pykraft.protocol.record_frame import ApiMessageAndVersion, decode_record
 from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
 from pykraft.testing import Controller
 from tests import waiting
-from tests.kafka.own_process import LEVELS, chosen, start_broker
+from tests.kafka.own_process import LEVELS, start_broker
 from tests.log_tools.recorder import kafkas_text
 from tests.log_tools.samples import dump_text
+from tests.profile import chosen
 
 V = MetadataVersion
 DEADLINE_S: Final = 90.0

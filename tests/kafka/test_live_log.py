@@ -8,11 +8,10 @@ from pykraft.lab import jars
 from pykraft.lab.cluster import Lab, new_cluster_id
 from pykraft.lab.quorum import Quorum
 from tests.client.live_readers import LiveReaders, require_only_cluster_action, set_quota, until
-from tests.kafka.own_process import NIGHTLY, chosen
 from tests.kafka.quorum_cluster import facts_when
+from tests.profile import NIGHTLY, chosen
 
 SNAPSHOTS = {"metadata.log.max.record.bytes.between.snapshots": 300}
-nightly = pytest.mark.skipif(not NIGHTLY, reason="runs with PYKRAFT_PROFILE=nightly")
 
 
 def snapshots_of(node):
@@ -45,7 +44,7 @@ def test_follow_and_view_miss_and_repeat_nothing_in_failovers(version, tmp_path,
     assert any(each["kind"] == "controller-election" for each in changes)
 
 
-@nightly
+@pytest.mark.nightly
 @pytest.mark.parametrize("version", ["3.4.1", "4.4.0"])
 def test_a_log_whose_beginning_was_deleted_and_the_permission(version, tmp_path, kafka_class_path, capsys):
     """Kafka cleans its log once a minute."""

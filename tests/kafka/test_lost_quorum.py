@@ -17,10 +17,9 @@ from pykraft.cli.main import main
 from pykraft.lab import jars, tools
 from pykraft.lab.cluster import HOST, Lab, free_port, new_cluster_id
 from pykraft.protocol.uuids import random_uuid, uuid_to_text
-from tests.kafka.own_process import NIGHTLY
 from tests.kafka.quorum_cluster import DEADLINE_S, create_topic, facts_when, until
 
-pytestmark = pytest.mark.skipif(not NIGHTLY, reason="runs with PYKRAFT_PROFILE=nightly")
+pytestmark = pytest.mark.nightly
 PAGE = (Path(__file__).parents[2] / "docs/lost-quorum.md").read_text()
 RECOVER, REPLACE_COPIES, STATIC, DYNAMIC = (
     block.splitlines()[1:] for block in re.findall(r"```sh\n(.*?)```", PAGE, re.DOTALL)

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from pykraft.cli import main
-from tests.kafka.own_process import chosen
+from tests.profile import chosen
 
 MIXED = "3.6.2,3.8.1,3.9.1"
 SMALL = ("--brokers", "2", "--partitions", "25", "--rate", "100", "--finalize")

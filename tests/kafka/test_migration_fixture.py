@@ -8,7 +8,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 
 from pykraft.lab.clients import Workload, require_whole
 from pykraft.testing import ControllerError
-from tests.kafka.own_process import chosen
+from tests.profile import chosen
 
 
 def start_clients(m):

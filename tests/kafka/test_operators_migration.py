@@ -26,10 +26,10 @@ from pykraft.zookeeper.ops import get_data, set_data
 from pykraft.zookeeper.port import ANY_VERSION, Delete
 from pykraft.zookeeper.znodes import decode_controller
 from tests import operating, waiting
+from tests.profile import NIGHTLY
 
 from .operators_cluster import OperatorsCluster, java_login
 from .operators_questions import TIMEOUT_S, Questions
-from .own_process import NIGHTLY
 
 
 @pytest.fixture
@@ -117,7 +117,7 @@ def test_the_cluster_responds_alike_at_dual_write_after_a_rollback_and_after_fin
     assert "secret-of" not in output
 
 
-@pytest.mark.skipif(not NIGHTLY, reason="three more brokers: PYKRAFT_PROFILE=nightly")
+@pytest.mark.nightly
 def test_a_topic_that_got_another_id_in_zookeeper_stops_the_run_before_any_restart(cluster, capfd):
     Questions(cluster)
 

@@ -15,7 +15,6 @@ from pykraft.migration_tools.orchestrator.plan import parse_plan
 from tests.docs.checkout import migration_commands
 
 from .orchestrated_cluster import TOPIC, orchestrated
-from .own_process import NIGHTLY
 
 STAGES = ("quorum", "dual-write", "kraft-brokers")
 
@@ -24,7 +23,7 @@ def answer(monkeypatch: pytest.MonkeyPatch, *words: str) -> None:
     monkeypatch.setattr("sys.stdin", io.StringIO("".join(f"{word}\n" for word in words)))
 
 
-@pytest.mark.skipif(not NIGHTLY, reason="test_operators_migration.py migrates in every build: PYKRAFT_PROFILE=nightly")
+@pytest.mark.nightly
 def test_from_zookeeper_to_kraft_as_documented(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """With the commands of docs/migration.md and a controller of Apache Kafka's."""
     path = tmp_path / "written.toml"
@@ -72,9 +71,7 @@ def test_rollback_from_a_broker_in_kraft_mode(tmp_path: Path, monkeypatch: pytes
         cluster.create("newer")
 
 
-@pytest.mark.skipif(
-    not NIGHTLY, reason="fifty restarts for each implementation of controllers: PYKRAFT_PROFILE=nightly"
-)
+@pytest.mark.nightly
 @pytest.mark.timeout(7200)
 @pytest.mark.parametrize(("version", "pykraft"), [
     pytest.param("3.9.1", False, id="3.9.1-kafka"),

@@ -29,10 +29,9 @@ from pykraft.migration_tools.orchestrator.znodes import LOCK, ROOT
 
 from .network import relayed
 from .orchestrated_cluster import DEADLINE_S, FIRST_CONTROLLER, Cluster, orchestrated, until
-from .own_process import NIGHTLY
 
 pytestmark = [
-    pytest.mark.skipif(not NIGHTLY, reason="a whole migration for each failure: PYKRAFT_PROFILE=nightly"),
+    pytest.mark.nightly,
     pytest.mark.timeout(3600),
 ]
 

@@ -7,7 +7,7 @@ import pytest
 from pykraft.lab import jars
 from pykraft.lab.jvm import jvm_command
 from pykraft.lab.process import Process
-from tests.kafka.own_process import chosen
+from tests.profile import chosen
 
 pytestmark = pytest.mark.kafka
 

@@ -17,8 +17,8 @@ from pykraft.lab.clients import Workload, require_whole
 from pykraft.lab.cluster import Lab
 from pykraft.lab.quorum import PYKRAFT
 from pykraft.protocol.uuids import ZERO_UUID
+from tests.profile import NIGHTLY
 
-from .own_process import NIGHTLY
 from .quorum_cluster import DEADLINE_S, Cluster, facts_when, until
 
 KILLS: Final = 25 if NIGHTLY else 3

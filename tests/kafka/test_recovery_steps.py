@@ -12,10 +12,9 @@ from pykraft.lab import jars, tools
 from pykraft.lab.cluster import HOST, Lab, free_port, new_cluster_id
 from pykraft.lab.facts import read_tree
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
-from tests.kafka.own_process import NIGHTLY
 from tests.log_tools.plain_client import PlainClient, eventually
 
-pytestmark = pytest.mark.skipif(not NIGHTLY, reason="runs with PYKRAFT_PROFILE=nightly")
+pytestmark = pytest.mark.nightly
 QUICK = {"broker.session.timeout.ms": 6000, "broker.heartbeat.interval.ms": 500}
 
 

@@ -24,7 +24,7 @@ from pykraft.lab.clients import Workload, require_whole
 from pykraft.lab.cluster import Lab, Node, PykraftNode
 from pykraft.lab.facts import read_tree, zookeeper_client
 from tests import waiting
-from tests.kafka.own_process import chosen
+from tests.profile import chosen
 
 pytestmark = pytest.mark.nightly
 

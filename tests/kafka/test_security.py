@@ -16,7 +16,7 @@ from pykraft.lab.jars import DEFAULT_VERSION, release
 from pykraft.protocol.uuids import random_uuid, uuid_to_text
 from pykraft.testing import controller
 from pykraft.testing.real_kafka import kafka_cluster, require_kafka
-from tests.kafka.own_process import NIGHTLY
+from tests.profile import NIGHTLY
 from tests.security.certificates import key_file, pkcs12_file, trust_file
 from tests.security.identity_provider import IdentityProvider
 from tests.security.sasl_listeners import PLAIN, SCRAM

@@ -16,7 +16,8 @@ from pykraft.protocol.message import Message
 from pykraft.protocol.messages import incremental_alter_configs_request as configs
 from pykraft.server import snapshots
 from tests.kafka.admin_sides import Connection
-from tests.kafka.own_process import CONTROLLER_ID, DEADLINE_S, LEVELS, TOPIC, chosen, partitions, start_broker, until
+from tests.kafka.own_process import CONTROLLER_ID, DEADLINE_S, LEVELS, TOPIC, partitions, start_broker, until
+from tests.profile import chosen
 
 PARTITIONS = 2
 TOPIC_RESOURCE = 2

@@ -14,7 +14,7 @@ from pykraft.lab import jars
 from pykraft.lab.jvm import jvm_command
 from pykraft.lab.process import Process
 from pykraft.testing import Controller
-from tests.kafka.own_process import chosen
+from tests.profile import chosen
 
 pytestmark = pytest.mark.kafka
 

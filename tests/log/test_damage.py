@@ -5,7 +5,6 @@ With PYKRAFT_PROFILE=nightly every position, otherwise a sample.
 
 from __future__ import annotations
 
-import os
 from bisect import bisect_right
 from collections.abc import Iterator
 from pathlib import Path
@@ -17,8 +16,8 @@ from pykraft.log.checkpoint import read_checkpoint
 from pykraft.log.errors import CorruptLogError, LogStateError
 from pykraft.log.metadata_log import MetadataLog
 from tests.log.samples import CONTROLLER_LOG, NO_OP, batch, copy_of_controller_data, write_checkpoint
+from tests.profile import NIGHTLY
 
-NIGHTLY = os.environ.get("PYKRAFT_PROFILE") == "nightly"
 SAMPLES = 300
 
 CONTENT = CONTROLLER_LOG.read_bytes()

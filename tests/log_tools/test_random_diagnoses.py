@@ -3,7 +3,6 @@
 One seed runs in every build, and 25 with PYKRAFT_PROFILE=nightly. No assertion depends on how fast the cluster is.
 """
 
-import os
 import random
 import shutil
 import threading
@@ -22,11 +21,11 @@ from pykraft.protocol.records.partition_change_record import PartitionChangeReco
 from pykraft.testing import cluster
 from tests.clients.raw_records import batch, produce_request
 from tests.log_tools.plain_client import DEADLINE_S, STEADY_QUORUM, PlainClient, eventually
+from tests.profile import NIGHTLY, seeds
 from tests.waiting import until
 
 pytestmark = pytest.mark.integration
-NIGHTLY = os.environ.get("PYKRAFT_PROFILE") == "nightly"
-SEEDS = range(25) if NIGHTLY else (0,)
+SEEDS = seeds(1, nightly=25)
 TOPICS = {"safe": ([1, 2, 3], 2), "tight": ([2, 3, 1], 3), "single": ([3], 2)}
 """The replicas and min.insync.replicas."""
 OUTAGES = {"offline-partition", "under-min-isr"}

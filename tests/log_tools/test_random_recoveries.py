@@ -5,7 +5,6 @@ loss. Some seeds run in every build, and 25 with PYKRAFT_PROFILE=nightly. A seed
 """
 
 import json
-import os
 import random
 import shutil
 import threading
@@ -25,8 +24,9 @@ from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from pykraft.testing import cluster, controller
 from tests.log_tools.disks import write_replica
 from tests.log_tools.plain_client import DEADLINE_S, STEADY_QUORUM, PlainClient, eventually
+from tests.profile import seeds
 
-SEEDS = range(25) if os.environ.get("PYKRAFT_PROFILE") == "nightly" else (0, 1)
+SEEDS = seeds(2, nightly=25)
 SESSION_MS = 1000
 
 

@@ -1,7 +1,6 @@
 """The checks of a dry run on generated clusters: they block what would go wrong on Kafka, and nothing else."""
 
 import json
-import os
 from random import Random
 
 import pytest
@@ -30,8 +29,9 @@ from tests.migration_tools.blueprints import (
     Places,
     generate,
 )
+from tests.profile import seeds
 
-SEEDS = range(3_000 if os.environ.get("PYKRAFT_PROFILE") == "nightly" else 100)
+SEEDS = seeds(100, nightly=3_000)
 LISTENERS = ("CLIENTS", "INTERNAL", "APPS")
 
 

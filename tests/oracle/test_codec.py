@@ -22,7 +22,7 @@ from pykraft.protocol import jsonconv
 from pykraft.protocol.api import releases
 from pykraft.protocol.layout import Field, is_flexible, layout
 from pykraft.protocol.message import AnyStruct, Message
-from tests.kafka.own_process import NIGHTLY
+from tests.profile import NIGHTLY
 from tests.protocol.compiled import compiled
 from tests.protocol.strategies import drawn, filled, messages
 from tests.protocol.values import every_class, every_version

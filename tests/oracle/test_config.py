@@ -6,7 +6,6 @@ One JVM per release reads all files: 300 configurations, and 2 000 with PYKRAFT_
 from __future__ import annotations
 
 import json
-import os
 from collections import Counter
 from random import Random
 
@@ -20,8 +19,9 @@ from pykraft.server.settings import settings_from_config
 from tests.config.spellings import edit, noise, spell
 from tests.oracle.config_files import OF_LISTENERS, SCALARS, Generator
 from tests.oracle.config_oracle import read_by_kafka
+from tests.profile import FIRST_SEED, NIGHTLY
 
-FILES = 2_000 if os.environ.get("PYKRAFT_PROFILE") == "nightly" else 300
+FILES = 2_000 if NIGHTLY else 300
 TEXTS = ("authorizer.class.name", "zookeeper.connect", "delegation.token.secret.key", "password.encoder.secret")
 FIELDS = ["node.id", "zookeeper.metadata.migration.enable", *(key for key in SCALARS if key in SETTINGS), *TEXTS]
 KEYS = [*FIELDS, *OF_LISTENERS]
@@ -70,8 +70,8 @@ def differences(ours, theirs):
 
 @pytest.mark.parametrize("version", ["3.9.1", "4.4.0"])
 def test_same_values_or_same_rejection(version, tmp_path, caplog):
-    environment, paths = {}, [tmp_path / f"{seed}.properties" for seed in range(FILES)]
-    for seed, path in enumerate(paths):
+    environment, paths = {}, [tmp_path / f"{seed}.properties" for seed in range(FIRST_SEED, FIRST_SEED + FILES)]
+    for seed, path in enumerate(paths, FIRST_SEED):
         rng = Random(seed)
         settings = Generator(rng, tmp_path / str(seed), environment, has_zookeeper=version < "4").generate()
         path.write_bytes(spell(rng, settings).encode(LATIN_1))

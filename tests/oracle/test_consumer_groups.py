@@ -1,6 +1,5 @@
 """The assignors, the regular expressions and the records of consumer groups, against the classes of Kafka 4.4.0."""
 
-import os
 import subprocess
 from pathlib import Path
 from random import Random
@@ -21,9 +20,10 @@ from pykraft.broker.groups.consumer.state import (
 from pykraft.controller.errors import ApiError
 from pykraft.image.model import TopicPartition
 from pykraft.lab import jars
+from tests.profile import FIRST_SEED, NIGHTLY
 
 SOURCE = Path(__file__).parent / "ConsumerGroupOracle.java"
-CASES = 20_000 if os.environ.get("PYKRAFT_PROFILE") == "nightly" else 2_000
+CASES = 20_000 if NIGHTLY else 2_000
 NAMES = ["a", "ab", "aab", "A", "b.a", "a-1", "a_1", "12", "__a", "k", "aa"]
 PIECES = (
     r"a a a b 1 _ - . . * * + ? | | ( ) ( ) ^ $ [ ] { } \ (?i) (?: (?i: (?s) (?U) (?m) (?P<n> (?<m> (?= (?-i) *? {2} "
@@ -107,8 +107,9 @@ def records():
 @pytest.fixture(scope="module")
 def differences():
     """The cases in which Kafka's result is not ours, by their first field."""
+    generators = assignments(Random(FIRST_SEED + 848)), matches(Random(FIRST_SEED + 2))
     cases = [
-        *(next(each) for each in (assignments(Random(848)), matches(Random(2))) for _ in range(CASES)), *records(),
+        *(next(each) for each in generators for _ in range(CASES)), *records(),
     ]  # fmt: skip
     done = subprocess.run(
         [jars.java(), "-XX:TieredStopAtLevel=1", "-cp", jars.ensure("4.4.0"), str(SOURCE)],

@@ -5,7 +5,6 @@ One JVM reads the files of 120 clusters, and of 1 000 with PYKRAFT_PROFILE=night
 
 from __future__ import annotations
 
-import os
 from collections import Counter
 
 import pytest
@@ -15,15 +14,16 @@ from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode
 from pykraft.migration_tools.setting_readers import TOPIC_DEFAULTS, TOPICS, Carry, group_of
 from tests.migration_tools.orchestrator.generated_clusters import generate
 from tests.oracle.config_oracle import read_by_kafka
+from tests.profile import FIRST_SEED, NIGHTLY
 
-CLUSTERS = 1_000 if os.environ.get("PYKRAFT_PROFILE") == "nightly" else 120
+CLUSTERS = 1_000 if NIGHTLY else 120
 
 
 @pytest.fixture(scope="module")
 def oracle(tmp_path_factory):
     """Kafka's keys, its verdict on each file by path, and the number of clusters by outcome."""
     directory, paths, outcomes = tmp_path_factory.mktemp("files"), [], Counter()
-    for seed in range(CLUSTERS):
+    for seed in range(FIRST_SEED, FIRST_SEED + CLUSTERS):
         cluster, is_planned = generate(seed)
         is_refused, files = bool(cluster.blockers()), cluster.files
         outcomes["by plan" if is_planned else "by hand", "refused" if is_refused else "passed"] += 1

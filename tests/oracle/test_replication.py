@@ -47,9 +47,9 @@ from pykraft.protocol.messages.create_topics_request import (
 from pykraft.protocol.messages.unregister_broker_request import UnregisterBrokerRequestData
 from pykraft.protocol.uuids import random_uuid, uuid_to_text
 from tests.controller.cluster import CLUSTER_ID, SESSION_MS, directory_of
-from tests.kafka.own_process import NIGHTLY
 from tests.oracle.both_sides import BothSides
 from tests.oracle.replication_oracle import ReplicationOracle
+from tests.profile import NIGHTLY
 
 STEPS: Final = 1_000
 BROKERS: Final = (1, 2, 3, 4, 5)

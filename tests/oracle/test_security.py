@@ -1,6 +1,5 @@
 """JAAS, regular expressions, key stores, tokens and SCRAM mean to pykraft what they mean to Java and Kafka."""
 
-import os
 import subprocess
 from itertools import product
 from pathlib import Path
@@ -18,10 +17,11 @@ from pykraft.security.key_stores import own_keys, trusted_certificates
 from pykraft.security.principals import principal_rules
 from pykraft.security.scram import HASHES, scram_client
 from pykraft.security.settings import SecurityError, SecuritySettings
+from tests.profile import seeds
 from tests.security import bearer_cases, jaas_texts, scram_peers
 from tests.security.certificates import KEY_PASSWORD, STORE_PASSWORD, STORES
 
-SEEDS = range(10_000 if os.environ.get("PYKRAFT_PROFILE") == "nightly" else 1_500)
+SEEDS = seeds(1_500, nightly=10_000)
 SECTIONS = ("KafkaServer", "c-1.KafkaServer", "Client")
 
 

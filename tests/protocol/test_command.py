@@ -5,7 +5,6 @@ from __future__ import annotations
 import argparse
 import io
 import json
-import os
 import re
 import subprocess
 import sys
@@ -18,6 +17,7 @@ from hypothesis import strategies as st
 
 from pykraft.cli import protocol
 from pykraft.cli.main import main
+from tests.profile import NIGHTLY
 
 WIRE = Path(__file__).parent.parent / "data" / "wire" / "zk-broker-3.9.1.jsonl"
 
@@ -166,7 +166,7 @@ QUESTIONS: Final = st.fixed_dictionaries(
     st.sampled_from(["decode", "encode", "frame"]),
     st.binary() | (QUESTIONS | VALUES).map(lambda found: json.dumps(found).encode()),
 )
-@settings(max_examples=100_000 if os.environ.get("PYKRAFT_PROFILE") == "nightly" else 300)
+@settings(max_examples=100_000 if NIGHTLY else 300)
 def test_any_line_whatever_gets_an_answer(action: str, line: bytes) -> None:
     answer = protocol.answered(protocol._ANSWERS[action], line, True)
     assert isinstance(json.loads(json.dumps(answer, allow_nan=False)), dict)

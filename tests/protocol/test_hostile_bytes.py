@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import random
 import tracemalloc
 from typing import Final
@@ -21,10 +20,10 @@ from pykraft.protocol.messages.request_header import RequestHeaderData
 from pykraft.protocol.messages.vote_request import VoteRequestData
 from pykraft.protocol.record_frame import decode_record
 from pykraft.protocol.records.partition_record import PartitionRecord
+from tests.profile import NIGHTLY
 
 from .values import every_class, message_value
 
-NIGHTLY: Final = os.environ.get("PYKRAFT_PROFILE") == "nightly"
 # Mutations for each message and version; more than a million in all in the nightly profile.
 MUTATIONS: Final = 1500 if NIGHTLY else 6
 # At how many lengths a message is cut off.

@@ -2,20 +2,17 @@
 
 from __future__ import annotations
 
-import os
-
 import pytest
 
 from pykraft.simulator.seeds import SCENARIOS, play, simulation
 from pykraft.simulator.trace import lines
+from tests.profile import NIGHTLY, seeds
 from tests.simulator import migration_mutants as migration_mutants  # adds its own
 from tests.simulator import replication_mutants as replication_mutants
 from tests.simulator import transaction_mutants as transaction_mutants
 from tests.simulator.mutants import MUTANTS
 
-NIGHTLY = os.environ.get("PYKRAFT_PROFILE") == "nightly"
-CI_SEEDS = {"quorum": 300, "migration": 10, "replication": 100, "transactions": 40}
-SEEDS = dict.fromkeys(SCENARIOS, 10_000) if NIGHTLY else CI_SEEDS
+CI_SEEDS = {"quorum": 300, "migration": 10, "replication": 2_000, "transactions": 40}
 SEARCHED_SEEDS = 300
 PARTS = 100 if NIGHTLY else 10
 
@@ -24,8 +21,8 @@ PARTS = 100 if NIGHTLY else 10
 @pytest.mark.parametrize("part", range(PARTS))
 @pytest.mark.parametrize("scenario", SCENARIOS)
 def test_every_seed_ends_well(scenario: str, part: int) -> None:
-    for seed in range(1 + part, SEEDS[scenario] + 1, PARTS):
-        simulation(scenario, seed).run()
+    for seed in seeds(CI_SEEDS[scenario], nightly=10_000)[part::PARTS]:
+        simulation(scenario, seed + 1).run()
 
 
 @pytest.mark.integration
@@ -37,7 +34,10 @@ def test_a_mistake_is_found(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     if not mutant.is_found_by(outcome):
         # Whatever changes the order of steps makes another story of each seed.
         finding = (seed for seed in range(1, SEARCHED_SEEDS) if mutant.is_found_by(play(mutant.scenario, seed)))
-        pytest.fail(f"seed {mutant.seed} does not find it; give `@mutant` the first that does: {next(finding, None)}")
+        pytest.fail(
+            f"seed {mutant.seed} no longer finds the mistake, so the product behaves differently. If that is no bug,"
+            f" give `@mutant` the first seed that finds it: {next(finding, None)}"
+        )
     assert outcome.trace
 
 

@@ -22,8 +22,9 @@ from pykraft.migration_tools.orchestrator.new_plan import PlanRequest, write_pla
 from pykraft.migration_tools.orchestrator.plan import PlanError, read_plan
 from pykraft.migration_tools.preflight import SurveyedCluster
 from pykraft.zookeeper.znodes import BrokerRegistration
+from tests.profile import seeds
 
-SEEDS = 2_000 if os.environ.get("PYKRAFT_PROFILE") == "nightly" else 44
+SEEDS = seeds(44, nightly=2_000)
 CLUSTER_ID, CONTROLLER = "-9PC9aZTaKjyjLnbX3gmAA", 3000
 PROGRAMS = {
     "ssh": 'shift; exec sh -c "$*"',
@@ -176,7 +177,7 @@ def run_plan(tmp_path):
 @pytest.mark.skipif(not Path("/proc/locks").exists(), reason="the hosts of controllers run Linux")
 def test_no_generated_command_harms_a_file_and_only_a_safe_directory_is_formatted(tmp_path, run_plan):
     seen = Counter()
-    for seed in range(SEEDS):
+    for seed in SEEDS:
         with ExitStack() as stack:
             host, desk = Host(tmp_path / f"host{seed}", seed, stack), tmp_path / f"desk{seed}"
             plan = write(desk, host, "second-name", is_dynamic=seed % 3 == 0)

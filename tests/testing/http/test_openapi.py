@@ -4,7 +4,6 @@ its schema. With PYKRAFT_PROFILE=nightly the fuzzer runs longer."""
 from __future__ import annotations
 
 import inspect
-import os
 import re
 from itertools import cycle
 from urllib.parse import urlencode
@@ -18,9 +17,9 @@ from pykraft.testing.http.openapi import document
 from pykraft.testing.http.rules import RULES
 from pykraft.testing.http.serve import all_tables
 from pykraft.testing.quorum_handle import Quorum
+from tests.profile import NIGHTLY
 from tests.testing.http.process import remote
 
-IS_NIGHTLY = os.environ.get("PYKRAFT_PROFILE") == "nightly"
 ROUTES = [route for table in all_tables() for route in table]
 ENDS_CONTROLLERS = re.compile(r"/restart|/kill_leader|/partition|/controllers/.*|/on_disk|/crash")
 """After these routes an election may be due, which takes far longer than a request."""
@@ -91,7 +90,7 @@ def test_the_examples_for_rules_and_set_up_succeed_in_their_order(tmp_path):
 
 
 @pytest.mark.integration
-@pytest.mark.timeout(3600 if IS_NIGHTLY else 300)
+@pytest.mark.timeout(3600 if NIGHTLY else 300)
 def test_a_fuzzer_finds_nothing(q, same_examples):
     import schemathesis
     from schemathesis.specs.openapi.checks import (
@@ -125,7 +124,7 @@ def test_a_fuzzer_finds_nothing(q, same_examples):
 
     def fuzz(route):
         operation = schema[route.path][route.method]
-        examples = (150 if IS_NIGHTLY else 5) // (5 if ENDS_CONTROLLERS.fullmatch(route.path) else 1)
+        examples = (150 if NIGHTLY else 5) // (5 if ENDS_CONTROLLERS.fullmatch(route.path) else 1)
         can_be_invalid = route.fields and route.name != "delete_topic"  # Any text is a valid part of a path.
         for mode in schemathesis.GenerationMode if can_be_invalid else [schemathesis.GenerationMode.POSITIVE]:
             seeded = settings(

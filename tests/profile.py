@@ -1,0 +1,27 @@
+"""How much the tests try: a fixed sample in every build, and more with PYKRAFT_PROFILE=nightly.
+
+Nightly seeds begin at PYKRAFT_SEED, which `tools/test nightly` draws and prints. Only this module reads the variables.
+"""
+
+import os
+
+NIGHTLY = os.environ.get("PYKRAFT_PROFILE") == "nightly"
+FIRST_SEED = int(os.environ.get("PYKRAFT_SEED", "0")) if NIGHTLY else 0
+
+
+def nightly_environment(seed):
+    """Return the environment variables of a nightly run whose seeds begin at `seed`."""
+    return {"PYKRAFT_PROFILE": "nightly", "PYKRAFT_SEED": str(seed)}
+
+
+def chosen(*always, nightly=()):
+    """Return the values that a test runs with, such as releases: some in every build, and the others only at night."""
+    return (*always, *nightly) if NIGHTLY else always
+
+
+def seeds(always, *, nightly):
+    """Return the seeds of a random test: the first `always` in every build, and `nightly` new ones at night.
+
+    Name the test's parameter `seed`, so that its id is the same in every nightly run.
+    """
+    return range(FIRST_SEED, FIRST_SEED + (nightly if NIGHTLY else always))
