@@ -23,12 +23,17 @@ from pykraft.protocol.errors import ErrorCode, ProtocolError
 from pykraft.protocol.frame import decode_request_header, decode_response, encode_request, encode_response
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages.request_header import RequestHeaderData
+from pykraft.protocol.messages.sasl_authenticate_request import SaslAuthenticateRequestData
+from pykraft.protocol.messages.sasl_authenticate_response import SaslAuthenticateResponseData
+from pykraft.protocol.messages.sasl_handshake_request import SaslHandshakeRequestData
+from pykraft.protocol.messages.sasl_handshake_response import SaslHandshakeResponseData
+from pykraft.security.client import ClientSecurity, Messages
 from pykraft.security.settings import HandshakeError
+from pykraft.security.tls import connect_tls
 
 if TYPE_CHECKING:
     import ssl
 
-    from pykraft.security.client import ClientSecurity, Messages
 
 FRAME_BYTES_MAX: Final = 100 * 1024 * 1024
 """Kafka's default of socket.request.max.bytes; no response may be larger either."""
@@ -322,8 +327,6 @@ async def secured(stream: trio.SocketStream, host: str, security: ClientSecurity
     """
     inside: trio.abc.Stream = stream
     if security is not None and security.context is not None:
-        from pykraft.security.tls import connect_tls  # only where there is TLS
-
         inside = await connect_tls(stream, security.context, host)
     if security is not None and security.log_in is not None:
         await log_in(Connection(inside, host, LOGIN_CLIENT_ID), security, host, stream.socket.getpeername()[0])
@@ -347,11 +350,6 @@ async def log_in(connection: Connection, security: ClientSecurity, host: str, ad
 async def _log_in(connection: Connection, security: ClientSecurity, messages: Messages) -> int:
     """Raises HandshakeError when the other side refuses, and what `Connection.ask` raises."""
     # Only where there is SASL.
-    from pykraft.protocol.messages.sasl_authenticate_request import SaslAuthenticateRequestData
-    from pykraft.protocol.messages.sasl_authenticate_response import SaslAuthenticateResponseData
-    from pykraft.protocol.messages.sasl_handshake_request import SaslHandshakeRequestData
-    from pykraft.protocol.messages.sasl_handshake_response import SaslHandshakeResponseData
-
     mechanism = security.mechanism
     chosen = await connection.ask(SaslHandshakeRequestData(mechanism), 1, SaslHandshakeResponseData)
     if chosen.error_code:

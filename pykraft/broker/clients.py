@@ -15,6 +15,7 @@ from pykraft.broker.controller_client.lifecycle import BrokerLifecycle
 from pykraft.broker.controller_client.metadata_fetcher import MetadataFetcher
 from pykraft.broker.network.dispatch import Dispatcher
 from pykraft.broker.network.listener import BrokerListener
+from pykraft.broker.network.listener_settings import set_up_listeners
 from pykraft.broker.registry import starting_parts
 from pykraft.broker.replication.log_dirs import LogDirs
 from pykraft.broker.replication.replica_fetcher import ReplicaFetcher
@@ -75,8 +76,6 @@ class ClientService:
             metadata_fetcher.extra_wait_ms = IDLE_METADATA_WAIT_MS
         listener.network.request_bytes_max = config.socket_request_max_bytes
         if "listeners" in config.properties:
-            from pykraft.broker.network.listener_settings import set_up_listeners
-
             listener.securities = set_up_listeners(broker, config)
         if (idle_ms := config.properties.integer("connections.max.idle.ms", -1)) > 0:
             listener.idle_s_max = idle_ms / 1000

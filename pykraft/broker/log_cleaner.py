@@ -16,7 +16,9 @@ from pykraft.broker.registry import part
 from pykraft.broker.replication.partition import SimulatedPartition
 from pykraft.broker.replication.peers import neighbours
 from pykraft.broker.settings import CLEANING_INTERVALS, CLEANING_RULES
+from pykraft.broker.storage.compaction import compact, due_offset
 from pykraft.broker.storage.replica_log import SimulatedLog
+from pykraft.broker.storage.retention import retained_offset
 from pykraft.controller.configs.effective import broker_configs
 from pykraft.controller.topic_names import INTERNAL_TOPICS
 from pykraft.image.delta import MetadataDelta
@@ -124,9 +126,6 @@ class LogCleaner:
         ]
 
     async def _clean(self, key: TopicPartition, replica: SimulatedPartition) -> None:
-        from pykraft.broker.storage.compaction import compact, due_offset  # Most clusters never clean.
-        from pykraft.broker.storage.retention import retained_offset
-
         log, config, now_ms = replica.log, replica.config, self._replicas.wall_time_ms()
         if config.is_compacted and (end_offset := due_offset(log, config, now_ms)) is not None:
             for _ in compact(log, config, end_offset, now_ms, list(self._other_logs(key))):

@@ -6,6 +6,7 @@ import re
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Final, TypeAlias
+from xml.etree import ElementTree as ET
 
 import msgspec
 
@@ -131,8 +132,6 @@ def report_lines(report: ChaosReport) -> Iterator[Line]:
 
 def junit_xml(reports: Sequence[ChaosReport]) -> bytes:
     """Return a `testsuite` for each run, with a `testcase` for each kind of finding."""
-    from xml.etree import ElementTree as ET
-
     root = ET.Element("testsuites", name="pykraft chaos")
     for report in reports:
         suite = ET.SubElement(root, "testsuite", name=_in_xml(report.schedule), time=f"{report.duration_s:.3f}")

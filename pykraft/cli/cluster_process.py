@@ -16,6 +16,7 @@ from pykraft.cli.controller import read_token
 from pykraft.cli.signals import until_signal
 from pykraft.config.properties import properties_text
 from pykraft.faults.plan import check_plan, planned_rules
+from pykraft.journal.file import JournalFile
 from pykraft.journal.journal import REQUESTS_KEPT_MAX, Journal
 from pykraft.server.events import Emit
 from pykraft.server.node import Node
@@ -42,8 +43,6 @@ async def run_cluster(options: argparse.Namespace, emit: Emit, use: Callable[[Cl
     with ExitStack() as stack:
         directory, sink = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="pykraft-"))), None
         if options.journal:
-            from pykraft.journal.file import JournalFile
-
             sink = stack.enter_context(closing(JournalFile(options.journal, "controller")))
         journal = Journal(sink=sink, requests_kept_max=REQUESTS_KEPT_MAX if options.control or options.ui else 0)
         started: list[Cluster] = []

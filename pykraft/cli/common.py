@@ -15,9 +15,11 @@ from itertools import takewhile, zip_longest
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NoReturn
 
+from pykraft.cli.termination import terminated_as_interrupted
 from pykraft.common.address import AddressError, HostPort
 from pykraft.common.spelling import nearest
 from pykraft.common.terminal import GuardedBytes, guarded_output, one_line
+from pykraft.config.kafka_config import KafkaConfig
 from pykraft.errors import PykraftError, is_expected, root_causes
 
 if TYPE_CHECKING:
@@ -41,8 +43,6 @@ def run(name: str, command: Callable[[], int]) -> int:
     with guarded_output():
         if name != "log":
             return _run(name, command)
-        from pykraft.cli.termination import terminated_as_interrupted
-
         with terminated_as_interrupted():  # Its private copies of logs hold secrets.
             return _run(name, command)
 
@@ -227,7 +227,6 @@ def client_security(options: argparse.Namespace) -> ClientSecurity | None:
     """Return the security settings of --command-config; None for PLAINTEXT. Raises PykraftError."""
     if options.command_config is None:
         return None
-    from pykraft.config.kafka_config import KafkaConfig
     from pykraft.security.client import ClientSecurity
 
     return ClientSecurity.of_client(KafkaConfig.read(options.command_config))

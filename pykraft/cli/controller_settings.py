@@ -6,7 +6,7 @@ import argparse
 import logging
 from collections.abc import Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -17,6 +17,9 @@ from pykraft.config.properties import Properties
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.controller.known_keys import check_keys
 from pykraft.log.meta_properties import read_meta_properties
+from pykraft.server.container.environment import container_root, read_environment, warn_of_unread
+from pykraft.server.container.variables import ImageSettings
+from pykraft.server.container.volumes import data_directory
 from pykraft.server.settings import (
     DEFAULT_LISTEN,
     Formation,
@@ -26,9 +29,6 @@ from pykraft.server.settings import (
     parse_initial_controllers,
     settings_from_config,
 )
-
-if TYPE_CHECKING:
-    from pykraft.server.container.variables import ImageSettings
 
 log = logging.getLogger(__name__)
 
@@ -70,8 +70,6 @@ def configure(options: argparse.Namespace, environment: Mapping[str, str]) -> tu
     config = ControllerConfig.from_properties(properties, options.release, strict=True)
     settings = settings_from_config(config, options.data, options.listen or _default_listen(config, formation, root))
     if options.data is None and root is not None:
-        from pykraft.server.container.volumes import data_directory
-
         settings = replace(settings, data_directory=data_directory(root, config.properties.metadata_log_directory))
     elif options.data is None and image is None:
         check_earlier_directory({**(file.as_kafka_reads() if file else {}), **overrides}, settings.data_directory)
@@ -112,8 +110,6 @@ def _read_variables(
     """Return the settings from the variables with --env, and the root directory inside the container image."""
     if not options.env and not any(name.startswith(("KAFKA_", "CLUSTER_ID")) for name in environment):
         return None, None
-    from pykraft.server.container.environment import container_root, read_environment, warn_of_unread
-
     if options.env:
         return read_environment(environment, file), container_root(environment)
     warn_of_unread(environment, {**(file or {}), **dict(options.override)}, options.cluster_id)

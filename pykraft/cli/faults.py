@@ -10,6 +10,8 @@ from types import MappingProxyType
 from typing import Any, Final, NamedTuple
 from urllib.parse import urlencode
 
+from pykraft.chaos.faults import FAULTS, TEXT_OPTIONS, fault_named, option_meanings, summary
+from pykraft.chaos.faults import kind_named as fault_kind_named
 from pykraft.cli.common import DONE, UsageError, add_commands, host_port, json_option
 from pykraft.cli.controller import read_token
 from pykraft.client.control import send
@@ -118,8 +120,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def describe_faults(parser: argparse.ArgumentParser) -> None:
     """Add the faults by name to the help of `faults inject`."""
-    from pykraft.chaos.faults import FAULTS, option_meanings, summary
-
     meanings: dict[tuple[str, str], list[str]] = {}
     lines = [parser.epilog or "", "", "Faults:"]
     for name, kind in FAULTS.items():
@@ -134,9 +134,7 @@ def describe_faults(parser: argparse.ArgumentParser) -> None:
 
 def _fault_options(name: str, words: list[str]) -> dict[str, object]:
     """Return the checked options of a fault. Raises FaultError, UsageError."""
-    from pykraft.chaos.faults import TEXT_OPTIONS, fault_named, kind_named
-
-    kind_named(name)
+    fault_kind_named(name)
     texts = dict.fromkeys(TEXT_OPTIONS, RuleOption(Form.TEXT, ""))
     return fault_named(name, options_from_text(texts, _words(words))).options
 

@@ -25,6 +25,7 @@ from pykraft.cli.common import (
     say,
     table,
 )  # fmt: skip
+from pykraft.faults.plan import check_plan
 from pykraft.lab import jars, releases, state, up
 from pykraft.lab.cluster import Lab
 from pykraft.lab.errors import LabError
@@ -221,8 +222,6 @@ def run_up(options: argparse.Namespace) -> int:
     if arguments and (has_zookeeper or controllers != (PYKRAFT,)):
         raise UsageError("--faults and --control need a single pykraft controller: remove --controllers and --mode")
     if options.faults is not None:
-        from pykraft.faults.plan import check_plan  # imports the controller
-
         check_plan(options.faults)
     if has_zookeeper and jars.has_no_zookeeper(options.release):
         raise UsageError(f"Kafka {options.release} has no ZooKeeper mode: use --release 3.9 or earlier")

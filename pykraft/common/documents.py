@@ -7,6 +7,7 @@ document within the limits can be parsed, compared and printed without any of th
 from __future__ import annotations
 
 import re
+import tomllib
 from array import array
 from collections.abc import Callable
 from itertools import accumulate
@@ -100,8 +101,6 @@ def _check_json(data: bytes) -> None:
 
 def decode_toml(text: str) -> dict[str, Any]:
     """Parse TOML within the limits. Raises DocumentError."""
-    import tomllib  # A controller without a fault plan never needs it.
-
     if re.search(_TOML_DEEP_KEY, re.sub(_TOML_STRING_OR_COMMENT, "x", text)):
         raise DocumentLimitError(_TOO_DEEP)
     try:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from difflib import get_close_matches
 
 
 def nearest(word: str, known: Iterable[str], *, similarity_min: float = 0.6) -> str | None:
@@ -10,8 +11,6 @@ def nearest(word: str, known: Iterable[str], *, similarity_min: float = 0.6) -> 
 
     `similarity_min` ranges from 0, which accepts any known word, to 1, which accepts only an equal word.
     """
-    from difflib import get_close_matches  # Every command imports this module, and only a wrong word needs difflib.
-
     names = {name.lstrip("-").lower(): name for name in known}
     found = get_close_matches(word.lstrip("-").lower(), names, n=1, cutoff=similarity_min)
     return names[found[0]] if found else None

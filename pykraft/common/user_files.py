@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import codecs
+import gzip
 import io
+import zlib
 from collections.abc import Callable, Iterator
 from itertools import chain
 from pathlib import Path
@@ -82,9 +84,6 @@ def _limited(file: io.BufferedIOBase, bytes_max: int, can_seek: bool) -> bytes |
 
 
 def _gunzipped(file: io.BufferedIOBase, bytes_max: int) -> bytes | None:
-    import gzip  # Most commands never need these two.
-    import zlib
-
     # A pipe cannot be read twice, so its compressed bytes are kept.
     if not file.seekable():
         compressed = _limited(file, bytes_max, can_seek=False)

@@ -4,14 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from pykraft.controller.errors import ApiError
 from pykraft.faults.errors import unknown
+from pykraft.migration import events
+from pykraft.migration.events import Event, HeldBefore
 from pykraft.migration.states import MigrationDriverState
-
-if TYPE_CHECKING:
-    from pykraft.migration.events import Event
 
 STATES: Final = {state.name: state for state in MigrationDriverState}
 
@@ -35,8 +34,6 @@ class MigrationHold:
         self._deliver: Callable[[Event], Awaitable[None]] | None = None
 
     async def __call__(self, message: Any, /, deliver: Callable[[Any], Awaitable[Any]]) -> Any:
-        from pykraft.migration import events  # Only a node that migrates has this interceptor.
-
         if isinstance(message, events.Event):
             if self.before and self._deliver is None:
                 await self._inform(deliver)
@@ -55,8 +52,6 @@ class MigrationHold:
 
     async def _inform(self, deliver: Callable[[Event], Awaitable[None]]) -> None:
         """A delivery may wait for the writer, and `before` change meanwhile: the last one must be the newest."""
-        from pykraft.migration.events import HeldBefore
-
         sent = None
         while sent != self.before:
             sent = self.before

@@ -45,9 +45,9 @@ class Request(msgspec.Struct, Generic[RequestT, ResponseT], eq=False, dict=True)
     at_standby: bool = False
 
     def __repr__(self) -> str:
-        from pykraft.journal.text import one_line
-
-        return f"<{one_line(self)}>"
+        if not self.is_readable:
+            return f"<{self.summary} from {self.sent.peer}>"
+        return f"<{self.summary}, v{self.version}: {', '.join([outcome(self), *self.faults])}>"
 
     @property
     def faults(self) -> list[str]:
@@ -136,6 +136,16 @@ _NAMES_ITS_BROKER = frozenset({
 def is_at_broker(request: Request) -> bool:
     """Return whether a broker of `pykraft cluster` has received the request, and not a controller."""
     return request.sent.is_incoming and request.node_id is not None and request.sent.broker_id == request.node_id
+
+
+def outcome(request: Request) -> str:
+    """`ok`, the errors in the response, or why there is none."""
+    if request.answer is None:
+        return f"no response: {request.unanswered}" if request.unanswered else "no response yet"
+    try:
+        return ", ".join(request.errors) or "ok"
+    except ProtocolError as error:
+        return f"a response that cannot be decoded: {error}"
 
 
 def _named_broker(message: Any) -> int | None:

@@ -6,7 +6,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 from pykraft.journal.parties import Parties
-from pykraft.journal.request import Request, is_at_broker
+from pykraft.journal.request import Request, is_at_broker, outcome
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.jsonconv import to_json
@@ -21,16 +21,6 @@ def utc(time_ms: int) -> str:
 def sender(request: Request) -> str:
     """The broker of a request, else the address of the other side."""
     return request.sent.peer if request.broker is None else f"broker {request.broker}"
-
-
-def outcome(request: Request) -> str:
-    """`ok`, the errors in the response, or why there is none."""
-    if request.answer is None:
-        return f"no response: {request.unanswered}" if request.unanswered else "no response yet"
-    try:
-        return ", ".join(request.errors) or "ok"
-    except ProtocolError as error:
-        return f"a response that cannot be decoded: {error}"
 
 
 def record_offsets(request: Request) -> str:

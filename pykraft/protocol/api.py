@@ -15,6 +15,8 @@ from pykraft.protocol.api_tables import APIS, MODULES, RECORDS, ApiKey
 from pykraft.protocol.codec.cache import Decoder, Encoder
 from pykraft.protocol.errors import UnsupportedVersionError
 from pykraft.protocol.message import Message
+from pykraft.protocol.release_tables import APIS as RELEASE_APIS
+from pykraft.protocol.release_tables import RECORDS as RELEASE_RECORDS
 
 __all__ = [
     "BASE_RELEASE",
@@ -57,16 +59,12 @@ class ApiSpec(NamedTuple):
 
 def releases() -> tuple[str, ...]:
     """The releases whose APIs are known, oldest first."""
-    from pykraft.protocol.release_tables import APIS as RELEASE_APIS  # only a server or a report asks
-
     return tuple(RELEASE_APIS)
 
 
 @functools.cache
 def release_apis(release: str) -> Mapping[ApiKey, ApiSpec]:
     """Every API of a release, by key; UnsupportedVersionError for a release that is not known."""
-    from pykraft.protocol.release_tables import APIS as RELEASE_APIS  # only a server or a report asks
-
     found = {}
     for key, (lowest, highest, listeners, unstable) in _as_of(release, RELEASE_APIS):
         name, flexible = APIS[key]
@@ -80,8 +78,6 @@ def release_apis(release: str) -> Mapping[ApiKey, ApiSpec]:
 def record_versions(release: str) -> Mapping[str, tuple[int, int]]:
     """The lowest and highest version of each metadata record of a release, by class name; UnsupportedVersionError for
     a release that is not known."""
-    from pykraft.protocol.release_tables import RECORDS as RELEASE_RECORDS  # only a server or a report asks
-
     return MappingProxyType(dict(_as_of(release, RELEASE_RECORDS)))
 
 

@@ -13,9 +13,11 @@ import trio
 
 from pykraft.controller.activation import no_op_record
 from pykraft.controller.configs.controller_config import ControllerConfig
+from pykraft.controller.election import balance_partition_leaders, elect_unclean_leaders
 from pykraft.controller.errors import ApiError
 from pykraft.controller.fencing import fence_stale_broker, replace_silent_leaders
 from pykraft.controller.result import ControllerResult, OperationContext
+from pykraft.controller.tokens import sweep_expired_tokens
 from pykraft.server.clock import monotonic_ms
 from pykraft.server.writer import Writer
 
@@ -102,18 +104,12 @@ async def _write(
 
 
 def _balance(ctx: OperationContext) -> ControllerResult[bool]:
-    from pykraft.controller.election import balance_partition_leaders
-
     return balance_partition_leaders(ctx)
 
 
 def _elect_unclean(ctx: OperationContext) -> ControllerResult[bool]:
-    from pykraft.controller.election import elect_unclean_leaders
-
     return elect_unclean_leaders(ctx)
 
 
 def _sweep_tokens(ctx: OperationContext) -> ControllerResult[None]:
-    from pykraft.controller.tokens import sweep_expired_tokens
-
     return sweep_expired_tokens(ctx)

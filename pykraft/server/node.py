@@ -31,6 +31,7 @@ from pykraft.raft.config import QuorumConfig
 from pykraft.raft.events import LeaderChanged
 from pykraft.raft.node import RaftNode
 from pykraft.raft.voter_set import ReplicaKey, VoterNode
+from pykraft.security.client import ClientSecurity
 from pykraft.security.settings import SecurityError, SecurityProtocol
 from pykraft.security.support import check_listener
 from pykraft.server.announcer import Announcer
@@ -41,10 +42,14 @@ from pykraft.server.gated_disk import gated_disk
 from pykraft.server.maintenance import run_maintenance
 from pykraft.server.network.connection_limits import ConnectionLimits, ListenError
 from pykraft.server.network.listener import BoundListener, bind
+from pykraft.server.network.listener_security import ListenerSecurity
 from pykraft.server.quorum.driver import QuorumDriver
 from pykraft.server.quorum.formation import Membership, Origin, open_membership
+from pykraft.server.quorum.leader_watch import watch_leader
 from pykraft.server.quorum.leadership import FollowsImage, LeadershipTask
+from pykraft.server.quorum.standby import Standby
 from pykraft.server.quorum.statistics import QuorumStatistics
+from pykraft.server.quorum.voter_connections import VoterConnections
 from pykraft.server.refusals import Refusals
 from pykraft.server.registry import handler
 from pykraft.server.responder import controller_listener
@@ -56,11 +61,8 @@ from pykraft.server.unsent import UnsentResponses
 from pykraft.server.writer import Writer
 
 if TYPE_CHECKING:
-    from pykraft.security.client import ClientSecurity
     from pykraft.server.metrics import Metrics
     from pykraft.server.migration.session import Migration, ZooKeeperClient, ZooKeeperSession
-    from pykraft.server.network.listener_security import ListenerSecurity
-    from pykraft.server.quorum.voter_connections import VoterConnections
 
 log = logging.getLogger(__name__)
 
@@ -208,8 +210,6 @@ class Node:
     async def _run_standby(self) -> None:
         if not self._quorum.has_others:
             await self._quorum.has_grown.wait()
-        from pykraft.server.quorum.standby import Standby  # The only voter needs none.
-
         await Standby(
             opened=self.log,
             quorum=self._quorum,
@@ -350,8 +350,6 @@ async def _serve(
 async def _watch_leader(quorum: QuorumDriver, raft: QuorumConfig, emit: Emit) -> None:
     if quorum.is_voter and not quorum.has_others:
         await quorum.has_grown.wait()
-    from pykraft.server.quorum.leader_watch import watch_leader  # The only voter needs none.
-
     await watch_leader(quorum, raft, emit)
 
 
@@ -360,8 +358,6 @@ def _security(config: ControllerConfig, listener: str) -> ListenerSecurity | Non
     check_listener(config.properties, listener)
     if config.protocol_of(listener) is SecurityProtocol.PLAINTEXT:
         return None
-    from pykraft.server.network.listener_security import ListenerSecurity  # most controllers of tests need none
-
     return ListenerSecurity(config, listener)
 
 
@@ -390,8 +386,6 @@ def _metrics(node: Node, quorum: QuorumDriver) -> Metrics:
 
 def _own_security(config: ControllerConfig, listener: str) -> ClientSecurity | None:
     """Return the TLS and SASL for connections to the other controllers. Raises SecurityError."""
-    from pykraft.security.client import ClientSecurity  # only where there are several
-
     mechanism_key = "sasl.mechanism.controller.protocol"
     security = ClientSecurity.of_node(config.properties, listener, config.controller_protocol, mechanism_key)
     if security is not None and security.mechanism.startswith("SCRAM"):
@@ -493,8 +487,6 @@ def _quorum(
     statistics = QuorumStatistics()
 
     def connect() -> VoterConnections:
-        from pykraft.server.quorum.voter_connections import VoterConnections  # only where there are several
-
         own = _own_security(config, config.controller_listener_names[0])
         return VoterConnections(
             config.node_id, config.controller_quorum_request_timeout_ms, gate, own, statistics.traffic

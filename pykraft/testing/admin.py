@@ -5,19 +5,51 @@ Each function imports its messages itself, because most tests need none of them.
 
 from __future__ import annotations
 
+import hashlib
+import os
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final
 
 from msgspec.structs import asdict
 
 from pykraft.controller.authorizer import AclOperation, AclResourceType
+from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS, REPLICATION_QUOTAS
 from pykraft.controller.errors import DEFAULT_MESSAGES, ApiError
 from pykraft.controller.result import Requester
+from pykraft.controller.scram import ITERATIONS_MIN, ScramMechanism
 from pykraft.faults.errors import FaultError, check_broker_id, unknown
 from pykraft.image.model import ResourceType
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode, ProtocolError
 from pykraft.protocol.message import Message, Struct
+from pykraft.protocol.messages.alter_partition_reassignments_request import (
+    AlterPartitionReassignmentsRequestData,
+    ReassignablePartition,
+    ReassignableTopic,
+)
+from pykraft.protocol.messages.alter_user_scram_credentials_request import (
+    AlterUserScramCredentialsRequestData,
+    ScramCredentialUpsertion,
+)
+from pykraft.protocol.messages.create_partitions_request import (
+    CreatePartitionsAssignment,
+    CreatePartitionsRequestData,
+    CreatePartitionsTopic,
+)
+from pykraft.protocol.messages.create_topics_request import (
+    CreatableReplicaAssignment,
+    CreatableTopic,
+    CreatableTopicConfig,
+    CreateTopicsRequestData,
+)
+from pykraft.protocol.messages.delete_topics_request import DeleteTopicsRequestData, DeleteTopicState
+from pykraft.protocol.messages.elect_leaders_request import ElectLeadersRequestData, TopicPartitions
+from pykraft.protocol.messages.incremental_alter_configs_request import (
+    AlterableConfig,
+    AlterConfigsResource,
+    IncrementalAlterConfigsRequestData,
+)
+from pykraft.security.scram import SALT_BYTES
 from pykraft.server.node import Node
 from pykraft.server.services import RequestContext
 
@@ -34,89 +66,69 @@ def create_topic(
     assignments: Sequence[Sequence[int]] | None,
 ) -> Message:
     """Build a CreateTopics request. Raises FaultError."""
-    from pykraft.protocol.messages import create_topics_request as api
-
     if assignments is not None and (partitions, replication_factor) != (None, None):
         raise FaultError("assignments decide the partitions and the replication factor: give only one or the other")
-    topic = api.CreatableTopic(
+    topic = CreatableTopic(
         name,
         -1 if partitions is None else partitions,
         -1 if replication_factor is None else replication_factor,
-        [api.CreatableReplicaAssignment(*each) for each in enumerate(_assignments(assignments) or ())],
-        [api.CreatableTopicConfig(*each) for each in _texts({} if configs is None else configs).items()],
+        [CreatableReplicaAssignment(*each) for each in enumerate(_assignments(assignments) or ())],
+        [CreatableTopicConfig(*each) for each in _texts({} if configs is None else configs).items()],
     )
-    return api.CreateTopicsRequestData([topic], TIMEOUT_MS)
+    return CreateTopicsRequestData([topic], TIMEOUT_MS)
 
 
 def delete_topic(name: str) -> Message:
     """Build a DeleteTopics request."""
-    from pykraft.protocol.messages import delete_topics_request as api
-
-    return api.DeleteTopicsRequestData([api.DeleteTopicState(name)], timeout_ms=TIMEOUT_MS)
+    return DeleteTopicsRequestData([DeleteTopicState(name)], timeout_ms=TIMEOUT_MS)
 
 
 def create_partitions(topic: str, count: int, assignments: Sequence[Sequence[int]] | None) -> Message:
     """Build a CreatePartitions request. Raises FaultError."""
-    from pykraft.protocol.messages import create_partitions_request as api
-
     checked = _assignments(assignments)
-    placed = None if checked is None else [api.CreatePartitionsAssignment(each) for each in checked]
-    return api.CreatePartitionsRequestData([api.CreatePartitionsTopic(topic, count, placed)], TIMEOUT_MS)
+    placed = None if checked is None else [CreatePartitionsAssignment(each) for each in checked]
+    return CreatePartitionsRequestData([CreatePartitionsTopic(topic, count, placed)], TIMEOUT_MS)
 
 
 def alter_configs(configs: Mapping[str, object], topic: str | None, broker: int | str | None) -> Message:
     """Build an IncrementalAlterConfigs request. Raises FaultError."""
-    from pykraft.protocol.messages import incremental_alter_configs_request as api
-
     texts = _texts(configs)
     if (topic is None) == (broker is None):
         raise FaultError("give either topic=NAME, broker=ID or broker='default'")
     if not texts:
         raise FaultError("configs is empty: give at least one key")
     if topic is not None:
-        resource = api.AlterConfigsResource(ResourceType.TOPIC, topic)
+        resource = AlterConfigsResource(ResourceType.TOPIC, topic)
     else:
         if broker != "default":
             check_broker_id(broker)
         _check_broker_keys(key for key, value in texts.items() if value is not None)
-        resource = api.AlterConfigsResource(ResourceType.BROKER, "" if broker == "default" else str(broker))
-    resource.configs = [
-        api.AlterableConfig(key, _DELETE if text is None else _SET, text) for key, text in texts.items()
-    ]
-    return api.IncrementalAlterConfigsRequestData([resource])
+        resource = AlterConfigsResource(ResourceType.BROKER, "" if broker == "default" else str(broker))
+    resource.configs = [AlterableConfig(key, _DELETE if text is None else _SET, text) for key, text in texts.items()]
+    return IncrementalAlterConfigsRequestData([resource])
 
 
 def reassign(topic: str, partition: int, replicas: Sequence[int] | None) -> Message:
     """Build an AlterPartitionReassignments request. Raises FaultError."""
-    from pykraft.protocol.messages import alter_partition_reassignments_request as api
-
-    moved = api.ReassignablePartition(partition, None if replicas is None else _broker_ids(replicas))
-    return api.AlterPartitionReassignmentsRequestData(TIMEOUT_MS, topics=[api.ReassignableTopic(topic, [moved])])
+    moved = ReassignablePartition(partition, None if replicas is None else _broker_ids(replicas))
+    return AlterPartitionReassignmentsRequestData(TIMEOUT_MS, topics=[ReassignableTopic(topic, [moved])])
 
 
 def elect_leader(topic: str, partition: int, *, unclean: bool) -> Message:
     """Build an ElectLeaders request."""
-    from pykraft.protocol.messages import elect_leaders_request as api
-
-    return api.ElectLeadersRequestData(int(unclean), [api.TopicPartitions(topic, [partition])], TIMEOUT_MS)
+    return ElectLeadersRequestData(int(unclean), [TopicPartitions(topic, [partition])], TIMEOUT_MS)
 
 
 def set_scram_passwords(passwords: Mapping[str, str]) -> list[Message]:
     """Return the requests that give users their passwords, one for each SCRAM mechanism."""
-    import hashlib
-    import os
 
-    from pykraft.controller.scram import ITERATIONS_MIN, ScramMechanism
-    from pykraft.protocol.messages import alter_user_scram_credentials_request as api
-    from pykraft.security.scram import SALT_BYTES
-
-    def upsertion(mechanism: ScramMechanism, user: str) -> api.ScramCredentialUpsertion:
+    def upsertion(mechanism: ScramMechanism, user: str) -> ScramCredentialUpsertion:
         salt = os.urandom(SALT_BYTES)
         salted = hashlib.pbkdf2_hmac(mechanism.digest, passwords[user].encode(errors="replace"), salt, ITERATIONS_MIN)
-        return api.ScramCredentialUpsertion(user, mechanism, ITERATIONS_MIN, salt, salted)
+        return ScramCredentialUpsertion(user, mechanism, ITERATIONS_MIN, salt, salted)
 
     return [
-        api.AlterUserScramCredentialsRequestData(upsertions=[upsertion(mechanism, user) for user in passwords])
+        AlterUserScramCredentialsRequestData(upsertions=[upsertion(mechanism, user) for user in passwords])
         for mechanism in ScramMechanism
     ]
 
@@ -166,8 +178,6 @@ def _texts(configs: Mapping[str, object]) -> dict[str, str | None]:
 
 def _check_broker_keys(keys: Iterable[str]) -> None:
     """Raise FaultError for a key that no broker has: Kafka would store it, without any effect."""
-    from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS, REPLICATION_QUOTAS
-
     known = [*BROKER_CONFIGS, *REPLICATION_QUOTAS]
     for key in keys:
         if key not in known and not str(key).startswith("listener.name."):

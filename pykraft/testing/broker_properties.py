@@ -4,14 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from pykraft.broker.mode import BrokerMode, is_zookeeper_mode
 from pykraft.common.address import HostPort
+from pykraft.config.errors import ConfigError
+from pykraft.config.kafka_config import KafkaConfig
+from pykraft.config.listeners import SecurityProtocol
 from pykraft.config.properties import properties_text
-
-if TYPE_CHECKING:
-    from pykraft.server.services import Services
+from pykraft.controller.known_keys import check_keys
+from pykraft.lab.cluster import free_port
+from pykraft.log.meta_properties import MetaProperties, write_meta_properties
+from pykraft.server.services import Services
 
 HOST = "127.0.0.1"
 
@@ -39,13 +42,6 @@ def broker_properties(
     Raises ConfigError for a key that Kafka does not have, and for ZooKeeper mode without a migration; ValueError for
     an unknown mode.
     """
-    from pykraft.config.errors import ConfigError
-    from pykraft.config.kafka_config import KafkaConfig
-    from pykraft.config.listeners import SecurityProtocol
-    from pykraft.controller.known_keys import check_keys
-    from pykraft.lab.cluster import free_port
-    from pykraft.log.meta_properties import MetaProperties, write_meta_properties
-
     is_kraft = not is_zookeeper_mode(mode)
     check_keys(overrides, separator="_")
     config, endpoint = services.config, services.endpoint

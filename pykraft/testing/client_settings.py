@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ssl
 from collections.abc import Callable, Mapping
 from typing import Any, Final, NamedTuple
 
@@ -60,8 +61,6 @@ def _kafka_python(servers: str, given: ClientCredentials) -> dict[str, Any]:
 def _aiokafka(servers: str, given: ClientCredentials) -> dict[str, Any]:
     settings = {key: each for key, each in _kafka_python(servers, given).items() if not key.startswith("ssl_")}
     if given.protocol.has_tls:
-        import ssl
-
         context = settings["ssl_context"] = ssl.create_default_context(cafile=given.ca_file)
         if given.certificate_file:
             context.load_cert_chain(given.certificate_file)

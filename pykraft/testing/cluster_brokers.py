@@ -3,19 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterator, Mapping
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any, TypeVar
 
 from pykraft.broker.broker import SimulatedBroker, join
+from pykraft.broker.groups.coordinator import GroupCoordinator
+from pykraft.broker.groups.shard import AnyGroup
+from pykraft.broker.network.connection import Observer
+from pykraft.broker.network.listener import BrokerListener
+from pykraft.broker.replication.partition import SimulatedPartition
 from pykraft.faults.errors import FaultError
 from pykraft.image.model import TopicPartition
+from pykraft.protocol.messages.offset_commit_value import OffsetCommitValue
 from pykraft.testing.cluster_layout import BrokerPlace
-
-if TYPE_CHECKING:
-    from pykraft.broker.groups.shard import AnyGroup
-    from pykraft.broker.network.connection import Observer
-    from pykraft.broker.network.listener import BrokerListener
-    from pykraft.broker.replication.partition import SimulatedPartition
-    from pykraft.protocol.messages.offset_commit_value import OffsetCommitValue
 
 T = TypeVar("T")
 
@@ -85,8 +84,6 @@ class ClusterBrokers:
 
     def groups(self) -> list[tuple[AnyGroup, Mapping[tuple[str, int], OffsetCommitValue]]]:
         """Return the consumer groups of all running coordinators, each with its committed offsets."""
-        from pykraft.broker.groups.coordinator import GroupCoordinator
-
         parts = (broker.serve_clients().services for broker in self if broker.running)
         coordinators = [each.part(GroupCoordinator) for each in parts if each is not None]
         found = {group.id: (group, each) for each in coordinators for group in each.groups()}

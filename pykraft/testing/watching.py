@@ -11,6 +11,7 @@ from weakref import WeakKeyDictionary, WeakSet
 
 from pykraft.faults.rule import Rule
 from pykraft.journal.text import one_line
+from pykraft.lab.errors import last_lines
 from pykraft.testing.controller_handle import Controller
 from pykraft.testing.handle import Handle
 from pykraft.testing.start import started
@@ -120,8 +121,6 @@ def _event(event: dict[str, object]) -> str:
 
 
 def _of_nodes(labs: Any) -> Iterator[tuple[str, str]]:
-    from pykraft.lab.errors import last_lines
-
     for lab in labs:
         for node in lab.nodes.values():
             yield (

@@ -9,9 +9,9 @@ from contextlib import suppress
 from typing import Final, NamedTuple
 
 from pykraft.journal.parties import Parties
-from pykraft.journal.request import Request, is_at_broker
+from pykraft.journal.request import Request, is_at_broker, outcome
 from pykraft.journal.subjects import Subjects
-from pykraft.journal.text import outcome, record_offsets
+from pykraft.journal.text import record_offsets
 from pykraft.log_tools.formatting import clock
 from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.frame import decode_request_header

@@ -16,6 +16,10 @@ from typing import Any, Final, TypeVar
 
 import msgspec
 import trio
+from kazoo.client import KazooClient
+from kazoo.exceptions import AuthFailedError, KazooException, SessionClosedRequireSaslError
+from kazoo.handlers.threading import SequentialThreadingHandler
+from kazoo.protocol.connection import _CONNECTION_DROP, _SESSION_EXPIRED
 
 from pykraft.security.zookeeper import IN_PLAINTEXT, ZooKeeperKerberos, ZooKeeperLogin, ZooKeeperSecurity
 from pykraft.zookeeper import jute
@@ -31,6 +35,7 @@ from pykraft.zookeeper.errors import (
     ZkCode,
     ZooKeeperError,
 )
+from pykraft.zookeeper.kazoo_kerberos import use_kerberos
 from pykraft.zookeeper.kazoo_requests import ReadBatch, Request, single_read, translated
 from pykraft.zookeeper.ops import ensure_paths
 from pykraft.zookeeper.port import (
@@ -228,8 +233,6 @@ class KazooPort:
 
         Returns when `session` shows it. What is in flight is lost; the port connects again.
         """
-        from kazoo.protocol.connection import _CONNECTION_DROP, _SESSION_EXPIRED  # what kazoo's own tests use
-
         before = await self.session.wait_connected()
         with self._lock:
             client = self._client
@@ -429,9 +432,7 @@ class KazooPort:
 
 
 def _new_client(hosts: str, config: ZooKeeperConfig, on_login_failure: Callable[[str], None]) -> Any:
-    """A kazoo client, not yet started. kazoo is imported here, because the import is slow and often not needed."""
-    from kazoo.client import KazooClient
-
+    """A kazoo client, not yet started."""
     # kazoo waits the session timeout divided by the number of hosts for the answer to a connection attempt.
     # A ZooKeeper 3.8 that is just starting may accept one and never answer it (a null pointer in its removeCnxn).
     # So the hosts are repeated: with a single host there would be no second attempt in time.
@@ -449,8 +450,6 @@ def _new_client(hosts: str, config: ZooKeeperConfig, on_login_failure: Callable[
         logger=log.getChild("kazoo"),
     )
     if isinstance(login, ZooKeeperKerberos):
-        from pykraft.zookeeper.kazoo_kerberos import use_kerberos
-
         use_kerberos(client._connection, login, on_login_failure)
     elif login is not None:
         _report_refused_logins(client._connection)
@@ -459,8 +458,6 @@ def _new_client(hosts: str, config: ZooKeeperConfig, on_login_failure: Callable[
 
 def _report_refused_logins(connection: Any) -> None:
     """A server that insists on logins refuses a wrong one with a code that kazoo takes for a bug of its own."""
-    from kazoo.exceptions import AuthFailedError, SessionClosedRequireSaslError
-
     log_in = connection._authenticate_with_sasl
 
     def authenticate(host: str, timeout_s: float) -> None:
@@ -474,7 +471,6 @@ def _report_refused_logins(connection: Any) -> None:
 
 def _handler_with_tls(context: ssl.SSLContext) -> Any:
     """kazoo's handler, with connections inside of TLS: kazoo's own TLS takes its keys from PEM files only."""
-    from kazoo.handlers.threading import SequentialThreadingHandler
 
     class Handler(SequentialThreadingHandler):  # type: ignore[misc]  # kazoo has no types
         def create_connection(self, *args: Any, **kwargs: Any) -> ssl.SSLSocket:
@@ -486,9 +482,6 @@ def _handler_with_tls(context: ssl.SSLContext) -> Any:
 
 def _stop(client: Any, abandons_session: bool = False) -> None:
     """End a kazoo client's session, unless it is abandoned, and its threads; blocks until it is done."""
-    from kazoo.exceptions import KazooException
-    from kazoo.protocol.connection import _CONNECTION_DROP
-
     try:
         if abandons_session:
             client._stopped.set()

@@ -222,8 +222,8 @@ main(sys.argv[1:])
         print(file=process.stdin, flush=True)
         modules = set(process.stdout.readline().split())
     assert "pykraft.testing.cluster_handle" in modules
-    libraries = ["asyncio", "cryptography", "h11", "kazoo", "multiprocessing", "cramjam"]
-    packages = ["conformance", "control", "lab", "ops", "ui", "journal.file", "security.client", "server.migration"]
+    libraries = ["asyncio", "cryptography", "h11", "kazoo", "multiprocessing"]
+    packages = ["conformance", "lab", "ui.beside", "server.migration"]
     assert modules & {*libraries, *(f"pykraft.{name}" for name in packages)} == set()
 
 

@@ -13,14 +13,9 @@ from pykraft.transport import BlockingConnection
 
 LIBRARIES = "asyncio cryptography h11 http jwt kazoo multiprocessing prometheus_client"
 PACKAGES = """
-broker client conformance faults lab log_tools migration migration_tools scenarios simulator testing ui zookeeper
+broker conformance faults lab log_tools migration migration_tools scenarios simulator testing ui zookeeper
 """
-MODULES = """
-controller.configs.client_metrics controller.configs.group_definitions
-controller.election controller.topics journal.file journal.journal security.client security.tls server.gated_node
-server.http server.metrics server.migration server.network.listener_security server.quorum.standby
-server.quorum.voter_connections
-"""
+MODULES = "server.gated_node server.http server.metrics server.migration"
 NOT_IMPORTED = {*LIBRARIES.split(), *(f"pykraft.{name}" for name in f"{PACKAGES} {MODULES}".split())}
 CODE = """
 import sys, threading

@@ -71,4 +71,4 @@ def test_a_failure_has_the_report_of_the_cluster_that_the_test_used(printed):
 
 def test_a_request_prints_as_its_line_in_the_journal(kraft_controller, simulated_brokers):
     simulated_brokers(1)
-    assert re.search(r"broker 2 +→ BrokerRegistration v\d: ok", repr(kraft_controller.requests("BrokerRegistration")))
+    assert re.search(r"BrokerRegistration of broker 2, v\d: ok", repr(kraft_controller.requests("BrokerRegistration")))

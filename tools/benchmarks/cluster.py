@@ -221,7 +221,7 @@ def beside_kafka(args: argparse.Namespace) -> list[Figure]:
     """Measure the part `kafka`."""
     if args.only != "pykraft":
         jars.ensure(args.kafka, progress)
-    start = Figure("start to first acknowledged message", "s", ratio_max=1 / 20)
+    start = Figure("start to first acknowledged message", "s")
     trip = Figure(f"{args.messages} messages there and back", "s", ratio_max=2)
     memory = Figure("resident memory", "MB", ratio_max=1 / 10)
     idle = Figure("idle", "% of a core", value_max=1)

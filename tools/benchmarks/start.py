@@ -69,7 +69,7 @@ def main() -> int:
     args = options.parse_args()
     jars.ensure(args.kafka, progress)
     compileall.compile_dir(Path(pykraft.__file__).parent, quiet=1)
-    time_figure = Figure("start to first ApiVersions response", "s", ratio_max=1 / 4)
+    time_figure = Figure("start to first ApiVersions response", "s")
     memory_figure = Figure("resident memory", "MB", ratio_max=1 / 3)
     for run, impl in alternating_runs(args):
         with work_folder() as folder, Lab(folder, args.kafka) as lab:

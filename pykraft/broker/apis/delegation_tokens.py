@@ -10,10 +10,16 @@ from pykraft.broker.metadata_barrier import MetadataBarrier
 from pykraft.broker.registry import handles
 from pykraft.controller.authorizer import AclOperation, AclResourceType
 from pykraft.controller.errors import ApiError
+from pykraft.controller.tokens import token_hmac
 from pykraft.image.model import DelegationToken
 from pykraft.protocol.api import ApiKey, response_class
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.message import Message
+from pykraft.protocol.messages.describe_delegation_token_response import (
+    DescribedDelegationToken,
+    DescribedDelegationTokenRenewer,
+    DescribeDelegationTokenResponseData,
+)
 from pykraft.security.settings import ANONYMOUS
 from pykraft.server.services import RequestError
 
@@ -60,24 +66,21 @@ async def handle_change(context: ClientContext, request: Message) -> Any:
 
 @handles(ApiKey.DESCRIBE_DELEGATION_TOKEN, place_error=_place_error)
 async def handle_describe(context: ClientContext, request: Any) -> Message:
-    from pykraft.controller.tokens import token_hmac  # Few clusters have tokens.
-    from pykraft.protocol.messages import describe_delegation_token_response as m
-
     _check_authenticated(context)
     if not (secret_key := context.services.config.delegation_token_secret_key):
         raise ApiError(ErrorCode.DELEGATION_TOKEN_AUTH_DISABLED, "Set delegation.token.secret.key.")
     owners = None if request.owners is None else {f"{e.principal_type}:{e.principal_name}" for e in request.owners}
     tokens = [
-        m.DescribedDelegationToken(
+        DescribedDelegationToken(
             *_parts(each.owner), *(_parts(each.requester) if context.api_version >= _REQUESTER_SINCE else ("", "")),
             each.issue_timestamp_ms, each.expiration_timestamp_ms, each.max_timestamp_ms, each.token_id,
             token_hmac(secret_key, each.token_id),
-            [m.DescribedDelegationTokenRenewer(*_parts(renewer)) for renewer in each.renewers],
+            [DescribedDelegationTokenRenewer(*_parts(renewer)) for renewer in each.renewers],
         )
         for each in context.image.delegation_tokens.values()
         if _is_described(context, each, owners)
     ]  # fmt: skip
-    return m.DescribeDelegationTokenResponseData(tokens=tokens)
+    return DescribeDelegationTokenResponseData(tokens=tokens)
 
 
 def _is_described(context: ClientContext, token: DelegationToken, owners: set[str] | None) -> bool:

@@ -19,6 +19,7 @@ from pykraft.broker.replication.partition import SimulatedPartition
 from pykraft.broker.replication.replica_manager import AFTER_APPEND, wait_for_commits
 from pykraft.broker.storage.log_validator import InvalidRecordsError, is_transactional, only_batch
 from pykraft.broker.transactions.coordinator import authorize_transactional_id
+from pykraft.broker.transactions.verifier import Verifier
 from pykraft.controller.authorizer import AclOperation
 from pykraft.controller.errors import ApiError, default_error
 from pykraft.controller.topic_names import INTERNAL_TOPICS
@@ -142,8 +143,6 @@ def _check(context: ClientContext, topic: str, topic_id: Uuid, entries: list[Par
 
 async def _verify(context: ClientContext, transactional_id: str, topics: Iterable[list[_Checked]]) -> None:
     """Replace each transactional batch that must not be appended with its error. Raises ApiError."""
-    from pykraft.broker.transactions.verifier import Verifier  # Most clusters see no transaction.
-
     places, sequences, producers = {}, {}, set()
     for entries in topics:
         for position, (topic, index, batch, _) in enumerate(entries):

@@ -7,13 +7,15 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, TypeAlias, cast
+from typing import Any, Final, TypeAlias, cast
 
 import trio
 
 from pykraft.broker.context import BrokerServices
 from pykraft.broker.coordinator.records import KeyAndValue
 from pykraft.broker.coordinator.state_partition import StatePartition
+from pykraft.broker.groups.consumer.group import ConsumerGroup
+from pykraft.broker.groups.consumer_environment import BrokerEnvironment
 from pykraft.broker.groups.group import Group, Respond, Store
 from pykraft.broker.groups.offset_manager import OffsetManager
 from pykraft.broker.groups.offsets_topic import (
@@ -32,9 +34,6 @@ from pykraft.log.batch import read_header
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.group_metadata_key import GroupMetadataKey
 from pykraft.protocol.messages.group_metadata_value import GroupMetadataValue
-
-if TYPE_CHECKING:
-    from pykraft.broker.groups.consumer.group import ConsumerGroup
 
 AnyGroup: TypeAlias = "Group | ConsumerGroup"
 
@@ -87,8 +86,6 @@ class Shard:
                 self._groups[group_id] = classic = Group.load(group_id, self._settings, value, trio.current_time())
                 self._carry_out(classic)
         if records := [(key, data) for key, data in of_consumer_groups.items() if data is not None]:
-            from pykraft.broker.groups.consumer_environment import BrokerEnvironment
-
             for group in services.part(BrokerEnvironment).load(records, trio.current_time()):
                 self._groups[group.id] = group
                 self._set_timer(group, group.deadline_s)

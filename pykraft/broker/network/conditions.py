@@ -10,12 +10,15 @@ from typing import Any, Final
 
 import trio
 
+from pykraft.broker.coordinator.records import partition_for
+from pykraft.broker.groups.offsets_topic import OFFSETS_TOPIC
 from pykraft.broker.state import BrokerState
 from pykraft.broker.wakeup import Wakeup
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode, ProtocolError
 from pykraft.protocol.frame import decode_request_header
 from pykraft.protocol.message import Message
+from pykraft.protocol.messages.metadata_response import MetadataResponseData, MetadataResponseTopic
 
 _FOLLOWER: Final = re.compile(r"broker-([0-9]{1,10})-(?:fetcher-[0-9]+|txn-[a-z-]+)")
 _WHILE_LOADING: Final = {
@@ -96,9 +99,6 @@ class ListenerFaults:
         """Return the error for a request about a group whose partition this broker leads and still loads."""
         if not self.current.loading or key not in _WHILE_LOADING:
             return ErrorCode.NONE
-        from pykraft.broker.coordinator.records import partition_for
-        from pykraft.broker.groups.offsets_topic import OFFSETS_TOPIC  # Only with groups.
-
         topic = self._broker.metadata_log.image.topics_by_name.get(OFFSETS_TOPIC)
         named = next(
             filter(None, (getattr(request, each, None) for each in ("groups", "groups_names", "group_ids"))), None
@@ -114,12 +114,10 @@ class ListenerFaults:
         """Return the response of a broker with empty metadata, or None if the request's handler responds."""
         if key is not ApiKey.METADATA or not self.current.has_empty_metadata:
             return None
-        from pykraft.protocol.messages import metadata_response as m
-
         topics = [
-            m.MetadataResponseTopic(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, each.name)
+            MetadataResponseTopic(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, each.name)
             if each.name
-            else m.MetadataResponseTopic(ErrorCode.UNKNOWN_TOPIC_ID, "", each.topic_id)
+            else MetadataResponseTopic(ErrorCode.UNKNOWN_TOPIC_ID, "", each.topic_id)
             for each in request.topics or ()
         ]
-        return m.MetadataResponseData(cluster_id=self._broker.cluster_id, topics=topics)
+        return MetadataResponseData(cluster_id=self._broker.cluster_id, topics=topics)

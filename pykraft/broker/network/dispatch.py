@@ -10,6 +10,7 @@ from pykraft.broker import registry
 from pykraft.broker.apis.fetch import Fetches
 from pykraft.broker.client_quotas import ClientQuotas
 from pykraft.broker.context import BrokerServices, ClientContext, InjectedError
+from pykraft.broker.network.connection_quota import ConnectionQuota
 from pykraft.controller.errors import ApiError
 from pykraft.gate import NoResponseError, OneWayRequestError
 from pykraft.protocol.api import ApiKey, ApiSpec, api_name, response_class
@@ -56,8 +57,6 @@ class Dispatcher:
         """Return whether a new connection is within the quota of its address; otherwise after the throttle time."""
         if not self._quotas.is_active:
             return True
-        from pykraft.broker.network.connection_quota import ConnectionQuota
-
         return await self._services.part(ConnectionQuota).admit(connection)
 
     async def respond(

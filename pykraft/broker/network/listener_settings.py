@@ -2,19 +2,16 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from pykraft.broker.endpoints import AdditionalListener, ListenerAddress, ListenerSetup
 from pykraft.broker.state import BrokerState
 from pykraft.config.errors import ConfigError
 from pykraft.config.kafka_config import PROTOCOL_MAP, KafkaConfig, listener_prefix
 from pykraft.config.listeners import SecurityProtocol
 from pykraft.controller.configs.controller_config import ControllerConfig
+from pykraft.security.client import ClientSecurity
 from pykraft.security.settings import SecuritySettings
 from pykraft.security.support import check_listener
-
-if TYPE_CHECKING:
-    from pykraft.server.network.listener_security import ListenerSecurity
+from pykraft.server.network.listener_security import ListenerSecurity
 
 
 def listener_protocols(properties: KafkaConfig) -> dict[str, SecurityProtocol]:
@@ -60,9 +57,6 @@ def set_up_listeners(broker: BrokerState, config: ControllerConfig) -> dict[str,
     secured = [name for name, protocol in protocols.items() if protocol is not SecurityProtocol.PLAINTEXT]
     if not secured:
         return {}
-    from pykraft.security.client import ClientSecurity
-    from pykraft.server.network.listener_security import ListenerSecurity
-
     securities = {each: ListenerSecurity(config, each, is_for_tests=True) for each in secured}
     key = "sasl.mechanism.inter.broker.protocol"
     if protocols[name].has_sasl and properties.get(key) not in securities[name].mechanisms:

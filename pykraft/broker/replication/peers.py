@@ -10,18 +10,19 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 import trio
 
 from pykraft.broker.controller_client.channel import REQUEST_TIMEOUT_S, NoCommonVersionError
+from pykraft.broker.replication.replica_manager import ReplicaManager
 from pykraft.broker.socket_stream import LeanSocketStream
 from pykraft.broker.state import BrokerState
 from pykraft.client.api_versions import NodeApiVersions, request_api_versions
 from pykraft.common.address import HostPort
 from pykraft.protocol.api import ApiKey, api_name, release_apis, response_class
 from pykraft.protocol.message import Message
+from pykraft.security.tls import connect_tls
 from pykraft.transport import Connection, ResponseT, log_in, open_stream
 
 if TYPE_CHECKING:
     import ssl
 
-    from pykraft.broker.replication.replica_manager import ReplicaManager
 
 SESSION_PART_USED: Final = 0.85
 """A broker authenticates again after this part of its SASL session, as Kafka's clients do."""
@@ -130,8 +131,6 @@ async def _with_tls(
     broker: BrokerState, peer_id: int, stream: trio.SocketStream, context: ssl.SSLContext, host: str
 ) -> trio.abc.Stream:
     """The certificate has to name the advertised host, even if the connection goes to the bound address."""
-    from pykraft.security.tls import connect_tls
-
     known = broker.metadata_log.image.brokers.get(peer_id)
     endpoint = known and known.listener(broker._listener_setup.inter_broker_name or broker.listener_name)
     return await connect_tls(stream, context, endpoint.host if endpoint else host)

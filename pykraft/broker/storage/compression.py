@@ -10,6 +10,8 @@ import zlib
 from enum import IntEnum
 from typing import Final
 
+import cramjam
+
 from pykraft.controller.errors import ApiError
 from pykraft.protocol.errors import ErrorCode
 
@@ -41,8 +43,6 @@ def compress(codec: Compression, records: bytes) -> bytes:
         return records
     if codec is Compression.GZIP:
         return zlib.compress(records, wbits=_GZIP_WINDOW_BITS)
-    import cramjam
-
     if codec is Compression.SNAPPY:
         starts = range(0, len(records), _XERIAL_BLOCK_BYTES)
         blocks = (bytes(cramjam.snappy.compress_raw(records[at : at + _XERIAL_BLOCK_BYTES])) for at in starts)
@@ -69,8 +69,6 @@ def decompress(codec: Compression, data: bytes) -> bytes:
 
 
 def _decompress_with_cramjam(codec: Compression, data: bytes) -> bytes:
-    import cramjam
-
     with mmap.mmap(-1, DECOMPRESSED_BYTES_MAX + 1) as output:  # Only the pages that are written take memory.
         try:
             if codec is Compression.SNAPPY:

@@ -4,19 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from pykraft.broker.context import BrokerServices, ClientContext
 from pykraft.broker.coordinator.runtime import CoordinatorRuntime
 from pykraft.broker.coordinator.state_partition import StatePartition
 from pykraft.broker.registry import part
+from pykraft.broker.transactions.shard import Shard
+from pykraft.broker.transactions.transaction import Transaction
 from pykraft.controller.authorizer import AclOperation, AclResourceType
 from pykraft.controller.errors import ApiError, default_error
 from pykraft.protocol.errors import ErrorCode
-
-if TYPE_CHECKING:
-    from pykraft.broker.transactions.shard import Shard
-    from pykraft.broker.transactions.transaction import Transaction
 
 TRANSACTIONS_TOPIC: Final = "__transaction_state"
 SETTINGS: Final = (
@@ -51,8 +49,6 @@ class TransactionCoordinator:
 
 
 def _load(services: BrokerServices, partition: StatePartition) -> Shard:
-    from pykraft.broker.transactions.shard import Shard  # Most clusters see no transaction.
-
     return Shard(services, partition)
 
 

@@ -14,6 +14,8 @@ from pykraft.cli.log.points import window_options
 from pykraft.cli.progress import Bar
 from pykraft.log_tools import lookup
 from pykraft.log_tools.formatting import counted
+from pykraft.testing.from_log.shape import Shape
+from pykraft.testing.from_log.source import recorded_image
 
 
 def add_schedule(parser: argparse.ArgumentParser) -> None:
@@ -37,9 +39,6 @@ def add_schedule(parser: argparse.ArgumentParser) -> None:
 
 def run_schedule(options: argparse.Namespace) -> int:
     """Print the schedule."""
-    from pykraft.testing.from_log.shape import Shape
-    from pykraft.testing.from_log.source import recorded_image
-
     if not options.max_gap >= 0:
         raise UsageError(f"--max-gap {options.max_gap}: give 0 or more seconds")
     log = opened(options)

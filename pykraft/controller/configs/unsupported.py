@@ -7,6 +7,8 @@ from __future__ import annotations
 
 import logging
 
+from pykraft.controller.configs.client_metrics import CLIENT_METRICS_CONFIGS
+from pykraft.controller.configs.group_definitions import group_config_definitions
 from pykraft.controller.configs.topic_definitions import topic_configs
 from pykraft.controller.releases import Release
 from pykraft.image.metadata_image import MetadataImage
@@ -23,9 +25,6 @@ def drop_unsupported_configs(image: MetadataImage, release: Release) -> None:
     if not release.drops_unsupported_configs or not image.configs:
         return
     # A new cluster starts without loading these tables.
-    from pykraft.controller.configs.client_metrics import CLIENT_METRICS_CONFIGS
-    from pykraft.controller.configs.group_definitions import group_config_definitions
-
     known = {
         ResourceType.TOPIC: topic_configs(release).keys(),
         ResourceType.CLIENT_METRICS: CLIENT_METRICS_CONFIGS.keys(),

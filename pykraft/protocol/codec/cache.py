@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final, Protocol, TypeAlias, TypeVar
 
+from pykraft.protocol.codec import compiler
 from pykraft.protocol.codec.failures import READ_FAILURES, decode_prefix_carefully
 from pykraft.protocol.layout import check_version
 from pykraft.protocol.structs import TopStruct
@@ -41,8 +42,6 @@ def decoder(cls: type[M], version: int) -> Decoder[M]:
     """The compiled code that reads a message; UnsupportedVersionError for the version."""
     found: Decoder[M] | None = decoders.get(version, {}).get(cls)
     if found is None:
-        from pykraft.protocol.codec import compiler  # start-up does not need the compiler
-
         check_version(cls, version)
         found = compiler.build(compiler.decoder_source(cls, version), cls, "decode")
         decoders.setdefault(version, {})[cls] = found
@@ -53,8 +52,6 @@ def encoder(cls: type[M], version: int) -> Encoder[M]:
     """The compiled code that writes a message; UnsupportedVersionError for the version."""
     found: Encoder[M] | None = encoders.get(version, {}).get(cls)
     if found is None:
-        from pykraft.protocol.codec import compiler  # start-up does not need the compiler
-
         check_version(cls, version)
         found = compiler.build(compiler.encoder_source(cls, version), cls, "encode")
         encoders.setdefault(version, {})[cls] = found
@@ -74,8 +71,6 @@ def decode_prefix(cls: type[M], data: bytes, version: int, start: int = 0) -> tu
 
 
 def _prefix_decoder(cls: type[M], version: int) -> PrefixDecoder:
-    from pykraft.protocol.codec import compiler  # start-up does not need the compiler
-
     check_version(cls, version)
     found: PrefixDecoder = compiler.build(compiler.prefix_decoder_source(cls, version), cls, "decode_prefix")
     prefix_decoders.setdefault(version, {})[cls] = found

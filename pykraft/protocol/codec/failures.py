@@ -5,6 +5,7 @@ from __future__ import annotations
 import struct
 from typing import Final, TypeVar
 
+from pykraft.protocol.codec import careful
 from pykraft.protocol.structs import TopStruct
 
 M = TypeVar("M", bound=TopStruct)
@@ -21,20 +22,14 @@ WRITE_FAILURES: Final = (AttributeError, TypeError, ValueError, OverflowError, s
 
 def decode_carefully(cls: type[M], data: bytes, version: int, start: int) -> M:
     """Read what compiled code gave up on: DecodeError says what is wrong and where."""
-    from pykraft.protocol.codec import careful  # hardly ever needed
-
     return careful.decode(cls, data, version, start)
 
 
 def decode_prefix_carefully(cls: type[M], data: bytes, version: int, start: int) -> tuple[M, int]:
     """As `decode_carefully`, for a message that more may follow; gives also the position behind it."""
-    from pykraft.protocol.codec import careful  # hardly ever needed
-
     return careful.decode_prefix(cls, data, version, start)
 
 
 def encode_carefully(cls: type[M], message: M, version: int) -> bytes:
     """Write what compiled code gave up on: EncodeError says what is wrong."""
-    from pykraft.protocol.codec import careful  # hardly ever needed
-
     return careful.encode(cls, message, version)

@@ -36,6 +36,7 @@ from pykraft.server.clock import without_pauses
 from pykraft.server.quorum.recorded_quorum import voters_in, voters_in_snapshot
 from pykraft.server.quorum.statistics import QuorumStatistics
 from pykraft.server.quorum.voter_changes import VoterChanges, VoterClient, VoterRequest
+from pykraft.server.quorum.voter_connections import UnknownRequestError, VoterUnreachableError
 from pykraft.server.services import MetadataWriter
 from pykraft.server.unsent import UnsentResponses
 from pykraft.server.writer import LeadershipLostError
@@ -445,11 +446,6 @@ class QuorumDriver:
         self._progress = trio.Event()
 
     async def _send_request(self, effect: events.SendRequest) -> None:
-        from pykraft.server.quorum.voter_connections import (  # only for several
-            UnknownRequestError,
-            VoterUnreachableError,
-        )
-
         try:
             response = await self._others.ask(effect.endpoint, effect.request)
         except VoterUnreachableError as error:

@@ -24,6 +24,7 @@ from pykraft.log.metadata_log import MetadataLog
 from pykraft.log.quorum_state import read_quorum_state
 from pykraft.protocol.uuids import Uuid, uuid_to_text
 from pykraft.raft.voter_set import RecordedVoters, ReplicaKey, VoterNode, VoterSet
+from pykraft.server.quorum.own_address import first_other_server
 from pykraft.server.quorum.recorded_quorum import recorded_voters
 from pykraft.server.settings import NodeSettings
 from pykraft.server.storage import Storage, StorageError, open_storage
@@ -137,8 +138,6 @@ async def _of_empty_log(config: ControllerConfig, settings: NodeSettings, *, is_
         return Origin.ALONE
     if config.joins_quorum and settings.port == 0:
         return Origin.LEADER
-    from pykraft.server.quorum.own_address import first_other_server  # only a first start needs it
-
     other = await first_other_server([HostPort(*each) for each in config.bootstrap_addresses], settings)
     if other is None and (is_formatted or formation.must_join):
         reason = f"{directory} was formatted without initial controllers" if is_formatted else "--join was given"

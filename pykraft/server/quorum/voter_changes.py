@@ -26,6 +26,7 @@ from pykraft.raft import requests, voter_changes
 from pykraft.raft.node import RaftNode
 from pykraft.raft.voter_changes import VoterChangeError
 from pykraft.raft.voter_set import Endpoint, ReplicaKey, VoterNode, VoterSet
+from pykraft.server.quorum.voter_connections import VoterUnreachableError
 from pykraft.server.services import MetadataWriter
 
 log = logging.getLogger(__name__)
@@ -202,8 +203,6 @@ class VoterChanges:
 
     async def _supported(self, node: VoterNode) -> tuple[int, int]:
         """Request a new voter's kraft.version range from the endpoint that it advertises."""
-        from pykraft.server.quorum.voter_connections import VoterUnreachableError  # only where there are several
-
         request = ApiVersionsRequestData(client_software_name="pykraft", client_software_version="1")
         try:
             response = await self._others().ask(node.endpoints[self._listener], request)
