@@ -9,7 +9,7 @@ from typing import Any, TypeVar
 
 import trio
 
-from pykraft.server.running_clock import RunningClock, Stalls
+from pykraft.server.running_clock import RunningClock, Stalls, wait_for_node
 
 T = TypeVar("T")
 
@@ -46,11 +46,11 @@ class BackgroundLoop:
                 for task in tasks:
                     starting.start_soon(self._nursery.start, task)
 
-        trio.from_thread.run(start_all, trio_token=self._token)
+        wait_for_node(lambda: trio.from_thread.run(start_all, trio_token=self._token))
 
     def call(self, fn: Callable[..., T], *arguments: Any) -> T:
         """Call a function in the thread of the loop. Raises what it raises, trio.RunFinishedError after a failure."""
-        return trio.from_thread.run_sync(fn, *arguments, trio_token=self._token)
+        return wait_for_node(lambda: trio.from_thread.run_sync(fn, *arguments, trio_token=self._token))
 
     def close(self) -> None:
         """Cancel all tasks and wait until they have ended. Raises the error that ended the loop before."""

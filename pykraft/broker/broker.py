@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import logging
 import socket
-import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
@@ -31,6 +30,7 @@ from pykraft.broker.replication.isr import expand_isrs
 from pykraft.broker.state import BrokerState, known_release
 from pykraft.broker.state import SimulatedBrokerError as SimulatedBrokerError
 from pykraft.broker.switch_interval import short_switch_interval
+from pykraft.common import real_time
 from pykraft.common.descriptors import require_descriptors
 from pykraft.controller.releases import Release
 from pykraft.errors import root_causes
@@ -297,16 +297,16 @@ class SimulatedBroker(BrokerState):
         """
         if self.is_cut_off:
             raise ConnectionError(f"broker {self.broker_id} is cut off from the controller: call reconnect() first")
-        version, deadline_s = self._channel.version(request.API_KEY), time.monotonic() + timeout_s
+        version, deadline_s = self._channel.version(request.API_KEY), real_time.monotonic() + timeout_s
         while True:
-            tried, is_last = self.controller, not self.controllers or time.monotonic() >= deadline_s
+            tried, is_last = self.controller, not self.controllers or real_time.monotonic() >= deadline_s
             with suppress(*() if is_last else (OSError,)):
                 with BlockingConnection(*tried, str(self.broker_id), timeout_s) as connection:
                     response = connection.ask(request, version, response_class(request.API_KEY))
                 if is_last or not is_from_standby(response):
                     return response
             self._channel.try_next_controller(tried)
-            time.sleep(BACKOFF_S_MIN)
+            real_time.sleep(BACKOFF_S_MIN)
 
     def catch_up(self, timeout_s: float = WAIT_TIMEOUT_S) -> None:
         """Have the partition leaders add this broker to their ISRs, as they do when it has caught up after a restart.

@@ -7,7 +7,6 @@ long (KIP-219). Sources: ClientQuotaManager.scala, ClientRequestQuotaManager.sca
 from __future__ import annotations
 
 import math
-import time
 import types
 from collections.abc import Coroutine, Generator
 from typing import Any, Final, TypeVar
@@ -17,6 +16,7 @@ import trio
 from pykraft.broker.context import BrokerServices, ClientContext
 from pykraft.broker.rate import Rate
 from pykraft.broker.settings import number
+from pykraft.common import real_time
 from pykraft.controller.mutation_quotas import quota_entities
 from pykraft.controller.quotas import CLIENT_ID, USER
 from pykraft.controller.result import Requester
@@ -129,12 +129,12 @@ def _timed(coroutine: Coroutine[Any, Any, T], used_s: list[float]) -> Generator[
     """Await a coroutine, and add the processor time of its own steps to `used_s[0]`. Trio throws nothing into tasks."""
     sent = None
     while True:
-        begun_s = time.thread_time()
+        begun_s = real_time.thread_time()
         try:
             yielded = coroutine.send(sent)
         except StopIteration as end:
             result: T = end.value
             return result
         finally:
-            used_s[0] += time.thread_time() - begun_s
+            used_s[0] += real_time.thread_time() - begun_s
         sent = yield yielded

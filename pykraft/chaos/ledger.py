@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
@@ -20,6 +19,7 @@ from pykraft.chaos.producers import Producers
 from pykraft.chaos.ranges import Ranges
 from pykraft.chaos.transactions import Transactions
 from pykraft.chaos.writes import Attempt, PartitionWrites
+from pykraft.common import real_time
 from pykraft.controller.errors import ApiError
 from pykraft.controller.topic_names import INTERNAL_TOPICS
 from pykraft.image.model import TopicPartition
@@ -54,7 +54,7 @@ class Ledger:
         self._writes: dict[TopicPartition, PartitionWrites] = {}
         self._begin_offsets: dict[TopicPartition, int] = {}
         self._bounds: dict[TopicPartition, Bounds] = {}
-        self._epoch_s = time.time() - time.monotonic()
+        self._epoch_s = real_time.time() - real_time.monotonic()
         self._readers: dict[int, Callable[[Exchange, str, Any, Any], None]] = {
             ApiKey.PRODUCE: self._on_produce,
             ApiKey.FETCH: self._on_fetch,
@@ -70,7 +70,7 @@ class Ledger:
 
     def now_s(self) -> float:
         """Return the time, on a clock that does not jump."""
-        return self._epoch_s + time.monotonic()
+        return self._epoch_s + real_time.monotonic()
 
     def begin_at(self, key: TopicPartition, end_offset: int, *, may_be_read: bool) -> None:
         """Leave out the records that a partition had before the run."""

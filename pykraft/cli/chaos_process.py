@@ -7,7 +7,6 @@ import os
 import random
 import signal
 import sys
-import time
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from functools import partial
@@ -24,6 +23,7 @@ from pykraft.cli.cluster_process import run_cluster
 from pykraft.cli.colour import Painter
 from pykraft.cli.common import CANNOT_RUN, CHECK_FAILED, DONE, UsageError, say
 from pykraft.cli.signals import until_signal
+from pykraft.common import real_time
 from pykraft.common.polling import async_poll
 from pykraft.common.terminal import one_line
 from pykraft.testing.chaos_run import ChaosRun
@@ -154,7 +154,7 @@ async def _run_application(
             await trio.sleep(CHECK_INTERVAL_S)
         if (code := process.poll()) is not None:
             how = f"exited with code {code}" if code >= 0 else f"was ended by signal {-code}"
-            crash, ended_s = f"the application {how}" if code else None, time.time()
+            crash, ended_s = f"the application {how}" if code else None, real_time.time()
             say(f"The application {how}.")
     finally:
         with trio.CancelScope(shield=True):

@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from pykraft import __version__
 from pykraft.cli.common import Parser, group_commands, run
+from pykraft.common import collector
 from pykraft.errors import MissingExtraError
 
 TASKS: Final = {
@@ -111,6 +112,8 @@ def _commands_named(word: str) -> list[str]:
 
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run one command and return its exit code."""
+    if arguments is None:
+        collector.own_process()
     given = list(sys.argv[1:] if arguments is None else arguments)
     chosen = next((word for word in given if not word.startswith("-")), "")
 

@@ -16,6 +16,7 @@ import trio
 from pykraft.client.log_copy import LogCopy
 from pykraft.client.metadata_log import FetchError
 from pykraft.client.quorum import NodeClient, NodeRequestError, RejectedError, connected, describe_controllers
+from pykraft.common.blocking import run_blocking
 from pykraft.log.errors import CorruptBatchError, CorruptLogError
 from pykraft.protocol.errors import ErrorCode
 from pykraft.security.client import ClientSecurity
@@ -109,7 +110,7 @@ class LiveLog:
 
         def run() -> None:
             try:
-                trio.run(follow)
+                run_blocking(follow)
             except Exception as error:
                 self.failure = error
                 self._changed.set()

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Awaitable, Callable
 from typing import Final, TypeVar
 
 import trio
+
+from pykraft.common import real_time
 
 T = TypeVar("T")
 
@@ -24,9 +25,9 @@ def poll(
 
     `probe` is called at least once, and once more at the deadline. The caller decides what a timeout means.
     """
-    deadline_s = time.monotonic() + timeout_s
-    while not until(result := probe()) and (left_s := deadline_s - time.monotonic()) > 0:
-        time.sleep(min(interval_s, left_s))
+    deadline_s = real_time.monotonic() + timeout_s
+    while not until(result := probe()) and (left_s := deadline_s - real_time.monotonic()) > 0:
+        real_time.sleep(min(interval_s, left_s))
     return result
 
 

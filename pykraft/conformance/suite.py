@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import shlex
 import sys
-import time
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import redirect_stdout
 from dataclasses import dataclass, replace
@@ -14,6 +13,7 @@ from typing import Final
 import msgspec
 import trio
 
+from pykraft.common import real_time
 from pykraft.conformance.abilities import abilities
 from pykraft.conformance.case import Group, Option
 from pykraft.conformance.causes import causes
@@ -71,7 +71,7 @@ async def run_suite(
         return command(replace(selection, run=[case_id], skip=[]), "-v")
 
     progress = Progress(sys.stderr, sum(selection.includes(case) for group in groups for case in group))
-    began_ms, begun_s, results = int(time.time() * 1000), trio.current_time(), progress.results
+    began_ms, begun_s, results = real_time.time_ms(), trio.current_time(), progress.results
     try:
         await run(groups, target, selection, known, progress)
     finally:  # An interrupted run prints the groups that it has finished.

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import sys
-import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import groupby
 from typing import Any, Final, TextIO, TypeAlias
 
+from pykraft.common import real_time
 from pykraft.common.terminal import one_line, show_status
 from pykraft.conformance.case import Case, Group, Level
 from pykraft.conformance.causes import MISSING, WARNINGS, WRONG, advice, by_urgency
@@ -47,14 +47,14 @@ class Progress(Watcher):
         self.results: list[Result] = []
         self._out = out
         self._total = total
-        self._shown_s = time.monotonic()
+        self._shown_s = real_time.monotonic()
 
     def begins(self, group: Group[Any], case: Case[Any], number: int, count: int) -> None:
         status = f"{group.title}, case {len(self.results) + number} of {self._total}: {case.id}"
         if self._out.isatty():
             show_status(self._out, status)
-        elif time.monotonic() - self._shown_s > PROGRESS_INTERVAL_S:
-            self._shown_s = time.monotonic()
+        elif real_time.monotonic() - self._shown_s > PROGRESS_INTERVAL_S:
+            self._shown_s = real_time.monotonic()
             self._out.write(f"{status}\n")
             self._out.flush()
 

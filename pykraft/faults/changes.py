@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import math
 import threading
-import time
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Final, TypeVar
 
 import trio
 
+from pykraft.common import real_time
 from pykraft.faults.errors import FaultError
 
 RECHECK_INTERVAL_S: Final = 0.1
@@ -39,11 +39,11 @@ class Changes:
         that is not a number.
         """
         _check_timeout(timeout_s)
-        deadline_s = time.monotonic() + timeout_s
+        deadline_s = real_time.monotonic() + timeout_s
         while True:
             count = self._count
             result = found()  # Without the lock: a controller must not wait for a search.
-            if result or (left_s := deadline_s - time.monotonic()) <= 0:
+            if result or (left_s := deadline_s - real_time.monotonic()) <= 0:
                 return result
             with self._changed:
                 if self._count == count:

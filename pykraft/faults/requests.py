@@ -6,7 +6,6 @@ import dataclasses
 import inspect
 import logging
 import struct
-import time
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import nullcontext, suppress
 from dataclasses import dataclass, field, fields
@@ -17,6 +16,7 @@ from typing import Any, Final, Generic, TypeAlias
 import trio
 from msgspec.structs import replace
 
+from pykraft.common import real_time
 from pykraft.faults.corruption import Corruption, corrupt_records
 from pykraft.faults.editable import editable, refreeze
 from pykraft.faults.errors import FaultError, check_broker_id, not_a_broker, unknown
@@ -328,9 +328,7 @@ class RequestFaults:
 
     async def _inject(self, message: KafkaRequest, deliver: Deliver, *, standing: bool) -> Any:
         rules = [each for each in self._rules if isinstance(each, RequestRule) and each.is_standing == standing]
-        request: Request = Request(
-            message, time.time_ns() // 1_000_000, node_id=self._node_id, at_standby=self._is_standby()
-        )
+        request: Request = Request(message, real_time.time_ms(), node_id=self._node_id, at_standby=self._is_standby())
         try:
             if not standing:
                 self._rules.see(request.summary)

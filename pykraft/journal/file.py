@@ -11,7 +11,6 @@ import logging
 import os
 import queue
 import threading
-import time
 from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
@@ -19,6 +18,7 @@ from typing import Annotated, BinaryIO, Final, TypeAlias
 
 import msgspec
 
+from pykraft.common import real_time
 from pykraft.common.documents import DocumentError, decode_json
 from pykraft.common.user_files import MIB, read_lines, size_text
 from pykraft.errors import PykraftError
@@ -107,7 +107,7 @@ class JournalFile:
         self._left_out_open: set[int] = set()
         # Each is written by one thread only; their difference is what waits.
         self._queued_bytes = self._written_bytes = 0
-        self._queue.put(Begin(FORMAT, time.time_ns() // 1_000_000, writer))
+        self._queue.put(Begin(FORMAT, real_time.time_ms(), writer))
         self._thread = threading.Thread(target=self._write, name="journal", daemon=True)
         self._thread.start()
 
@@ -257,7 +257,7 @@ def read_journal(
     """
     unfinished = _Unfinished(in_order=not follow)
     is_first = True
-    wait = partial(time.sleep, FOLLOW_INTERVAL_S) if follow else None
+    wait = partial(real_time.sleep, FOLLOW_INTERVAL_S) if follow else None
     lines = read_lines(stream, LINE_BYTES_MAX, first_bytes_max=FIRST_LINE_BYTES_MAX, wait=wait)
     for number, line in enumerate(lines, 1):
         if line is not None and line.isspace():

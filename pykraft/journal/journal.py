@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import copy
 import threading
-import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from itertools import takewhile
@@ -14,6 +13,7 @@ from typing import Any, Final, Protocol
 import trio
 from msgspec.structs import replace
 
+from pykraft.common import real_time
 from pykraft.journal.request import Request, current_request
 from pykraft.journal.secrets import blank_brokers_request, blank_brokers_response, blank_request, blank_response
 from pykraft.transport import KafkaRequest
@@ -140,13 +140,11 @@ class Journal:
     async def __call__(self, message: Any, /, deliver: Callable[[Any], Awaitable[Any]]) -> Any:
         if not isinstance(message, KafkaRequest):
             return await deliver(message)
-        begun_s, kept = time.monotonic(), None
+        begun_s, kept = real_time.monotonic(), None
         topic_ids = message.topic_ids
         frame = (blank_request if topic_ids is None else blank_brokers_request)(message.frame)
         sent = message if frame is message.frame else replace(message, frame=frame)
-        request: Request = Request(
-            sent, time.time_ns() // 1_000_000, node_id=self._node_id, at_standby=self._is_standby()
-        )
+        request: Request = Request(sent, real_time.time_ms(), node_id=self._node_id, at_standby=self._is_standby())
         self._kept.begin(request)
         around = current_request.set(request)
         try:
@@ -161,4 +159,4 @@ class Journal:
             return answer
         finally:
             current_request.reset(around)
-            self._kept.end(request, kept, time.monotonic() - begun_s)
+            self._kept.end(request, kept, real_time.monotonic() - begun_s)

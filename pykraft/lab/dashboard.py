@@ -5,7 +5,6 @@ from __future__ import annotations
 import io
 import math
 import re
-import time
 from bisect import bisect_left
 from collections import deque
 from collections.abc import Callable, Mapping
@@ -22,6 +21,7 @@ from rich.table import Table
 from rich.terminal_theme import TerminalTheme
 from rich.text import Text
 
+from pykraft.common import real_time
 from pykraft.common.terminal import escaped, one_line, unguarded
 from pykraft.lab.nodes import Mode
 from pykraft.lab.report import Check, Report
@@ -75,7 +75,9 @@ class _Stage:
 class Dashboard:
     """A `View` that is redrawn as the run proceeds, and stays on the screen afterwards."""
 
-    def __init__(self, stream: TextIO, *, svg: Path | None = None, clock: Callable[[], float] = time.monotonic) -> None:
+    def __init__(
+        self, stream: TextIO, *, svg: Path | None = None, clock: Callable[[], float] = real_time.monotonic
+    ) -> None:
         """Draws on `stream`. With `svg` the last state is saved there as a picture."""
         self._svg, self._clock = svg, clock
         self._begun = clock()

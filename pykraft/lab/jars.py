@@ -14,11 +14,11 @@ import re
 import shutil
 import subprocess
 import tempfile
-import time
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
+from pykraft.common import real_time
 from pykraft.lab import downloads, programs
 from pykraft.lab.errors import LabError
 from pykraft.protocol.api import releases
@@ -186,12 +186,12 @@ def _fetch(version: str, home: Path, progress: Progress, wanted: Sequence[tuple[
 
 
 def _watch_maven(process: subprocess.Popen[bytes], libs: Path, log: Path, progress: Progress) -> None:
-    begun = time.monotonic()
+    begun = real_time.monotonic()
     while True:
         try:
             code = process.wait(3)
         except subprocess.TimeoutExpired:
-            elapsed_s = time.monotonic() - begun
+            elapsed_s = real_time.monotonic() - begun
             if elapsed_s > FETCH_TIMEOUT_S:
                 reason = f"Maven has not finished within {FETCH_TIMEOUT_S:.0f} s"
                 raise LabError(reason, process="mvn", log=log) from None

@@ -10,13 +10,14 @@ import json
 import struct
 import sys
 import threading
-import time
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
 
 import confluent_kafka
 from confluent_kafka import Consumer, KafkaError, Message, Producer, TopicPartition
+
+from pykraft.common import real_time
 
 DRAIN_TIMEOUT_S: Final = 120.0
 ERRORS_KEPT_MAX: Final = 5
@@ -63,7 +64,7 @@ class _Workload:
         self._errors: list[str] = []
         self._failed = self._duplicated = self._out_of_order = 0
         self._longest_ack_s = self._longest_receive_s = 0.0
-        self._last_ack = time.monotonic()
+        self._last_ack = real_time.monotonic()
         self._statistics: dict[str, Any] = {}
         self._stop, self._producer_done = threading.Event(), threading.Event()
         self._drained = False
@@ -103,14 +104,14 @@ class _Workload:
         self._print("report", lost=self._count_waiting(), drained=self._drained, errors=self._errors, may_repeat=True)
 
     def _send(self) -> None:
-        due = time.monotonic()
+        due = real_time.monotonic()
         turn = 0
         while not self._stop.is_set():
             partition = turn % len(self._accounts)
             account = self._accounts[partition]
             with self._lock:
                 number, account.sent = account.sent, account.sent + 1
-            value = VALUE.pack(partition, number, time.monotonic_ns())
+            value = VALUE.pack(partition, number, int(real_time.monotonic() * 1e9))
             try:
                 self._producer.produce(self._topic, value, partition=partition, on_delivery=self._delivered)
             except BufferError:  # the queue is full: the message is not sent
@@ -119,13 +120,13 @@ class _Workload:
                 self._producer.poll(0.1)
                 continue
             turn += 1
-            due = max(due + 1 / self._rate, time.monotonic() - 1)
-            self._producer.poll(max(0.0, due - time.monotonic()))
+            due = max(due + 1 / self._rate, real_time.monotonic() - 1)
+            self._producer.poll(max(0.0, due - real_time.monotonic()))
         self._producer.flush()
         self._producer_done.set()
 
     def _delivered(self, error: KafkaError | None, message: Message) -> None:
-        now = time.monotonic()
+        now = real_time.monotonic()
         if error is not None:
             with self._lock:
                 self._failed += 1
@@ -145,14 +146,14 @@ class _Workload:
     def _receive(self) -> None:
         """Positions are kept here and not taken from the committed offsets, so a rebalance delivers nothing twice."""
         self._consumer.subscribe([self._topic], on_assign=self._assigned)
-        committed = time.monotonic()
+        committed = real_time.monotonic()
         while not self._producer_done.is_set():
             self._poll()
-            if time.monotonic() - committed > 1:
-                committed = time.monotonic()
+            if real_time.monotonic() - committed > 1:
+                committed = real_time.monotonic()
                 self._commit()
-        deadline = time.monotonic() + DRAIN_TIMEOUT_S
-        while not self._drained and time.monotonic() < deadline:
+        deadline = real_time.monotonic() + DRAIN_TIMEOUT_S
+        while not self._drained and real_time.monotonic() < deadline:
             self._poll()
             self._drained = self._count_waiting() == 0
         self._consumer.close()
@@ -193,7 +194,7 @@ class _Workload:
             account.waiting.pop(number, None)
             account.highest = max(account.highest, number)
             account.position = offset + 1
-            self._longest_receive_s = max(self._longest_receive_s, time.monotonic() - sent_ns / 1e9)
+            self._longest_receive_s = max(self._longest_receive_s, real_time.monotonic() - sent_ns / 1e9)
 
     def _count_waiting(self) -> int:
         with self._lock:
@@ -209,12 +210,12 @@ class _Workload:
 
     def _print_progress(self) -> None:
         while True:
-            time.sleep(1)
+            real_time.sleep(1)
             self._print("progress", waiting=self._waiting())
 
     def _waiting(self) -> list[dict[str, Any]]:
         """Partitions with messages that should have been received, longest first."""
-        now, statistics = time.monotonic(), self._statistics
+        now, statistics = real_time.monotonic(), self._statistics
         found = []
         with self._lock:
             for number, account in enumerate(self._accounts):
@@ -247,7 +248,10 @@ class _Workload:
                 "longest_receive_ms": int(1_000 * self._longest_receive_s),
             }
             if event == "progress":
-                line |= {"in_flight": sent - acked, "last_ack_ms": int(1_000 * (time.monotonic() - self._last_ack))}
+                line |= {
+                    "in_flight": sent - acked,
+                    "last_ack_ms": int(1_000 * (real_time.monotonic() - self._last_ack)),
+                }
         sys.stdout.write(json.dumps(line | more) + "\n")
         sys.stdout.flush()
 

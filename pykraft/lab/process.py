@@ -8,11 +8,11 @@ import os
 import signal
 import subprocess
 import threading
-import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import IO, Any, Self
 
+from pykraft.common import real_time
 from pykraft.common.polling import poll
 from pykraft.lab.errors import LabError
 from pykraft.lab.guard import Guard
@@ -57,7 +57,7 @@ class Process:
         self.folder.mkdir(parents=True, exist_ok=True)
         with self.log.open("ab") as output:
             self._log_begin = output.tell()
-            self.begun = time.monotonic()
+            self.begun = real_time.monotonic()
             try:
                 self._process = self._spawn(output)
             except OSError as error:
@@ -217,7 +217,7 @@ class LogReader:
         """Yield the lines as they are written, until `writer` has exited."""
         while writer.poll() is None:
             yield from self.new_lines()
-            time.sleep(POLL_INTERVAL_S)
+            real_time.sleep(POLL_INTERVAL_S)
         yield from self.new_lines()
 
 
@@ -280,7 +280,7 @@ class EventProcess(Process):
 
         Raises LabError on timeout, or if stdout closes first. `what` completes the error message "NAME has not …".
         """
-        deadline = time.monotonic() + timeout_s
+        deadline = real_time.monotonic() + timeout_s
         position = since
         with self._changed:
             while True:
@@ -290,7 +290,7 @@ class EventProcess(Process):
                     position += 1
                 if self._closed:
                     raise self._unmet(what, None)
-                remaining_s = deadline - time.monotonic()
+                remaining_s = deadline - real_time.monotonic()
                 if remaining_s <= 0:
                     raise self._unmet(what, timeout_s)
                 self._changed.wait(remaining_s)

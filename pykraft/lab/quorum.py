@@ -7,6 +7,7 @@ from typing import Any, Final, Self, TypeVar
 
 import trio
 
+from pykraft.common.blocking import run_blocking
 from pykraft.common.polling import poll
 from pykraft.lab.cluster import HOST, Config, Lab, Node, PykraftNode, free_port
 from pykraft.lab.errors import LabError
@@ -149,7 +150,7 @@ class Quorum:
     def _described(self, node: Node) -> Described | None:
         """Return the quorum as this controller describes it, or None if it is not the leader."""
         try:
-            response = trio.run(self._describe_quorum, node)
+            response = run_blocking(self._describe_quorum, node)
         except (OSError, ProtocolError, FrameError, trio.BrokenResourceError, trio.TooSlowError):
             return None
         if response.error_code or not response.topics or response.topics[0].partitions[0].error_code:

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import sys
-import time
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Protocol, TextIO
 
+from pykraft.common import real_time
 from pykraft.errors import MissingExtraError, require_extra
 from pykraft.lab.nodes import Mode
 from pykraft.lab.report import Report
@@ -52,17 +52,17 @@ class PlainView:
 
     def __init__(self, stream: TextIO) -> None:
         self._stream = stream
-        self._begun = self._last_status = time.monotonic()
+        self._begun = self._last_status = real_time.monotonic()
         self._counts: Mapping[str, Any] = {}
         self._report: Report
 
     def start(self, report: Report) -> None:
         """Print the headline."""
-        self._report, self._begun = report, time.monotonic()
+        self._report, self._begun = report, real_time.monotonic()
         self._print(report.headline)
 
     def _print(self, text: str) -> None:
-        print(f"{time.monotonic() - self._begun:6.1f} s  {text}", file=self._stream, flush=True)
+        print(f"{real_time.monotonic() - self._begun:6.1f} s  {text}", file=self._stream, flush=True)
 
     def begin(self, stage: str) -> None:
         """Print the name of the stage."""
@@ -87,8 +87,8 @@ class PlainView:
 
     def update(self, status: Status) -> None:
         """Print a status line, unless the last one is recent."""
-        if time.monotonic() - self._last_status >= self.STATUS_INTERVAL_S:
-            self._last_status = time.monotonic()
+        if real_time.monotonic() - self._last_status >= self.STATUS_INTERVAL_S:
+            self._last_status = real_time.monotonic()
             self._print("   " + status_line(status, self._counts))
 
     def finish(self) -> None:

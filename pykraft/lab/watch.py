@@ -6,7 +6,6 @@ import json
 import re
 import struct
 import threading
-import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -14,6 +13,7 @@ from typing import Any
 
 from kazoo.exceptions import KazooException
 
+from pykraft.common import real_time
 from pykraft.lab.facts import zookeeper_client
 from pykraft.lab.nodes import Node, PykraftNode
 from pykraft.lab.process import LogReader
@@ -121,7 +121,7 @@ class Watch:
         self._sources = [_Source(node) for node in controllers]
         self._listener, self._note = listener, note
         self._zookeeper = zookeeper_client(zookeeper, login)
-        self._begun = time.monotonic()
+        self._begun = real_time.monotonic()
         self._stopping = threading.Event()
         self._thread = threading.Thread(target=self._run, name="lab-watch", daemon=True)
 
@@ -205,7 +205,7 @@ class Watch:
         source.state = state
         if len(self._sources) > 1 and (previous, state) == WAITING:
             return  # Each of them begins so, and only one goes on.
-        self.states.append((state, round(time.monotonic() - self._begun, 2)))
+        self.states.append((state, round(real_time.monotonic() - self._begun, 2)))
         self._note(f"migration driver: {previous} → {state}")
 
     def _registered(self, broker: int) -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import signal
-import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -11,6 +10,7 @@ from functools import partial
 from operator import not_
 from typing import Any
 
+from pykraft.common import real_time
 from pykraft.common.polling import poll
 from pykraft.lab import jars, releases, tools
 from pykraft.lab.admin import AdminShell
@@ -291,10 +291,10 @@ class LabMigration:
     def _kill_controller(self, quorum: Quorum) -> None:
         """Kill the active controller in dual write, and wait until another controller continues."""
         with self._stage("kill -9 the active controller") as stage:
-            leader, begun = quorum.wait_leader(), time.monotonic()
+            leader, begun = quorum.wait_leader(), real_time.monotonic()
             self._killed = leader
             quorum.kill_leader()
-            self.report.without_controller_s = round(time.monotonic() - begun, 2)
+            self.report.without_controller_s = round(real_time.monotonic() - begun, 2)
             self._wait_dual_write()
             self._restart_killed(quorum)
             self._wait_flowing()
@@ -316,7 +316,7 @@ class LabMigration:
         with self._stage(f"kill -9 broker {victim}") as stage:
             led = self._elect_preferred()  # so that the victim, which was restarted last, leads something
             self.report.leaders_moved = sum(p["leader"] == victim for p in led)
-            killed = time.monotonic()
+            killed = real_time.monotonic()
             node.kill()
             self.view.node(node.name, Mode.KILLED)
 
@@ -325,17 +325,17 @@ class LabMigration:
                 return self._is_complete(now) and not any(p["leader"] in (victim, -1) for p in now)
 
             self._wait(have_moved, f"all leaders of broker {victim} have moved", LEADERS_MOVED_TIMEOUT_S)
-            self.report.leaders_moved_s = round(time.monotonic() - killed, 2)
+            self.report.leaders_moved_s = round(real_time.monotonic() - killed, 2)
             self._wait_flowing()
             moved, took_s = self.report.leaders_moved, self.report.leaders_moved_s
             stage.detail = f"{moved} leaders moved in {took_s:.1f} s"
         with self._stage(f"restart broker {victim}"):
-            restarted = time.monotonic()
+            restarted = real_time.monotonic()
             self.view.node(node.name, Mode.RESTARTING)
             node.start()
             self._wait_in_sync()
             self.view.node(node.name, Mode.MIGRATION)
-            self.report.isr_restored_s = round(time.monotonic() - restarted, 2)
+            self.report.isr_restored_s = round(real_time.monotonic() - restarted, 2)
             self._elect_preferred()
 
     def _elect_preferred(self) -> list[dict[str, Any]]:
@@ -513,9 +513,9 @@ class LabMigration:
         stage = RunStage(name)
         self.report.stages.append(stage)
         self.view.begin(name)
-        begun = time.monotonic()
+        begun = real_time.monotonic()
         yield stage
-        stage.seconds = round(time.monotonic() - begun, 2)
+        stage.seconds = round(real_time.monotonic() - begun, 2)
         self.view.end(name, stage.seconds, stage.detail)
 
     def _close(self) -> None:

@@ -11,8 +11,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-import trio
-
+from pykraft.common.blocking import run_blocking
 from pykraft.faults.plan import load_plan
 from pykraft.lab.cluster import Lab
 from pykraft.migration.preconditions import RESTART_BROKERS
@@ -67,7 +66,7 @@ def simulated_lab(source: Source, faults: Path | None = None) -> Iterator[Stages
     """Run simulated brokers and pykraft controllers. `faults` is the controllers' fault plan."""
     zookeeper, copy, quiet = FakeZooKeeper(), source.copy, {"fetches": False, "tap": _ignore}
     with closing(zookeeper.connect(request_bytes_max=sys.maxsize)) as port:
-        trio.run(load_tree, port, copy.znodes(source.tree))
+        run_blocking(load_tree, port, copy.znodes(source.tree))
     with tempfile.TemporaryDirectory(prefix="pykraft-rehearsal-") as name:
         nodes = SimulatedNodes(
             zookeeper, Path(name), copy.brokers, copy.controllers, copy, source.chroot,
@@ -89,7 +88,7 @@ def real_lab(source: Source, release: str, *, pykraft: bool = False) -> Iterator
     version, copy = require_kafka(release), source.copy
     with tempfile.TemporaryDirectory(prefix="pykraft-rehearsal-") as name, Lab(name, version) as lab:
         address = lab.zookeeper().address
-        trio.run(_load, address, source.chroot, copy.znodes(source.tree))
+        run_blocking(_load, address, source.chroot, copy.znodes(source.tree))
         nodes = RealNodes(lab, address + source.chroot, copy.brokers, copy.controllers, pykraft=pykraft, copy=copy)
         with closing(nodes.ports):
             yield Stages(nodes, accept=source.plan.accept, is_compared=True)

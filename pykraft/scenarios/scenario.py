@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -10,10 +9,10 @@ from importlib import import_module
 from pkgutil import iter_modules
 from typing import Any, Final, TypeVar
 
-import trio
-
 import pykraft.scenarios
+from pykraft.common import real_time
 from pykraft.common.address import HostPort
+from pykraft.common.blocking import run_blocking
 from pykraft.errors import PykraftError
 from pykraft.lab.quorum import FIRST_ID
 from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode
@@ -68,11 +67,11 @@ class ScenarioRun:
     def __init__(self, show: Callable[[ScenarioStep], None], cluster: Stages) -> None:
         self._stages, self._cluster = cluster, cluster.nodes
         self._show = show
-        self._begun_s = time.monotonic()
+        self._begun_s = real_time.monotonic()
 
     def tell(self, who: str, what: str) -> None:
         """Show a step."""
-        self._show(ScenarioStep(time.monotonic() - self._begun_s, who, what))
+        self._show(ScenarioStep(real_time.monotonic() - self._begun_s, who, what))
 
     @contextmanager
     def controller(self, **options: Any) -> Iterator[Controller]:
@@ -131,7 +130,7 @@ class ScenarioRun:
             async with connected(self._cluster.zookeeper) as port:
                 return await request(port)
 
-        return trio.run(send)
+        return run_blocking(send)
 
     def delete_znode(self, path: str) -> None:
         self.change_zookeeper(f"deletes the znode {path}", Delete(path, ANY_VERSION))

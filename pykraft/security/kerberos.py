@@ -9,7 +9,6 @@ import logging
 import random
 import subprocess
 import threading
-import time
 import uuid
 import weakref
 from collections.abc import Callable
@@ -17,6 +16,7 @@ from concurrent.futures import Future
 from functools import lru_cache, partial
 from typing import Any, Final, NamedTuple, TypeVar
 
+from pykraft.common import real_time
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.errors import require_extra
 from pykraft.security.kerberos_settings import KerberosOptions, Renewal, select_krb5_file
@@ -137,12 +137,12 @@ class KerberosClient:
             finally:
                 self._lock.release()
 
-        deadline = time.monotonic() + STEP_S_MAX
+        deadline = real_time.monotonic() + STEP_S_MAX
         try:
             if not self._lock.acquire(timeout=STEP_S_MAX):
                 raise TimeoutError
             threading.Thread(target=run, name="kerberos", daemon=True).start()
-            return result.result(deadline - time.monotonic())
+            return result.result(deadline - real_time.monotonic())
         except TimeoutError:
             raise HandshakeError(f"no response from the KDC or DNS within {STEP_S_MAX:g} s: {_CHECK_KDC}") from None
 
@@ -178,7 +178,7 @@ class KerberosClient:
         return self._from_keytab()
 
     def _from_keytab(self) -> Any:
-        now, old = time.time(), self._ticket
+        now, old = real_time.time(), self._ticket
         # After a rejection, the cached ticket for the server may be one for a key that the server has replaced.
         if old is not None and now < old.expires:
             is_due = now >= old.renew_at or self._was_rejected
@@ -187,7 +187,7 @@ class KerberosClient:
         try:
             self._ticket = self._log_in()
         except HandshakeError as error:
-            if old is None or time.time() >= old.expires:
+            if old is None or real_time.time() >= old.expires:
                 raise
             log.warning("%s; using the previous ticket until it expires", error)
             return old.credentials
@@ -196,14 +196,14 @@ class KerberosClient:
 
     def _log_in(self) -> _Ticket:
         """Get a ticket with the keytab, into an empty cache: with a used one the library would hide a failure."""
-        if self._failed_login is not None and time.monotonic() < self._failed_login[0]:
+        if self._failed_login is not None and real_time.monotonic() < self._failed_login[0]:
             raise HandshakeError(self._failed_login[1])
-        keytab, now = self._options.keytab, time.time()
+        keytab, now = self._options.keytab, real_time.time()
         store = {"client_keytab": f"FILE:{keytab}", "ccache": self._memory}
         try:
             credentials, life_s = self._acquire(f"Kerberos login of {self.principal} with {keytab} failed", store)
         except HandshakeError as error:
-            self._failed_login = time.monotonic() + FAILED_LOGIN_PAUSE_S, str(error)
+            self._failed_login = real_time.monotonic() + FAILED_LOGIN_PAUSE_S, str(error)
             raise
         self._memory = _new_memory_cache()
         log.log(self._log_level, "%s has a Kerberos ticket for %d s", self.principal, life_s)

@@ -11,11 +11,11 @@ from __future__ import annotations
 import json
 import math
 import re
-import time
 from typing import Any, Final, Protocol
 
 import jwt
 
+from pykraft.common import real_time
 from pykraft.common.documents import decode_json
 from pykraft.config.values import trim
 from pykraft.security.provider_keys import KEY_TYPES, ProviderKeys
@@ -137,7 +137,7 @@ class BearerServer:
 
     def answer(self, message: bytes) -> bytes:
         authorization, token = _parse(message)
-        identity = self._validator.validate(token, time.time())
+        identity = self._validator.validate(token, real_time.time())
         if authorization and f"User:{authorization}" != identity.principal:
             raise LoginError(
                 f"{identity.principal} asks to be {authorization}: the authorization id must equal the token's subject"

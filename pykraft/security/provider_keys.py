@@ -6,7 +6,6 @@ Source: clients/.../oauthbearer/internals/secured/VerificationKeyResolverFactory
 from __future__ import annotations
 
 import logging
-import time
 from collections.abc import Mapping
 from http.client import HTTPException
 from pathlib import Path
@@ -18,6 +17,7 @@ import jwt
 import msgspec
 import trio
 
+from pykraft.common import real_time
 from pykraft.common.documents import decode_json
 from pykraft.common.user_files import UserFileError, as_utf8, read_bytes
 from pykraft.config.kafka_config import KafkaConfig
@@ -148,17 +148,17 @@ class ProviderKeys:
     def _fetch(self) -> bytes:
         """Get the key set over HTTP, with Kafka's exponential backoff."""
         opener = build_opener(HTTPSHandler(context=self._context), _SameSchemeRedirects)
-        deadline, wait_s = time.monotonic() + self._backoff_s_max, self._backoff_s
+        deadline, wait_s = real_time.monotonic() + self._backoff_s_max, self._backoff_s
         while True:
             try:
                 with opener.open(self._url, timeout=FETCH_S_MAX) as response:
                     data: bytes = response.read(FILE_BYTES_MAX + 1)
                 break
             except (OSError, HTTPException) as error:
-                if time.monotonic() + wait_s > deadline:
+                if real_time.monotonic() + wait_s > deadline:
                     raise
                 log.warning("%s failed, retrying in %.1f s: %s", self._shown, wait_s, error)
-                time.sleep(wait_s)
+                real_time.sleep(wait_s)
                 wait_s *= 2
         if len(data) > FILE_BYTES_MAX:
             raise ValueError(f"the response is larger than {FILE_BYTES_MAX} bytes")

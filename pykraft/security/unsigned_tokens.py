@@ -5,12 +5,12 @@ Only the brokers of a test cluster use this. Source: clients/.../oauthbearer/int
 
 from __future__ import annotations
 
-import time
 from collections.abc import Mapping
 from typing import Final
 
 import jwt
 
+from pykraft.common import real_time
 from pykraft.config.values import trim
 from pykraft.security.client import LogIn
 from pykraft.security.login_contexts import OAUTH_MODULE, require_context
@@ -76,7 +76,7 @@ def unsigned_login(settings: SecuritySettings) -> LogIn:
         )
 
     def messages(_host: str, _address: str) -> Messages:
-        now_s = int(time.time())
+        now_s = int(real_time.time())
         token = jwt.encode(claims | {"iat": now_s, "exp": now_s + lifetime_s}, "", algorithm="none")
         yield f"n,,\x01auth=Bearer {token}\x01\x01".encode()
 

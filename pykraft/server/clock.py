@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable
 
 import trio
 
+from pykraft.common import real_time
 from pykraft.server.running_clock import RunningClock
 
 
@@ -17,8 +17,8 @@ def monotonic_ms() -> int:
 
 def wall_clock() -> Callable[[], int]:
     """Wall-clock time in ms since 1970, which advances with trio's clock from now on, and also during pauses."""
-    now_s = time.monotonic if isinstance(trio.lowlevel.current_clock(), RunningClock) else trio.current_time
-    start_ms = time.time() * 1000 - now_s() * 1000
+    now_s = real_time.monotonic if isinstance(trio.lowlevel.current_clock(), RunningClock) else trio.current_time
+    start_ms = real_time.time() * 1000 - now_s() * 1000
     return lambda: int(start_ms + now_s() * 1000)
 
 

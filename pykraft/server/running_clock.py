@@ -7,14 +7,18 @@ would have expired when they go on.
 from __future__ import annotations
 
 import math
-import time
 from collections.abc import Awaitable, Callable
-from typing import Final
+from typing import Final, TypeVar
 
 import trio
 
+from pykraft.common import real_time
+from pykraft.common.blocking import outside_trio
+
 LATENESS_S_MAX: Final = 0.1
 """An event loop that is later than this for its next turn is stalled."""
+
+T = TypeVar("T")
 
 
 class Stalls(trio.abc.Instrument):
@@ -40,7 +44,7 @@ class Stalls(trio.abc.Instrument):
         self._expect_turn(math.inf)
 
     def _expect_turn(self, after_s: float) -> None:
-        now_s = time.monotonic()
+        now_s = real_time.monotonic()
         self._state = self.total_s(now_s), now_s + after_s + LATENESS_S_MAX
 
 
@@ -66,7 +70,7 @@ class RunningClock(trio.abc.Clock):
         """Nothing has to be prepared."""
 
     def current_time(self) -> float:
-        now_s = time.monotonic()
+        now_s = real_time.monotonic()
         own_s = self._own.total_s(now_s)
         others_s = own_s if self._others is self._own else self._others.total_s(now_s)
         if own_s != self._own_s or others_s != self._others_s:
@@ -78,3 +82,13 @@ class RunningClock(trio.abc.Clock):
 
     def deadline_to_sleep_time(self, deadline: float) -> float:
         return min(deadline - self.current_time(), self._sleep_s_max)
+
+
+def wait_for_node(call: Callable[[], T]) -> T:
+    """Make a call of `trio.from_thread` to a node's event loop, also from a test that is a trio task.
+
+    In a node's own thread, as in the function of a rule, trio's RuntimeError prevents a deadlock.
+    """
+    if trio.lowlevel.in_trio_run() and isinstance(trio.lowlevel.current_clock(), RunningClock):
+        return call()
+    return outside_trio(call)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import gc
 import logging
 import sys
-import time
 from collections.abc import Callable
 from itertools import repeat
 from pathlib import Path
@@ -14,6 +13,7 @@ from typing import Final
 
 import msgspec
 
+from pykraft.common import collector, real_time
 from pykraft.common.terminal import show_status
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.errors import PykraftError
@@ -184,7 +184,7 @@ def replay(opened: MetadataLog, delta_from: int | None = None, *, end_offset: in
             if delta_from is None or image.offset <= delta_from:
                 image.take_delta()
         if image.partition_count >= FROZEN_PARTITIONS_MIN:
-            gc.freeze()
+            collector.freeze()
     finally:
         if collects:
             gc.enable()
@@ -200,7 +200,7 @@ class GrownImage:
 
     def __call__(self, image: MetadataImage, delta: MetadataDelta) -> None:
         if image.partition_count >= self._freeze_at:
-            gc.freeze()
+            collector.freeze()
             self._freeze_at = 2 * image.partition_count
 
 
@@ -228,7 +228,7 @@ def apply_batch(image: MetadataImage, batch: Batch) -> None:
 class Progress:
     """Shows on a terminal, after PROGRESS_AFTER_S seconds, how much of a file is done."""
 
-    def __init__(self, what: str, clock: Callable[[], float] = time.monotonic) -> None:
+    def __init__(self, what: str, clock: Callable[[], float] = real_time.monotonic) -> None:
         self._what = what
         self._clock = clock
         self._next_s = clock() + PROGRESS_AFTER_S

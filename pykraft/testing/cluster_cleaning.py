@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple
 
@@ -15,6 +14,7 @@ from pykraft.broker.storage.compaction import compact_now
 from pykraft.broker.storage.replica_log import SimulatedLog
 from pykraft.broker.storage.retention import retained_offset_by_batch
 from pykraft.broker.transactions.coordinator import TRANSACTIONS_TOPIC, TransactionCoordinator
+from pykraft.common import real_time
 from pykraft.controller.errors import ApiError
 from pykraft.controller.topic_names import INTERNAL_TOPICS
 from pykraft.faults.errors import FaultError
@@ -92,7 +92,7 @@ def _clean(
 ) -> int:
     logs = brokers.call(lambda: {each.leader.log: each.leader.log.end_offset for each in partitions})
     _wait(brokers, lambda: all(log.high_watermark >= end_offset for log, end_offset in logs.items()))
-    removed, now_ms = 0, time.time_ns() // 1_000_000
+    removed, now_ms = 0, real_time.time_ms()
     for partition in partitions:
         log = partition.leader.log
         end_offset = log.end_offset
@@ -105,9 +105,9 @@ def _clean(
 
 
 def _wait(brokers: ClusterBrokers, condition: Callable[[], bool]) -> None:
-    deadline_s = time.monotonic() + REPLICATION_WAIT_S
-    while not brokers.call(condition) and time.monotonic() < deadline_s:
-        time.sleep(_POLL_S)
+    deadline_s = real_time.monotonic() + REPLICATION_WAIT_S
+    while not brokers.call(condition) and real_time.monotonic() < deadline_s:
+        real_time.sleep(_POLL_S)
 
 
 # -- in the brokers' thread ------------------------------------------------------------------------------------------

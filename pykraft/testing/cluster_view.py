@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-import time
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final
@@ -11,6 +10,7 @@ from typing import Final
 from pykraft.broker.replication.partition import SimulatedPartition
 from pykraft.broker.storage.record_batch import decode_records
 from pykraft.chaos.report import UNSEEN, figure_lines, headline
+from pykraft.common import real_time
 from pykraft.controller.errors import ApiError
 from pykraft.controller.topic_names import INTERNAL_TOPICS
 from pykraft.testing.chaos_run import ChaosRun, fault_row
@@ -44,7 +44,7 @@ def clients_view(
     ]  # fmt: skip
     begun_s = started_s if run is None else run._begun_s
     view = ClientsView(
-        int(begun_s * 1000), time.time() - begun_s, None, (), (),
+        int(begun_s * 1000), real_time.time() - begun_s, None, (), (),
         [_bar(each, begun_s) for each in faults[-ROWS_MAX:] if (each.ended_ms or math.inf) >= begun_s * 1000], {},
         groups, [rows[each.key] for each, _ in found if each.key in rows], len(found),
         {each.key.topic_id: each.topic for each in everything},

@@ -20,7 +20,7 @@ from pykraft.image.delta import MetadataDelta
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.server.gated_node import NodeRunner
 from pykraft.server.node import Node
-from pykraft.server.running_clock import RunningClock, Stalls
+from pykraft.server.running_clock import RunningClock, Stalls, wait_for_node
 from pykraft.server.settings import NodeSettings
 from pykraft.testing.errors import ControllerEndedError, ControllerError
 from pykraft.testing.state import HandleState, QuorumState
@@ -199,7 +199,7 @@ class ControllerThread:
             return await function(self.node)
 
         try:
-            return trio.from_thread.run(call, trio_token=run.token)
+            return wait_for_node(lambda: trio.from_thread.run(call, trio_token=run.token))
         except (KilledError, trio.Cancelled, trio.RunFinishedError) as error:
             raise ControllerEndedError(f"the controller at {self.address} ended during the call") from error
 

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import logging
 import threading
-import time
 from collections import deque
 from collections.abc import Callable
 from typing import Any, Final, Self
 
 from pykraft.chaos.faults import Fault, is_lasting
+from pykraft.common import real_time
 from pykraft.errors import PykraftError
 from pykraft.faults.errors import FaultError
 from pykraft.testing.fault_effects import Effect, FaultEffects
@@ -22,7 +22,7 @@ log = logging.getLogger(__name__)
 
 
 def _now_ms() -> int:
-    return time.time_ns() // 1_000_000
+    return real_time.time_ms()
 
 
 class InjectedFault:
@@ -105,7 +105,7 @@ class FaultInjector:
         with self._lock:
             self._count += 1
             injected = InjectedFault(self._count, fault, self._on_end)
-        begun_s = time.monotonic()
+        begun_s = real_time.monotonic()
         with injected._changing:
             try:
                 if len(self._active) >= ACTIVE_MAX:
@@ -128,7 +128,7 @@ class FaultInjector:
                 return injected
             injected._effect = effect
             if (for_s := getattr(fault, "for_s", None)) is not None:
-                injected._timer = threading.Timer(begun_s + for_s - time.monotonic(), injected._end_on_time)
+                injected._timer = threading.Timer(begun_s + for_s - real_time.monotonic(), injected._end_on_time)
                 injected._timer.daemon = True
                 injected._timer.start()
         return injected

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import logging
 import math
-import time
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import ExitStack, suppress
@@ -16,6 +15,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Literal, Never, TypeVar, cast, overload
 
+from pykraft.common import real_time
 from pykraft.controller.errors import ApiError
 from pykraft.faults.crash import CrashRule, crash_rule
 from pykraft.faults.disk import DiskRule, disk_rule
@@ -716,9 +716,9 @@ class Handle(ABC):
 
     def _call(self, function: Callable[[Node], Awaitable[T]]) -> T:
         """Call a function in the thread of the serving controller, and again in the next one's after a failover."""
-        deadline_s = time.monotonic() + LEADER_TIMEOUT_S
+        deadline_s = real_time.monotonic() + LEADER_TIMEOUT_S
         while True:
-            thread = self._wait_available(deadline_s - time.monotonic())
+            thread = self._wait_available(deadline_s - real_time.monotonic())
             epoch = thread.leader_epoch
             try:
                 return thread.call(function)

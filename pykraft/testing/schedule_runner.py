@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import threading
-import time
 
 from pykraft.chaos import faults as f
 from pykraft.chaos.schedule import Schedule
+from pykraft.common import real_time
 from pykraft.faults.errors import FaultError
 from pykraft.testing.fault_injector import FaultInjector, InjectedFault
 
@@ -48,9 +48,9 @@ class ScheduleRunner:
 
     def run(self) -> None:
         """Return at the end of the schedule's duration. Faults may still last then."""
-        begun_s = time.monotonic()
+        begun_s = real_time.monotonic()
         for step in self.schedule.steps:
-            if self.interrupted.wait(begun_s + step.at_s - time.monotonic()):
+            if self.interrupted.wait(begun_s + step.at_s - real_time.monotonic()):
                 return
             self._threads = [each for each in self._threads if each.is_alive()]
             fault = step.fault
@@ -61,7 +61,7 @@ class ScheduleRunner:
             self._threads.append(thread)
             if isinstance(fault, _IN_ORDER):
                 thread.join()
-        self.interrupted.wait(begun_s + self.schedule.duration_s - time.monotonic())
+        self.interrupted.wait(begun_s + self.schedule.duration_s - real_time.monotonic())
 
     def _begin(self, fault: f.Fault) -> None:
         try:

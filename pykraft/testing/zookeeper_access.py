@@ -8,6 +8,7 @@ from typing import Final, TypeAlias
 
 import trio
 
+from pykraft.common.blocking import run_blocking
 from pykraft.migration.operations import ZkOperation
 from pykraft.migration.zk_contents import PlainPasswords
 from pykraft.migration_tools import zk_survey as survey
@@ -47,7 +48,7 @@ def copy_tree(simulated: FakeZooKeeper, connect: str, *, without: Collection[str
         async with open_zookeeper(ZooKeeperConfig(connect=connect)) as port:
             require_applied("copying the znodes", ops, await port.multi(ops))
 
-    trio.run(create)
+    run_blocking(create)
 
 
 def differences(c: Controller, zookeeper: ZooKeeper, *, settle_s: float = 0.0) -> list[str]:
@@ -64,4 +65,4 @@ def differences(c: Controller, zookeeper: ZooKeeper, *, settle_s: float = 0.0) -
         async with connected(zookeeper) as port:
             return await survey.missing_operations(port, read, PlainPasswords(), settle_s)
 
-    return [f"{each.type.value} {each.subject}" for each in trio.run(missing)]
+    return [f"{each.type.value} {each.subject}" for each in run_blocking(missing)]

@@ -10,7 +10,6 @@ import os
 import subprocess
 import sys
 import threading
-import time
 from bisect import bisect_left
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from multiprocessing import Pipe
@@ -21,6 +20,7 @@ from typing import Final, NamedTuple, TypeAlias
 
 import trio
 
+from pykraft.common import real_time
 from pykraft.gate import KilledError
 from pykraft.journal.request import Request
 from pykraft.server.events import Emit
@@ -83,7 +83,7 @@ def _send(
             if clients is not None and (view := clients()) is not None:
                 pipe.send(view)
             pipe.send(requests)
-            time.sleep(SEND_INTERVAL_S if clients is None else CLIENTS_INTERVAL_S)
+            real_time.sleep(SEND_INTERVAL_S if clients is None else CLIENTS_INTERVAL_S)
     except OSError:
         if process.wait():
             log.warning("the UI process exited with code %d; the controller keeps running", process.returncode)

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import gc
 import logging
-import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from types import MappingProxyType
 from typing import Final, NamedTuple, Protocol
 
+from pykraft.common import real_time
 from pykraft.journal.file import JournalError
 from pykraft.log.errors import LogError
 from pykraft.log_tools.formatting import clock
@@ -94,7 +94,7 @@ class Reading:
                 if entry is not None or not self.is_done:
                     self._publish(on_more, is_done=self.is_done or entry is None)
                 if entry is None:
-                    time.sleep(LOOK_INTERVAL_S)
+                    real_time.sleep(LOOK_INTERVAL_S)
         except (LogError, JournalError, OSError) as error:
             # That a controller whose log was followed has gone is no news.
             log.log(logging.INFO if self.is_done else logging.ERROR, "%s", error)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
@@ -11,6 +10,7 @@ from typing import Final, NamedTuple, TypeAlias
 
 import trio
 
+from pykraft.common import real_time
 from pykraft.controller.errors import ApiError
 from pykraft.image.model import ZkMigrationState
 from pykraft.migration.operations import ZkOperation
@@ -96,25 +96,25 @@ class Watch:
 
     def present(self) -> Present | None:
         """The latest look, for a view. None: the first one comes soon."""
-        self._shown_s = time.monotonic()
+        self._shown_s = real_time.monotonic()
         return self._present
 
     def read(self, on_more: Callable[[], None]) -> None:
         """Look until the controller ends."""
         with suppress(EOFError, OSError):
             while True:
-                time.sleep(INTERVAL_S)
+                real_time.sleep(INTERVAL_S)
                 self._look(on_more)
 
     def _look(self, on_more: Callable[[], None]) -> None:
-        begun_s = time.monotonic()
+        begun_s = real_time.monotonic()
         is_shown = begun_s - self._shown_s < IDLE_S
         reads_zookeeper = is_shown and begun_s >= self._zookeeper_due_s
         found = self._ask(partial(look, is_shown=is_shown, reads_zookeeper=reads_zookeeper))
         if found is None:
             return
         if reads_zookeeper:
-            ended_s = time.monotonic()
+            ended_s = real_time.monotonic()
             self._zookeeper_due_s = ended_s + (ended_s - begun_s) / ZOOKEEPER_SHARE
         self._lags += found.lags
         if not is_shown:

@@ -14,7 +14,7 @@ from pykraft.server.running_clock import LATENESS_S_MAX, RunningClock, Stalls
 @pytest.fixture
 def real(monkeypatch):
     real = SimpleNamespace(now_s=100.0)
-    monkeypatch.setattr(running_clock, "time", SimpleNamespace(monotonic=lambda: real.now_s))
+    monkeypatch.setattr(running_clock, "real_time", SimpleNamespace(monotonic=lambda: real.now_s))
     return real
 
 

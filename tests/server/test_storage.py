@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import gc
 import io
 import sys
 from pathlib import Path
@@ -125,7 +124,7 @@ def test_a_large_image_is_no_work_for_the_garbage_collector(monkeypatch: pytest.
     """Once for each time that it has doubled."""
     frozen: list[int] = []
     image, grown = MetadataImage(), GrownImage()
-    monkeypatch.setattr(gc, "freeze", lambda: frozen.append(image.partition_count))
+    monkeypatch.setattr("pykraft.common.collector.freeze", lambda: frozen.append(image.partition_count))
     for image.partition_count in (9_999, 10_000, 10_001, 19_999, 25_000, 49_999, 50_000):
         grown(image, MetadataDelta())
     assert frozen == [10_000, 25_000, 50_000]

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import time
 from typing import Any
 
 from pykraft.broker.context import ClientContext
 from pykraft.broker.registry import handles
+from pykraft.common import real_time
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.message import Message
 from pykraft.server.registry import top_level_error
@@ -23,4 +23,4 @@ async def handle_handshake(context: ClientContext, request: Any) -> Message:
 async def handle_authenticate(context: ClientContext, request: Any) -> Message:
     from pykraft.server.network.sasl_requests import authenticate
 
-    return await authenticate(context.login, request, context.services.config, int(time.time() * 1000))
+    return await authenticate(context.login, request, context.services.config, real_time.time_ms())

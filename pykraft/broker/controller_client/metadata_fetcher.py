@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from typing import Final
 
 import trio
@@ -12,6 +11,7 @@ from pykraft.broker.controller_client.lifecycle import BrokerLifecycle
 from pykraft.broker.state import BrokerState, SimulatedBrokerError
 from pykraft.broker.wakeup import Wakeup
 from pykraft.client import metadata_log
+from pykraft.common import real_time
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages.fetch_response import FetchResponseData, PartitionData, SnapshotId
 from pykraft.protocol.messages.fetch_snapshot_response import PartitionSnapshot
@@ -91,7 +91,7 @@ class MetadataFetcher:
             log.truncate(partition.diverging_epoch.end_offset, partition.diverging_epoch.epoch)
         elif partition.records:
             if broker.tap is not None:
-                broker.tap(broker.broker_id, time.monotonic(), ApiKey.FETCH, partition.records)
+                broker.tap(broker.broker_id, real_time.monotonic(), ApiKey.FETCH, partition.records)
             log.append(partition.records, keep=broker.tap is None)
         log.high_watermark = max(log.high_watermark, partition.high_watermark)
         if (log.end_offset, log.high_watermark) != before:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import logging
 import math
-import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import ExitStack
@@ -20,6 +19,7 @@ from pykraft.broker.network.conditions import HEALTHY, ListenerFaults
 from pykraft.broker.network.connection import Exchange, Observer
 from pykraft.broker.socket_stream import LeanSocketStream
 from pykraft.broker.state import BrokerState
+from pykraft.common import real_time
 from pykraft.gate import Gate
 from pykraft.protocol.api import ApiKey, api_name, release_apis, response_class
 from pykraft.protocol.errors import EncodeError, ErrorCode, ProtocolError
@@ -114,7 +114,7 @@ class BrokerListener:
 
     def now_ms(self) -> int:
         """Return the time in ms since 1970."""
-        return int(time.time() * 1000)
+        return real_time.time_ms()
 
     async def admit(self, connection: Connection) -> bool:
         """Wait until the broker is ready, and apply the quota of new connections."""
@@ -133,7 +133,7 @@ class BrokerListener:
 
     async def respond(self, connection: Connection, frame: bytes) -> bytes:
         """Return the response to a request once the listener's faults and the gate let it pass."""
-        broker, faults, peer, arrived_s, sent = self._broker, self.faults, connection.peer, time.monotonic(), None
+        broker, faults, peer, arrived_s, sent = self._broker, self.faults, connection.peer, real_time.monotonic(), None
         was_abandoned = self.observer is not None and connection.is_closed
         try:
             if faults.current is not HEALTHY:
@@ -154,7 +154,7 @@ class BrokerListener:
             broker.notify()
 
     async def _handle(self, connection: Connection, request: KafkaRequest) -> bytes:
-        broker, arrived_s = self._broker, time.monotonic()
+        broker, arrived_s = self._broker, real_time.monotonic()
         header = decode_request_header(request.frame)[0]
         key, version = ApiKey(header.request_api_key), header.request_api_version
         broker.requests[api_name(key)] += 1

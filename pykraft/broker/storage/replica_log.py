@@ -5,7 +5,6 @@ Sources: UnifiedLog.scala, LeaderEpochFileCache.java.
 
 from __future__ import annotations
 
-import time
 from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterator, Sequence
@@ -19,6 +18,7 @@ from pykraft.broker.storage.producer_state import ProducerStates
 from pykraft.broker.storage.record_batch import Record, decode_records
 from pykraft.broker.storage.segments import Segment, Segments
 from pykraft.broker.storage.transaction_index import EndedTransaction
+from pykraft.common import real_time
 from pykraft.log.batch import BatchHeader, read_header
 
 _INDEX_INTERVAL_BYTES: Final = 4096
@@ -37,7 +37,7 @@ class Storage:
     """Counts the bytes in all logs of a broker, and tells the time since 1970 at which they are written."""
 
     used_bytes: int = 0
-    wall_time_ms: Callable[[], int] = lambda: time.time_ns() // 1_000_000
+    wall_time_ms: Callable[[], int] = real_time.time_ms
 
 
 class SimulatedLog:

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import signal
 import threading
-import time
 from collections.abc import AsyncIterator, Collection
 from contextlib import asynccontextmanager, suppress
 
 import trio
 
 from pykraft.cli.common import say
+from pykraft.common import real_time
 from pykraft.migration_tools.orchestrator.managed_node import ManagedNode
 from pykraft.migration_tools.tasks import background_tasks
 
@@ -18,7 +18,7 @@ from pykraft.migration_tools.tasks import background_tasks
 def say_with_time(text: str) -> None:
     """Print a message on stderr, after the local time. A terminal that has gone away does not end a restart."""
     with suppress(OSError):
-        say(f"{time.strftime('%H:%M:%S')} {text}")
+        say(f"{real_time.local_text('%H:%M:%S')} {text}")
 
 
 @asynccontextmanager

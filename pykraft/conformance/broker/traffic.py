@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterator
 from operator import attrgetter
 
+from pykraft.common import real_time
 from pykraft.conformance.wire import KEPT_BYTES_MAX, Sent, Traffic, framed
 from pykraft.journal.journal import Journal
 from pykraft.journal.request import Request
@@ -19,12 +19,12 @@ class BrokerTraffic(Traffic):
         self._journal = journal
         self._numbers: dict[str, int] = {}
         self._earlier: set[int] = set()
-        self._begun_ms = time.time() * 1000
+        self._begun_ms = real_time.time() * 1000
         self._ended_ms = float("inf")
 
     def end(self) -> None:
         """Stop recording: later traffic belongs to another case."""
-        self._ended_ms = time.time() * 1000
+        self._ended_ms = real_time.time() * 1000
 
     def add_earlier(self, request: Request) -> None:
         """Include a request from before the case, because the case checks it."""

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import time
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from typing import Final
 
+from pykraft.common import real_time
 from pykraft.common.terminal import one_line
 from pykraft.migration_tools.behaviour.baseline import Baseline
 from pykraft.migration_tools.behaviour.comparison import CODE, Difference
@@ -29,7 +29,7 @@ def unaccepted(differences: Iterable[Difference], acceptances: Acceptances) -> l
 def difference_findings(differences: Sequence[Difference], baseline: Baseline, *, can_stop: bool) -> list[Finding]:
     """Return blockers for the differences, or warnings if nothing is left to stop."""
     severity = Severity.BLOCKER if can_stop else Severity.WARNING
-    since = time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(baseline.recorded_s))
+    since = real_time.utc_text("%Y-%m-%d %H:%M UTC", baseline.recorded_s)
     findings, counts = [], Counter[str]()
     for difference in differences:
         counts[difference.aspect] += 1

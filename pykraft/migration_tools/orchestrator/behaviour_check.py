@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from enum import Enum, auto
@@ -13,6 +12,7 @@ import msgspec
 
 from pykraft.client.quorum import NodeRequestError
 from pykraft.client.zk_reader import topic_names
+from pykraft.common import real_time
 from pykraft.common.address import HostPort
 from pykraft.common.formats import FormatVersionError
 from pykraft.common.polling import async_poll
@@ -110,7 +110,7 @@ class BehaviourCheck:
         target = await _target(port, state, nodes)
         if can_stop and not (is_begun and has_baseline):
             now = await self.observe(target)
-            baseline = Baseline(observation=now, recorded_s=time.time(), is_late=is_begun)
+            baseline = Baseline(observation=now, recorded_s=real_time.time(), is_late=is_begun)
             found = review.policy_findings(now)
         else:
             assert baseline is not None

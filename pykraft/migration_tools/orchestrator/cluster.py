@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from functools import partial
@@ -13,6 +12,7 @@ import msgspec
 import trio
 
 from pykraft.client.quorum import NodeRequestError, RejectedError
+from pykraft.common import real_time
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.controller.releases import Release
 from pykraft.errors import PykraftError
@@ -256,7 +256,7 @@ class PlannedCluster:
             warnings += [*unchecked, *map(str, self.files.drift() if forward else ())]
         under_replicated = partitions.unaccepted(partitions.under_replicated(self.partitions), self.acceptances)
         end_s = self.lock.state.changed_s + self.plan.reversible_days * DAY_S
-        left_s = max(0.0, end_s - time.time())
+        left_s = max(0.0, end_s - real_time.time())
         return ClusterState(
             nodes=nodes,
             status=status,
@@ -268,7 +268,7 @@ class PlannedCluster:
             missing=list(dict.fromkeys(each.subject for each in missing)),
             blockers=blockers,
             warnings=[*self.warnings, *warnings],
-            reversible_until=time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(end_s)) if left_s else None,
+            reversible_until=real_time.utc_text("%Y-%m-%d %H:%M UTC", end_s) if left_s else None,
             reversible_s=left_s,
             without_backup=[] if forward else self._without_backup(),
             isr_leaders={each.leader for each in self.partitions if len(each.isr) < len(each.replicas)},

@@ -9,12 +9,12 @@ from __future__ import annotations
 import os
 import secrets
 import socket
-import time
 from collections.abc import Mapping
 from typing import Final
 
 import msgspec
 
+from pykraft.common import real_time
 from pykraft.migration_tools.orchestrator.node_properties import Mode
 from pykraft.migration_tools.orchestrator.znodes import (
     LOCK,
@@ -113,14 +113,14 @@ class MigrationLock:
         """Record which node is being changed, and how. Fails if another process has acquired the lock since."""
         goal, request = self.state.goal, self.state.request
         await self._write(
-            port, SharedState(node_id, mode, is_new, controller, time.time(), goal, "", request, is_repeat, last)
+            port, SharedState(node_id, mode, is_new, controller, real_time.time(), goal, "", request, is_repeat, last)
         )
 
     async def end_change(self, port: ZooKeeperPort) -> None:
         """Record that the commands of the change have ended."""
         state = self.state
         await self._write(
-            port, SharedState(changed_s=time.time(), goal=state.goal, request=state.request, last=state.last)
+            port, SharedState(changed_s=real_time.time(), goal=state.goal, request=state.request, last=state.last)
         )
 
     async def record_seen(self, port: ZooKeeperPort, last: LastChange) -> None:

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-import time
 from typing import Final
+
+from pykraft.common import real_time
 
 SILENCE_S: Final = 9.0
 """After this time without a heartbeat, which is Kafka's session timeout, only a broker's Fetch requests count."""
@@ -22,7 +23,7 @@ class Followers:
 
     def applied(self, broker_id: int, offset: int) -> None:
         """Note the last offset that a broker has applied, from its heartbeat."""
-        self._heartbeats[broker_id] = offset, time.monotonic()
+        self._heartbeats[broker_id] = offset, real_time.monotonic()
 
     def lack(self, broker_id: int, offset: int, stable_offset: int) -> str | None:
         """Say what a broker lacks of the log through an offset, or return None if it has fetched and applied it.
@@ -35,6 +36,6 @@ class Followers:
         if fetch_offset <= offset:
             return f"broker {broker_id} has fetched only through offset {fetch_offset - 1}"
         applied, heard_s = self._heartbeats.get(broker_id, (stable_offset, 0.0))
-        if applied < stable_offset and time.monotonic() - heard_s < SILENCE_S:
+        if applied < stable_offset and real_time.monotonic() - heard_s < SILENCE_S:
             return f"broker {broker_id} has fetched it, and has applied only offset {applied}"
         return None

@@ -10,6 +10,7 @@ import msgspec
 import trio
 
 from pykraft.client.quorum import NodeRequestError
+from pykraft.common.blocking import run_blocking
 from pykraft.common.polling import async_poll
 from pykraft.image.model import ZkMigrationState
 from pykraft.migration.operations import ZkOperation
@@ -149,4 +150,4 @@ class Stages:
             async with cluster.opened():
                 return await use(cluster)
 
-        return trio.run(run)
+        return run_blocking(run)

@@ -7,7 +7,6 @@ faults: a lost connection before or after a request was applied, an expired sess
 
 import enum
 import threading
-import time
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
@@ -16,6 +15,7 @@ from typing import TypeVar
 import trio
 from msgspec import structs
 
+from pykraft.common import real_time
 from pykraft.common.polling import poll
 from pykraft.zookeeper.acls import ZkAcls, default_acls
 from pykraft.zookeeper.errors import (
@@ -100,7 +100,7 @@ class FakeZooKeeper:
     `now_ms` is the server's wall clock. `latency_s` is added to each request and to each response.
     """
 
-    now_ms: Callable[[], int] = lambda: int(time.time() * 1000)
+    now_ms: Callable[[], int] = real_time.time_ms
     latency_s: float = 0.0
     faults: list[Fault] = field(default_factory=list)
     tree: Tree = field(init=False)

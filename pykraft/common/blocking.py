@@ -1,0 +1,47 @@
+"""Runs asynchronous code for a blocking caller, which may be a trio task itself or have frozen the time."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from concurrent.futures import Future
+from threading import Thread
+from typing import TypeVar, TypeVarTuple
+
+import trio
+
+from pykraft.common import real_time
+
+T = TypeVar("T")
+Arguments = TypeVarTuple("Arguments")
+
+
+class _RealClock(trio.abc.Clock):
+    def start_clock(self) -> None:
+        """Nothing has to be prepared."""
+
+    def current_time(self) -> float:
+        return real_time.monotonic()
+
+    def deadline_to_sleep_time(self, deadline: float) -> float:
+        return deadline - real_time.monotonic()
+
+
+def run_blocking(function: Callable[[*Arguments], Awaitable[T]], *arguments: *Arguments) -> T:
+    """Like `trio.run`, on the real clock, and also from within a trio task."""
+    return outside_trio(lambda: trio.run(function, *arguments, clock=_RealClock()))
+
+
+def outside_trio(function: Callable[[], T]) -> T:
+    """Call a function that trio refuses in its own thread. There, wait for another thread that calls it."""
+    if not trio.lowlevel.in_trio_run():
+        return function()
+    result = Future[T]()
+
+    def call() -> None:
+        try:
+            result.set_result(function())
+        except BaseException as error:
+            result.set_exception(error)
+
+    Thread(target=call, name="pykraft blocking call", daemon=True).start()
+    return result.result()
