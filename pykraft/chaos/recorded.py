@@ -21,7 +21,7 @@ from pykraft.image.model import NO_LEADER, BrokerRegistration, PartitionRegistra
 from pykraft.log_tools.changes import is_unclean
 from pykraft.log_tools.playback import Playback
 from pykraft.log_tools.points import Window
-from pykraft.log_tools.recorded import Progress, RecordedLog
+from pykraft.log_tools.reader import Progress, StoredLog
 
 GAP_S: Final = 10.0
 """By default, quiet periods are cut to this."""
@@ -78,7 +78,7 @@ class _Broker:
 
 
 def recorded_schedule(
-    log: RecordedLog, first: int, last: int, session_s: float, gap_s: float = GAP_S, progress: Progress | None = None
+    log: StoredLog, first: int, last: int, session_s: float, gap_s: float = GAP_S, progress: Progress | None = None
 ) -> Schedule:
     """Return what happened after offset `first` and through `last`, for a cluster with the state at `first`.
 

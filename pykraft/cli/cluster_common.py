@@ -10,7 +10,7 @@ from pathlib import Path
 from pykraft.cli.common import alias, client_security, command_config_option, host_port, say
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.image.metadata_image import MetadataImage
-from pykraft.log_tools.recorded import open_log
+from pykraft.log_tools.reader import StoredLog
 from pykraft.migration_tools import zk_survey as survey
 from pykraft.migration_tools.status_facts import leaders_image
 from pykraft.security.zookeeper import ZooKeeperSecurity
@@ -85,5 +85,5 @@ async def read_image(options: argparse.Namespace) -> MetadataImage:
     Raises LogError, NodeRequestError.
     """
     if options.data is not None:
-        return open_log(options.data).image()
+        return StoredLog.at(options.data).image()
     return await leaders_image(options.bootstrap_controller, client_security(options))

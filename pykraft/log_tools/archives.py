@@ -7,8 +7,13 @@ archive is used. The directory is removed when the process ends.
 from __future__ import annotations
 
 import atexit
+import lzma
 import shutil
+import stat
+import tarfile
 import tempfile
+import zipfile
+import zlib
 from collections.abc import Callable, Iterator
 from functools import cache
 from importlib import import_module
@@ -60,12 +65,6 @@ def unpacked(archive: Path, wanted: Wanted) -> Path:
 
 @cache  # A command may open one archive several times.
 def _unpacked(archive: Path, wanted: Wanted, _identity: tuple[int, ...]) -> Path:
-    # Imported here, because they would add 20 ms to the start of every command.
-    import lzma
-    import tarfile
-    import zipfile
-    import zlib
-
     damage = tarfile.TarError, zipfile.BadZipFile, zlib.error, lzma.LZMAError, EOFError, ValueError, RuntimeError
     with archive.open("rb") as file:
         directory = private_directory()
@@ -136,8 +135,6 @@ class _Unpacker:
             return target
 
     def _tar(self, stream: IO[bytes]) -> Iterator[tuple[str, IO[bytes] | None]]:
-        import tarfile
-
         limited: Any = _LimitedStream(self._archive, stream)
         with tarfile.open(fileobj=limited, mode="r:") as tar:
             for member in tar:
@@ -148,9 +145,6 @@ class _Unpacker:
             pass  # The checksum of the compression is at the end.
 
     def _zip(self, file: IO[bytes]) -> Iterator[tuple[str, IO[bytes] | None]]:
-        import stat
-        import zipfile
-
         with zipfile.ZipFile(file) as archive:
             for member in archive.infolist():
                 name = member.filename.replace("\\", "/")

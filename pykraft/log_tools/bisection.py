@@ -13,8 +13,8 @@ from pykraft.image.metadata_image import MetadataImage
 from pykraft.log_tools.compiled_json import base64_text
 from pykraft.log_tools.json_text import json_text
 from pykraft.log_tools.keyframes import copied_image
+from pykraft.log_tools.reader import NotALogError, Progress, StoredLog, decoded
 from pykraft.log_tools.record_text import type_name
-from pykraft.log_tools.recorded import NotALogError, Progress, RecordedLog, decoded
 from pykraft.log_tools.secrets import record_without_secrets
 from pykraft.protocol.jsonconv import to_json
 from pykraft.protocol.record_frame import decode_record
@@ -42,7 +42,7 @@ class Images:
     """The images of a log at any offsets. A replay goes on from the nearest recent image, so that a whole search costs
     about as much as one replay of the log."""
 
-    def __init__(self, log: RecordedLog) -> None:
+    def __init__(self, log: StoredLog) -> None:
         self.log = log
         self._kept: dict[int, MetadataImage] = {}
         """By offset, the most recently used last."""
@@ -82,7 +82,7 @@ class Found(NamedTuple):
 
 
 def candidates(
-    log: RecordedLog, first: int | None = None, last: int | None = None, progress: Progress | None = None
+    log: StoredLog, first: int | None = None, last: int | None = None, progress: Progress | None = None
 ) -> Candidates:
     """Return the points between `first` and `last`, both included.
 

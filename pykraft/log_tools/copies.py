@@ -18,7 +18,7 @@ from pykraft.log.meta_properties import read_meta_properties
 from pykraft.log_tools.errors import NotALogError, RecordError
 from pykraft.log_tools.formatting import counted
 from pykraft.log_tools.points import End, end_of
-from pykraft.log_tools.recorded import Progress, RecordedLog
+from pykraft.log_tools.reader import Progress, StoredLog
 
 OTHER_CLUSTER: Final = " within one epoch, so it is of another cluster or was edited"
 """Ends the text of such a copy. An epoch has one leader, so copies of one log never differ within it."""
@@ -64,14 +64,14 @@ class _Overlap(NamedTuple):
     is_same_epoch: bool = False
 
 
-def compare(logs: Sequence[RecordedLog], names: Sequence[str], progress: Progress | None = None) -> list[Copy]:
+def compare(logs: Sequence[StoredLog], names: Sequence[str], progress: Progress | None = None) -> list[Copy]:
     """Return the state of each copy, in the given order. As in a Raft election, the most advanced copy is the one with
     the highest last epoch, and then the highest offset. Raises LogError, OSError."""
     return compare_with_images(logs, names, progress)[0]
 
 
 def compare_with_images(
-    logs: Sequence[RecordedLog], names: Sequence[str], progress: Progress | None = None
+    logs: Sequence[StoredLog], names: Sequence[str], progress: Progress | None = None
 ) -> tuple[list[Copy], list[MetadataImage | None]]:
     """Return what `compare` does, and the last image of each copy that can be replayed. Raises LogError, OSError."""
     copies, images = _ranked(logs, names, progress), [_image(log, progress) for log in logs]
@@ -93,20 +93,20 @@ def compare_with_images(
     return copies, images
 
 
-def log_directory(log: RecordedLog) -> Path:
+def log_directory(log: StoredLog) -> Path:
     """Return the directory that holds the files of a log. Its parent is the node's data directory."""
     root = log.root.absolute()  # `.` has a parent too.
     return root if root.is_dir() else root.parent
 
 
-def _cluster_id(log: RecordedLog) -> str | None:
+def _cluster_id(log: StoredLog) -> str | None:
     with suppress(LogError, OSError):
         if (meta := read_meta_properties(log_directory(log).parent)) is not None:
             return meta.cluster_id
     return None
 
 
-def _image(log: RecordedLog, progress: Progress | None) -> MetadataImage | None:
+def _image(log: StoredLog, progress: Progress | None) -> MetadataImage | None:
     with suppress(LogError):  # Such as segments without their snapshot, whose records can still be compared.
         return log.image(progress=progress)
     return None
@@ -117,10 +117,10 @@ def _in_conflict(copy: Copy, text: str) -> Copy:
 
 
 def _lack_of_committed(
-    best_log: RecordedLog,
+    best_log: StoredLog,
     best: Copy,
     best_image: MetadataImage | None,
-    log: RecordedLog,
+    log: StoredLog,
     copy: Copy,
     image: MetadataImage | None,
 ) -> str | None:
@@ -141,7 +141,7 @@ def _lack_of_committed(
     return None
 
 
-def _contradicts(best_log: RecordedLog, best_image: MetadataImage | None, log: RecordedLog, offset: int) -> bool:
+def _contradicts(best_log: StoredLog, best_image: MetadataImage | None, log: StoredLog, offset: int) -> bool:
     """Return whether a log cannot have had the state of another log's snapshot, which ends with `offset`.
 
     Epochs do not show that: a directory that was formatted again repeats them, and its NoOpRecords are equal too.
@@ -171,7 +171,7 @@ def _incarnations(image: MetadataImage) -> set[tuple[int, int, bytes]]:
     return {(each.id, each.epoch, each.incarnation_id) for each in image.brokers.values()}
 
 
-def _ranked(logs: Sequence[RecordedLog], names: Sequence[str], progress: Progress | None) -> list[Copy]:
+def _ranked(logs: Sequence[StoredLog], names: Sequence[str], progress: Progress | None) -> list[Copy]:
     ends = [end_of(log) for log in logs]
     ranked = sorted(range(len(logs)), key=lambda at: (-ends[at].epoch, -ends[at].offset))
     found = {}
@@ -204,7 +204,7 @@ def _state(end: End, best: End, *, is_compared: bool) -> tuple[str, str, int | N
     return "behind", f"behind by {counted(best.offset - end.offset, 'record')}", None
 
 
-def _runs(log: RecordedLog, progress: Progress | None) -> Iterator[_Run]:
+def _runs(log: StoredLog, progress: Progress | None) -> Iterator[_Run]:
     """Yield the records of the segments, and the last offsets of the snapshots before and after them."""
     snapshots = [_Run(end.offset - 1, end.offset, end.epoch, ()) for end, _ in log.checkpoints if end.offset]
     end = log.start_offset
@@ -216,7 +216,7 @@ def _runs(log: RecordedLog, progress: Progress | None) -> Iterator[_Run]:
     yield from (each for each in snapshots if each.end > end)
 
 
-def _overlap(one: RecordedLog, other: RecordedLog, progress: Progress | None) -> _Overlap:
+def _overlap(one: StoredLog, other: StoredLog, progress: Progress | None) -> _Overlap:
     lefts, rights = _runs(one, None), _runs(other, progress)
     found = _walk(lefts, rights)
     deque(chain(lefts, rights), 0)  # A copy that is damaged further on must not pass for the most advanced.

@@ -31,8 +31,8 @@ from pykraft.log.files import open_private
 from pykraft.log.quorum_state import read_quorum_state, write_quorum_state
 from pykraft.log.segment import segment_name
 from pykraft.log_tools.anonymise import Names, drop_unknown_fields
+from pykraft.log_tools.reader import Checkpoint, NotALogError, Progress, RecordError, StoredLog
 from pykraft.log_tools.record_text import type_name
-from pykraft.log_tools.recorded import Checkpoint, NotALogError, Progress, RecordedLog, RecordError
 from pykraft.log_tools.unknown_types import REMEDY, SKIPPED, unknown_type
 from pykraft.protocol.api_tables import RECORDS
 from pykraft.protocol.errors import ProtocolError
@@ -245,7 +245,7 @@ def _meant(entry: str, known: Iterable[str]) -> str:
     return f" (did you mean {short[found]}?)" if found else " such as NO_OP_RECORD"
 
 
-def edit(log: RecordedLog, target: Path, edits: Edits, progress: Progress | None = None) -> Report:
+def edit(log: StoredLog, target: Path, edits: Edits, progress: Progress | None = None) -> Report:
     """Write the changed copy of a log to `target`, which must not exist: a file for a file, else a directory.
 
     What could not be finished is removed. Raises NotALogError for a target that exists or a log that cannot be
@@ -270,7 +270,7 @@ def edit(log: RecordedLog, target: Path, edits: Edits, progress: Progress | None
     return editor.report
 
 
-def _write_file(log: RecordedLog, target: Path, edits: Edits, progress: Progress | None) -> Editor:
+def _write_file(log: StoredLog, target: Path, edits: Edits, progress: Progress | None) -> Editor:
     editor = Editor(edits)
     found = log.checkpoints[0] if log.checkpoints else None
     batches = log.snapshot_batches(found.path) if found else (logged.batch for logged in log.batches(progress))
@@ -283,7 +283,7 @@ def _write_file(log: RecordedLog, target: Path, edits: Edits, progress: Progress
 class _Copy:
     """The changed copy of a whole directory."""
 
-    def __init__(self, log: RecordedLog, edits: Edits, target: Path) -> None:
+    def __init__(self, log: StoredLog, edits: Edits, target: Path) -> None:
         self._log, self._edits, self._target = log, edits, target
         self._directory = target / METADATA_DIRECTORY
         self._editor = Editor(edits)
@@ -333,7 +333,7 @@ class _Copy:
         offset, epoch = checkpoint.end
         end = OffsetAndEpoch(self._editor.new_end(offset), epoch)
         try:
-            image = RecordedLog.at(self._directory).image(end.offset - 1)
+            image = StoredLog.at(self._directory).image(end.offset - 1)
             records = [encode_record(record.message, record.version) for record in snapshot_records(image)]
         except (RecordError, NotALogError, UnwritableMetadataError, ValueError) as error:
             self._editor.report.left_out.append(f"{checkpoint.path.name}: {error}")

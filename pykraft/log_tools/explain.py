@@ -14,8 +14,8 @@ from pykraft.log import layout
 from pykraft.log.batch import ControlRecordType, batch_crc
 from pykraft.log_tools.batch_walk import UnreadableError, file_bytes, walk
 from pykraft.log_tools.control import CONTROL_RECORDS
+from pykraft.log_tools.reader import NotALogError
 from pykraft.log_tools.record_text import type_name
-from pykraft.log_tools.recorded import NotALogError
 from pykraft.protocol.api import record_class
 from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.layout import FIXED, Field, tagged, untagged

@@ -15,8 +15,8 @@ from typing import Any, Final
 from pykraft.errors import require_extra
 from pykraft.log.files import open_private
 from pykraft.log_tools.errors import warn_once
+from pykraft.log_tools.reader import Progress, StoredLog
 from pykraft.log_tools.record_text import type_name
-from pykraft.log_tools.recorded import Progress, RecordedLog
 from pykraft.protocol.layout import Field, layout
 from pykraft.protocol.message import AnyStruct, Message
 from pykraft.protocol.uuids import uuid_to_text
@@ -30,7 +30,7 @@ _TYPES: Final = {
 }  # fmt: skip
 
 
-def export_parquet(log: RecordedLog, directory: Path, progress: Progress | None = None) -> dict[str, int]:
+def export_parquet(log: StoredLog, directory: Path, progress: Progress | None = None) -> dict[str, int]:
     """Write the tables and return the number of rows of each. Raises MissingExtraError, CorruptLogError, OSError."""
     require_extra("pyarrow", "parquet", "export --parquet")
     arrow, parquet = import_module("pyarrow"), import_module("pyarrow.parquet")

@@ -16,7 +16,7 @@ from pykraft.log_tools.formatting import BAD
 from pykraft.log_tools.history import Selection, history
 from pykraft.log_tools.locate import base_offset
 from pykraft.log_tools.points import Window
-from pykraft.log_tools.recorded import DamagedLogError, LoggedBatch, NotALogError, Place, RecordedLog
+from pykraft.log_tools.reader import DamagedLogError, LoggedBatch, NotALogError, Place, StoredLog
 from pykraft.log_tools.seek import last_batch
 
 Wait = Callable[[Place | None], None]
@@ -30,7 +30,7 @@ class _Interruption(Exception):  # noqa: N818 - no error: `follow` continues
         self.change = change
 
 
-def follow(log: RecordedLog, selection: Selection, window: Window, wait: Wait) -> Iterator[Change]:
+def follow(log: StoredLog, selection: Selection, window: Window, wait: Wait) -> Iterator[Change]:
     """Yield the selected changes from the start of `window` on. Raises LogError, OSError, and what `wait` raises."""
     while True:
         if log.segments and not (log.checkpoints and log.gap_before(log.checkpoints[-1])):
@@ -47,7 +47,7 @@ def follow(log: RecordedLog, selection: Selection, window: Window, wait: Wait) -
 class _Tail:
     """Reads batches as they are appended, and notices when those that were read are gone."""
 
-    def __init__(self, log: RecordedLog, wait: Wait) -> None:
+    def __init__(self, log: StoredLog, wait: Wait) -> None:
         self._log, self._wait = log, wait
         self._last: LoggedBatch | None = None
         self._starts: list[int] = []

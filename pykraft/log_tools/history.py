@@ -6,7 +6,7 @@ import heapq
 import logging
 from collections.abc import Collection, Iterator
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from pykraft.common.spelling import nearest
 from pykraft.image.fast_forward import PartitionStep
@@ -16,11 +16,9 @@ from pykraft.log_tools.changes import Change, changes, changes_of, partition_cha
 from pykraft.log_tools.formatting import BAD
 from pykraft.log_tools.playback import Batches, Playback, Step
 from pykraft.log_tools.points import Window
-from pykraft.log_tools.recorded import Progress, RecordedLog
+from pykraft.log_tools.reader import Progress, StoredLog
+from pykraft.log_tools.text.excerpt import EarlyChange
 from pykraft.log_tools.text.source import early_changes
-
-if TYPE_CHECKING:
-    from pykraft.log_tools.text.excerpt import EarlyChange
 
 _EARLY_WORDS: Final = {
     "leader": "leader", "isr": "in sync", "replicas": "replicas", "adding_replicas": "adding",
@@ -63,7 +61,7 @@ class Selection(NamedTuple):
 
 
 def history(
-    source: RecordedLog,
+    source: StoredLog,
     selection: Selection,
     window: Window,
     progress: Progress | None = None,
@@ -79,7 +77,7 @@ def history(
 
 
 def entries(
-    source: RecordedLog,
+    source: StoredLog,
     selection: Selection,
     window: Window,
     progress: Progress | None = None,
@@ -125,7 +123,7 @@ def _merged(early: list[Change], found: Iterator[Change | list[PartitionStep]]) 
 
 
 def _entries(
-    source: RecordedLog,
+    source: StoredLog,
     selection: Selection,
     window: Window,
     progress: Progress | None,

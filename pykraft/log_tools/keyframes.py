@@ -21,7 +21,7 @@ from pykraft.image.model import TopicImage
 from pykraft.log.joined import Joined
 from pykraft.log_tools.playback import Entry, Playback, RecordPlayer, Step
 from pykraft.log_tools.points import Window
-from pykraft.log_tools.recorded import LoggedBatch, Place, Progress, RecordedLog, Replay
+from pykraft.log_tools.reader import LoggedBatch, Place, Progress, Replay, StoredLog
 from pykraft.raft.voter_set import VoterSet
 
 KEYFRAME_RECORDS: Final = 2_500
@@ -95,7 +95,7 @@ class History:
 
     def read(
         self,
-        log: RecordedLog,
+        log: StoredLog,
         progress: Progress | None = None,
         *,
         as_series: bool = False,
@@ -168,7 +168,7 @@ class _Player:
         """Where the log goes on."""
 
     def play(
-        self, log: RecordedLog, progress: Progress | None = None, *, is_live: bool = False, as_series: bool = False
+        self, log: StoredLog, progress: Progress | None = None, *, is_live: bool = False, as_series: bool = False
     ) -> Iterator[Step | Series]:
         """The next steps, up to the end of the log."""
         image = self._records.image

@@ -10,7 +10,7 @@ from pykraft.log.checkpoint import BOOTSTRAP_NAME
 from pykraft.log.meta_properties import read_meta_properties
 from pykraft.log_tools.locate import base_offset, log_root
 from pykraft.log_tools.points import resolve
-from pykraft.log_tools.recorded import NotALogError, Point, RecordedLog
+from pykraft.log_tools.reader import NotALogError, Point, StoredLog
 from pykraft.protocol.messages.leader_change_message import LeaderChangeMessage
 
 SUFFIXES: Final = (".log", ".checkpoint")
@@ -21,7 +21,7 @@ def files_at(path: Path) -> list[Path]:
     root = log_root(path)
     if not root.is_dir():
         return [root]
-    log = RecordedLog.at(root)
+    log = StoredLog.at(root)
     bootstrap = [each / BOOTSTRAP_NAME for each in (root.parent, root) if each is root or root != path]
     return [*filter(Path.is_file, bootstrap), *sorted([*log.segments, *(found.path for found in log.checkpoints)])]
 
@@ -34,21 +34,21 @@ def is_log_file(path: Path) -> bool:
         return False
 
 
-def offset_at(log: RecordedLog, point: Point | None) -> int | None:
-    """Return the offset that `point` names, or the last offset at that time. Raises like `RecordedLog.image`."""
+def offset_at(log: StoredLog, point: Point | None) -> int | None:
+    """Return the offset that `point` names, or the last offset at that time. Raises like `StoredLog.image`."""
     if point is None:
         return None
     found = resolve(log, point)
     return found if isinstance(found, int) else log.image(found).offset
 
 
-def cluster_id(log: RecordedLog) -> str | None:
+def cluster_id(log: StoredLog) -> str | None:
     """Return the cluster id in the meta.properties beside the log's directory, if any. Raises LogError, OSError."""
     found = read_meta_properties((log.root if log.root.is_dir() else log.root.parent).parent)
     return None if found is None else found.cluster_id
 
 
-def last_leader(log: RecordedLog) -> int | None:
+def last_leader(log: StoredLog) -> int | None:
     """Return the node id in the last LeaderChange record, if any. Raises LogError, OSError."""
     found = None
     for _, _, batch in log.batches(no_ops="last"):

@@ -25,7 +25,7 @@ from pykraft.log.errors import CorruptLogError
 from pykraft.log.joined import Joined
 from pykraft.log_tools.formatting import clock
 from pykraft.log_tools.points import NEVER, Window
-from pykraft.log_tools.recorded import LoggedBatch, NotALogError, Place, Progress, RecordedLog, Replay
+from pykraft.log_tools.reader import LoggedBatch, NotALogError, Place, Progress, Replay, StoredLog
 from pykraft.protocol.messages.leader_change_message import LeaderChangeMessage
 from pykraft.protocol.records.clear_elr_record import ClearElrRecord
 from pykraft.protocol.records.config_record import ConfigRecord
@@ -148,7 +148,7 @@ class Playback:
     With `is_whole` they begin at the earliest point of the log, otherwise at the last snapshot before the window.
     """
 
-    def __init__(self, source: RecordedLog, window: Window, progress: Progress | None, *, is_whole: bool) -> None:
+    def __init__(self, source: StoredLog, window: Window, progress: Progress | None, *, is_whole: bool) -> None:
         """Raises LogError, OSError."""
         self._log, self._window, self._progress = source, window, progress
         points = source.starting_points(window.last)

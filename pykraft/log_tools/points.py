@@ -11,14 +11,14 @@ from typing import Final, NamedTuple, Self
 
 from pykraft.log.checkpoint import last_contained_timestamp_ms
 from pykraft.log.joined import Joined
-from pykraft.log_tools.recorded import (
+from pykraft.log_tools.reader import (
     LoggedBatch,
     NotALogError,
     Place,
     Point,
     PointError,
     Progress,
-    RecordedLog,
+    StoredLog,
 )
 from pykraft.log_tools.seek import last_batch
 
@@ -41,7 +41,7 @@ class End(NamedTuple):
     timestamp_ms: int
 
 
-def end_of(log: RecordedLog) -> End:
+def end_of(log: StoredLog) -> End:
     """Find the last intact record, in the segments or in a snapshot that is ahead of them. Raises LogError, OSError."""
     found = End(0, -1, 0)
     if last := next(filter(None, map(last_batch, reversed(log.segments))), None):
@@ -51,7 +51,7 @@ def end_of(log: RecordedLog) -> End:
     return found
 
 
-def resolve(log: RecordedLog, point: Point) -> int | datetime:
+def resolve(log: StoredLog, point: Point) -> int | datetime:
     """Return a point as an offset or a time with a zone. Raises PointError, LogError, OSError."""
     return _resolved(point, partial(end_of, log))
 
@@ -93,7 +93,7 @@ class Window(NamedTuple):
     last_ms: int = NEVER
 
     @classmethod
-    def of(cls, log: RecordedLog, start: Point | None, until: Point | None) -> Self:
+    def of(cls, log: StoredLog, start: Point | None, until: Point | None) -> Self:
         """Return the window between two points; None is that end of the log. Raises PointError, LogError, OSError."""
         end, edges = cache(partial(end_of, log)), dict[str, int]()
         for name, point in (("first", start), ("last", until)):
@@ -106,7 +106,7 @@ class Window(NamedTuple):
         return window
 
     def batches(
-        self, log: RecordedLog, progress: Progress | None, start: Place | None, *, joined: bool = False
+        self, log: StoredLog, progress: Progress | None, start: Place | None, *, joined: bool = False
     ) -> Iterator[LoggedBatch]:
         """Yield the batches from `start` to the end of the window. Of a run of NoOpRecords only the last is yielded,
         unless an edge of the window is in the run. `joined` is as for the log's `batches`. Raises LogError, OSError."""
@@ -129,7 +129,7 @@ class Window(NamedTuple):
                 if each.batch.header.next_offset > last:
                     return  # without a look at the next batch, which may be damaged
 
-    def require_reached(self, log: RecordedLog, offset: int) -> None:
+    def require_reached(self, log: StoredLog, offset: int) -> None:
         """Check that the log has the window's offsets, after it was read up to `offset`. Raises NotALogError."""
         wanted = self.first if self.last == NEVER else self.last
         if wanted > max(offset, 0) and self.last_ms == NEVER:

@@ -16,8 +16,8 @@ from pykraft.log_tools.changes import broker_of
 from pykraft.log_tools.formatting import HOUR_MS, clock
 from pykraft.log_tools.playback import KIND
 from pykraft.log_tools.points import NEVER, Window
+from pykraft.log_tools.reader import NotALogError, Progress, StoredLog
 from pykraft.log_tools.record_text import UnreadableRecordError, frame_of, type_name
-from pykraft.log_tools.recorded import NotALogError, Progress, RecordedLog
 from pykraft.log_tools.unknown_types import SKIPPED
 from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.record_frame import decode_record
@@ -50,7 +50,7 @@ class Share(msgspec.Struct, omit_defaults=True):
     shutdowns: int | None = None
 
 
-def stats(log: RecordedLog, window: Window, progress: Progress | None = None) -> list[Share]:
+def stats(log: StoredLog, window: Window, progress: Progress | None = None) -> list[Share]:
     """Count the records in a window: the total, then types, topics and brokers, the largest first, then the hours.
 
     A log without segments counts as its newest snapshot. Raises LogError, OSError.

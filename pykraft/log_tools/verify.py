@@ -25,7 +25,7 @@ from pykraft.log.quorum_state import read_quorum_state
 from pykraft.log.segment import read_chunks
 from pykraft.log_tools.control import CONTROL_RECORDS
 from pykraft.log_tools.locate import base_offset
-from pykraft.log_tools.recorded import Checkpoint, LoggedBatch, Progress, RecordedLog, is_unfinished
+from pykraft.log_tools.reader import Checkpoint, LoggedBatch, Progress, StoredLog, is_unfinished
 from pykraft.log_tools.tolerance import tolerant_batch_of
 from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.message import Message
@@ -54,7 +54,7 @@ class _BadBatch:
 class Verifier:
     """Checks one log; `batches`, `records` count what was sound."""
 
-    def __init__(self, log: RecordedLog, progress: Progress | None = None) -> None:
+    def __init__(self, log: StoredLog, progress: Progress | None = None) -> None:
         self.batches = 0
         self.records = 0
         self._log = log

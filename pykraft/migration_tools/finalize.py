@@ -17,7 +17,7 @@ from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ZkMigrationState
 from pykraft.log.meta_properties import read_meta_properties
 from pykraft.log.quorum_state import read_quorum_state
-from pykraft.log_tools.recorded import open_log
+from pykraft.log_tools.reader import StoredLog
 from pykraft.migration_tools.status import finalize_gates
 from pykraft.migration_tools.tasks import background_tasks
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
@@ -57,7 +57,7 @@ async def finalize(image: MetadataImage, directory: Path | None, *, force: bool 
     is_allowed = not gates or (force and state is ZkMigrationState.MIGRATION)
     if is_allowed and directory is not None and state is ZkMigrationState.MIGRATION:
         await _activate_once(directory, force)
-        state = open_log(directory).image().zk_migration_state
+        state = StoredLog.at(directory).image().zk_migration_state
     return FinalizeResult(state, gates, is_allowed)
 
 

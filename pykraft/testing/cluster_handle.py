@@ -47,7 +47,7 @@ from pykraft.testing.start import directory_or_temporary, running
 if TYPE_CHECKING:
     from pykraft.chaos.schedule import Schedule
     from pykraft.image.metadata_image import MetadataImage
-    from pykraft.log_tools.recorded import Point
+    from pykraft.log_tools.reader import Point
     from pykraft.testing.chaos_run import ChaosRun
     from pykraft.testing.client_settings import ClientCredentials
     from pykraft.testing.fault_injector import FaultInjector, InjectedFault

@@ -21,7 +21,7 @@ from pykraft.log_tools import lookup
 from pykraft.log_tools.changes import Change
 from pykraft.log_tools.errors import NotALogError
 from pykraft.log_tools.history import Selection
-from pykraft.log_tools.recorded import Point, RecordedLog
+from pykraft.log_tools.reader import Point, StoredLog
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.uuids import random_uuid, uuid_to_text
 from pykraft.server.events import Emit
@@ -60,7 +60,7 @@ class Replay(Controller):
 
     def __init__(
         self,
-        log: RecordedLog,
+        log: StoredLog,
         directory: Path,
         settings: ReplaySettings,
         *,
@@ -192,7 +192,7 @@ class Replay(Controller):
         raise RejectedError(f"{subject}: {NO_CHANGES}", ErrorCode.NOT_CONTROLLER)
 
 
-def offset_of(log: RecordedLog, point: Point, name: str) -> int:
+def offset_of(log: StoredLog, point: Point, name: str) -> int:
     """Return the offset that a point names, or the last one at that time. Raises FaultError, LogError, OSError."""
     if isinstance(point, bool) or not isinstance(point, Point):
         raise FaultError(f"{name}={point!r}: give an offset, or a time such as '12:00:00' or '-10m'")

@@ -23,7 +23,7 @@ from pykraft.log_tools.formatting import BAD, WARN
 from pykraft.log_tools.keyframes import History, Series
 from pykraft.log_tools.playback import Entry, Step
 from pykraft.log_tools.points import end_of
-from pykraft.log_tools.recorded import Progress, RecordedLog
+from pykraft.log_tools.reader import Progress, StoredLog
 from pykraft.ui.address import ClusterAddress
 from pykraft.ui.change_index import ChangeIndex
 from pykraft.ui.change_list import AROUND, ChangeList
@@ -67,7 +67,7 @@ class ClusterPage:
         self._reading = reading
         self._present = present
         self._size = 0
-        self._log: RecordedLog | None = None
+        self._log: StoredLog | None = None
 
     @property
     def version(self) -> int:
@@ -81,16 +81,16 @@ class ClusterPage:
         """How many steps can be shown."""
         return self._size
 
-    def read(self, source: Path | RecordedLog, on_more: Callable[[], None]) -> None:
+    def read(self, source: Path | StoredLog, on_more: Callable[[], None]) -> None:
         """Read a log, then what is new in it; `on_more` is called after each step. It ends at damage."""
         self._reading.run(self._with_preview(source), on_more)
 
-    def read_once(self, log: RecordedLog, progress: Progress) -> None:
+    def read_once(self, log: StoredLog, progress: Progress) -> None:
         """Read what is in the log now. It ends at damage."""
         self._reading.run(takewhile(lambda step: step is not None, self._steps(log, progress)), lambda: None)
 
-    def _with_preview(self, source: Path | RecordedLog) -> Iterator[Step | Series | None]:
-        log = RecordedLog.at(source) if isinstance(source, Path) else source
+    def _with_preview(self, source: Path | StoredLog) -> Iterator[Step | Series | None]:
+        log = StoredLog.at(source) if isinstance(source, Path) else source
         progress = None
         if log.size >= PREVIEW_BYTES_MIN:
             with suppress(LogError):  # The history reports damage, and shows all that is before it.
@@ -106,7 +106,7 @@ class ClusterPage:
                 self._preview = None
             yield step
 
-    def _steps(self, log: RecordedLog, progress: Progress | None) -> Iterator[Step | Series | None]:
+    def _steps(self, log: StoredLog, progress: Progress | None) -> Iterator[Step | Series | None]:
         history, self._log = self._history, log
 
         @cache

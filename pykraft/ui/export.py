@@ -8,7 +8,7 @@ from typing import Any, Final, Protocol, TypeVar
 import msgspec
 
 from pykraft.errors import PykraftError
-from pykraft.log_tools.recorded import Progress
+from pykraft.log_tools.reader import Progress
 from pykraft.ui.address import Address
 from pykraft.ui.elements import Element, Node, e
 from pykraft.ui.page import View

@@ -13,7 +13,7 @@ import pytest
 from pykraft.cli.log import SUBCOMMANDS
 from pykraft.cli.main import main
 from pykraft.cli.progress import Bar
-from pykraft.log_tools.recorded import RecordedLog
+from pykraft.log_tools.reader import StoredLog
 from pykraft.log_tools.verify import UNFINISHED
 from tests.log_tools.samples import (
     CONTROLLER_DATA,
@@ -164,7 +164,7 @@ def test_explain_takes_both_orders(tmp_path: Path, capsys, monkeypatch) -> None:
 
 
 def test_bisect_takes_times(capsys) -> None:
-    offset = RecordedLog.at(CONTROLLER_DATA).image(MIDWAY).offset
+    offset = StoredLog.at(CONTROLLER_DATA).image(MIDWAY).offset
     assert 0 < offset < 154
     assert main(["log", "bisect", str(CONTROLLER_DATA), "--until", MIDWAY, "--", "true"]) == 1
     assert f"the last offset, {offset}:" in capsys.readouterr().err
@@ -175,7 +175,7 @@ def test_bisect_takes_times(capsys) -> None:
 
 
 def test_times_of_day_and_before_the_end(capsys) -> None:
-    log = RecordedLog.at(CONTROLLER_DATA)
+    log = StoredLog.at(CONTROLLER_DATA)
     *_, last = log
     offset = max(each.offset for each in log if each.timestamp_ms <= last.timestamp_ms - 10_000)
     assert main(["log", "image", "--until", "-10s", str(CONTROLLER_DATA)]) == 0
@@ -255,7 +255,7 @@ def test_serve_needs_what_the_log_does_not_say(tmp_path: Path, capsys: pytest.Ca
 @pytest.mark.integration
 @pytest.mark.parametrize("until", [[], ["--until", MIDWAY]])
 def test_serve(until: list[str]) -> None:
-    end_offset = RecordedLog.at(CONTROLLER_DATA).image(MIDWAY).offset + 1 if until else 155
+    end_offset = StoredLog.at(CONTROLLER_DATA).image(MIDWAY).offset + 1 if until else 155
     command = [sys.executable, "-m", "pykraft", "log", "serve", str(CONTROLLER_DATA), "--map-id", "0=5", *until]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, env=dict(os.environ)) as process:
         assert process.stdout is not None

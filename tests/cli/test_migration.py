@@ -27,7 +27,7 @@ from pykraft.log.epochs import OffsetAndEpoch
 from pykraft.log.meta_properties import MetaProperties, write_meta_properties
 from pykraft.log.metadata_log import MetadataLog
 from pykraft.log_tools.image_json import image_to_json
-from pykraft.log_tools.recorded import RecordedLog
+from pykraft.log_tools.reader import StoredLog
 from pykraft.migration.states import ZkMigrationLeadershipState
 from pykraft.migration_tools import zk_survey as survey
 from pykraft.migration_tools.status import StatusFacts, ZooKeeperFacts, metrics
@@ -180,7 +180,7 @@ def test_preflight_names_what_is_in_the_way(run: Run, zookeeper: FakeZooKeeper, 
 @pytest.mark.integration
 def test_the_log_is_read_from_a_live_controller_with_and_without_a_snapshot(run: Run, tmp_path: Path) -> None:
     data = append(tmp_path / "data", *COPIED, zk_broker(1))
-    image = RecordedLog.at(data).image()
+    image = StoredLog.at(data).image()
     for with_snapshot in (False, True):
         if with_snapshot:
             directory = data / METADATA_DIRECTORY
@@ -331,7 +331,7 @@ def test_finalize_refuses_while_a_zookeeper_broker_is_registered(run: Run, tmp_p
     code, printed = run(*finalize)
     assert code == 1
     assert "refused: broker 1 is still registered in ZooKeeper mode" in printed
-    assert RecordedLog.at(data).image().zk_migration_state is ZkMigrationState.MIGRATION
+    assert StoredLog.at(data).image().zk_migration_state is ZkMigrationState.MIGRATION
     with migrated(data) as controller:
         code, printed = run("migration", "finalize", "--bootstrap-controller", controller.address, "--json")
         assert (code, json.loads(printed)["finalized"]) == (1, False)
@@ -340,7 +340,7 @@ def test_finalize_refuses_while_a_zookeeper_broker_is_registered(run: Run, tmp_p
     assert "broker 1 is still registered in ZooKeeper mode" in str(refused.value)
     append(data, (UnregisterBrokerRecord(broker_id=1, broker_epoch=4), 0), (NoOpRecord(), 0))
     assert run(*finalize)[0] == 0
-    assert RecordedLog.at(data).image().zk_migration_state is ZkMigrationState.POST_MIGRATION
+    assert StoredLog.at(data).image().zk_migration_state is ZkMigrationState.POST_MIGRATION
     assert run(*finalize)[0] == 0, "it is so already"
 
 
@@ -353,7 +353,7 @@ def test_finalize_can_be_forced_and_needs_the_directory_for_itself(run: Run, tmp
     code, printed = run("migration", "finalize", "--data", str(data), "--force")
     assert code == 0
     assert printed.startswith("overridden by --force: broker 1")
-    assert RecordedLog.at(data).image().zk_migration_state is ZkMigrationState.POST_MIGRATION
+    assert StoredLog.at(data).image().zk_migration_state is ZkMigrationState.POST_MIGRATION
 
 
 def test_l25_the_controller_znode_is_left_until_it_is_asked_for(

@@ -11,7 +11,7 @@ import pykraft.testing
 from pykraft.lab.admin import AdminShell
 from pykraft.lab.clients import Workload, require_whole
 from pykraft.lab.cluster import Lab
-from pykraft.log_tools.recorded import RecordedLog
+from pykraft.log_tools.reader import StoredLog
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages import incremental_alter_configs_request as configs
 from pykraft.server import snapshots
@@ -51,7 +51,7 @@ def test_a_broker_that_was_away_too_long(
             lab.own(workload.process)
             workload.start()
             broker.stop()
-            *_, (_, _, last) = RecordedLog.at(broker.folder / "data").batches()
+            *_, (_, _, last) = StoredLog.at(broker.folder / "data").batches()
             next_offset = last.header.next_offset
             assert next_offset > 0
             with closing(Connection(int(c.address.rpartition(":")[2]))) as connection:

@@ -11,14 +11,14 @@ from pykraft.log_tools.changes import changes
 from pykraft.log_tools.diagnosis.health import HealthTracker
 from pykraft.log_tools.formatting import BAD, WARN
 from pykraft.log_tools.keyframes import History
-from pykraft.log_tools.recorded import RecordedLog
+from pykraft.log_tools.reader import StoredLog
 from pykraft.ui.tracks import STARTING, Tracks
 from tests.log_tools.samples import CONTROLLER_DATA, DATA, RELEASES
 
 
 def texts(path: str) -> dict[int, list[tuple[str, str]]]:
     """The changes of each step, by its offset."""
-    steps = itertools.takewhile(lambda step: step is not None, History().read(RecordedLog.at(DATA / path)))
+    steps = itertools.takewhile(lambda step: step is not None, History().read(StoredLog.at(DATA / path)))
     return {step.offset: [(each.text, each.tone) for each in changes(step)] for step in steps if step is not None}
 
 
@@ -46,7 +46,7 @@ def test_a_migration() -> None:
 
 @pytest.mark.parametrize("release", RELEASES)
 def test_every_step_says_something(release: str) -> None:
-    for step in History().read(RecordedLog.at(DATA / "replay" / release)):
+    for step in History().read(StoredLog.at(DATA / "replay" / release)):
         if step is None:
             break
         assert [*changes(step)]
@@ -54,7 +54,7 @@ def test_every_step_says_something(release: str) -> None:
 
 def test_the_time_line_of_a_broker() -> None:
     tracks, health = Tracks(), HealthTracker(MetadataImage())
-    for step in History().read(RecordedLog.at(CONTROLLER_DATA), observer=lambda _, *entry: health.add(*entry)):
+    for step in History().read(StoredLog.at(CONTROLLER_DATA), observer=lambda _, *entry: health.add(*entry)):
         if step is None:
             break
         tracks.add(step, health)

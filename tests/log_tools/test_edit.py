@@ -18,7 +18,7 @@ from pykraft.log.segment import iter_file
 from pykraft.log_tools.difference import differences
 from pykraft.log_tools.edit import Edits, edit
 from pykraft.log_tools.image_json import image_to_json
-from pykraft.log_tools.recorded import NotALogError, RecordedLog
+from pykraft.log_tools.reader import NotALogError, StoredLog
 from pykraft.log_tools.verify import Verifier
 from pykraft.protocol.messages import voters_record
 from pykraft.protocol.messages.voters_record import VotersRecord
@@ -28,9 +28,9 @@ from pykraft.protocol.records.user_scram_credential_record import UserScramCrede
 from tests.log_tools.samples import CONTROLLER_DATA, CONTROLLER_LOG, RELEASES, SEGMENT, batches, recorded
 
 
-def edited(target: Path, edits: Edits) -> RecordedLog:
-    edit(RecordedLog.at(CONTROLLER_DATA), target, edits)
-    log = RecordedLog.at(target)
+def edited(target: Path, edits: Edits) -> StoredLog:
+    edit(StoredLog.at(CONTROLLER_DATA), target, edits)
+    log = StoredLog.at(target)
     assert list(Verifier(log).findings()) == []
     return log
 
@@ -47,7 +47,7 @@ def test_no_edits_no_difference(tmp_path: Path) -> None:
 @pytest.mark.parametrize("release", RELEASES)
 def test_files_of_each_release(tmp_path: Path, release: str) -> None:
     for source in recorded(release):
-        edit(RecordedLog.at(source), tmp_path / source.name, Edits())
+        edit(StoredLog.at(source), tmp_path / source.name, Edits())
         assert (tmp_path / source.name).read_bytes() == source.read_bytes()
 
 
@@ -56,14 +56,14 @@ def test_dropped_records_leave_no_ops(tmp_path: Path) -> None:
     image = log.image()
     assert image.offset == 154
     assert not image.configs
-    whole = RecordedLog.at(CONTROLLER_DATA).image()
+    whole = StoredLog.at(CONTROLLER_DATA).image()
     assert len(image.scram) == 0
     assert len(whole.scram) == 3
 
 
 def test_renumbered(tmp_path: Path) -> None:
     log = edited(tmp_path / "copy", Edits(drop=("NO_OP_RECORD",), renumber=True))
-    before = image_to_json(RecordedLog.at(CONTROLLER_DATA).image())
+    before = image_to_json(StoredLog.at(CONTROLLER_DATA).image())
     after = image_to_json(log.image())
     assert after["offset"] == 154 - 81
     for number, broker in after["brokers"].items():
@@ -94,10 +94,10 @@ def test_anonymised(tmp_path: Path) -> None:
     content = (tmp_path / "copy/__cluster_metadata-0/00000000000000000000.log").read_bytes()
     for word in (b"orders", b"payments", b"alice", b"bob", b"127.0.0.1", b"rack-0", b"EXAMPLE", b"under_score"):
         assert word not in content, word
-    image = RecordedLog.at(tmp_path / "copy").image()
+    image = StoredLog.at(tmp_path / "copy").image()
     assert set(image.topics_by_name) <= {f"topic-{number}" for number in range(9)}
     assert {credential.stored_key.strip(b"\0") for credential in image.scram.values()} == {b""}
-    before = RecordedLog.at(CONTROLLER_DATA).image()
+    before = StoredLog.at(CONTROLLER_DATA).image()
     assert [len(topic.partitions) for topic in image.topics_by_id.values()] == [
         len(topic.partitions) for topic in before.topics_by_id.values()
     ]
@@ -111,21 +111,21 @@ def directory_of(release: str, folder: Path, tail: int = 0) -> Path:
         shutil.copy(path, directory)
     if tail:
         with (directory / SEGMENT).open("ab") as file:
-            file.write(batches([(NoOpRecord(), 0)] * tail, RecordedLog.at(directory).checkpoints[0].end.offset))
+            file.write(batches([(NoOpRecord(), 0)] * tail, StoredLog.at(directory).checkpoints[0].end.offset))
     shutil.copy(CONTROLLER_DATA / "bootstrap.checkpoint", directory.parent)
     return directory.parent
 
 
-def edited_checkpoint(source: RecordedLog, target: Path, edits: Edits) -> tuple[RecordedLog, RecordedLog]:
+def edited_checkpoint(source: StoredLog, target: Path, edits: Edits) -> tuple[StoredLog, StoredLog]:
     """The copy, and its only checkpoint by itself."""
     edit(source, target, edits)
-    log = RecordedLog.at(target)
+    log = StoredLog.at(target)
     assert list(Verifier(log).findings()) == []
     (checkpoint,) = log.checkpoints
-    return log, RecordedLog.at(checkpoint.path)
+    return log, StoredLog.at(checkpoint.path)
 
 
-def same_cluster(log: RecordedLog, checkpoint: RecordedLog) -> bool:
+def same_cluster(log: StoredLog, checkpoint: StoredLog) -> bool:
     """Whether the checkpoint holds what the segments lead to at its offset."""
     end = checkpoint.checkpoints[0].end.offset
     cluster = image_to_json(log.image(end - 1))
@@ -147,7 +147,7 @@ ALL_EDITS = [
 @pytest.mark.parametrize("tail", [0, 3])
 @pytest.mark.parametrize("release", [RELEASES[0], RELEASES[-1]])
 def test_checkpoints_go_with_their_log(tmp_path: Path, release: str, tail: int, edits: Edits) -> None:
-    source = RecordedLog.at(directory_of(release, tmp_path, tail))
+    source = StoredLog.at(directory_of(release, tmp_path, tail))
     log, checkpoint = edited_checkpoint(source, tmp_path / "copy", edits)
     assert checkpoint.image().brokers
     assert same_cluster(log, checkpoint)
@@ -161,7 +161,7 @@ def test_nothing_that_is_taken_out_stays_in_checkpoints(tmp_path: Path) -> None:
     writer.append([encode_record(secret, 0)])
     writer.finish()
     (source / checkpoint_name(OffsetAndEpoch(0, 0))).replace(source / BOOTSTRAP_NAME)
-    edit(RecordedLog.at(source), tmp_path / "copy", Edits(anonymise=True))
+    edit(StoredLog.at(source), tmp_path / "copy", Edits(anonymise=True))
     assert b"alice" in (source / BOOTSTRAP_NAME).read_bytes()
     assert b"alice" not in (tmp_path / "copy" / BOOTSTRAP_NAME).read_bytes()
     (checkpoint,) = (tmp_path / "copy").rglob("0*.checkpoint")
@@ -170,10 +170,10 @@ def test_nothing_that_is_taken_out_stays_in_checkpoints(tmp_path: Path) -> None:
 
 
 def test_a_checkpoint_that_the_edited_log_does_not_lead_to_is_left_out(tmp_path: Path) -> None:
-    source = RecordedLog.at(directory_of("3.9.1", tmp_path))
+    source = StoredLog.at(directory_of("3.9.1", tmp_path))
     report = edit(source, tmp_path / "copy", Edits(drop=("TOPIC_RECORD",)))
     assert [text.partition(":")[0] for text in report.left_out] == [source.checkpoints[0].path.name]
-    assert not RecordedLog.at(tmp_path / "copy").checkpoints
+    assert not StoredLog.at(tmp_path / "copy").checkpoints
 
 
 def test_voters_are_mapped_and_anonymised(tmp_path: Path) -> None:
@@ -187,7 +187,7 @@ def test_voters_are_mapped_and_anonymised(tmp_path: Path) -> None:
     )
     for name, edits, host in (("ids", Edits(node_ids={3000: 1}, hosts={"secret-host": "b:1"}), "b"),
                               ("names", Edits(node_ids={3000: 1}, anonymise=True), "host-1")):  # fmt: skip
-        edit(RecordedLog.at(source), tmp_path / f"{name}.log", edits)
+        edit(StoredLog.at(source), tmp_path / f"{name}.log", edits)
         ((_, batch),) = iter_file(tmp_path / f"{name}.log")
         (voter,) = VotersRecord.decode(batch.values[0], 0).voters
         assert (voter.voter_id, voter.endpoints[0].host) == (1, host)
@@ -198,7 +198,7 @@ def test_what_cannot_be_finished_is_removed(tmp_path: Path) -> None:
     with (source / f"__cluster_metadata-0/{SEGMENT}").open("ab") as file:
         file.write(b"damage" * 20)
     with pytest.raises(CorruptLogError):
-        edit(RecordedLog.at(source), tmp_path / "copy", Edits())
+        edit(StoredLog.at(source), tmp_path / "copy", Edits())
     assert sorted(path.name for path in tmp_path.iterdir()) == ["recorded"]
 
 
@@ -207,7 +207,7 @@ def test_the_files_beside_are_copied_whatever_their_encoding(tmp_path: Path) -> 
     state = '{"leaderId":7,"leaderEpoch":1,"votedId":-1,"votedDirectoryId":"AAAAAAAAAAAAAAAAAAAAAA","data_version":1}'
     (source / "meta.properties").write_bytes(b"node.id=7\n# \xe9\n")
     (source / "__cluster_metadata-0/quorum-state").write_text(state)
-    edit(RecordedLog.at(source), tmp_path / "copy", Edits(node_ids={7: 8}))
+    edit(StoredLog.at(source), tmp_path / "copy", Edits(node_ids={7: 8}))
     assert (tmp_path / "copy/meta.properties").read_bytes() == b"node.id=8\n# \xe9\n"
     written = json.loads((tmp_path / "copy/__cluster_metadata-0/quorum-state").read_text())
     assert written == {**json.loads(state), "leaderId": 8}
@@ -215,7 +215,7 @@ def test_the_files_beside_are_copied_whatever_their_encoding(tmp_path: Path) -> 
 
 def test_refused(tmp_path: Path) -> None:
     with pytest.raises(NotALogError, match="exists"):
-        edit(RecordedLog.at(CONTROLLER_LOG), tmp_path, Edits())
+        edit(StoredLog.at(CONTROLLER_LOG), tmp_path, Edits())
     for entry, meant in (
         ("NOOP", r"\(did you mean NO_OP_RECORD"),
         ("no_op", r"\(did you mean NO_OP_RECORD"),

@@ -6,7 +6,7 @@ import pytest
 
 from pykraft.log.batch import CONTROL_ATTRIBUTE, CRC_START, batch_crc, encode_batch
 from pykraft.log_tools.explain import batch_bytes, explain
-from pykraft.log_tools.recorded import NotALogError
+from pykraft.log_tools.reader import NotALogError
 from tests.log_tools.samples import CONTROLLER_LOG, RELEASES, recorded
 
 

@@ -11,17 +11,17 @@ import pytest
 
 from pykraft.errors import MissingExtraError
 from pykraft.log_tools import export
+from pykraft.log_tools.reader import StoredLog
 from pykraft.log_tools.record_text import type_name
-from pykraft.log_tools.recorded import RecordedLog
 from pykraft.protocol.record_frame import decode_record
 from tests.log_tools.samples import CONTROLLER_LOG, RELEASES, SEGMENT, partitions_log, recorded
 
 
 def test_tables(tmp_path: Path) -> None:
     parquet = pytest.importorskip("pyarrow.parquet")
-    rows = export.export_parquet(RecordedLog.at(CONTROLLER_LOG), tmp_path)
+    rows = export.export_parquet(StoredLog.at(CONTROLLER_LOG), tmp_path)
     expected: Counter[str] = Counter()
-    for logged in RecordedLog.at(CONTROLLER_LOG).batches():
+    for logged in StoredLog.at(CONTROLLER_LOG).batches():
         if not logged.batch.header.is_control:
             expected.update(type_name(type(decode_record(value).message).__name__) for value in logged.batch.values)
     assert rows == {name.lower(): count for name, count in sorted(expected.items())}
@@ -37,14 +37,14 @@ def test_tables(tmp_path: Path) -> None:
 @pytest.mark.parametrize("release", RELEASES)
 def test_each_release(tmp_path: Path, release: str) -> None:
     pytest.importorskip("pyarrow.parquet")
-    assert export.export_parquet(RecordedLog.at(recorded(release)[0]), tmp_path)["topic_record"] == 3
+    assert export.export_parquet(StoredLog.at(recorded(release)[0]), tmp_path)["topic_record"] == 3
 
 
 def test_groups_of_rows(tmp_path: Path) -> None:
     parquet = pytest.importorskip("pyarrow.parquet")
     (tmp_path / SEGMENT).write_bytes(partitions_log(5, 30)[0])
     with mock.patch.object(export, "ROWS_PER_GROUP", 7):
-        export.export_parquet(RecordedLog.at(tmp_path / SEGMENT), tmp_path)
+        export.export_parquet(StoredLog.at(tmp_path / SEGMENT), tmp_path)
     table = parquet.read_table(tmp_path / "partition_record.parquet")
     assert table.num_rows == 150
     assert table["partitionId"].to_pylist() == [*range(30)] * 5
@@ -52,4 +52,4 @@ def test_groups_of_rows(tmp_path: Path) -> None:
 
 def test_without_pyarrow(tmp_path: Path) -> None:
     with mock.patch.dict(sys.modules, pyarrow=None), pytest.raises(MissingExtraError, match="pip install"):
-        export.export_parquet(RecordedLog.at(CONTROLLER_LOG), tmp_path)
+        export.export_parquet(StoredLog.at(CONTROLLER_LOG), tmp_path)

@@ -20,7 +20,7 @@ from pykraft.log_tools import dump
 from pykraft.log_tools.bisection import Images
 from pykraft.log_tools.image_json import image_to_json
 from pykraft.log_tools.json_dump import JsonDump
-from pykraft.log_tools.recorded import RecordedLog, time_text
+from pykraft.log_tools.reader import StoredLog, time_text
 from pykraft.log_tools.verify import Verifier
 from pykraft.protocol.record_frame import decode_record, encode_record
 from pykraft.protocol.records.abort_transaction_record import AbortTransactionRecord
@@ -46,7 +46,7 @@ def no_ops(times, first=1, epoch=1):
 
 def outcomes(path):
     """Return what each reader makes of a segment."""
-    log = RecordedLog(path, (path,), ())
+    log = StoredLog(path, (path,), ())
     verifier = Verifier(log)
     found = [[*verifier.findings()], verifier.batches, verifier.records, dump_text(path, "3.9")]
     for read in (lambda: image_to_json(log.image()), lambda: opened(path.parent)):
@@ -147,8 +147,8 @@ def test_a_search_goes_on_from_earlier_images(tmp_path, monkeypatch, seed):
     log = open_log(tmp_path)
     offsets = [0, *rng.choices(range(log.image().offset + 1), k=30)]
     expected = [(image_to_json(image), tallies(image)) for image in map(log.image, offsets)]
-    replays, image = [], RecordedLog.image
-    monkeypatch.setattr(RecordedLog, "image", lambda *given: replays.append(given) or image(*given))
+    replays, image = [], StoredLog.image
+    monkeypatch.setattr(StoredLog, "image", lambda *given: replays.append(given) or image(*given))
     found = [*map(Images(log).at, offsets)]
     assert [(image_to_json(image), tallies(image)) for image in found] == expected
     assert len(replays) < len(offsets) / 3

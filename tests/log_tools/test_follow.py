@@ -11,7 +11,7 @@ from pykraft.log.segment import segment_name
 from pykraft.log_tools.follow import follow
 from pykraft.log_tools.history import Selection
 from pykraft.log_tools.points import Window
-from pykraft.log_tools.recorded import DamagedLogError
+from pykraft.log_tools.reader import DamagedLogError
 from tests.log_tools.logs import Log, config
 
 BROKER = 4

@@ -15,11 +15,11 @@ from pykraft.log_tools import keyframes as history
 from pykraft.log_tools.image_json import image_to_json
 from pykraft.log_tools.keyframes import History
 from pykraft.log_tools.playback import Step
-from pykraft.log_tools.recorded import NotALogError, RecordedLog
+from pykraft.log_tools.reader import NotALogError, StoredLog
 from tests.log_tools.samples import CONTROLLER_DATA, DATA, recorded
 
 
-def whole(found: History, log: RecordedLog) -> Iterator[Step]:
+def whole(found: History, log: StoredLog) -> Iterator[Step]:
     """The steps that are there by now."""
     return itertools.takewhile(lambda step: step is not None, found.read(log))  # type: ignore[arg-type]
 
@@ -29,7 +29,7 @@ def whole(found: History, log: RecordedLog) -> Iterator[Step]:
 def test_each_step_has_the_image_of_its_offset(release: str, kept_max: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(history, "KEYFRAME_RECORDS", 3)
     monkeypatch.setattr(history, "KEPT_PARTITIONS_MAX", kept_max)
-    log = RecordedLog.at(DATA / "replay" / release)
+    log = StoredLog.at(DATA / "replay" / release)
     found = History()
     expected = [image_to_json(step.image) for step in whole(found, log)]
     numbers = [*range(len(found))]
@@ -37,12 +37,12 @@ def test_each_step_has_the_image_of_its_offset(release: str, kept_max: int, monk
     for number in numbers:
         [step] = found.steps(number, number)
         assert step.number == number == found.number_at(step.offset)
-        from_the_start = RecordedLog.at(log.segments[0]).image(step.offset)
+        from_the_start = StoredLog.at(log.segments[0]).image(step.offset)
         assert image_to_json(step.image) == expected[number] == image_to_json(from_the_start)
 
 
 def test_steps_are_what_brokers_see_change() -> None:
-    steps = [*whole(History(), RecordedLog.at(CONTROLLER_DATA))]
+    steps = [*whole(History(), StoredLog.at(CONTROLLER_DATA))]
     assert steps[0].election is not None
     assert steps[0].election.leader_id == 3000
     assert steps[8].offset == 113, "the copy of ZooKeeper's metadata is one transaction"
@@ -52,7 +52,7 @@ def test_steps_are_what_brokers_see_change() -> None:
 @pytest.mark.parametrize("release", ["3.9.1", "4.4.0"])
 def test_what_changed_between_two_steps_is_what_all_steps_changed(release: str) -> None:
     found = History()
-    size = len([*whole(found, RecordedLog.at(DATA / "replay" / release))])
+    size = len([*whole(found, StoredLog.at(DATA / "replay" / release))])
     for first, last in itertools.combinations(range(0, size, 5), 2):
         between = found.between(first, last)
         changed = MetadataDelta()
@@ -69,12 +69,12 @@ def test_what_changed_between_two_steps_is_what_all_steps_changed(release: str) 
 
 def test_a_log_that_begins_with_a_checkpoint_has_it_as_its_first_step(tmp_path: Path) -> None:
     segment, checkpoint = recorded("4.4.0")
-    rest = next(each for each in RecordedLog.at(segment).batches() if each.batch.header.base_offset >= 96)
+    rest = next(each for each in StoredLog.at(segment).batches() if each.batch.header.base_offset >= 96)
     (tmp_path / segment_name(rest.batch.header.base_offset)).write_bytes(segment.read_bytes()[rest.position :])
     (tmp_path / checkpoint.name).write_bytes(checkpoint.read_bytes())
     found = History()
-    first = next(whole(found, RecordedLog.at(tmp_path)))
-    expected = image_to_json(RecordedLog.at(checkpoint).image())
+    first = next(whole(found, StoredLog.at(tmp_path)))
+    expected = image_to_json(StoredLog.at(checkpoint).image())
     assert image_to_json(first.image) == expected
     [again] = found.steps(0, 0)
     assert image_to_json(again.image) == expected
@@ -82,26 +82,26 @@ def test_a_log_that_begins_with_a_checkpoint_has_it_as_its_first_step(tmp_path: 
 
 def test_a_log_is_followed_into_its_next_segment(tmp_path: Path) -> None:
     data = recorded("4.4.0")[0].read_bytes()
-    places = [(each.position, each.batch.header.base_offset) for each in RecordedLog.at(recorded("4.4.0")[0]).batches()]
+    places = [(each.position, each.batch.header.base_offset) for each in StoredLog.at(recorded("4.4.0")[0]).batches()]
     (cut, _), (position, offset) = places[10], places[30]
     first = tmp_path / segment_name(0)
     first.write_bytes(data[: cut + 30])  # in the middle of a batch
     found = History()
-    steps = found.read(RecordedLog.at(tmp_path))
+    steps = found.read(StoredLog.at(tmp_path))
     seen = [*itertools.takewhile(lambda step: step is not None, steps)]
     first.write_bytes(data[:position])
     (tmp_path / segment_name(offset)).write_bytes(data[position:])
     seen += itertools.takewhile(lambda step: step is not None, steps)
-    assert len(seen) == len([*whole(History(), RecordedLog.at(recorded("4.4.0")[0]))])
+    assert len(seen) == len([*whole(History(), StoredLog.at(recorded("4.4.0")[0]))])
     assert next(steps) is None
     [last] = found.steps(len(seen) - 1, len(seen) - 1)
-    assert image_to_json(last.image) == image_to_json(RecordedLog.at(recorded("4.4.0")[0]).image(last.offset))
+    assert image_to_json(last.image) == image_to_json(StoredLog.at(recorded("4.4.0")[0]).image(last.offset))
 
 
 def test_records_that_are_taken_back_end_it(tmp_path: Path) -> None:
     path = tmp_path / segment_name(0)
     path.write_bytes(recorded("4.4.0")[0].read_bytes())
-    steps = History().read(RecordedLog.at(tmp_path))
+    steps = History().read(StoredLog.at(tmp_path))
     assert [*itertools.takewhile(lambda step: step is not None, steps)]
     path.write_bytes(path.read_bytes()[:-500])
     with pytest.raises(NotALogError, match="was cut off before offset 100: open it again"):

@@ -16,7 +16,7 @@ from pykraft.log.errors import CorruptLogError
 from pykraft.log_tools.bisection import Images, bisect, candidates, good_point
 from pykraft.log_tools.difference import ABSENT, differences
 from pykraft.log_tools.image_json import image_to_json
-from pykraft.log_tools.recorded import NotALogError, PointError, RecordedLog, RecordError
+from pykraft.log_tools.reader import NotALogError, PointError, RecordError, StoredLog
 from pykraft.protocol.message import Message
 from pykraft.protocol.records.begin_transaction_record import BeginTransactionRecord
 from pykraft.protocol.records.end_transaction_record import EndTransactionRecord
@@ -29,8 +29,8 @@ def has_topic(name: str) -> Callable[[MetadataImage], bool]:
     return lambda image: name in image.topics_by_name
 
 
-def log() -> RecordedLog:
-    return RecordedLog.at(CONTROLLER_DATA)
+def log() -> StoredLog:
+    return StoredLog.at(CONTROLLER_DATA)
 
 
 def test_the_whole_and_earlier_points() -> None:
@@ -66,9 +66,9 @@ def test_points_that_are_none() -> None:
 @pytest.mark.parametrize("release", RELEASES)
 def test_a_checkpoint_is_the_log_up_to_it(release: str) -> None:
     segment, checkpoint = recorded(release)
-    end = RecordedLog.at(checkpoint).checkpoints[0].end
-    by_log = image_to_json(RecordedLog.at(segment).image(end.offset - 1))
-    by_checkpoint = image_to_json(RecordedLog.at(checkpoint).image())
+    end = StoredLog.at(checkpoint).checkpoints[0].end
+    by_log = image_to_json(StoredLog.at(segment).image(end.offset - 1))
+    by_checkpoint = image_to_json(StoredLog.at(checkpoint).image())
     # Kafka's checkpoints do not say who got the last producer ids.
     unsaid = {("producerIds", "brokerEpoch"), ("producerIds", "brokerId")}
     assert {found.path for found in differences(by_log, by_checkpoint)} <= unsaid
@@ -77,7 +77,7 @@ def test_a_checkpoint_is_the_log_up_to_it(release: str) -> None:
 def test_eligible_leader_replicas_are_kept_and_cleared() -> None:
     """4.1.2: the log has them of both topics, then a ClearElrRecord of one."""
     segment, checkpoint = recorded("4.1.2")
-    for image in (RecordedLog.at(segment).image(), RecordedLog.at(checkpoint).image()):
+    for image in (StoredLog.at(segment).image(), StoredLog.at(checkpoint).image()):
         found = {
             name: {partition.elr for partition in topic.partitions.values()}
             for name, topic in image.topics_by_name.items()
@@ -87,31 +87,31 @@ def test_eligible_leader_replicas_are_kept_and_cleared() -> None:
 
 def test_a_log_that_begins_with_a_checkpoint(tmp_path: Path) -> None:
     segment, checkpoint = recorded("3.9.1")
-    end = RecordedLog.at(checkpoint).checkpoints[0].end
+    end = StoredLog.at(checkpoint).checkpoints[0].end
     shutil.copyfile(checkpoint, tmp_path / checkpoint.name)
     rest = [
-        logged.batch.header for logged in RecordedLog.at(segment).batches()
+        logged.batch.header for logged in StoredLog.at(segment).batches()
         if logged.batch.header.base_offset >= end.offset
     ]  # fmt: skip
     start = segment.stat().st_size - sum(header.size for header in rest)
     (tmp_path / f"{end.offset:020d}.log").write_bytes(segment.read_bytes()[start:])
-    found, whole = (image_to_json(RecordedLog.at(path).image()) for path in (tmp_path, segment))
+    found, whole = (image_to_json(StoredLog.at(path).image()) for path in (tmp_path, segment))
     assert found.pop("producerIds")["nextProducerId"] == whole.pop("producerIds")["nextProducerId"]
     assert found == whole
     with pytest.raises(NotALogError, match=f"has no checkpoint to begin with for offset 3: .* {end.offset - 1}$"):
-        RecordedLog.at(tmp_path).image(3)
+        StoredLog.at(tmp_path).image(3)
     last_ms = last_contained_timestamp_ms(checkpoint)
-    by_time = RecordedLog.at(tmp_path).image(datetime.fromtimestamp(last_ms / 1000, UTC))
+    by_time = StoredLog.at(tmp_path).image(datetime.fromtimestamp(last_ms / 1000, UTC))
     assert by_time.offset == end.offset - 1
     with pytest.raises(NotALogError, match=r"has no checkpoint to begin with for 20\d\d-"):
-        RecordedLog.at(tmp_path).image(datetime.fromtimestamp(last_ms / 1000 - 1, UTC))
+        StoredLog.at(tmp_path).image(datetime.fromtimestamp(last_ms / 1000 - 1, UTC))
 
 
 @pytest.mark.parametrize("release", RELEASES)
 def test_its_records(release: str) -> None:
     """Those of a segment and those of a checkpoint lead to the images that replay finds."""
     for path in recorded(release):
-        log = RecordedLog.at(path)
+        log = StoredLog.at(path)
         image = MetadataImage()
         for record in log:
             image.apply(record.message, record.offset, record.epoch)
@@ -124,15 +124,15 @@ def test_errors_say_where(tmp_path: Path) -> None:
     path = tmp_path / SEGMENT
     path.write_bytes(leader_change() + batches([(FenceBrokerRecord(id=4, epoch=9), 0)], 1))
     with pytest.raises(RecordError, match="offset 1, batch at byte 86: broker 4 is not registered"):
-        RecordedLog.at(path).image()
+        StoredLog.at(path).image()
     path.write_bytes(damaged(CONTROLLER_LOG.read_bytes(), 70))
     with pytest.raises(CorruptLogError, match=r"byte 5417, offset 70: .* up to offset 69 it can be read"):
-        RecordedLog.at(path).image()
+        StoredLog.at(path).image()
     (tmp_path / "empty").mkdir()
     with pytest.raises(NotALogError, match="holds neither segments"):
-        RecordedLog.at(tmp_path / "empty")
+        StoredLog.at(tmp_path / "empty")
     with pytest.raises(NotALogError, match="is not a metadata log: it begins with magic 58"):
-        RecordedLog.at(CONTROLLER_DATA / "meta.properties")
+        StoredLog.at(CONTROLLER_DATA / "meta.properties")
 
 
 def damaged(content: bytes, offset: int) -> bytearray:
@@ -152,7 +152,7 @@ def test_the_log_of_a_killed_controller_is_read_to_its_last_whole_batch(
     for tail in (content[last_position:-1], content[last_position : last_position + 20], bytes(4_096)):
         caplog.clear()
         path.write_bytes(content[:last_position] + tail)
-        log = RecordedLog.at(path)
+        log = StoredLog.at(path)
         assert log.image().offset == last.base_offset - 1
         assert [record.offset for record in log][-1] == last.base_offset - 1
         assert "ends at byte 11270 with an incomplete append" in caplog.text
@@ -161,14 +161,14 @@ def test_the_log_of_a_killed_controller_is_read_to_its_last_whole_batch(
 def test_the_cluster_before_damage(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     path = tmp_path / SEGMENT
     path.write_bytes(damaged(CONTROLLER_LOG.read_bytes(), 70))
-    assert RecordedLog.at(path).image(69).offset == 69
+    assert StoredLog.at(path).image(69).offset == 69
     with pytest.raises(CorruptLogError):
-        RecordedLog.at(path).image(70)
-    assert RecordedLog.at(path).image(salvage=True).offset == 69
+        StoredLog.at(path).image(70)
+    assert StoredLog.at(path).image(salvage=True).offset == 69
     assert "this is the cluster before it, at offset 69" in caplog.text
     # A record that cannot follow is damage too.
     path.write_bytes(leader_change() + batches([(FenceBrokerRecord(id=4, epoch=9), 0)], 1))
-    assert RecordedLog.at(path).image(salvage=True).offset == 0
+    assert StoredLog.at(path).image(salvage=True).offset == 0
 
 
 def test_damage_before_a_checkpoint(tmp_path: Path) -> None:
@@ -177,8 +177,8 @@ def test_damage_before_a_checkpoint(tmp_path: Path) -> None:
     (tmp_path / SEGMENT).write_bytes(damaged(segment.read_bytes(), 10))
     shutil.copy(checkpoint, tmp_path)
     with pytest.raises(CorruptLogError, match=f"{checkpoint.name} has a later state"):
-        RecordedLog.at(tmp_path).image(RecordedLog.at(checkpoint).image().offset - 1)
-    assert RecordedLog.at(tmp_path).image().topics_by_name == RecordedLog.at(segment).image().topics_by_name
+        StoredLog.at(tmp_path).image(StoredLog.at(checkpoint).image().offset - 1)
+    assert StoredLog.at(tmp_path).image().topics_by_name == StoredLog.at(segment).image().topics_by_name
 
 
 def test_no_cluster_before_the_first_record() -> None:
@@ -203,7 +203,7 @@ def test_bisect_finds_every_point(tmp_path: Path) -> None:
         content += batches(records, offset)
         offset += 1
     path.write_bytes(content)
-    recorded_log = RecordedLog.at(path)
+    recorded_log = StoredLog.at(path)
     known = candidates(recorded_log)
     assert list(known.points) == list(range(13))
     for number in range(12):
@@ -228,6 +228,6 @@ def test_no_point_within_a_transaction(tmp_path: Path) -> None:
         leader_change() + batches([(BeginTransactionRecord(), 0)], 1)
         + batches([(TopicRecord(name="t", topic_id=bytes([1] * 16)), 0)], 2) + batches([(EndTransactionRecord(), 0)], 3)
     )  # fmt: skip
-    assert list(candidates(RecordedLog.at(path)).points) == [0, 3]
+    assert list(candidates(StoredLog.at(path)).points) == [0, 3]
     with pytest.raises(NotALogError, match="no batch that ends between offsets 1 and 2"):
-        candidates(RecordedLog.at(path), 1, 2)
+        candidates(StoredLog.at(path), 1, 2)

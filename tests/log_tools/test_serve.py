@@ -14,7 +14,7 @@ import trio.testing
 
 from pykraft.gate import Gate
 from pykraft.log.batch import iter_batches
-from pykraft.log_tools.recorded import RecordedLog
+from pykraft.log_tools.reader import StoredLog
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData
 from pykraft.protocol.messages.broker_heartbeat_request import BrokerHeartbeatRequestData
@@ -38,7 +38,7 @@ CLUSTER = "X-9PC9aZTaKjyjLnbX3gmA"
 
 @asynccontextmanager
 async def served(log: Path, until: int | None = None, pace: float | None = None) -> AsyncIterator[Client]:
-    recorded_log = RecordedLog.at(log)
+    recorded_log = StoredLog.at(log)
     server = ReplayServer(recorded_log, ReplaySettings(None if pace else recorded_log.image(until).offset, until, pace))
     with tempfile.TemporaryDirectory() as directory:
         node, config = node_of(Path(directory), node_id=3000, cluster_id=CLUSTER)
@@ -84,7 +84,7 @@ async def test_paced(autojump_clock: trio.testing.MockClock) -> None:
         while offset < 155:
             found = await fetched(client, offset, last=min(offset, 1), wait_ms=60_000)
             offset, answers = found.high_watermark, answers + 1
-        times_ms = [each.timestamp_ms for each in RecordedLog.at(CONTROLLER_LOG)]
+        times_ms = [each.timestamp_ms for each in StoredLog.at(CONTROLLER_LOG)]
         assert trio.current_time() - begun == pytest.approx((times_ms[-1] - times_ms[0]) / 1000 / 2, abs=0.01)
         assert answers > 90
 
@@ -130,7 +130,7 @@ async def test_snapshots(tmp_path: Path) -> None:
     segment, checkpoint = recorded("3.9.1")
     for path in (segment, checkpoint):
         (tmp_path / path.name).write_bytes(path.read_bytes())
-    end = RecordedLog.at(checkpoint).checkpoints[0].end
+    end = StoredLog.at(checkpoint).checkpoints[0].end
     async with served(tmp_path) as client:
         partition = await fetched(client, 0, last=0)
         snapshot = SnapshotId(end_offset=end.offset, epoch=end.epoch)

@@ -9,7 +9,7 @@ import pytest
 
 from pykraft.log.batch import encode_batch, iter_headers
 from pykraft.log.quorum_state import read_quorum_state, write_quorum_state
-from pykraft.log_tools.recorded import RecordedLog
+from pykraft.log_tools.reader import StoredLog
 from pykraft.log_tools.verify import UNFINISHED, Finding, Verifier
 from pykraft.protocol.message import Message
 from pykraft.protocol.records.begin_transaction_record import BeginTransactionRecord
@@ -30,7 +30,7 @@ FIRST_BATCH_SIZE = len(leader_change())
 
 
 def findings(path: Path) -> list[Finding]:
-    return list(Verifier(RecordedLog.at(path)).findings())
+    return list(Verifier(StoredLog.at(path)).findings())
 
 
 def one(path: Path) -> tuple[int | None, int, str]:
@@ -47,7 +47,7 @@ def test_sound_logs(release: str) -> None:
 
 
 def test_a_sound_directory() -> None:
-    verifier = Verifier(RecordedLog.at(CONTROLLER_DATA))
+    verifier = Verifier(StoredLog.at(CONTROLLER_DATA))
     assert list(verifier.findings()) == []
     assert (verifier.batches, verifier.records) == (98, 155)
 

@@ -7,12 +7,13 @@ from html import unescape
 import pytest
 from playwright.sync_api import expect
 
+from pykraft import RecordedLog
 from pykraft.log import segment
 from pykraft.log_tools import keyframes as history
 from pykraft.log_tools.diagnosis.report import diagnose
 from pykraft.log_tools.formatting import DAY_MS, clock
 from pykraft.log_tools.points import Window
-from pykraft.log_tools.recorded import RecordedLog
+from pykraft.log_tools.reader import StoredLog
 from pykraft.protocol.record_frame import encode_record
 from pykraft.protocol.records.partition_change_record import PartitionChangeRecord
 from pykraft.ui import change_index, change_list, cluster_page, export, grid
@@ -29,7 +30,7 @@ LAPTOP = {"width": 1280, "height": 720}
 
 def read(path):
     page = ClusterPage(Reading("log"))
-    page.read_once(RecordedLog.at(path), lambda done, total: None)
+    page.read_once(StoredLog.at(path), lambda done, total: None)
     return page
 
 
@@ -94,7 +95,7 @@ def test_keyframes_do_not_change_the_diagnosis(monkeypatch):
 @pytest.mark.parametrize("has_snapshots", [True, False])
 def test_the_newest_state_is_shown_before_the_history_is_read(monkeypatch, has_snapshots):
     monkeypatch.setattr(cluster_page, "PREVIEW_BYTES_MIN", 0)
-    page, shown, log = ClusterPage(Reading("log")), [], RecordedLog.at(DATA / "replay/4.4.0")
+    page, shown, log = ClusterPage(Reading("log")), [], StoredLog.at(DATA / "replay/4.4.0")
 
     def look():
         shown.append(html(page))
@@ -102,7 +103,7 @@ def test_the_newest_state_is_shown_before_the_history_is_read(monkeypatch, has_s
             raise KeyboardInterrupt
 
     with pytest.raises(KeyboardInterrupt):
-        page.read(log if has_snapshots else RecordedLog(log.root, log.segments, ()), look)
+        page.read(log if has_snapshots else StoredLog(log.root, log.segments, ()), look)
     waiting = [each for each in shown if "<h1>Reading" in each]
     assert all(re.search("Reading the newest state.*<progress", each) for each in waiting)
     assert waiting or has_snapshots
@@ -181,7 +182,7 @@ def batches_with_several_changes(path):
 def test_the_page_and_the_commands_agree_at_each_step(name, tmp_path, monkeypatch):
     monkeypatch.setattr(history, "KEYFRAME_RECORDS", 7)
     path = DATA / name if name else batches_with_several_changes(tmp_path)
-    page, log = read(path), RecordedLog.at(path)
+    page, log = read(path), StoredLog.at(path)
     for number in range(len(page)):
         offset = page._history.offset(number)
         shown = html(page, at=str(offset)).partition('class="problems"')[2].partition("</ul>")[0]
@@ -190,7 +191,7 @@ def test_the_page_and_the_commands_agree_at_each_step(name, tmp_path, monkeypatc
             each.text(found.timestamp_ms) for each in found.problems
         ]
     listed = [line.text for number in range(len(page)) for line in page._index.lines(number, 1000) if not line.is_sum]
-    assert sorted(each[:200] for each in listed) == sorted(each.text[:200] for each in log.history())
+    assert sorted(each[:200] for each in listed) == sorted(each.text[:200] for each in RecordedLog(log).history())
 
 
 def test_a_replica_that_is_being_added_is_not_under_replication(tmp_path):

@@ -13,7 +13,7 @@ import trio
 from pykraft.faults.requests import request_rule
 from pykraft.faults.rule import Rules
 from pykraft.journal.file import read_journal
-from pykraft.log_tools.recorded import RecordedLog
+from pykraft.log_tools.reader import StoredLog
 from pykraft.server.http import HttpError, HttpRequest
 from pykraft.ui.changes import Changes
 from pykraft.ui.cluster_page import ClusterPage
@@ -34,7 +34,7 @@ def log(tmp_path: Path) -> Path:
 async def site(log: Path) -> Site:
     """A log that was read once."""
     page = ClusterPage(Reading("log"))
-    page.read_once(RecordedLog.at(log), lambda done, total: None)
+    page.read_once(StoredLog.at(log), lambda done, total: None)
     return Site(page, Changes())
 
 

@@ -39,12 +39,12 @@ _REPLAY = """
 import json, sys
 from pathlib import Path
 from pykraft.cli.progress import Bar
-from pykraft.log_tools.recorded import RecordedLog
+from pykraft.log_tools.reader import StoredLog
 from tools.benchmarks.start import resident_mb
 import os, time
 before, begun = resident_mb(os.getpid()), time.perf_counter()
 with Bar("replay") as bar:
-    image = RecordedLog.at(Path(sys.argv[1])).image(progress=bar)
+    image = StoredLog.at(Path(sys.argv[1])).image(progress=bar)
 seconds = time.perf_counter() - begun
 print(json.dumps({"bytes": (resident_mb(os.getpid()) - before) * 1024 * 1024, "partitions": image.partition_count,
                   "records": image.offset + 1, "seconds": seconds}))

@@ -97,7 +97,7 @@ def measure_week(args: argparse.Namespace) -> tuple[list[Figure], dict[str, str]
         return cost.cpu_seconds if args.cpu else cost.seconds
 
     week = _sample(args.cache, args.weeks)
-    [segment] = open_log(week).segments
+    [segment] = open_log(week).reader.segments
     progress(f"log of {segment.stat().st_size / 1e6:.0f} MB")
     kafka = [] if args.only == "pykraft" else [seconds(run_kafka_dump(segment, args.kafka))]
     figures: list[Figure] = []
@@ -117,7 +117,7 @@ def measure_week(args: argparse.Namespace) -> tuple[list[Figure], dict[str, str]
         detail = f"{whole_mb:.0f} MB / {tenth.memory_mb:.0f} MB"
         ratios[f"{command}, memory / that of a tenth"] = whole_mb / tenth.memory_mb, MEMORY_GROWTH_MAX, detail
     if args.snapshots and args.only != "kafka":
-        log = open_log(_sample(args.cache, args.weeks, snapshots=True))
+        log = open_log(_sample(args.cache, args.weeks, snapshots=True)).reader
         both, alone = (
             min(seconds(run_command("image", path)) for _ in range(SNAPSHOT_RUNS))
             for path in (log.root, log.checkpoints[-1].path)

@@ -20,7 +20,7 @@ from pykraft.log.batch import BATCH_RECORDS_MAX, encode_batch
 from pykraft.log.checkpoint import CheckpointWriter
 from pykraft.log.epochs import OffsetAndEpoch
 from pykraft.log.no_ops import NO_OP_VALUE
-from pykraft.log_tools.recorded import RecordedLog
+from pykraft.log_tools.reader import StoredLog
 from pykraft.protocol.message import Message
 from pykraft.protocol.record_frame import encode_record
 from pykraft.protocol.records.broker_registration_change_record import BrokerRegistrationChangeRecord
@@ -58,7 +58,7 @@ def write_week(data: Path, weeks: float = 1.0, *, snapshots: bool = False, clust
     """
     segment = write_log(data, cluster, CLUSTER_ID)
     with segment.open("ab") as file:
-        writer = _Writer(file, RecordedLog.at(segment).image(), segment.parent if snapshots else None)
+        writer = _Writer(file, StoredLog.at(segment).image(), segment.parent if snapshots else None)
         restarts = max(1, round(RESTARTS_PER_WEEK * weeks))
         for number in range(restarts):
             writer.idle_until(TIMESTAMP_MS + int(WEEK_MS * weeks * (number + 0.5) / restarts))

@@ -18,7 +18,7 @@ from pykraft.image.metadata_image import MetadataImage
 from pykraft.log_tools.bisection import Images, bisect, candidates, good_point
 from pykraft.log_tools.image_json import image_to_json
 from pykraft.log_tools.lookup import offset_at
-from pykraft.log_tools.recorded import time_text
+from pykraft.log_tools.reader import time_text
 
 IMAGE_VARIABLE = "PYKRAFT_IMAGE"
 

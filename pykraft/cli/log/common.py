@@ -12,7 +12,7 @@ from pathlib import Path
 from pykraft.cli.common import UsageError, command_config_option
 from pykraft.cli.log.points import points_in
 from pykraft.log_tools.archives import private_directory
-from pykraft.log_tools.recorded import RecordedLog
+from pykraft.log_tools.reader import StoredLog
 
 LOG_HELP = (
     "a segment, a snapshot, a directory with one metadata log in or below it, an archive of these, or the text of"
@@ -85,11 +85,11 @@ def skip_unknown_option(parser: argparse.ArgumentParser) -> None:
     )  # fmt: skip
 
 
-def opened(options: argparse.Namespace, path: Path | None = None, *, has_history: bool = True) -> RecordedLog:
+def opened(options: argparse.Namespace, path: Path | None = None, *, has_history: bool = True) -> StoredLog:
     """Open `path`, or else LOG or the log of the quorum, as `paths` does. Raises PykraftError, OSError."""
     if path is None:
         [path] = paths(options, options.log and [options.log], has_history=has_history)
-    return RecordedLog.at(path, skip_unknown=getattr(options, "skip_unknown", False))
+    return StoredLog.at(path, skip_unknown=getattr(options, "skip_unknown", False))
 
 
 def until_option(parser: argparse.ArgumentParser) -> None:

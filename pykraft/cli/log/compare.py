@@ -14,7 +14,7 @@ from pykraft.cli.log.common import is_live, log_argument, log_path, paths, quoru
 from pykraft.cli.progress import Bar
 from pykraft.log_tools.copies import Copy, compare
 from pykraft.log_tools.formatting import BAD, WARN, clock
-from pykraft.log_tools.recorded import RecordedLog
+from pykraft.log_tools.reader import StoredLog
 
 _TONES: Final = {"most-advanced": "good", "behind": "", "unknown": WARN, "diverged": BAD}
 
@@ -46,7 +46,7 @@ def run_compare(options: argparse.Namespace) -> int:
         found += paths(options, ())
         names.append(",".join(options.bootstrap_controller))
     with Bar("read") as bar:
-        copies = compare([RecordedLog.at(path) for path in found], names, bar)
+        copies = compare([StoredLog.at(path) for path in found], names, bar)
     if options.json:
         for copy in copies:
             print(msgspec.json.encode(copy).decode())

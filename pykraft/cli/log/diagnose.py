@@ -16,7 +16,7 @@ from pykraft.log_tools.diagnosis.problems import KINDS, PAST, PROBLEM, RISK, Pro
 from pykraft.log_tools.diagnosis.quorum import no_leader
 from pykraft.log_tools.diagnosis.report import Diagnosis, diagnose
 from pykraft.log_tools.formatting import clock, counted
-from pykraft.log_tools.recorded import RecordedLog
+from pykraft.log_tools.reader import StoredLog
 from pykraft.protocol.messages.describe_quorum_response import PartitionData
 
 TOPICS_SHOWN_MAX: Final = 10
@@ -62,7 +62,7 @@ def run_diagnose(options: argparse.Namespace) -> int:
     return CHECK_FAILED if found.of_level(PROBLEM) else DONE
 
 
-def _of_log(log: RecordedLog, options: argparse.Namespace, described: PartitionData | None = None) -> Diagnosis:
+def _of_log(log: StoredLog, options: argparse.Namespace, described: PartitionData | None = None) -> Diagnosis:
     with Bar("replay") as bar:
         found = diagnose(log, window_of(log, options), options.topic, options.min_insync_replicas, bar, described)
     if found.offset < 0:

@@ -11,7 +11,7 @@ from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, json_option
 from pykraft.cli.log.common import log_argument, log_path
 from pykraft.log_tools.explain import batch_bytes, explain
 from pykraft.log_tools.json_text import json_text
-from pykraft.log_tools.recorded import RecordedLog
+from pykraft.log_tools.reader import StoredLog
 
 _OFFSET: Final = re.compile(r"[-+]?[0-9]{1,30}")
 
@@ -33,7 +33,7 @@ def add_explain(parser: argparse.ArgumentParser) -> None:
 def run_explain(options: argparse.Namespace) -> int:
     """Print the fields of the batch, as far as they can be decoded."""
     root, offset = _log_and_offset(options.log, options.offset)
-    log = RecordedLog.at(root)
+    log = StoredLog.at(root)
     files = list(log.segments) if log.root.is_dir() else [log.root]
     path, position, data = batch_bytes(files, offset)
     if not options.json:

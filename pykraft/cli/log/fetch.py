@@ -13,7 +13,7 @@ from pykraft.cli.log.live import fetched
 from pykraft.cli.progress import Bar
 from pykraft.log.meta_properties import MetaProperties, write_meta_properties
 from pykraft.log.new_directory import new_log_directory
-from pykraft.log_tools.recorded import DamagedLogError, RecordedLog
+from pykraft.log_tools.reader import DamagedLogError, StoredLog
 
 
 def add_fetch(parser: argparse.ArgumentParser) -> None:
@@ -46,7 +46,7 @@ def run_fetch(options: argparse.Namespace) -> int:
         print(f"Saved the log up to offset {copy.end.offset - 1} in {options.to}")
     try:
         with Bar("check") as bar:
-            deque(RecordedLog.at(options.to).batches(bar, no_ops="last"), 0)
+            deque(StoredLog.at(options.to).batches(bar, no_ops="last"), 0)
     except DamagedLogError as damage:
         say(f"pykraft log: the leader sent corrupt records: {damage}")
         return CHECK_FAILED

@@ -18,7 +18,7 @@ from pykraft.common.spelling import nearest
 from pykraft.log_tools.follow import Wait, follow
 from pykraft.log_tools.history import Selection
 from pykraft.log_tools.points import Window, end_of
-from pykraft.log_tools.recorded import Place, RecordedLog
+from pykraft.log_tools.reader import Place, StoredLog
 
 LOOK_INTERVAL_S: Final = 0.1
 STDOUT: Final = 1
@@ -69,7 +69,7 @@ def _while_read(wait: Wait, place: Place | None) -> None:
     wait(place)
 
 
-def _quorum(options: argparse.Namespace, stack: ExitStack) -> tuple[RecordedLog, Wait]:
+def _quorum(options: argparse.Namespace, stack: ExitStack) -> tuple[StoredLog, Wait]:
     from pykraft.cli.log.live import fetched
 
     live = fetched(options, has_history=options.start is not None)
@@ -84,14 +84,14 @@ def _quorum(options: argparse.Namespace, stack: ExitStack) -> tuple[RecordedLog,
     return log, wait
 
 
-def _directory(options: argparse.Namespace) -> tuple[RecordedLog, Wait]:
+def _directory(options: argparse.Namespace) -> tuple[StoredLog, Wait]:
     log = opened(options)
     if not options.log.is_dir():
         raise UsageError(f"{options.log} is not a directory: name that of a running node, or use `pykraft log history`")
     return log, lambda place: time.sleep(LOOK_INTERVAL_S)
 
 
-def _warn_of_unknown(log: RecordedLog, selection: Selection) -> None:
+def _warn_of_unknown(log: StoredLog, selection: Selection) -> None:
     """Warn of a misspelt subject, which is no error: it may still be created."""
     if selection.topic is None and selection.broker is None:
         return

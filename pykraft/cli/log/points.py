@@ -6,7 +6,7 @@ import argparse
 import re
 
 from pykraft.log_tools.points import BEFORE_END, Window
-from pykraft.log_tools.recorded import RecordedLog
+from pykraft.log_tools.reader import StoredLog
 
 
 def points_in(parser: argparse.ArgumentParser) -> None:
@@ -27,6 +27,6 @@ def window_options(parser: argparse.ArgumentParser, start: str = "begin at") -> 
     )
 
 
-def window_of(log: RecordedLog, options: argparse.Namespace) -> Window:
+def window_of(log: StoredLog, options: argparse.Namespace) -> Window:
     """Return the window of --from and --until. Raises PointError, LogError, OSError."""
     return Window.of(log, options.start, options.until)

@@ -24,7 +24,7 @@ from pykraft.journal.journal import REQUESTS_KEPT_MAX, Journal
 from pykraft.log_tools import lookup
 from pykraft.log_tools.edit import Edits, edit
 from pykraft.log_tools.points import end_of
-from pykraft.log_tools.recorded import RecordedLog
+from pykraft.log_tools.reader import StoredLog
 from pykraft.server.events import Emit, EventWriter
 from pykraft.server.node import Node
 from pykraft.server.replay.server import ReplaySettings
@@ -53,7 +53,7 @@ async def serve(options: argparse.Namespace) -> None:
         if ids:
             (directory / "edited").mkdir()
             edit(recorded, directory / "edited" / recorded.root.name, Edits(node_ids=ids))
-            recorded = RecordedLog.at(directory / "edited" / recorded.root.name)
+            recorded = StoredLog.at(directory / "edited" / recorded.root.name)
         settings = _settings(options, recorded, hosts)
         if not options.isolate:
             log.warning(NOT_ISOLATED)
@@ -82,7 +82,7 @@ async def serve(options: argparse.Namespace) -> None:
                 )
 
 
-def _settings(options: argparse.Namespace, recorded: RecordedLog, hosts: dict[str, str]) -> ReplaySettings:
+def _settings(options: argparse.Namespace, recorded: StoredLog, hosts: dict[str, str]) -> ReplaySettings:
     start, until, pace = (
         lookup.offset_at(recorded, options.start),
         lookup.offset_at(recorded, options.until),

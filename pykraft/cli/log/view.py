@@ -15,7 +15,7 @@ from pykraft.cli.log.common import is_live, log_argument, opened, skip_unknown_o
 from pykraft.cli.progress import Bar
 from pykraft.cli.view import export_page, show_page, view_options
 from pykraft.log_tools.edit import Edits, edit
-from pykraft.log_tools.recorded import RecordedLog
+from pykraft.log_tools.reader import StoredLog
 from pykraft.ui.cluster_page import ClusterPage
 from pykraft.ui.page import Reading
 
@@ -50,7 +50,7 @@ def run_view(options: argparse.Namespace) -> int:
         if options.anonymise:
             target = Path(directory) / log.root.name
             edit(log, target, Edits(anonymise=True))
-            log, name = RecordedLog.at(target), "anonymised log"
+            log, name = StoredLog.at(target), "anonymised log"
             live = None
         reading = Reading(name)
         page = ClusterPage(reading)
@@ -63,9 +63,7 @@ def run_view(options: argparse.Namespace) -> int:
         return export_page(options.export, page, len(page), "changes")
 
 
-def _show_live(
-    options: argparse.Namespace, page: ClusterPage, reading: Reading, log: RecordedLog, live: LiveLog
-) -> int:
+def _show_live(options: argparse.Namespace, page: ClusterPage, reading: Reading, log: StoredLog, live: LiveLog) -> int:
     """Serve a page that follows the quorum, and says so while it cannot. Raises the error that ended the following."""
     listeners: list[Callable[[], None]] = []
     shown, tell = None, live.on_trouble

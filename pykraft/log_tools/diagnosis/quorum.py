@@ -15,7 +15,7 @@ from pykraft.log_tools.diagnosis.problems import Explanation, Mark, Problem, Sub
 from pykraft.log_tools.errors import warn_once
 from pykraft.log_tools.formatting import counted, duration, listed
 from pykraft.log_tools.points import End, end_of
-from pykraft.log_tools.recorded import RecordedLog
+from pykraft.log_tools.reader import StoredLog
 from pykraft.protocol.messages.describe_quorum_response import PartitionData, ReplicaState
 from pykraft.protocol.messages.quorum_state_data import QuorumStateData
 from pykraft.protocol.uuids import ZERO_UUID
@@ -39,7 +39,7 @@ class QuorumView(NamedTuple):
     described: PartitionData | None = None
 
     @classmethod
-    def beside(cls, log: RecordedLog) -> QuorumView:
+    def beside(cls, log: StoredLog) -> QuorumView:
         """Read the files of the node whose directory a log is. Raises LogError, OSError."""
         if not log.root.is_dir():
             return cls()

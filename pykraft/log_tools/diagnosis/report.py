@@ -17,7 +17,7 @@ from pykraft.log_tools.formatting import counted
 from pykraft.log_tools.history import unknown_topic
 from pykraft.log_tools.playback import Playback
 from pykraft.log_tools.points import NEVER, Window
-from pykraft.log_tools.recorded import Progress, RecordedLog
+from pykraft.log_tools.reader import Progress, StoredLog
 from pykraft.protocol.messages.describe_quorum_response import PartitionData
 from pykraft.protocol.records.abort_transaction_record import AbortTransactionRecord
 
@@ -53,7 +53,7 @@ class Diagnosis(NamedTuple):
 
 
 def diagnose(
-    log: RecordedLog,
+    log: StoredLog,
     window: Window,
     topic: str | None,
     static_min_isr: int,

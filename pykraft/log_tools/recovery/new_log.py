@@ -33,7 +33,7 @@ from pykraft.log_tools.copies import OTHER_CLUSTER, Copy, compare_with_images, l
 from pykraft.log_tools.errors import DamagedLogError, NotALogError, RecordError, warn_once
 from pykraft.log_tools.locate import Checkpoint, base_offset
 from pykraft.log_tools.playback import election_of, voters_of
-from pykraft.log_tools.recorded import Place, Progress, RecordedLog
+from pykraft.log_tools.reader import Place, Progress, StoredLog
 from pykraft.log_tools.recovery.data_directories import Replica, data_directories, replicas_in
 from pykraft.log_tools.recovery.repairs import (
     RecoveryError,
@@ -70,13 +70,13 @@ class ConflictError(RecoveryError):
 class Inputs(msgspec.Struct):
     """What is left of a cluster: copies of its log with their names, and the data directories of its nodes."""
 
-    logs: list[RecordedLog] = []
+    logs: list[StoredLog] = []
     names: list[str] = []
     directories: dict[Path, str] = {}
     """Each has a meta.properties. The values are the names of the inputs that hold them."""
 
     @classmethod
-    def at(cls, paths: Sequence[Path], opened: Callable[[Path], RecordedLog]) -> Inputs:
+    def at(cls, paths: Sequence[Path], opened: Callable[[Path], StoredLog]) -> Inputs:
         """Find the inputs. A path may be a data directory without a metadata log. Raises LogError, OSError."""
         found = cls()
         for path in paths:
@@ -141,7 +141,7 @@ class Recovery(msgspec.Struct, frozen=True):
 class _Content:
     """The intact files of a copy, and what its control records say. Raises LogError, OSError."""
 
-    def __init__(self, log: RecordedLog, progress: Progress | None) -> None:
+    def __init__(self, log: StoredLog, progress: Progress | None) -> None:
         self.checkpoints = [each for each in reversed(log.starting_points()) if _is_intact(each)]
         self.voters: VoterSet | None = None
         self.voter_ids: Sequence[int] = ()
@@ -236,7 +236,7 @@ def _replicas(metas: Mapping[Path, MetaProperties], progress: Progress | None) -
             progress(done, len(metas))
 
 
-def _repair(logs: Sequence[RecordedLog], damaged: Path, position: int) -> str:
+def _repair(logs: Sequence[StoredLog], damaged: Path, position: int) -> str:
     """Return the change to a damaged copy that loses the fewest records."""
     log = next((each for each in logs if damaged in each.segments[:-1]), None)
     if log is None:
@@ -301,7 +301,7 @@ def _voter(key: ReplicaKey, endpoint: HostPort | None, voters: VoterSet | None) 
     return VoterNode(key, old.endpoints, old.kraft_versions)
 
 
-def _stored_epoch(log: RecordedLog) -> int:
+def _stored_epoch(log: StoredLog) -> int:
     try:
         state = read_quorum_state(log_directory(log))
     except LogStateError as error:
@@ -341,7 +341,7 @@ def _voter_sets(voters: VoterSet, only: VoterNode) -> Iterator[VoterSet]:
     yield VoterSet([only])
 
 
-def _write_log(log: RecordedLog, content: _Content, directory: Path, added: bytes, offset: int, epoch: int) -> None:
+def _write_log(log: StoredLog, content: _Content, directory: Path, added: bytes, offset: int, epoch: int) -> None:
     for end, path in content.checkpoints:
         _copy(path, directory / checkpoint_name(end))
     last, size = directory / segment_name(offset), 0

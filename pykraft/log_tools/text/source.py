@@ -1,4 +1,4 @@
-"""Recognises the text of a dump, and converts each such file once. The conversion is imported only for a text."""
+"""Recognises the text of a dump, and converts each such file once."""
 
 from __future__ import annotations
 
@@ -6,14 +6,12 @@ import re
 from collections.abc import Sequence
 from functools import cache
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from pykraft.log_tools.archives import private_directory
 from pykraft.log_tools.errors import NotALogError, warn_once
-
-if TYPE_CHECKING:
-    from pykraft.log_tools.text.convert import Conversion
-    from pykraft.log_tools.text.excerpt import EarlyChange
+from pykraft.log_tools.text.convert import Conversion
+from pykraft.log_tools.text.excerpt import EarlyChange
 
 SEARCHED_BYTES: Final = 1024 * 1024
 """The first record may come after this much other text."""
@@ -40,8 +38,6 @@ def converted(path: Path, shown: Path) -> Path:
 
 @cache  # A command may open one text several times.
 def _converted(path: Path, shown: Path, _identity: tuple[int, ...]) -> Path:
-    from pykraft.log_tools.text.convert import Conversion
-
     directory = private_directory() / path.name
     directory.mkdir(mode=0o700)
     conversion = _conversions[directory] = Conversion(path, shown, directory)

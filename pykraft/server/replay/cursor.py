@@ -12,7 +12,7 @@ from pykraft.log_tools.changes import Change
 from pykraft.log_tools.errors import NotALogError, PointError
 from pykraft.log_tools.history import Selection, history
 from pykraft.log_tools.points import Window
-from pykraft.log_tools.recorded import LoggedBatch, RecordedLog, Replay
+from pykraft.log_tools.reader import LoggedBatch, Replay, StoredLog
 from pykraft.server.replay.addresses import Addresses
 from pykraft.server.replay.served_log import ServedLog
 
@@ -31,7 +31,7 @@ class Cursor:
     """
 
     def __init__(
-        self, recorded: RecordedLog, directory: Path, addresses: Addresses, start: int | None, last_offset: int
+        self, recorded: StoredLog, directory: Path, addresses: Addresses, start: int | None, last_offset: int
     ) -> None:
         """Release the log through `start`, or else as far as a broker needs it to start: to its metadata.version."""
         self.last_offset = last_offset
@@ -45,7 +45,7 @@ class Cursor:
             recorded.image(start)  # Raises an error that names the earliest point.
         content = () if snapshot is None else map(addresses.mapped, recorded.snapshot_batches(snapshot.path))
         self.log = ServedLog(directory, snapshot and snapshot.end, content)
-        self._replay = Replay.starting(RecordedLog.at(directory))
+        self._replay = Replay.starting(StoredLog.at(directory))
         self.image = self._replay.image
         self.time_ms: int | None = None
         """The recorded time of the last batch that was released."""

@@ -25,7 +25,7 @@ from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import Endpoint
 from pykraft.log_tools.changes import Change
 from pykraft.log_tools.errors import PointError
-from pykraft.log_tools.recorded import RecordedLog
+from pykraft.log_tools.reader import StoredLog
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import describe_quorum_response as described
@@ -227,7 +227,7 @@ class ReplayServer:
     writer: RecordedMetadata
     cursor: Cursor
 
-    def __init__(self, recorded: RecordedLog, settings: ReplaySettings) -> None:
+    def __init__(self, recorded: StoredLog, settings: ReplaySettings) -> None:
         """Raises LogError, OSError."""
         self.last = recorded.image(settings.until)
         if settings.start is not None and settings.start > self.last.offset:

@@ -17,7 +17,8 @@ from pykraft.common.address import AddressError, HostPort
 from pykraft.config.errors import ConfigError
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.log_tools.points import resolve
-from pykraft.log_tools.recorded import Point, Progress, RecordedLog
+from pykraft.log_tools.reader import Point, Progress, StoredLog
+from pykraft.log_tools.recorded import RecordedLog
 
 if TYPE_CHECKING:
     from pykraft.security.client import ClientSecurity
@@ -58,21 +59,27 @@ def recorded_image(
 
 
 def opened(
-    source: LogSource, directory: Path, *, skip_unknown: bool = False, security: ClientSecurity | None = None
-) -> RecordedLog:
+    source: LogSource | StoredLog,
+    directory: Path,
+    *,
+    skip_unknown: bool = False,
+    security: ClientSecurity | None = None,
+) -> StoredLog:
     """Open a log. That of a running quorum is copied into the empty `directory`. Raises as `recorded_image` does."""
-    if isinstance(source, RecordedLog):
+    if isinstance(source, StoredLog):
         return source
+    if isinstance(source, RecordedLog):
+        return source.reader
     if not isinstance(source, str | os.PathLike):
         raise ConfigError(f"{source!r} is not a log: give its path, or the HOST:PORT of a running controller")
     if not (isinstance(source, str) and (addresses := controller_addresses(source))):
-        return RecordedLog.at(Path(source), skip_unknown=skip_unknown)
+        return StoredLog.at(Path(source), skip_unknown=skip_unknown)
     from pykraft.client.live_log import LiveLog
     from pykraft.client.log_copy import LogCopy
 
     live = LiveLog(addresses, security, LogCopy(directory, has_history=True))
     _in_other_thread(lambda: trio.run(live.catch_up))
-    return RecordedLog.at(live.copy.directory, skip_unknown=skip_unknown)
+    return StoredLog.at(live.copy.directory, skip_unknown=skip_unknown)
 
 
 def controller_addresses(text: str) -> list[str]:

@@ -1,0 +1,519 @@
+"""Reads a metadata log on disk: its files, its batches and records in order, and the cluster at any point of it."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from datetime import UTC, datetime, timedelta
+from functools import partial
+from itertools import repeat
+from pathlib import Path
+from typing import Final, Literal, NamedTuple, Self
+
+from pykraft.image.delta import MetadataDelta
+from pykraft.image.errors import ReplayError
+from pykraft.image.fast_forward import FastForward
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.image.replay import apply_values
+from pykraft.log.batch import Batch
+from pykraft.log.checkpoint import iter_checkpoint, last_contained_timestamp_ms
+from pykraft.log.errors import CorruptBatchError, CorruptLogError
+from pykraft.log.joined import Joined
+from pykraft.log.no_ops import NO_OP_BATCH_BYTES
+from pykraft.log.recovery import not_torn_because
+from pykraft.log.segment import read_chunks
+from pykraft.log_tools.errors import DamagedLogError as DamagedLogError
+from pykraft.log_tools.errors import NotALogError as NotALogError
+from pykraft.log_tools.errors import PointError as PointError
+from pykraft.log_tools.errors import RecordError as RecordError
+from pykraft.log_tools.errors import log, warn_once
+from pykraft.log_tools.locate import Checkpoint as Checkpoint
+from pykraft.log_tools.locate import base_offset, log_files
+from pykraft.log_tools.seek import first_batch, last_batch
+from pykraft.log_tools.tolerance import tolerant_batch_of
+from pykraft.log_tools.unknown_types import REMEDY, SKIPPED, UnknownTypes, unknown_type
+from pykraft.protocol.errors import ProtocolError
+from pykraft.protocol.message import Message
+from pykraft.protocol.record_frame import decode_record
+
+OFFSET_DIGITS_MAX: Final = 19
+_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
+
+Progress = Callable[[int, int], None]
+"""Called with (bytes done, bytes in all)."""
+
+Point = int | str | datetime
+"""An offset or a time, each also as text: `1200`, `2024-05-01T12:00:00Z`. A time without a zone is UTC."""
+
+
+class LogRecord(NamedTuple):
+    """A metadata record. `epoch` is that of the leader that wrote it, `timestamp_ms` is in ms since 1970, `version`
+    is the version that `message` was written in."""
+
+    offset: int
+    epoch: int
+    timestamp_ms: int
+    version: int
+    message: Message
+
+
+class Place(NamedTuple):
+    """Where a batch begins: its file, its byte there and its first offset."""
+
+    path: Path
+    position: int
+    offset: int
+
+
+class _BatchInFile(NamedTuple):
+    path: Path
+    position: int
+    batch: Batch
+
+
+class LoggedBatch(_BatchInFile):
+    """A batch, its file and its byte position there."""
+
+    skipped = 0
+    """The number of NoOp batches directly before this one that were checked and not yielded."""
+
+    @property
+    def end(self) -> Place:
+        """The position at which the next batch begins."""
+        return Place(self.path, self.position + self.batch.header.size, self.batch.header.next_offset)
+
+    @property
+    def begin(self) -> Place:
+        """The position of the first skipped batch, or of this one."""
+        position = self.position - self.skipped * NO_OP_BATCH_BYTES
+        return Place(self.path, position, self.batch.header.base_offset - self.skipped)
+
+    def position_of(self, offset: int) -> int:
+        """Return the byte position of the batch in the file that holds an offset of this one."""
+        header = self.batch.header
+        return self.position + (header.distance(offset) if isinstance(header, Joined) else 0)
+
+
+@dataclass(frozen=True, slots=True)
+class StoredLog:
+    """The files of a metadata log, which every log tool reads through this class. Users get a RecordedLog."""
+
+    root: Path
+    segments: tuple[Path, ...]
+    checkpoints: tuple[Checkpoint, ...]
+    _unknown: UnknownTypes | None = field(default=None, compare=False)
+
+    @classmethod
+    def at(cls, path: Path, *, skip_unknown: bool = False) -> Self:
+        """The log at a path, as for `pykraft.open_log`. Raises NotALogError, OSError."""
+        return cls(*log_files(path), UnknownTypes() if skip_unknown else None)
+
+    def reopened(self) -> Self:
+        """The same log with the files that it has now. Raises NotALogError, OSError."""
+        return type(self)(*log_files(self.root), self._unknown)
+
+    def __iter__(self) -> Iterator[LogRecord]:
+        return self.records()
+
+    def records(self, progress: Progress | None = None) -> Iterator[LogRecord]:
+        """Iterate over the log, and report the progress."""
+        if not self.segments:
+            end, path = self.checkpoints[-1]
+            for batch in self.snapshot_batches(path):
+                yield from _records(LoggedBatch(path, 0, batch), repeat(end.offset - 1))
+            return
+        for logged in self.batches(progress):
+            header = logged.batch.header
+            yield from _records(logged, range(header.base_offset, header.next_offset))
+
+    @property
+    def start_offset(self) -> int:
+        """The first offset of the segments, or the end offset of the newest checkpoint if there are no segments."""
+        if self.segments:
+            return base_offset(self.segments[0])
+        return self.checkpoints[-1].end.offset if self.checkpoints else 0
+
+    @property
+    def size(self) -> int:
+        """The total size of all segments in bytes. Raises OSError."""
+        return sum(path.stat().st_size for path in self.segments)
+
+    def batches(
+        self,
+        progress: Progress | None = None,
+        *,
+        start: Place | None = None,
+        is_live: bool = False,
+        no_ops: Literal["each", "last"] = "each",
+        joined: bool = False,
+    ) -> Iterator[LoggedBatch]:
+        """Yield the validated batches of all segments, up to an incomplete append at the end.
+
+        `start` is the position of the first batch to read. With `is_live` an incomplete append logs no warning. With
+        `no_ops="last"` the inner batches of a run of NoOpRecords are only counted, in `skipped` of the run's last one;
+        a run ends at each full hour. With `joined` a series of batches of one record is one batch with a `Joined`
+        header. Raises DamagedLogError at any other damage, NotALogError if `start` was deleted from the log, and
+        OSError.
+        """
+        if start is not None and start.path not in self.segments:
+            raise NotALogError(f"{start.path} was removed: {self.root} begins at offset {self.start_offset} now")
+        if start is not None and start.path.stat().st_size < start.position:
+            # As a controller does with what no majority had when another one was elected.
+            raise NotALogError(f"{start.path} was cut off before offset {start.offset}: open it again")
+        first = 0 if start is None else self.segments.index(start.path)
+        expected = self.start_offset if start is None else start.offset
+        done, total = sum(path.stat().st_size for path in self.segments[:first]), self.size
+        unknown, new = self._unknown, tuple.__new__
+        for path in self.segments[first:]:
+            begin = start.position if start is not None and path == start.path else 0
+            fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+            try:
+                size = os.fstat(fd).st_size
+                chunks = read_chunks(fd, begin, size, skip_no_ops=no_ops == "last", joined=joined)
+                for chunk, at, header, position, skipped in chunks:
+                    batch = tolerant_batch_of(path, chunk, at, header, position)
+                    if header.base_offset != expected + skipped:
+                        reason = f"base offset {header.base_offset}, not {expected}"
+                        raise CorruptBatchError(header.base_offset, position, reason)
+                    expected = header.base_offset + header.record_count
+                    logged = new(
+                        LoggedBatch, (path, position, batch if unknown is None else unknown.without(batch, path))
+                    )
+                    if skipped:
+                        logged.skipped = skipped
+                    yield logged
+                    if progress is not None and (skipped or header.record_count > 1 or not expected & 63):
+                        progress(done + position + header.size, total)
+            except CorruptBatchError as bad:
+                if path != self.segments[-1] or not is_unfinished(path, bad.position, expected):
+                    damage = CorruptLogError(path, expected, bad.position, bad.reason)
+                    later = next((found.path for found in self.checkpoints[::-1] if found.end.offset > expected), None)
+                    raise DamagedLogError(damage, self.start_offset, later) from bad
+                if not is_live:
+                    warn_once(
+                        f"{path} ends at byte {bad.position} with an incomplete append, which is skipped: {bad.reason}"
+                    )
+            finally:
+                os.close(fd)
+                if unknown is not None:
+                    unknown.report(path)
+            done += size
+            if progress is not None:
+                progress(done, total)
+        if self.segments and self.checkpoints and self.checkpoints[-1].end.offset > expected:
+            warn_once(self.gap_before(self.checkpoints[-1]) or f"{self.root} ends before its newest snapshot")
+
+    def snapshot_batches(self, path: Path) -> Iterator[Batch]:
+        """Yield the validated batches of a checkpoint. Raises CorruptLogError, OSError."""
+        unknown = self._unknown
+        try:
+            for batch in iter_checkpoint(path, partial(tolerant_batch_of, path)):
+                yield batch if unknown is None else unknown.without(batch, path)
+        finally:
+            if unknown is not None:
+                unknown.report(path)
+
+    def gap_before(self, checkpoint: Checkpoint) -> str | None:
+        """Describe how a checkpoint is ahead of the segments, or return None if they reach it. Raises OSError.
+
+        A node that fetched a snapshot and stopped before it removed its old segments leaves this state.
+        """
+        if not self.segments or base_offset(self.segments[-1]) >= checkpoint.end.offset:
+            return None
+        last = next(filter(None, map(last_batch, reversed(self.segments))), None)
+        epoch, end = (0, self.start_offset) if last is None else (last[1].leader_epoch, last[1].next_offset)
+        if checkpoint.end.order <= (epoch, end) and checkpoint.end.offset <= end:
+            return None
+        return (
+            f"the snapshot {checkpoint.path} (offset {checkpoint.end.offset - 1}, epoch {checkpoint.end.epoch}) is"
+            f" ahead of the segments, which end at offset {end - 1} in epoch {epoch}: it has the newest state, and the"
+            " records that led there are missing"
+        )
+
+    def place_of(self, offset: int) -> Place:
+        """Return the position from which reading reaches `offset` first, without reading the batches before it.
+
+        The log must have segments. Raises OSError.
+        """
+        path = next((each for each in reversed(self.segments) if base_offset(each) <= offset), self.segments[0])
+        found = last_batch(path, offset)
+        if found is None:
+            return Place(path, 0, base_offset(path))
+        position, header = found
+        if header.next_offset > offset:
+            return Place(path, position, header.base_offset)
+        return Place(path, position + header.size, header.next_offset)
+
+    def starting_points(self, offset: int | None = None) -> list[Checkpoint]:
+        """Return the checkpoints from which a replay can reach `offset` (inclusive), newest first."""
+        # The checkpoint at offset 0 holds the records that the log begins with.
+        first = max(self.start_offset, 1 if self.segments else 0)
+        return [
+            found
+            for found in reversed(self.checkpoints)
+            if found.end.offset >= first and (offset is None or found.end.offset <= offset + 1)
+        ]
+
+    def image(
+        self, at: Point | None = None, *, salvage: bool = False, progress: Progress | None = None
+    ) -> MetadataImage:
+        """Return the metadata image at a point, as RecordedLog.image describes it."""
+        offset, time_ms = _offset_or_time(at)
+        replay = Replay.starting(self, offset, time_ms, nearest=True, salvage=salvage)
+        try:
+            if replay.place is not None and (offset is None or replay.image.offset < offset):
+                with replay.fast_forward():
+                    self._advance(replay, replay.place, offset, time_ms, progress, "last")
+        except (CorruptLogError, RecordError) as damage:
+            if not salvage:
+                raise
+            where = f"{damage.path} is corrupt at byte {damage.position}, offset {damage.offset}: {damage.reason}"
+            log.warning("%s; this is the cluster before it, at offset %d", where, replay.image.offset)
+            return replay.image
+        finally:
+            if replay.orphans:
+                log.warning("%s: skipped %d record(s) that depend on the missing beginning", self.root, replay.orphans)
+        if offset is not None and offset > replay.image.offset:
+            raise NotALogError(f"{self.root} has no offset {offset}: it ends with {replay.image.offset}")
+        return replay.image
+
+    def advance(self, image: MetadataImage, offset: int) -> None:
+        """Bring an image of this log's segments to a later offset. Raises as `image` does."""
+        replay = Replay(image)
+        with replay.fast_forward():
+            self._advance(replay, self.place_of(image.offset + 1), offset, None, None, "last")
+        if offset > image.offset:
+            raise NotALogError(f"{self.root} has no offset {offset}: it ends with {image.offset}")
+
+    def _advance(
+        self,
+        replay: Replay,
+        start: Place,
+        offset: int | None,
+        time_ms: int | None,
+        progress: Progress | None,
+        no_ops: Literal["each", "last"],
+    ) -> None:
+        image = replay.image
+        for logged in self.batches(progress, start=start, no_ops=no_ops, joined=no_ops == "last"):
+            header = logged.batch.header
+            is_late = time_ms is not None and header.max_timestamp_ms > time_ms
+            is_past = is_late or (offset is not None and header.base_offset > offset)
+            if is_past and (logged.skipped or isinstance(header, Joined)):
+                self._advance(replay, logged.begin, offset, time_ms, progress, "each")  # The point is inside the run.
+                return
+            if is_late:
+                if image.offset < 0:
+                    begin = time_text(header.max_timestamp_ms)
+                    raise NotALogError(f"{self.root} has nothing that early: it begins at {begin}")
+                return
+            replay.advance(logged, offset)
+            if logged.skipped:
+                image.take_delta()  # It would keep a key for everything that was ever created.
+            if offset is not None and image.offset >= offset:
+                return  # without a look at the next batch, which may be damaged
+
+
+class Replay:
+    """Applies batches to an image, in order.
+
+    After `starting`, `place` is where the segments continue the image, or None if they do not.
+    """
+
+    def __init__(self, image: MetadataImage) -> None:
+        self.image = image
+        self._fast: FastForward | None = None
+        self.place: Place | None = None
+        self.orphans: int | None = None
+        """The number of records skipped because the beginning of the log is missing; None if it is not."""
+
+    @classmethod
+    def starting(
+        cls,
+        log: StoredLog,
+        until: int | None = None,
+        until_ms: int | None = None,
+        *,
+        nearest: bool = False,
+        salvage: bool = False,
+    ) -> Self:
+        """Start at offset 0, or with the newest checkpoint before `until` or `until_ms` if the log begins later.
+
+        With `nearest` a checkpoint is preferred to offset 0. With `salvage` a log whose beginning is missing starts
+        with an empty image. Raises NotALogError, CorruptLogError, RecordError, OSError.
+        """
+        is_whole = bool(log.segments) and log.start_offset == 0
+        usable = log.starting_points(until) if nearest or not is_whole else []
+        for checkpoint in usable:
+            try:
+                if not _is_later(checkpoint, until_ms):
+                    return cls._from_checkpoint(log, checkpoint)
+            except (CorruptLogError, RecordError) as damage:
+                is_only_way = not log.segments or log.gap_before(checkpoint) is not None
+                if (is_only_way and not salvage) or (not is_whole and checkpoint is usable[-1]):
+                    raise
+                warn_once(f"{checkpoint.path} is not used: at byte {damage.position}: {damage.reason}")
+        replay = cls(MetadataImage())
+        first = first_batch(log.segments[0]) if salvage and log.segments and not log.starting_points() else None
+        if first is not None and first.base_offset > 0 and (until is None or until >= first.base_offset):
+            warn_once(
+                f"{log.root} begins at offset {first.base_offset} and has no snapshot: the image lacks everything that"
+                " earlier records created"
+            )
+            replay.place, replay.orphans = Place(log.segments[0], 0, first.base_offset), 0
+        elif is_whole:
+            replay.place = Place(log.segments[0], 0, 0)
+        elif log.start_offset > 0:
+            what = "its end" if until is None else f"offset {until}"
+            if until_ms is not None:
+                what = time_text(until_ms)
+            remedy = "name a directory that holds one, or use `pykraft log image --salvage` for a partial image"
+            if points := log.starting_points():
+                remedy = f"its earliest point is offset {points[-1].end.offset - 1}"
+            raise NotALogError(
+                f"{log.root} begins at offset {log.start_offset} and has no checkpoint to begin with for {what}:"
+                f" {remedy}"
+            )
+        return replay
+
+    @classmethod
+    def _from_checkpoint(cls, log: StoredLog, checkpoint: Checkpoint) -> Self:
+        replay = cls(MetadataImage())
+        end, path = checkpoint
+        for batch in log.snapshot_batches(path):
+            if not batch.header.is_control:
+                replay._apply(
+                    batch.values, [end.offset - 1] * len(batch.values), end.epoch, LoggedBatch(path, 0, batch)
+                )
+                replay.image.take_delta()
+        replay.image.offset, replay.image.epoch = end.offset - 1, end.epoch
+        if (gap := log.gap_before(checkpoint)) is not None:
+            warn_once(gap)
+        elif log.segments:
+            replay.place = log.place_of(end.offset)
+        return replay
+
+    @contextmanager
+    def fast_forward(self) -> Iterator[None]:
+        """Make `advance` several times as fast; the partitions of the image are up to date only after the block."""
+        fast = self._fast = FastForward(self.image) if self.orphans is None else None
+        try:
+            yield
+        finally:
+            self._fast = None
+            if fast is not None:
+                fast.flush()
+            self.image.take_delta()
+
+    def apply(self, logged: LoggedBatch, until: int | None = None) -> MetadataDelta | None:
+        """Apply the new records of a batch, up to `until`, and return the changes that brokers see. Raises
+        RecordError."""
+        self.advance(logged, until)
+        return self.image.take_delta()
+
+    def advance(self, logged: LoggedBatch, until: int | None = None) -> None:
+        """Apply the new records of a batch, up to `until`; their changes add up in the image. Raises RecordError."""
+        path, _, (header, values, control_types) = logged
+        image, first = self.image, header.base_offset
+        end = first + header.record_count
+        if control_types:
+            last = end - 1 if until is None else min(end - 1, until)
+            if last > image.offset:
+                image.offset, image.epoch = last, header.leader_epoch
+            return
+        if first <= image.offset or (until is not None and until < end - 1):
+            first, end = max(first, image.offset + 1), end if until is None else min(end, until + 1)
+            values = values[first - header.base_offset : max(end - header.base_offset, 0)]
+        if self.orphans is None:
+            self._apply(values, range(first, end), header.leader_epoch, logged)
+            return
+        for offset, value in enumerate(values, first):
+            try:
+                image.apply(decoded(value, path, offset, logged.position_of(offset)), offset, header.leader_epoch)
+            except ReplayError:
+                self.orphans += 1
+                image.offset, image.epoch = offset, header.leader_epoch
+
+    def _apply(self, values: Sequence[bytes], offsets: Sequence[int], epoch: int, logged: LoggedBatch) -> None:
+        image = self.image
+        try:
+            if self._fast is None:
+                apply_values(image, values, offsets, epoch)
+            else:
+                self._fast.apply(values, offsets, epoch)
+        except (ReplayError, ProtocolError) as error:
+            # The image stands at the last record that went well.
+            offset = min(max(image.offset + 1, offsets[0]), offsets[-1])
+            path, position = logged.path, logged.position_of(offset)
+            if isinstance(error, ProtocolError):
+                raise _unreadable(path, offset, position, error, values) from error
+            raise RecordError(path, offset, position, str(error).removeprefix(f"offset {offset}: ")) from error
+
+
+def _is_later(checkpoint: Checkpoint, time_ms: int | None) -> bool:
+    return time_ms is not None and last_contained_timestamp_ms(checkpoint.path) > time_ms
+
+
+def is_unfinished(path: Path, position: int, offset: int) -> bool:
+    """Whether damage in the last segment, where `offset` is expected, is an append that was never acknowledged.
+
+    A controller cuts that off when it starts. Raises OSError.
+    """
+    with path.open("rb") as file:
+        size = os.fstat(file.fileno()).st_size
+        return not_torn_because(file.fileno(), position, size, offset) is None
+
+
+def time_text(time_ms: int) -> str:
+    """Return a time in ISO 8601, or the number if it is outside the calendar."""
+    try:
+        return (_EPOCH + timedelta(milliseconds=time_ms)).isoformat(timespec="milliseconds").replace("+00:00", "Z")
+    except OverflowError:
+        return f"{time_ms} ms"
+
+
+def _records(logged: LoggedBatch, offsets: Iterable[int]) -> Iterator[LogRecord]:
+    path, position, (header, values, _) = logged
+    if header.is_control:
+        return
+    for offset, value in zip(offsets, values, strict=False):
+        if value is SKIPPED:
+            continue
+        try:
+            message, version = decode_record(value)
+        except ProtocolError as error:
+            raise _unreadable(path, offset, position, error, [value]) from error
+        yield LogRecord(offset, header.leader_epoch, header.base_timestamp_ms, version, message)
+
+
+def decoded(value: bytes, path: Path, offset: int, position: int) -> Message:
+    """The metadata record in `value`; RecordError."""
+    try:
+        return decode_record(value).message
+    except ProtocolError as error:
+        raise _unreadable(path, offset, position, error, [value]) from error
+
+
+def _unreadable(path: Path, offset: int, position: int, error: ProtocolError, values: Sequence[bytes]) -> RecordError:
+    remedy = f"; {REMEDY}" if any(unknown_type(value) is not None for value in values) else ""
+    return RecordError(path, offset, position, f"no readable record: {error}{remedy}")
+
+
+def _offset_or_time(at: Point | None) -> tuple[int | None, int | None]:
+    """(offset, None), (None, ms since 1970) or, for the end, (None, None); PointError."""
+    if isinstance(at, str):
+        if at.isascii() and at.isdecimal() and len(at) <= OFFSET_DIGITS_MAX:
+            at = int(at)
+        else:
+            try:
+                at = datetime.fromisoformat(at)
+            except ValueError:
+                raise PointError(f"{at!r} is neither an offset nor a time such as 2024-05-01T12:00:00Z") from None
+    if isinstance(at, datetime):
+        moment = at if at.tzinfo is not None else at.replace(tzinfo=UTC)
+        return None, (moment - _EPOCH) // timedelta(milliseconds=1)
+    if at is not None and at < 0:
+        raise PointError(f"offset {at} is negative: leave it out for the end of the log")
+    return at, None
