@@ -144,7 +144,7 @@ def test_commands_print_the_same_without_fast_paths(tmp_path, monkeypatch, capsy
 def test_a_search_goes_on_from_earlier_images(tmp_path, monkeypatch, seed):
     rng = random.Random(seed)
     (tmp_path / SEGMENT).write_bytes(with_topic(random_batches(rng, is_damaged=False)))
-    log = open_log(tmp_path)
+    log = StoredLog.at(tmp_path)
     offsets = [0, *rng.choices(range(log.image().offset + 1), k=30)]
     expected = [(image_to_json(image), tallies(image)) for image in map(log.image, offsets)]
     replays, image = [], StoredLog.image
@@ -173,7 +173,7 @@ def test_the_crcs_of_a_run_follow_each_byte_of_the_time(first_ms, step_ms):
 
 def test_points_inside_a_run(tmp_path):
     (tmp_path / SEGMENT).write_bytes(no_ops(range(1000, 1020), 0))
-    log = open_log(tmp_path)
+    log = StoredLog.at(tmp_path)
     for offset in range(20):
         time = datetime(1970, 1, 1, tzinfo=UTC) + timedelta(milliseconds=1000 + offset)
         assert log.image(offset).offset == log.image(time).offset == offset
@@ -183,7 +183,7 @@ def test_points_inside_a_run(tmp_path):
 @pytest.mark.integration
 def test_a_part_of_the_week(tmp_path, monkeypatch):
     write_week(tmp_path, 0.015, snapshots=True, cluster=Cluster(60, 10, 5))
-    log = open_log(tmp_path)
+    log = StoredLog.at(tmp_path)
     [path] = log.segments
     assert len(log.checkpoints) == 3
     assert not [*Verifier(log).findings()]

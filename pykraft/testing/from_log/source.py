@@ -33,7 +33,7 @@ T = TypeVar("T")
 
 
 def recorded_image(
-    source: LogSource | MetadataImage,
+    source: LogSource | StoredLog | MetadataImage,
     until: Point | None = None,
     *,
     skip_unknown: bool = False,
