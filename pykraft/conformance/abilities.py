@@ -44,6 +44,12 @@ ABILITIES: Final[Mapping[str, tuple[str, str]]] = {
 
 Controllers come first, then brokers, each in the order in which most are implemented.
 """
+COMBINED: Final[Mapping[str, Sequence[str]]] = {
+    "unfence and fence brokers": ("unfence a broker", "fence a broker"),
+    "create and delete topics": ("create a topic", "delete a topic"),
+    "shrink and expand an ISR": ("shrink an ISR", "expand an ISR", "send AlterPartition"),
+}
+"""The abilities of 0.2.0 that are now several. Programs look them up in the JSON, and people see only their parts."""
 _NOT_PASSED: Final = (Verdict.FAIL, Verdict.WARN, Verdict.KNOWN)
 
 
@@ -58,7 +64,27 @@ def abilities(results: Sequence[Result]) -> list[Ability]:
             found.append(Ability(name, True, ", ".join(departures), cases, departures))
         elif proofs:
             found.append(Ability(name, *_why_not(proofs), cases))
+    for name, names in COMBINED.items():
+        if parts := [each for each in found if each.name in names]:
+            found.append(_combined(name, parts))
     return found
+
+
+def without_combined(found: Sequence[Ability]) -> list[Ability]:
+    """Return the abilities for a terminal or a page, without those that only combine others."""
+    return [each for each in found if each.name not in COMBINED]
+
+
+def _combined(name: str, parts: Sequence[Ability]) -> Ability:
+    """Return an ability that works if all its parts for this kind of target do."""
+    cases = [id_ for each in parts for id_ in each.cases]
+    if lacking := [each for works in (False, None) for each in parts if each.works is works]:
+        return Ability(name, lacking[0].works, lacking[0].reason, cases)
+    target = cases[0].partition("-")[0]
+    if len(parts) < sum(ABILITIES[each][0].startswith(target) for each in COMBINED[name]):
+        return Ability(name, None, "not all of its cases were selected", cases)
+    departures = [id_ for each in parts for id_ in each.departures]
+    return Ability(name, True, ", ".join(departures), cases, departures)
 
 
 def _why_not(cases: Sequence[Result]) -> tuple[bool | None, str]:

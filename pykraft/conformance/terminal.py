@@ -10,6 +10,7 @@ from typing import Any, Final, TextIO, TypeAlias
 
 from pykraft.common import real_time
 from pykraft.common.terminal import one_line, show_status
+from pykraft.conformance.abilities import without_combined
 from pykraft.conformance.case import Case, Group, Level
 from pykraft.conformance.causes import MISSING, WARNINGS, WRONG, advice, by_urgency
 from pykraft.conformance.report import Cause, CauseKind, Report, Result, Target, Verdict, differences, reason
@@ -101,19 +102,18 @@ def _level(metadata_version: int | None) -> str | None:
 
 
 def _abilities(report: Report) -> Iterator[Line]:
+    abilities = without_combined(report.abilities)
     by_reason: dict[str, list[str]] = {}
-    for each in (each for each in report.abilities if each.works is False):
+    for each in (each for each in abilities if each.works is False):
         by_reason.setdefault(each.reason, []).append(each.name)
-    working = [each for each in report.abilities if each.works]
+    working = [each for each in abilities if each.works]
     sections = {
         ("Can", "good"): _wrapped([each.name for each in working if not each.departures]),
         ("With faults", "warn"): _wrapped([f"{each.name} ({each.reason})" for each in working if each.departures]),
         ("Cannot yet", "bad"): (
             line for why, names in by_reason.items() for line in _wrapped([*names[:-1], f"{names[-1]}: {why}"])
         ),
-        ("Not tested", "quiet"): _wrapped(
-            [f"{each.name} ({each.reason})" for each in report.abilities if each.works is None]
-        ),
+        ("Not tested", "quiet"): _wrapped([f"{each.name} ({each.reason})" for each in abilities if each.works is None]),
     }
     for (label, tone), lines in sections.items():
         for number, line in enumerate(lines):

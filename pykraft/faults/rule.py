@@ -196,7 +196,7 @@ class Rules:
         self.rng = Random(seed)
         self.on_change: Callable[[], None] = lambda: None
         self.cleared: WeakSet[Rule[Any]] = WeakSet()
-        """The rules that `clear` has removed, which the pytest plugin still checks."""
+        """The rules that a handle's `reset` or `stop` has removed, which the pytest plugin still checks."""
         self._added = 0
         self._rules: tuple[Rule[Any], ...] = ()
         self._lock = threading.Lock()
@@ -226,7 +226,6 @@ class Rules:
     def clear(self) -> None:
         """Remove all rules and release the held messages."""
         for rule in self._rules:
-            self.cleared.add(rule)
             rule.remove()
 
     def check(self, rules: Iterable[Rule[Any]] | None = None) -> None:

@@ -665,7 +665,7 @@ class Handle(ABC):
     def stop(self) -> None:
         """Shut the controllers down cleanly, as SIGTERM would, and remove all rules."""
         for state in self._states:
-            state.rules.clear()
+            state.drop_rules()
         try:
             self._end(ControllerThread.stop)
         finally:
@@ -676,7 +676,7 @@ class Handle(ABC):
         """Prepare for the next test: remove all rules, holds and network partitions, start the controllers that have
         ended, and forget requests and events. The metadata stays."""
         for state in self._states:
-            state.rules.clear()
+            state.drop_rules()
         self.migration.go()
         self.start()
         self.journal.clear()

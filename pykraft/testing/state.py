@@ -41,6 +41,11 @@ class HandleState:
                 self.is_restarting = False
                 self.history.changes.notify()
 
+    def drop_rules(self) -> None:
+        """Remove all rules, and leave them for the pytest plugin to check: the test has not withdrawn them."""
+        self.rules.cleared.update(self.rules)
+        self.rules.clear()
+
     def broker_directory(self, broker_id: int) -> Path:
         """Return the path for the log directory of a real broker."""
         with self.history.lock:

@@ -82,3 +82,14 @@ def test_racks_as_one_text_are_its_letters(kraft_controller, simulated_brokers, 
 def test_a_brokers_properties_may_have_the_controllers_id(kraft_controller, caplog):
     assert kraft_controller.broker_properties(node_id=1)["node.id"] == "1"
     assert any(each.levelno == logging.WARNING and "id of a controller" in each.message for each in caplog.records)
+
+
+@pytest.fixture
+def slow_controller(kraft_controller):
+    kraft_controller.on("UnregisterBroker", delay_s=1)
+    yield kraft_controller
+    kraft_controller.rules.clear()
+
+
+def test_a_fixture_may_clear_a_rule_that_never_fired(slow_controller):
+    assert [rule.applied for rule in slow_controller.rules] == [0]

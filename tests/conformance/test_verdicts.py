@@ -120,6 +120,21 @@ def test_an_ability_needs_a_proof_and_names_its_departures(proof, detail, works,
     assert (found.name, found.works, found.reason) == ("register a broker", works, reason)
 
 
+@pytest.mark.parametrize(
+    ("name", "verdicts", "works"),
+    [
+        ("create and delete topics", {"C-TOP-01": Verdict.PASS, "C-TOP-13": Verdict.PASS}, True),
+        ("create and delete topics", {"C-TOP-01": Verdict.PASS, "C-TOP-13": Verdict.FAIL}, False),
+        ("unfence and fence brokers", {"C-HB-05": Verdict.PASS}, None),
+        ("shrink and expand an ISR", {"B-ISR-01": Verdict.PASS, "B-ISR-02": Verdict.PASS}, True),
+        ("shrink and expand an ISR", {"Z-STP-06": Verdict.PASS}, True),
+    ],
+)
+def test_an_ability_of_0_2_0_works_if_all_its_parts_do(name, verdicts, works):
+    found = abilities([result(CASES[id_], verdict) for id_, verdict in verdicts.items()])
+    assert {each.name: each.works for each in found}[name] is works
+
+
 def test_cases_that_fail_at_one_step_share_a_cause_whatever_their_rows():
     results = [failed(f"C-HB-0{n}", require, False, field, 1, 2, step="reading") for n, field in ((1, "a"), (2, "b"))]
     assert [(each.title, len(each.cases)) for each in causes(results)] == [("reading fails", 2)]

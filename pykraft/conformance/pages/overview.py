@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from pykraft.conformance.abilities import abilities
+from pykraft.conformance.abilities import abilities, without_combined
 from pykraft.conformance.case import Level
 from pykraft.conformance.causes import advice, by_urgency, causes
 from pykraft.conformance.matrix import Matrix, Row, share
@@ -63,7 +63,7 @@ def _findings(column: int, name: str, report: Report) -> Element:
         if more := items[NEXT_MAX[heading] :]:
             summary = e("summary", f"{len(more)} more")
             parts.append(e("details", summary, e("ul", *more, class_="causes"), class_="more"))
-    judged = abilities(report.cases)
+    judged = without_combined(abilities(report.cases))
     for title, works, departs, symbol, class_ in _ABILITIES:
         items = [
             e("li", e("span", symbol, class_=class_), e("div", each.name, " ", e("small", each.reason)))
