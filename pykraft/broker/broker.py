@@ -12,11 +12,12 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, NoReturn
+from typing import Any, Final, NoReturn
 
 import trio
 
 from pykraft.broker.background import BackgroundLoop
+from pykraft.broker.clients import ClientService
 from pykraft.broker.controller_client.channel import (
     BACKOFF_S_MIN,
     REQUEST_TIMEOUT_S,
@@ -47,9 +48,6 @@ from pykraft.protocol.messages.create_topics_request import (
 )
 from pykraft.server.running_clock import Stalls
 from pykraft.transport import BlockingConnection
-
-if TYPE_CHECKING:
-    from pykraft.broker.clients import ClientService
 
 WAIT_TIMEOUT_S: Final = 10.0
 DESCRIPTORS_PER_CONNECTION: Final = 2
@@ -118,8 +116,6 @@ class SimulatedBroker(BrokerState):
         `properties` are Kafka's settings. Requests to the broker pass `gate`. Past `stored_bytes_max` of records,
         producers get POLICY_VIOLATION. Raises ConfigError for a setting that the broker would not obey.
         """
-        from pykraft.broker.clients import ClientService  # Most brokers do without its imports.
-
         if self._clients is None:
             parts = self._channel, self._lifecycle, self._fetcher, self._listener
             self._clients = ClientService(self, *parts, properties or {})

@@ -19,8 +19,8 @@ from pykraft.broker.settings import CLEANING_INTERVALS, CLEANING_RULES
 from pykraft.broker.storage.compaction import compact, due_offset
 from pykraft.broker.storage.replica_log import SimulatedLog
 from pykraft.broker.storage.retention import retained_offset
+from pykraft.common.topic_names import INTERNAL_TOPICS
 from pykraft.controller.configs.effective import broker_configs
-from pykraft.controller.topic_names import INTERNAL_TOPICS
 from pykraft.image.delta import MetadataDelta
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ResourceType, TopicPartition

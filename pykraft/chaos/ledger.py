@@ -20,8 +20,8 @@ from pykraft.chaos.ranges import Ranges
 from pykraft.chaos.transactions import Transactions
 from pykraft.chaos.writes import Attempt, PartitionWrites
 from pykraft.common import real_time
+from pykraft.common.topic_names import INTERNAL_TOPICS
 from pykraft.controller.errors import ApiError
-from pykraft.controller.topic_names import INTERNAL_TOPICS
 from pykraft.image.model import TopicPartition
 from pykraft.log.batch import HEADER_SIZE, read_header
 from pykraft.protocol.api import ApiKey

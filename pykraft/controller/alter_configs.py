@@ -12,6 +12,7 @@ from enum import IntEnum
 from functools import partial
 from typing import Final, Protocol, TypeAlias, TypeVar
 
+from pykraft.common.topic_names import topic_name_problem
 from pykraft.config.values import ConfigType, ConfigValueError, parse_integer, split_like_java
 from pykraft.controller.authorizer import CLUSTER_NAME, AclOperation, AclResourceType, Authorize, allow_all
 from pykraft.controller.configs.client_metrics import check_client_metrics_configs
@@ -26,7 +27,6 @@ from pykraft.controller.errors import ApiError, check_record_limit, default_erro
 from pykraft.controller.parts import ANSWERED_US, JUDGED_US, Parts, Records, TimeSlice, in_parts, validated
 from pykraft.controller.releases import Release
 from pykraft.controller.result import ControllerResult, OperationContext
-from pykraft.controller.topic_names import topic_name_problem
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ConfigResource, ResourceType
 from pykraft.protocol.errors import ErrorCode

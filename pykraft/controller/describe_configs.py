@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Final
 
+from pykraft.common.topic_names import topic_name_problem
 from pykraft.config.values import ConfigType, ConfigValueError, parse_integer, parse_value, value_text
 from pykraft.controller.authorizer import CLUSTER_NAME, AclOperation, AclResourceType, Authorize, allow_all
 from pykraft.controller.configs.broker_definitions import (
@@ -30,7 +31,6 @@ from pykraft.controller.configs.release_definitions import broker_definitions
 from pykraft.controller.configs.topic_definitions import TopicConfigDefinition, listed_topic_configs
 from pykraft.controller.errors import ApiError, default_error
 from pykraft.controller.releases import Release
-from pykraft.controller.topic_names import topic_name_problem
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ConfigResource, ResourceType
 from pykraft.protocol.errors import ErrorCode

@@ -11,6 +11,7 @@ from collections.abc import Callable, Mapping
 from functools import cache, partial
 from typing import Final
 
+from pykraft.common.topic_names import topic_name_problem
 from pykraft.controller.alter_configs import create_topic_configs
 from pykraft.controller.authorizer import CLUSTER_NAME, AclOperation, AclResourceType, Authorize, allow_all
 from pykraft.controller.configs.effective import describe_topic_configs
@@ -26,7 +27,6 @@ from pykraft.controller.partitions import NewPartitions
 from pykraft.controller.parts import ANSWERED_US, JUDGED_US, Parts, Records, TimeSlice, in_parts, validated
 from pykraft.controller.placement import check_manual_assignment
 from pykraft.controller.result import ControllerResult, OperationContext
-from pykraft.controller.topic_names import topic_name_problem
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import TopicImage
 from pykraft.protocol.errors import ErrorCode

@@ -11,8 +11,8 @@ from collections.abc import Iterator, Mapping
 from functools import cache
 from typing import Any, Final
 
+from pykraft.common.topic_names import INTERNAL_TOPICS
 from pykraft.controller.secrets import SECRET_FIELDS, is_secret_config
-from pykraft.controller.topic_names import INTERNAL_TOPICS
 from pykraft.image.model import ResourceType
 from pykraft.log.batch import CRC_START, HEADER_SIZE, LENGTH_OVERHEAD, decode_batch, encode_batch, read_header
 from pykraft.log.errors import LogError

@@ -15,8 +15,8 @@ from pykraft.broker.storage.replica_log import SimulatedLog
 from pykraft.broker.storage.retention import retained_offset_by_batch
 from pykraft.broker.transactions.coordinator import TRANSACTIONS_TOPIC, TransactionCoordinator
 from pykraft.common import real_time
+from pykraft.common.topic_names import INTERNAL_TOPICS
 from pykraft.controller.errors import ApiError
-from pykraft.controller.topic_names import INTERNAL_TOPICS
 from pykraft.faults.errors import FaultError
 from pykraft.image.model import TopicPartition
 from pykraft.testing.cluster_brokers import ClusterBrokers

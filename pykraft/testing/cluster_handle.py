@@ -24,6 +24,8 @@ from pykraft.broker.broker import SimulatedBroker, SimulatedBrokerError
 from pykraft.broker.endpoints import NODE_LISTENER, NODE_PRINCIPAL
 from pykraft.broker.network.bootstrap import BootstrapAddress
 from pykraft.broker.settings import STORED_BYTES_MAX
+from pykraft.chaos.faults import fault_named
+from pykraft.chaos.schedule import Schedule, load_schedule
 from pykraft.common.address import PORT_MAX, HostPort
 from pykraft.config.errors import ConfigError
 from pykraft.config.listeners import SecurityProtocol
@@ -38,19 +40,25 @@ from pykraft.server.events import Emit
 from pykraft.server.node import Node
 from pykraft.server.running_clock import Stalls
 from pykraft.testing import cluster_layout as layout
+from pykraft.testing.admin import set_scram_passwords
+from pykraft.testing.chaos_run import ChaosRun, around_block, chosen_schedule
+from pykraft.testing.client_settings import ClientCredentials, client_settings
 from pykraft.testing.cluster_brokers import ClusterBrokers
+from pykraft.testing.cluster_cleaning import apply_retention, compact
+from pykraft.testing.cluster_listeners import ClusterListeners
+from pykraft.testing.cluster_security import secured_settings
+from pykraft.testing.cluster_view import clients_view
 from pykraft.testing.controller_thread import START_TIMEOUT_S
 from pykraft.testing.errors import ControllerError
+from pykraft.testing.fault_effects import FaultEffects
+from pykraft.testing.fault_injector import FaultInjector, InjectedFault
 from pykraft.testing.quorum_handle import HOST, Quorum, quorum_nodes
+from pykraft.testing.schedule_runner import ScheduleRunner
 from pykraft.testing.start import directory_or_temporary, running
 
 if TYPE_CHECKING:
-    from pykraft.chaos.schedule import Schedule
     from pykraft.image.metadata_image import MetadataImage
     from pykraft.log_tools.reader import Point
-    from pykraft.testing.chaos_run import ChaosRun
-    from pykraft.testing.client_settings import ClientCredentials
-    from pykraft.testing.fault_injector import FaultInjector, InjectedFault
     from pykraft.testing.from_log.shape import Shape
     from pykraft.testing.from_log.source import LogSource
     from pykraft.ui.clients_view import ClientsView
@@ -111,15 +119,11 @@ class Cluster(Quorum):
         layout.check_number("the limit of stored bytes", stored_bytes_max, 1, sys.maxsize)
         self._credentials: ClientCredentials | None = None
         if security is not None:
-            from pykraft.testing.cluster_security import secured_settings
-
             hosts = host, advertised_host
             settings, self._credentials = secured_settings(security, settings, directory / "security", hosts)
         properties = layout.cluster_properties(settings, places, kafka, authorizer=authorizer)
         listeners = None
         if "listeners" in settings:
-            from pykraft.testing.cluster_listeners import ClusterListeners
-
             listeners = ClusterListeners(settings, places, host, advertised_host)
             properties |= listeners.shared
         layout.check_needed_protocols(settings, None if listeners is None else listeners.protocols.values())
@@ -211,8 +215,6 @@ class Cluster(Quorum):
 
         >>> producer = confluent_kafka.Producer(c.client_settings("confluent-kafka"))
         """
-        from pykraft.testing.client_settings import ClientCredentials, client_settings
-
         protocol = next(iter(self._listeners.protocols.values())) if self._listeners else SecurityProtocol.PLAINTEXT
         if self._credentials is None and protocol is not SecurityProtocol.PLAINTEXT:
             raise FaultError(
@@ -235,8 +237,6 @@ class Cluster(Quorum):
 
         >>> c.compact("prices", after_ms=86_400_000)
         """
-        from pykraft.testing.cluster_cleaning import compact
-
         return compact(self._brokers, self._topic_to_clean(topic), after_ms)
 
     def apply_retention(self, topic: str, *, after_ms: int = 0) -> int:
@@ -248,8 +248,6 @@ class Cluster(Quorum):
 
         >>> c.apply_retention("orders", after_ms=8 * 86_400_000)
         """
-        from pykraft.testing.cluster_cleaning import apply_retention
-
         return apply_retention(self._brokers, self._topic_to_clean(topic), after_ms)
 
     def _topic_to_clean(self, name: str) -> list[TopicPartition]:
@@ -272,8 +270,6 @@ class Cluster(Quorum):
         >>> with c.inject("freeze", broker="leader", topic="orders", partition=0):
         ...     producer.flush()
         """
-        from pykraft.chaos.faults import fault_named
-
         return self._injector().inject(fault_named(fault, options))
 
     @property
@@ -292,9 +288,6 @@ class Cluster(Quorum):
         At its end the cluster is healed, unless `heal` is false: all brokers run and all replicas are in sync. Raises
         FaultError for an invalid schedule, and WaitTimeoutError if the cluster does not heal.
         """
-        from pykraft.chaos.schedule import Schedule, load_schedule
-        from pykraft.testing.schedule_runner import ScheduleRunner
-
         runner = ScheduleRunner(
             self._injector(), schedule if isinstance(schedule, Schedule) else load_schedule(schedule)
         )
@@ -331,8 +324,6 @@ class Cluster(Quorum):
         ...     while not run.wait(0.01):
         ...         producer.produce("orders", next(orders))
         """
-        from pykraft.testing.chaos_run import around_block
-
         return around_block(
             self._chaos_run(seed, schedule, duration_s, allow, recreate_topics, catch_up_s, start_timeout_s)
         )
@@ -347,8 +338,6 @@ class Cluster(Quorum):
         catch_up_s: float,
         start_timeout_s: float,
     ) -> ChaosRun:
-        from pykraft.testing.chaos_run import ChaosRun, chosen_schedule
-
         if source is not None and seed is not None:
             raise FaultError("give either a seed or a schedule")
         if source is None and seed is None:
@@ -367,8 +356,6 @@ class Cluster(Quorum):
 
     def _clients_view(self) -> ClientsView | None:
         """Return what the clients' page shows; None while the brokers' thread does not run."""
-        from pykraft.testing.cluster_view import clients_view
-
         with suppress(trio.RunFinishedError, trio.Cancelled, SimulatedBrokerError):
             return self._brokers.call(clients_view, self._brokers, self.faults, self._latest_run, self._started_s)
         return None
@@ -377,9 +364,6 @@ class Cluster(Quorum):
         return self._clients_view
 
     def _injector(self) -> FaultInjector:
-        from pykraft.testing.fault_effects import FaultEffects  # Most clusters do without these imports.
-        from pykraft.testing.fault_injector import FaultInjector
-
         with self._injector_lock:
             if self._broker_thread is None:
                 raise ControllerError("the cluster has stopped; start() starts it again")
@@ -462,8 +446,6 @@ class Cluster(Quorum):
         if self._credentials is not None and self._credentials.user:
             users[self._credentials.user] = self._credentials.password
         if users and self.read(lambda image: image.metadata_version).is_scram_supported:
-            from pykraft.testing.admin import set_scram_passwords
-
             for request in set_scram_passwords(users):
                 self._set_up("the SCRAM users", request)
 

@@ -11,8 +11,8 @@ from pykraft.broker.replication.partition import SimulatedPartition
 from pykraft.broker.storage.record_batch import decode_records
 from pykraft.chaos.report import UNSEEN, figure_lines, headline
 from pykraft.common import real_time
+from pykraft.common.topic_names import INTERNAL_TOPICS
 from pykraft.controller.errors import ApiError
-from pykraft.controller.topic_names import INTERNAL_TOPICS
 from pykraft.testing.chaos_run import ChaosRun, fault_row
 from pykraft.testing.cluster_brokers import ClusterBrokers
 from pykraft.testing.fault_injector import InjectedFault

@@ -8,7 +8,7 @@ from pykraft.broker.coordinator.records import partition_for
 from pykraft.broker.groups.offsets_topic import OFFSETS_TOPIC
 from pykraft.broker.transactions.coordinator import TRANSACTIONS_TOPIC, TransactionCoordinator
 from pykraft.chaos.faults import OfBroker
-from pykraft.controller.topic_names import INTERNAL_TOPICS
+from pykraft.common.topic_names import INTERNAL_TOPICS
 from pykraft.faults.errors import FaultError, unknown
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import NO_LEADER, PartitionRegistration, TopicPartition

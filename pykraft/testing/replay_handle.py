@@ -7,7 +7,7 @@ import random
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import closing, contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, NoReturn, TypeAlias
+from typing import Any, Final, NoReturn, TypeAlias
 
 from msgspec.structs import replace
 
@@ -17,26 +17,25 @@ from pykraft.config.errors import ConfigError
 from pykraft.controller.releases import DEFAULT_RELEASE, Release
 from pykraft.faults.errors import FaultError, check_broker_id, unknown
 from pykraft.journal.journal import Journal
+from pykraft.lab.ports import free_port
 from pykraft.log_tools import lookup
 from pykraft.log_tools.changes import Change
 from pykraft.log_tools.errors import NotALogError
 from pykraft.log_tools.history import Selection
 from pykraft.log_tools.reader import Point, StoredLog
 from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.message import Message
 from pykraft.protocol.uuids import random_uuid, uuid_to_text
 from pykraft.server.events import Emit
+from pykraft.server.node import Node
 from pykraft.server.replay.addresses import LOOPBACK
 from pykraft.server.replay.server import LISTENER_NAME, NO_CHANGES, ReplayServer, ReplaySettings
+from pykraft.testing.broker_properties import BrokerProperties
 from pykraft.testing.cluster_layout import first_controller_id
 from pykraft.testing.controller_handle import Controller
 from pykraft.testing.errors import RejectedError, WaitTimeoutError
 from pykraft.testing.from_log.source import LogSource, opened
 from pykraft.testing.start import directory_or_temporary, node_of, running
-
-if TYPE_CHECKING:
-    from pykraft.protocol.message import Message
-    from pykraft.server.node import Node
-    from pykraft.testing.broker_properties import BrokerProperties
 
 WAIT_TIMEOUT_S: Final = 30.0
 HEARTBEAT_INTERVAL_MS: Final = 100
@@ -168,8 +167,6 @@ class Replay(Controller):
         Its listener has the name that the recorded brokers have, so that its Metadata lists them. In an isolated
         replay a broker with a recorded id listens where the log places that node.
         """
-        from pykraft.lab.ports import free_port
-
         check_broker_id(node_id, "node_id")
         brokers = self._server.last.brokers
         like = brokers.get(node_id) or next(iter(brokers.values()), None)

@@ -16,9 +16,9 @@ from pykraft.broker.transactions.coordinator import TransactionCoordinator, auth
 from pykraft.broker.transactions.records import by_topic
 from pykraft.broker.transactions.transaction import VERSION_2, PartitionName, Producer
 from pykraft.broker.transactions.verifier import OF_BROKERS_SINCE
+from pykraft.common.topic_names import INTERNAL_TOPICS
 from pykraft.controller.authorizer import AclOperation, AclResourceType
 from pykraft.controller.errors import ApiError
-from pykraft.controller.topic_names import INTERNAL_TOPICS
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import add_partitions_to_txn_response as m

@@ -9,9 +9,9 @@ from pykraft.broker.context import ClientContext
 from pykraft.broker.registry import handles
 from pykraft.broker.replication.partition import SimulatedPartition
 from pykraft.broker.replication.replica_manager import wait_for
+from pykraft.common.topic_names import INTERNAL_TOPICS
 from pykraft.controller.authorizer import AclOperation
 from pykraft.controller.errors import ApiError
-from pykraft.controller.topic_names import INTERNAL_TOPICS
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode

@@ -12,9 +12,9 @@ from pykraft.broker.context import ClientContext
 from pykraft.broker.metadata.metadata_cache import missing_topic_error, nodes, offline_replicas
 from pykraft.broker.registry import handles
 from pykraft.broker.settings import number
+from pykraft.common.topic_names import INTERNAL_TOPICS
 from pykraft.controller.authorizer import AclOperation, AclResourceType, authorized_operations
 from pykraft.controller.errors import ApiError
-from pykraft.controller.topic_names import INTERNAL_TOPICS
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import NO_LEADER, PartitionRegistration
 from pykraft.protocol.api import ApiKey

@@ -19,10 +19,10 @@ from pykraft.broker.metadata.metadata_cache import (
 )
 from pykraft.broker.registry import handles
 from pykraft.broker.topic_creation import TopicCreator
+from pykraft.common.topic_names import INTERNAL_TOPICS
 from pykraft.controller.authorizer import AclOperation, AclResourceType, authorized_operations
 from pykraft.controller.describe_cluster import cluster_operations
 from pykraft.controller.errors import ApiError
-from pykraft.controller.topic_names import INTERNAL_TOPICS
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import NO_LEADER, PartitionRegistration
 from pykraft.protocol.api import ApiKey

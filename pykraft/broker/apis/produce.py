@@ -20,9 +20,9 @@ from pykraft.broker.replication.replica_manager import AFTER_APPEND, wait_for_co
 from pykraft.broker.storage.log_validator import InvalidRecordsError, is_transactional, only_batch
 from pykraft.broker.transactions.coordinator import authorize_transactional_id
 from pykraft.broker.transactions.verifier import Verifier
+from pykraft.common.topic_names import INTERNAL_TOPICS
 from pykraft.controller.authorizer import AclOperation
 from pykraft.controller.errors import ApiError, default_error
-from pykraft.controller.topic_names import INTERNAL_TOPICS
 from pykraft.gate import NoResponseError, OneWayRequestError
 from pykraft.log.batch import read_header
 from pykraft.protocol.api import ApiKey

@@ -9,18 +9,15 @@ from pykraft.broker.registry import handles
 from pykraft.common import real_time
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.message import Message
+from pykraft.server.network.sasl_requests import authenticate, handshake
 from pykraft.server.registry import top_level_error
 
 
 @handles(ApiKey.SASL_HANDSHAKE)
 async def handle_handshake(context: ClientContext, request: Any) -> Message:
-    from pykraft.server.network.sasl_requests import handshake  # Most clusters have no SASL.
-
     return handshake(context.login, request, context.api_version)
 
 
 @handles(ApiKey.SASL_AUTHENTICATE, place_error=top_level_error)
 async def handle_authenticate(context: ClientContext, request: Any) -> Message:
-    from pykraft.server.network.sasl_requests import authenticate
-
     return await authenticate(context.login, request, context.services.config, real_time.time_ms())

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import NamedTuple
 
-from pykraft.controller.topic_names import topic_name_problem
+from pykraft.common.topic_names import topic_name_problem
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import PartitionRegistration
 from pykraft.protocol.errors import ErrorCode

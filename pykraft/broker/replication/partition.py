@@ -17,9 +17,9 @@ from pykraft.broker.replication.throttle import ReplicationThrottle
 from pykraft.broker.storage.log_validator import LogConfig, validate
 from pykraft.broker.storage.record_batch import Marker, encode_marker, split_batches, stamped
 from pykraft.broker.storage.replica_log import SimulatedLog, Storage
+from pykraft.common.topic_names import INTERNAL_TOPICS
 from pykraft.controller.errors import ApiError
 from pykraft.controller.releases import Release
-from pykraft.controller.topic_names import INTERNAL_TOPICS
 from pykraft.image.model import NO_LEADER, PartitionRegistration
 from pykraft.log.batch import check_crc, read_header
 from pykraft.protocol.errors import ErrorCode

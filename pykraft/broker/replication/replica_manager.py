@@ -19,10 +19,10 @@ from pykraft.broker.storage.log_validator import LogConfig
 from pykraft.broker.storage.record_batch import encode_batch
 from pykraft.broker.storage.replica_log import Storage
 from pykraft.broker.wakeup import Wakeup
+from pykraft.common.topic_names import INTERNAL_TOPICS
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.controller.configs.effective import broker_configs, topic_defaults
 from pykraft.controller.errors import ApiError, default_error
-from pykraft.controller.topic_names import INTERNAL_TOPICS
 from pykraft.image.delta import MetadataDelta
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import NO_LEADER, PartitionRegistration, ResourceType, TopicPartition

@@ -7,20 +7,18 @@ import tempfile
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import trio
 
 from pykraft.cli.log.common import is_live, log_argument, opened, skip_unknown_option
+from pykraft.cli.log.live import fetched
 from pykraft.cli.progress import Bar
 from pykraft.cli.view import export_page, show_page, view_options
+from pykraft.client.live_log import LiveLog
 from pykraft.log_tools.edit import Edits, edit
 from pykraft.log_tools.reader import StoredLog
 from pykraft.ui.cluster_page import ClusterPage
 from pykraft.ui.page import Reading
-
-if TYPE_CHECKING:
-    from pykraft.client.live_log import LiveLog
 
 
 def add_view(parser: argparse.ArgumentParser) -> None:
@@ -41,8 +39,6 @@ def run_view(options: argparse.Namespace) -> int:
     """Serve the page until SIGTERM or SIGINT, or export it."""
     live = None
     if is_live(options):
-        from pykraft.cli.log.live import fetched
-
         live = fetched(options)
     log = opened(options, live.copy.directory if live else None)
     name = ",".join(options.bootstrap_controller) if live else str(options.log)

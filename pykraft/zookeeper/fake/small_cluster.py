@@ -6,7 +6,7 @@ import json
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from pykraft.controller.topic_names import topic_name_problem
+from pykraft.common.topic_names import topic_name_problem
 from pykraft.protocol.uuids import uuid_to_text
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.acls import WORLD_ALL
