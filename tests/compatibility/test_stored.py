@@ -14,6 +14,7 @@ import msgspec
 import pytest
 
 import pykraft
+from pykraft.chaos.schedule import load_schedule
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.journal.file import read_journal
 from pykraft.migration_tools.behaviour.baseline import read_baseline
@@ -31,6 +32,7 @@ RELEASES = sorted(path.name for path in (DATA / "released").iterdir())
 every_release = pytest.mark.parametrize("stored", RELEASES, indirect=True)
 since_9c3c5b1 = pytest.mark.parametrize("stored", [name for name in RELEASES if name != "f04b79b"], indirect=True)
 since_0_2_0 = pytest.mark.parametrize("stored", sorted({*RELEASES} - {"f04b79b", "9c3c5b1"}), indirect=True)
+since_0_3_0 = pytest.mark.parametrize("stored", sorted({*RELEASES} - {"f04b79b", "9c3c5b1", "7d269d4d"}), indirect=True)
 
 
 @pytest.fixture
@@ -255,3 +257,19 @@ def test_a_migration_is_rehearsed_with_generated_files(stored):
     assert generated["default.replication.factor"] == "2"
     result = run("migration", "rehearse", plan, "--json", *rehearsal_arguments(stored / "zk-raw.json", stored))
     assert includes(result.documents(), [{"reached": True}])
+
+
+@since_0_3_0
+@pytest.mark.parametrize("origin", ["written", "seeded", "recorded"])
+def test_schedules(stored, origin):
+    path = stored / f"schedule-{origin}.toml"
+    written = tomllib.loads(path.read_text())
+    assert len(written["step"]) > 1
+    assert includes(tomllib.loads(load_schedule(path).to_toml()), written)
+
+
+@since_0_3_0
+def test_the_text_of_a_dump_is_a_log(stored):
+    text, segment = pykraft.open_log(stored / "dump.txt"), pykraft.open_log(next(stored.glob("data/*/*.log")))
+    assert_is_the_sample_cluster(text.image(), "broker")
+    assert [(each.offset, each.epoch) for each in text] == [(each.offset, each.epoch) for each in segment]

@@ -12,6 +12,9 @@ from tools.surface.compare import breaks
 ROOT = Path(__file__).parents[2]
 RELEASES = sorted(path for path in (Path(__file__).parent / "released").iterdir() if path.is_dir())
 
+LACKING = {"f04b79b": ("chaos", "cluster", "words"), "9c3c5b1": ("chaos", "cluster", "words"), "7d269d4d": ("chaos",)}
+"""The parts of a listing that a release has nothing for."""
+
 MOVED_FIELDS = {
     "messages.describe_share_group_offsets_response.DescribeShareGroupOffsetsResponsePartition",
     "messages.read_share_group_state_summary_response.PartitionResult",
@@ -34,15 +37,23 @@ NO_BREAKS = {
 }
 """Differences from f04b79b that no program can notice."""
 
+NOW_NONE = dict.fromkeys(
+    ["pykraft.testing.cluster", "pykraft.testing.async_cluster"], ("brokers=3", "release='3.9-IV0'")
+)
+"""Defaults that None now stands for, so that the function can tell them from arguments."""
+
 
 @pytest.mark.integration
 @pytest.mark.parametrize("part", PARTS)
 def test_nothing_released_is_gone_or_narrower(part, tmp_path):
     subprocess.run([sys.executable, "-m", "tools.surface", ROOT, tmp_path, "--part", part], cwd=ROOT, check=True)
     current = read(tmp_path / f"{part}.txt")
+    for name in NOW_NONE.keys() & current:
+        for default in NOW_NONE[name]:
+            current[name] = current[name].replace(f"{default.partition('=')[0]}=None", default)
     found = []
     for release in RELEASES:
-        if part == "cluster" and release.name in ("f04b79b", "9c3c5b1"):
+        if part in LACKING.get(release.name, ()):
             continue
         released = read(release / f"{part}.txt")
         assert released

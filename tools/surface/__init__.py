@@ -14,7 +14,18 @@ from typing import Final, TypeAlias
 
 Listing: TypeAlias = dict[str, str]
 
-PARTS: Final = ("cluster", "commands", "handles", "messages", "names", "outputs", "server")
+PARTS: Final = (
+    "abbreviations",
+    "chaos",
+    "cluster",
+    "commands",
+    "handles",
+    "messages",
+    "names",
+    "outputs",
+    "server",
+    "words",
+)
 """Each is a module of this package with a function `listing()`."""
 
 

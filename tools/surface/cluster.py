@@ -30,7 +30,7 @@ def listing() -> Listing:
             ("log fetch", *live, "--to", Path(directory, "fetched")),
         )
         document = json.loads(send(ready["control"], "GET", "/openapi.json")[1])
-    return found | keys("cluster event ready", [ready]) | _defaults() | dict(_routes(document))
+    return found | keys("cluster event ready", [ready]) | _defaults() | dict(routes(document))
 
 
 def _defaults() -> Listing:
@@ -39,7 +39,7 @@ def _defaults() -> Listing:
     return {f"default {key}": f"= {value}" for key, value in defaults.items()}
 
 
-def _routes(document: dict[str, Any]) -> Iterator[tuple[str, str]]:
+def routes(document: dict[str, Any]) -> Iterator[tuple[str, str]]:
     """Yield each route with its required arguments, then its parameters, and the fields of its body and response."""
     for path, methods in document["paths"].items():
         for method, operation in methods.items():

@@ -8,6 +8,7 @@ The first word of a name's details says how they are compared:
 | `= VALUE` | change nothing |
 | `(a, b=1)`, `async (a)` | add optional parameters behind the positional ones, and make a parameter optional |
 | `fields a b` | add fields at the end |
+| `accepts --a --ab` | accept more abbreviations |
 | `requires --a --b` | require less, and accept more spellings |
 | `takes 1..1 of a|b` | take more values and more choices |
 """
@@ -40,6 +41,8 @@ def _narrowings(old: str, new: str) -> Iterator[str]:
     elif kind == "fields":
         if new.split()[: len(old.split())] != old.split():
             yield "has other fields at the released positions"
+    elif kind == "accepts":
+        yield from (f"no longer accepts {each}" for each in old.split() if each not in new.split())
     elif kind == "requires":
         yield from _newly_required(old.split()[1:], new.split()[1:])
     elif kind == "takes":

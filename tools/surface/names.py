@@ -41,8 +41,8 @@ RETURNED: Final = {
 NOT_CONSTRUCTED: Final = frozenset({
     "AsyncBroker", "AsyncCluster", "AsyncController", "AsyncHandle", "AsyncMigrationControl", "AsyncQuorum",
     "AsyncRule", "BrokerProperties", "Cluster", "Controller", "CrashRule", "DiskRule", "Handle", "Journal",
-    "KafkaCluster", "KafkaMigration", "MigratingBroker",
-    "Mark", "MigrationControl", "Node", "PykraftNode", "Request", "RequestRule", "Rule", "Rules",
+    "KafkaCluster", "KafkaMigration", "MigratingBroker", "ChaosReport", "ChaosRun", "Finding", "InjectedFault",
+    "Replay", "Mark", "MigrationControl", "Node", "PykraftNode", "Request", "RequestRule", "Rule", "Rules",
     "StartBrokers", "ZooKeeperNode", "ZooKeeperRule",
 })  # fmt: skip
 """Users get these from a function or a fixture. The constructors take internal objects."""

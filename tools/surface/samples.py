@@ -20,6 +20,21 @@ DATA: Final = Path(__file__).resolve().parents[2] / "tests" / "data"
 RECORDED_LOG: Final = DATA / "log" / "controller-3.9.1"
 TREE: Final = DATA / "zookeeper" / "zookeeper-before.json"
 TIMEOUT_S: Final = 60.0
+SCHEDULE: Final = """\
+[[step]]
+at_s = 0
+fault = "slow"
+broker = "leader"
+topic = "orders"
+delay_s = 0.01
+for_s = 60
+
+[[step]]
+at_s = 0.5
+fault = "create_partitions"
+count = 2
+topic = "orders"
+"""
 _MESSAGES: Final = ("request", "response", "answers")
 """Keys of Kafka messages, whose own keys depend on which messages were sent."""
 

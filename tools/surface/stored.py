@@ -20,7 +20,7 @@ import trio
 
 from tools.surface import checkout_arguments, commands
 from tools.surface.members import find
-from tools.surface.samples import TIMEOUT_S, TREE, in_memory_zookeeper, run, started
+from tools.surface.samples import DATA, SCHEDULE, TIMEOUT_S, TREE, in_memory_zookeeper, run, started
 
 CLUSTER_ID: Final = "MkU3OEVBNTcwNTJENDM2Qg"
 FAULT_PLAN: Final = '[[on]]\napi = "CreateTopics"\nerror = "NOT_CONTROLLER"\n\n[[crash]]\nat = "fsync"\nnth = 1000\n'
@@ -57,6 +57,8 @@ def main() -> None:
         if "pykraft log recover" in commands.listing():
             _logs_of_a_quorum()
             _generated_files(server, zookeeper)
+        if "pykraft chaos" in commands.listing():
+            _schedules_and_text()
         for lock in Path().rglob(".lock"):
             lock.unlink()
 
@@ -185,13 +187,24 @@ def _logs_of_a_quorum() -> None:
     _must("log", "recover", "data", "--to", "recovered")
 
 
+def _schedules_and_text() -> None:
+    """Store a schedule as a user writes it, one of a seed and one of a log, and the log of `data` as text."""
+    seeded = find("pykraft.chaos.seeded:seeded_schedule")(
+        1, 300, brokers=[1, 2, 3], log_dirs=2, controllers=3, session_timeout_s=3, recreate_topics=True
+    )
+    Path("schedule-written.toml").write_text(SCHEDULE)
+    Path("schedule-seeded.toml").write_text(seeded.to_toml())
+    Path("schedule-recorded.toml").write_text(_must("log", "schedule", DATA / "incident" / "follower", "--from", 100))
+    Path("dump.txt").write_text(_must("log", "dump", *Path("data").glob("*/*.log")))
+
+
 def _generated_files(server: Any, zookeeper: str) -> None:
     """Store a plan with its generated files, and the znodes of a baseline."""
     brokers = [Path(f"broker-{each}.properties") for each in BROKER_IDS]
     for broker_id, path in zip(BROKER_IDS, brokers, strict=True):
         path.write_text(BROKER_PROPERTIES.format(id=broker_id))
     Path("generated").mkdir()
-    voters = ("--voters", "3000@127.0.0.1:1")
+    voters = ("--voters", "3000@127.0.0.1:2")
     _must("migration", "plan", "generated/plan.toml", "--zookeeper", zookeeper, *voters, "--properties", *brokers)
     for path in brokers:
         path.unlink()

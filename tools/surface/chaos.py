@@ -1,0 +1,84 @@
+"""The interfaces of `pykraft chaos`, of faults by name, of a secured cluster and of a replay."""
+
+from __future__ import annotations
+
+import json
+import sys
+import tempfile
+from contextlib import chdir
+from pathlib import Path
+from typing import Final
+from xml.etree import ElementTree as ET
+
+from tools.surface import Listing, commands
+from tools.surface.cluster import routes
+from tools.surface.outputs import INCIDENT, printed
+from tools.surface.samples import RECORDED_LOG, SCHEDULE, keys, send, started
+
+VALUES: Final = ("bootstrap_servers", "java_properties", "librdkafka_properties")
+APPLICATION: Final = """
+import json, os, sys, time, confluent_kafka
+json.dump([sys.argv[1:], {k: v for k, v in os.environ.items() if k.startswith("KAFKA_")}], open("given.json", "w"))
+producer = confluent_kafka.Producer(dict(line.strip().split("=", 1) for line in open(sys.argv[3])))
+deadline = time.monotonic() + 60
+while len(producer.list_topics("orders", 60).topics["orders"].partitions) < 2 and time.monotonic() < deadline:
+    producer.produce("orders", "tea")
+    producer.flush(60)
+    time.sleep(0.05)
+sys.exit(3)
+"""
+"""Produces until the last step of SCHEDULE and then fails, so that the report has faults and a finding."""
+
+
+def listing() -> Listing:
+    if "pykraft chaos" not in commands.listing():
+        return {}
+    with tempfile.TemporaryDirectory() as directory, chdir(directory):
+        return _chaos() | _secured_cluster() | _replay() | printed(
+            ("log schedule", INCIDENT / "follower", "--from", 100),
+            ("log diagnose (risks)", "--risks", RECORDED_LOG),
+        )  # fmt: skip
+
+
+def _chaos() -> Listing:
+    Path("schedule.toml").write_text(SCHEDULE)
+    options = ("--topic", "orders:1", "--security", "sasl_plaintext", "--schedule", "schedule.toml", "--junit", "junit")
+    application = (sys.executable, "-c", APPLICATION, *(f"{{{name}}}" for name in VALUES))
+    found = printed(("chaos", *options, "--", *application))
+    arguments, variables = json.loads(Path("given.json").read_text())
+    for name, value in zip(VALUES, arguments, strict=True):
+        if variables.get(f"KAFKA_{name.upper()}") == value:
+            found |= {f"chaos placeholder {{{name}}}": "", f"chaos variable KAFKA_{name.upper()}": ""}
+    cases = ET.parse("junit").iter("testcase")
+    return found | {f"chaos JUnit case {each.get('classname')} {each.get('name')}": "" for each in cases}
+
+
+def _secured_cluster() -> Listing:
+    with started("cluster", "--port", 0, "--control", "127.0.0.1:0", "--security", "sasl_ssl", "--json") as events:
+        ready = next(events)
+        control = ("--control", ready["control"])
+        found = printed(
+            ("faults inject", *control, "slow", "broker=1", "delay_s=0.01"),
+            ("faults injected", *control),
+            ("faults end", *control, 1),
+        )
+    settings = ready["client_settings"]
+    found |= {f"client setting {client} {key}": "" for client, each in settings.items() for key in each}
+    return found | keys("secured event ready", [ready]) | {"user": f"= {settings['librdkafka']['sasl.username']}"}
+
+
+def _replay() -> Listing:
+    addresses = ("--listen", "127.0.0.1:0", "--control", "127.0.0.1:0")
+    with started("log", "serve", RECORDED_LOG, "--paused", "--isolate", *addresses) as events:
+        ready = next(event for event in events if event["event"] == "ready")
+        document = json.loads(send(ready["control"], "GET", "/openapi.json")[1])
+        step = json.loads(send(ready["control"], "POST", "/replay/step", {})[1])
+        assert step["changes"]
+        change = next(event for event in events if event["event"] == "change")
+    found = {name: details for name, details in routes(document) if " /replay" in name}
+    return (
+        found
+        | keys("replay event ready", [ready])
+        | keys("replay step", [step])
+        | keys("replay event change", [change])
+    )
